@@ -105,6 +105,12 @@ impl Batch {
             at: 1,
         }
     }
+
+    /// As [`Batch::mutations`], with borrowed keys.
+    pub(crate) fn writes(&self) -> impl Iterator<Item = Result<(&[u8], Write), BatchError>> {
+        let mut at = 1;
+        std::iter::from_fn(move || next_write(&self.0, &mut at))
+    }
 }
 
 impl Default for Batch {
@@ -173,27 +179,31 @@ impl Iterator for Mutations {
     type Item = Result<Mutation, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.at >= self.bytes.len() {
-            return None;
-        }
-        let layout = match Layout::read(&self.bytes, self.at) {
-            Ok(layout) => layout,
-            Err(error) => {
-                self.at = self.bytes.len();
-                return Some(Err(error));
-            }
-        };
-        self.at = layout.end;
-        let key = self.bytes.slice(layout.key_at..layout.value_at);
-        let value = self.bytes.slice(layout.value_at..layout.end);
+        let next = next_write(&self.bytes, &mut self.at)?;
+        Some(next.map(|(key, write)| Mutation {
+            key: self.bytes.slice_ref(key),
+            write,
+        }))
+    }
+}
+
+/// Reads the write at this position, and moves the position to the next one. Nothing follows an error.
+fn next_write<'a>(bytes: &'a Bytes, at: &mut usize) -> Option<Result<(&'a [u8], Write), BatchError>> {
+    if *at >= bytes.len() {
+        return None;
+    }
+    let layout = Layout::read(bytes, *at);
+    *at = layout.as_ref().map_or(bytes.len(), |layout| layout.end);
+    Some(layout.map(|layout| {
+        let value = || bytes.slice(layout.value_at..layout.end);
         let write = match layout.tag {
-            TAG_PUT => Write::Put(value),
-            TAG_PUT_FRESH => Write::PutFresh(value),
+            TAG_PUT => Write::Put(value()),
+            TAG_PUT_FRESH => Write::PutFresh(value()),
             // `Layout::read` refuses any other tag.
             _ => Write::Delete,
         };
-        Some(Ok(Mutation { key, write }))
-    }
+        (&bytes[layout.key_at..layout.value_at], write)
+    }))
 }
 
 /// The positions of the parts of one write.

@@ -2,6 +2,9 @@ use std::{num::NonZeroU64, ops::Bound};
 
 use super::*;
 
+// CHANGED: new. Bytes of keys and values up to which a leaf is cheap to write.
+pub(crate) const SMALL_LEAF: u64 = 4096;
+
 #[derive(Default, Debug, Clone, PartialEq)]
 pub struct Node {
     pub(crate) prefix_len: u8,
@@ -596,11 +599,19 @@ impl Node {
         }
     }
 
+    // CHANGED: new.
+    pub(crate) fn is_small(&self) -> bool {
+        self.data.rss() <= SMALL_LEAF
+    }
+
     pub(crate) fn should_split(&self) -> bool {
         let threshold = if cfg!(any(test, feature = "lock_free_delays")) {
             2
         } else if self.data.is_index() {
             256
+        } else if self.is_small() {
+            // CHANGED: each split writes the whole parent again.
+            64
         } else {
             16
         };

@@ -168,6 +168,63 @@ impl Tree {
         }
     }
 
+    // CHANGED: new.
+    /// Sets or removes keys in order. Neighbouring writes to one small
+    /// leaf replace that leaf in one step. Subscribers may miss them.
+    pub fn write_in_order<B: AsRef<[u8]>>(
+        &self,
+        mut writes: &[(B, Option<B>)],
+    ) -> Result<()> {
+        while let Some((key, value)) = writes.first() {
+            let mut guard = pin();
+            let _cc = concurrency_control::read();
+            let mut done = self.write_leaf(writes, &guard)?;
+            if done == 0 {
+                let value = value.as_ref().map(|v| IVec::from(v.as_ref()));
+                let set = self.insert_inner(key.as_ref(), value, &mut guard)?;
+                done = usize::from(set.is_ok());
+            }
+            writes = &writes[done..];
+        }
+        Ok(())
+    }
+
+    // CHANGED: new. Returns how many of the first writes it has made.
+    fn write_leaf<B: AsRef<[u8]>>(
+        &self,
+        writes: &[(B, Option<B>)],
+        guard: &Guard,
+    ) -> Result<usize> {
+        let view = self.view_for_key(&writes[0].0, guard)?;
+        let mut bytes = 0;
+        let fits = |(key, value): &&(B, Option<B>)| {
+            let key = key.as_ref();
+            bytes += key.len() + value.as_ref().map_or(0, |v| v.as_ref().len());
+            bytes as u64 <= node::SMALL_LEAF
+                && *view.lo <= *key
+                && (view.hi.is_empty() || *key < *view.hi)
+        };
+        let count = writes.iter().take(64).take_while(fits).count();
+        if count < 2 || !view.is_small() {
+            return Ok(0);
+        }
+        let mut node: Node = view.deref().clone();
+        for (key, value) in &writes[..count] {
+            let key = IVec::from(&key.as_ref()[node.prefix_len as usize..]);
+            match value {
+                Some(value) => node.set_leaf(key, value.as_ref().into()),
+                None => node.del_leaf(&key),
+            }
+        }
+        let pages = &self.context.pagecache;
+        if pages.replace(view.pid, view.node_view.0, node, guard)?.is_err() {
+            return Ok(0);
+        }
+        // Splits or merges the leaf now, so that no reader has to.
+        self.view_for_key(&writes[0].0, guard)?;
+        Ok(count)
+    }
+
     pub(crate) fn insert_inner(
         &self,
         key: &[u8],

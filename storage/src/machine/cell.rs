@@ -151,7 +151,8 @@ impl Cell {
         if scan.limit == 0 || is_empty_range(scan.start, scan.end) {
             return Ok(out.pairs);
         }
-        let mut overlay = state.overlay.range(scan.start, scan.end, scan.reverse).peekable();
+        let overlay = state.overlay.range(scan.start, scan.end, scan.reverse);
+        let mut overlay = overlay.map(|(key, held)| (key.to_bytes(), held)).peekable();
         let (mut low, mut high) = keys::data_range(self.group, scan.start, scan.end);
         let mut fetch = FETCH_MIN;
         loop {
@@ -176,7 +177,7 @@ impl Cell {
                         return Ok(out.pairs);
                     }
                 }
-                let full = match overlay.next_if(|(newer, _)| **newer == key) {
+                let full = match overlay.next_if(|(newer, _)| *newer == key) {
                     Some((newer, held)) => out.add_held(newer, held),
                     None => out.add(key, value),
                 };
@@ -233,9 +234,9 @@ struct Output<'a> {
 }
 
 impl Output<'_> {
-    fn add_held(&mut self, key: &Bytes, held: &Held) -> bool {
+    fn add_held(&mut self, key: Bytes, held: &Held) -> bool {
         match &held.value {
-            Some(value) => self.add(key.clone(), value.clone()),
+            Some(value) => self.add(key, value.clone()),
             None => false,
         }
     }

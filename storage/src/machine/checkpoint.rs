@@ -65,7 +65,7 @@ fn write_generation(
             cell.store.apply(std::mem::take(&mut writes))?;
             fp!("checkpoint.part_written");
         }
-        writes.push((keys::data(cell.group, key), held.value.clone()));
+        writes.push((keys::data(cell.group, &key.to_bytes()), held.value.clone()));
     }
     cell.store.apply(writes)?;
     fp!("checkpoint.keys_written");

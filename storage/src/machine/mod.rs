@@ -6,6 +6,7 @@
 pub(crate) mod applied;
 pub(crate) mod cell;
 pub(crate) mod checkpoint;
+mod inline_key;
 pub(crate) mod keys;
 #[cfg(any(test, feature = "test-util"))]
 mod memory;
@@ -68,12 +69,12 @@ impl Cell {
                 // Up to the fuzzy end the store may already contain keys that are created by later entries.
                 let trust_fresh = state.applied.fuzzy_end.is_none_or(|end| entry.log_id.index > end);
                 let before = state.overlay.cost();
-                for mutation in batch.mutations() {
-                    let mutation = mutation.map_err(|error| {
+                for write in batch.writes() {
+                    let (key, write) = write.map_err(|error| {
                         self.poison
                             .set(format!("entry {} of group {}: {error}", entry.log_id, self.group))
                     })?;
-                    state.overlay.apply(mutation.key, mutation.write, trust_fresh);
+                    state.overlay.apply(key, write, trust_fresh);
                 }
                 self.waiting.moved(before, state.overlay.cost());
                 state.written += batch.as_bytes().len() as u64;

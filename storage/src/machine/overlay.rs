@@ -5,12 +5,14 @@
 //! state during a checkpoint.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::iter::Peekable;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::inline_key::InlineKey;
 use crate::Write;
 use crate::store::is_empty_range;
 
@@ -27,7 +29,7 @@ pub(crate) struct Held {
 }
 
 /// One generation.
-pub(crate) type Generation = BTreeMap<Bytes, Held>;
+pub(crate) type Generation = BTreeMap<InlineKey, Held>;
 
 /// The overlay; see the module.
 #[derive(Debug, Default)]
@@ -40,30 +42,35 @@ pub(crate) struct Overlay {
 
 impl Overlay {
     /// Applies one write. With `trust_fresh`, uses the hint that a key had no value before.
-    pub(crate) fn apply(&mut self, key: Bytes, write: Write, trust_fresh: bool) {
+    pub(crate) fn apply(&mut self, key: &[u8], write: Write, trust_fresh: bool) {
         let (value, hint) = match write {
             Write::Put(value) => (Some(value), false),
             Write::PutFresh(value) => (Some(value), trust_fresh),
             Write::Delete => (None, false),
         };
         let added = (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
-        if let Some(held) = self.active.get_mut(&key) {
-            self.active_bytes -= (key.len() + held.value.as_ref().map_or(0, Bytes::len)) as u64;
-            if value.is_none() && held.fresh {
-                self.active.remove(&key);
-                return;
+        match self.active.entry(InlineKey::new(key)) {
+            Entry::Occupied(mut entry) => {
+                let held = entry.get_mut();
+                self.active_bytes -= (key.len() + held.value.as_ref().map_or(0, Bytes::len)) as u64;
+                if value.is_none() && held.fresh {
+                    entry.remove();
+                    return;
+                }
+                held.value = value;
             }
-            held.value = value;
-        } else {
-            let older = || self.flushing.as_ref().and_then(|flushing| flushing.get(&key));
-            let fresh = hint && older().is_none_or(|held| held.value.is_none());
-            self.active.insert(key, Held { value, fresh });
+            Entry::Vacant(entry) => {
+                let older = || self.flushing.as_ref()?.get(entry.key());
+                let fresh = hint && older().is_none_or(|held| held.value.is_none());
+                entry.insert(Held { value, fresh });
+            }
         }
         self.active_bytes += added;
     }
 
     /// The latest write of a key; `None` if only the store has the answer.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Held> {
+        let key = &InlineKey::new(key);
         self.active.get(key).or_else(|| self.flushing.as_ref()?.get(key))
     }
 
@@ -78,7 +85,7 @@ impl Overlay {
             if is_empty_range(start, end) {
                 return Box::new(std::iter::empty());
             }
-            let range = map.range::<[u8], _>((start, end));
+            let range = map.range((start.map(InlineKey::new), end.map(InlineKey::new)));
             if reverse {
                 Box::new(range.rev())
             } else {
@@ -137,7 +144,7 @@ impl Overlay {
     }
 }
 
-type Pair<'a> = (&'a Bytes, &'a Held);
+type Pair<'a> = (&'a InlineKey, &'a Held);
 
 /// Both generations as one sequence.
 pub(crate) struct Merged<'a> {
@@ -174,18 +181,18 @@ mod tests {
     use super::*;
 
     fn put_fresh(overlay: &mut Overlay, key: &'static str, trust: bool) {
-        overlay.apply(key.into(), Write::PutFresh("v".into()), trust);
+        overlay.apply(key.as_bytes(), Write::PutFresh("v".into()), trust);
     }
 
     fn delete(overlay: &mut Overlay, key: &'static str) {
-        overlay.apply(key.into(), Write::Delete, true);
+        overlay.apply(key.as_bytes(), Write::Delete, true);
     }
 
     #[test]
     fn a_key_born_and_deleted_between_two_checkpoints_leaves_no_trace() {
         let mut overlay = Overlay::default();
         put_fresh(&mut overlay, "k", true);
-        overlay.apply("k".into(), Write::Put("w".into()), true);
+        overlay.apply(b"k", Write::Put("w".into()), true);
         delete(&mut overlay, "k");
         assert_eq!((overlay.keys(), overlay.bytes()), (0, 0));
     }
@@ -201,12 +208,12 @@ mod tests {
         put_fresh(&mut overlay, "frozen", true);
         overlay.freeze();
         delete(&mut overlay, "frozen");
-        overlay.apply("wrong".into(), Write::Put("v".into()), true);
+        overlay.apply(b"wrong", Write::Put("v".into()), true);
         overlay.thaw();
         assert!(overlay.get(b"frozen").is_some_and(|held| held.value.is_none()));
         assert!(overlay.get(b"untrusted").is_none(), "removed with its generation");
         let mut overlay = Overlay::default();
-        overlay.apply("k".into(), Write::Put("v".into()), true);
+        overlay.apply(b"k", Write::Put("v".into()), true);
         overlay.freeze();
         put_fresh(&mut overlay, "k", true);
         delete(&mut overlay, "k");

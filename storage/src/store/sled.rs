@@ -211,18 +211,10 @@ impl StateStore for SledStore {
     }
 
     /// Does not use sled's batches: a batch blocks all readers of the process until its last key is written, and after
-    /// the first batch each read takes a shared lock. Single writes also give sled's garbage collector the calls it
+    /// the first batch each read takes a shared lock. Small steps also give sled's garbage collector the calls it
     /// needs to keep up (see docs/decisions/018).
     fn apply(&self, writes: Vec<KeyWrite>) -> io::Result<()> {
-        self.guarded("apply", || {
-            for (key, value) in writes {
-                match value {
-                    Some(value) => self.tree.insert(&key[..], &value[..])?,
-                    None => self.tree.remove(&key[..])?,
-                };
-            }
-            Ok(())
-        })
+        self.guarded("apply", || self.tree.write_in_order(&writes))
     }
 
     fn flush(&self) -> io::Result<()> {
