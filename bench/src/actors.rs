@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) const COUNTER: &str = "counter";
 /// Size of an encoded [`BenchCounter`] with a small count: a CBOR map with the key `count` and a number.
 pub(crate) const COUNTER_STATE_BYTES: f64 = 8.0;
+/// The same with an empty [`Weight`].
+const WEIGHED_STATE_BYTES: u32 = 18;
 
 /// Number of values in one MiB of a [`BenchStore`].
 const VALUES: usize = 16;
@@ -21,13 +23,31 @@ const VALUES: usize = 16;
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct BenchCounter {
     count: i64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    weight: Option<Box<Weight>>,
 }
+
+/// What makes a counter larger, or slower.
+#[derive(Serialize, Deserialize)]
+struct Weight(String, u32);
 
 #[clinch::actor(name = "counter", sleep_after = "never")]
 impl BenchCounter {
     #[action]
     fn increment(&mut self, by: i64) -> i64 {
+        if let Some(Weight(_, steps)) = self.weight.as_deref() {
+            let step = |sum: u64, _| std::hint::black_box(sum.wrapping_mul(sum) ^ 1);
+            (0..*steps).fold(3, step);
+        }
         self.count += by;
+        self.count
+    }
+
+    /// Makes the state about this large, and lets each increment compute this many multiplications.
+    #[action]
+    fn weigh(&mut self, bytes: u32, steps: u32) -> i64 {
+        let padding = "x".repeat(bytes.saturating_sub(WEIGHED_STATE_BYTES) as usize);
+        self.weight = Some(Box::new(Weight(padding, steps)));
         self.count
     }
 

@@ -30,7 +30,7 @@ use clap::Parser;
 use crate::bench::Bench;
 use crate::options::{Cli, Command, Options, Workload};
 use crate::workloads::failover::End;
-use crate::workloads::{cold, failover, fanout, increments, joining, memory, reads, timers};
+use crate::workloads::{cold, failover, fanout, increments, joining, memory, reads, scale, timers};
 
 /// The same allocator as in the `clinch` program, whose nodes are measured.
 #[cfg(feature = "mimalloc")]
@@ -74,6 +74,7 @@ async fn measure_all(options: Options) -> anyhow::Result<bool> {
             Workload::W8 => failover::run(&mut bench, End::Kill).await?,
             Workload::W9 => failover::run(&mut bench, End::Stop).await?,
             Workload::W10 => joining::run(&mut bench).await?,
+            Workload::W11 => scale::run(&mut bench).await?,
         }
     }
     for problem in bench.problems() {

@@ -82,6 +82,9 @@ pub(crate) enum Workload {
     /// Other calls while a node joins and gets its share of much data
     #[value(name = "W10", alias = "w10")]
     W10,
+    /// Durable increments and memory, with any number of nodes and size of state
+    #[value(name = "W11", alias = "w11")]
+    W11,
 }
 
 /// Options of the workloads.
@@ -97,7 +100,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "2", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) warmup: Duration,
     /// Numbers of concurrent callers, with one run for each
-    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5 256; W6 1,8; W8 to W10 32; open loop 256]
+    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5 and W11 256; W6 1,8; W8 to W10 32; open loop 256]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "N,..")]
     pub(crate) callers: Option<Vec<u32>>,
     /// Transports of the calls
@@ -112,7 +115,7 @@ pub(crate) struct Options {
     /// Open loop with this many operations per second, over all callers [default: closed loop]
     #[arg(long, value_parser = rate)]
     pub(crate) open_rate: Option<f64>,
-    /// Number of nodes for W3, W4, W6 and W7: 1 or 3
+    /// Number of nodes for W3, W4, W6, W7 and W11: 1, or 3 to 9
     #[arg(long, default_value = "3", value_parser = nodes)]
     pub(crate) nodes: u32,
     /// Number of shards; 0: as a new cluster has by default
@@ -138,6 +141,12 @@ pub(crate) struct Options {
     /// MiB of data in the cluster that a node joins in W10; the new node gets about two thirds
     #[arg(long, default_value_t = 1536, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     pub(crate) data_mib: u32,
+    /// Size of each state in W11, in bytes
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(18..=512 << 10))]
+    pub(crate) state_bytes: u32,
+    /// Multiplications that each increment of W11 computes
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=100_000_000))]
+    pub(crate) work: u32,
     /// File to which the lines of JSON are appended
     #[arg(long)]
     pub(crate) out: Option<PathBuf>,
@@ -214,10 +223,9 @@ fn rate(text: &str) -> Result<f64, String> {
 }
 
 fn nodes(text: &str) -> Result<u32, String> {
-    match text {
-        "1" => Ok(1),
-        "3" => Ok(3),
-        _ => Err("must be 1 or 3".into()),
+    match text.parse() {
+        Ok(nodes @ (1 | 3..=9)) => Ok(nodes),
+        _ => Err("must be 1, or 3 to 9".into()),
     }
 }
 
@@ -258,7 +266,7 @@ mod tests {
     fn what_cannot_be_measured_is_refused() {
         let refused: [&[&str]; 7] = [
             &[],
-            &["W11"],
+            &["W0"],
             &["W1", "--callers", "0"],
             &["W1", "--seconds", "0"],
             &["W1", "--seconds", "nan"],

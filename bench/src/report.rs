@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::caller::Via;
 use crate::floors::Floors;
@@ -156,6 +156,16 @@ pub(crate) struct Moved {
     pub(crate) p99_ratio: f64,
 }
 
+/// The actors of a run at scale.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct Scale {
+    pub(crate) state_bytes: u32,
+    /// Multiplications in each increment.
+    pub(crate) work: u32,
+    /// Growth of the memory of all nodes by idle actor, with states and caches.
+    pub(crate) bytes_per_actor: u64,
+}
+
 /// The conditions of the measurement.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Machine {
@@ -217,6 +227,8 @@ pub(crate) struct Record {
     pub(crate) fanout: Option<Fanout>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) moved: Option<Moved>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) scale: Option<Scale>,
     pub(crate) floors: Floors,
     pub(crate) machine: Machine,
     pub(crate) targets: Vec<Target>,
@@ -300,6 +312,9 @@ impl Record {
                 "\n     of {} MiB, a new node has its share after {:.1} s; p99 {:.2} times that without a move",
                 m.data_mib, m.seconds, m.p99_ratio
             );
+        }
+        if let Some(s) = self.scale {
+            let _ = write!(line, "\n     {} B of memory an idle actor", s.bytes_per_actor);
         }
         if let Some(v) = self.verified.filter(|v| !v.holds()) {
             let _ = write!(

@@ -119,6 +119,7 @@ impl Etcd {
                 p50_us: Some(puts.p50_us),
                 errors: puts.errors,
                 lost: 0,
+                bytes_per_actor: None,
             }));
         }
         // The processes end before their folder is removed.

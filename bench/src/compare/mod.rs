@@ -1,7 +1,7 @@
 //! `clinch-bench compare`: Clinch beside other systems on this machine, in turns, and one table of ratios.
 //!
 //! Each system is a folder of processes that this program starts ([`etcd`], [`rivet`]); Clinch's own runs are those of the
-//! workloads W1 to W3. Not here: how the results look ([`table`], [`chart`]).
+//! workloads W1 to W3 and W11. Not here: how the results look ([`table`], [`chart`]).
 
 mod chart;
 mod etcd;
@@ -18,12 +18,23 @@ use clap::{Args, ValueEnum};
 use serde::Deserialize;
 
 use crate::options::seconds;
-use crate::report::{READ, Shape};
+use crate::report::{READ, Scale, Shape};
 use processes::{lines, this_program};
 use results::{Results, Sample, thousands};
 
 /// Maximum number of rounds.
 const ROUNDS_MAX: i64 = 100;
+
+/// Nodes, actors and bytes of state of the runs at scale.
+const SCALES: [(u32, u32, u32); 7] = [
+    (3, 10_000, 100),
+    (3, 100_000, 100),
+    (3, 1_000_000, 100),
+    (5, 10_000, 100),
+    (9, 10_000, 100),
+    (3, 10_000, 4 << 10),
+    (3, 10_000, 64 << 10),
+];
 
 /// A system beside Clinch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -57,6 +68,9 @@ pub(crate) struct Compare {
     /// Measure reads of Clinch, too
     #[arg(long)]
     reads: bool,
+    /// Measure Clinch with up to 1,000,000 actors, 9 nodes and states of 64 KiB, instead of its usual runs
+    #[arg(long, conflicts_with = "reads")]
+    scale: bool,
     /// Folder for installed programs, which are kept, and for data, which are removed; it must be on a disk
     /// [default: `peers` in the target folder]
     #[arg(long)]
@@ -158,6 +172,7 @@ struct Line {
     errors: u64,
     durable: String,
     verified: Option<Lost>,
+    scale: Option<Scale>,
 }
 
 #[derive(Deserialize)]
@@ -166,32 +181,28 @@ struct Lost {
     extra: u64,
 }
 
-/// Runs the workloads of Clinch: three nodes, and one node if there is a peer of one node.
+/// The arguments of the workloads of Clinch: three nodes, and one node if there is a peer of one node.
+fn workloads(asked: &Compare, one_node: bool) -> Vec<String> {
+    if asked.scale {
+        let one =
+            |(nodes, actors, bytes)| format!("W11 --nodes {nodes} --actors {actors} --state-bytes {bytes}");
+        return SCALES.map(one).into();
+    }
+    let reads = asked.reads.then_some("W3 --shape spread");
+    let alone = one_node.then_some("W1 --shape spread --via http");
+    let all = [Some("W2"), reads, alone].into_iter().flatten();
+    all.map(|workload| format!("{workload} --actors {}", asked.actors))
+        .collect()
+}
+
+/// Runs the workloads of Clinch.
 fn clinch(asked: &Compare, dir: &Path, one_node: bool) -> anyhow::Result<Vec<Sample>> {
-    let mut workloads = vec![("W2", "hot,spread", "quic,http")];
-    if asked.reads {
-        workloads.push(("W3", "spread", "quic,http"));
-    }
-    if one_node {
-        workloads.push(("W1", "spread", "http"));
-    }
     let mut samples = Vec::new();
-    for (workload, shapes, vias) in workloads {
+    for workload in workloads(asked, one_node) {
         let mut command = this_program()?;
-        command.args([
-            workload,
-            "--shape",
-            shapes,
-            "--via",
-            vias,
-            "--callers",
-            &list(&asked.callers),
-        ]);
+        command.args(workload.split(' ')).arg("--dir").arg(dir);
+        command.args(["--callers", &list(&asked.callers)]);
         command.args(["--seconds", &asked.seconds.as_secs_f64().to_string()]);
-        command
-            .args(["--actors", &asked.actors.to_string()])
-            .arg("--dir")
-            .arg(dir);
         let found: Vec<Line> = lines(&mut command)?;
         ensure!(!found.is_empty(), "{workload} of Clinch has no result");
         samples.extend(found.into_iter().map(Line::sample));
@@ -216,11 +227,19 @@ impl Line {
             ("W3", "another") => " through another node",
             _ => "",
         };
-        let nodes = if self.nodes == 1 { "one node, " } else { "" };
+        let nodes = match self.nodes {
+            1 => "one node, ".to_owned(),
+            3 => String::new(),
+            nodes => format!("{nodes} nodes, "),
+        };
+        let size = self
+            .scale
+            .map(|scale| format!(" of {} B", thousands(scale.state_bytes.into())))
+            .unwrap_or_default();
         let lost = self.verified.map_or(0, |v| v.lost + v.extra);
         Sample {
             system: format!("Clinch {}", env!("CARGO_PKG_VERSION")),
-            what: format!("{nodes}{verb}, {actors}, {via}{through}"),
+            what: format!("{nodes}{verb}, {actors}{size}, {via}{through}"),
             durable: if self.durable == READ {
                 String::new()
             } else {
@@ -231,6 +250,7 @@ impl Line {
             p50_us: self.p50_us,
             errors: self.errors,
             lost,
+            bytes_per_actor: self.scale.map(|scale| scale.bytes_per_actor as f64),
         }
     }
 }

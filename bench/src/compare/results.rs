@@ -26,6 +26,9 @@ pub(super) struct Sample {
     /// Acknowledged changes that were missing afterwards, and changes that no caller sent. Only Clinch is checked.
     #[serde(default)]
     pub(super) lost: u64,
+    /// Memory of all nodes by idle actor, if it was measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) bytes_per_actor: Option<f64>,
 }
 
 /// All runs of a comparison.
@@ -179,6 +182,7 @@ pub(super) mod tests {
             p50_us: Some(1e6 / rate),
             errors: 0,
             lost: 0,
+            bytes_per_actor: None,
         };
         Results {
             date: "1 May 2026".into(),

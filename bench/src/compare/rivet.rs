@@ -140,6 +140,7 @@ impl Rivet {
                     p50_us: calls.p50_us,
                     errors: calls.errors,
                     lost: 0,
+                    bytes_per_actor: None,
                 }));
             }
             // The processes end before their folder is removed.

@@ -94,6 +94,9 @@ fn figures(results: &Results, row: (&str, &str), base: (&str, &str), callers: u3
     if let Some(p50) = results.median(row, callers, |sample| sample.p50_us) {
         let _ = write!(text, ", {:.1} ms", p50 / 1000.0);
     }
+    if let Some(bytes) = results.median(row, callers, |sample| sample.bytes_per_actor) {
+        let _ = write!(text, ", {:.1} KiB an idle actor", bytes / 1024.0);
+    }
     text
 }
 

@@ -18,29 +18,43 @@ pub(crate) async fn run(bench: &mut Bench, workload: &'static str, nodes: u32) -
     let bed = bench.bed(nodes).await?;
     for shape in bench.options.shape.clone() {
         let keys = keys(shape, bench.options.actors);
-        let actors = handles(bed.client(), &keys);
         for via in bench.options.via.clone() {
             for callers in bench.options.callers_or(&CALLERS) {
-                let before = total(&actors).await?;
-                let case = Case {
-                    workload,
-                    what: "durable increment",
-                    shape,
-                    actors: Some(keys.len()),
-                    via,
-                    through: Through::Any,
-                    durable: durable(nodes),
-                };
-                let (mut record, done) = load(bench, &bed, case, &keys, callers).await?;
-                let found = total(&actors).await?.saturating_sub(before);
-                let (acknowledged, unknown) = (done.tally.acknowledged, done.tally.unknown);
-                record.verified = Some(Verified::new(acknowledged, unknown, found));
+                let record = verified(bench, &bed, (workload, shape, via), &keys, callers).await?;
                 bench.report(record)?;
             }
         }
     }
     bed.stop().await;
     Ok(())
+}
+
+/// Measures increments, and compares the counts with the answers.
+///
+/// # Errors
+/// When the cluster does not answer.
+pub(super) async fn verified(
+    bench: &Bench,
+    bed: &Bed,
+    (workload, shape, via): (&'static str, Shape, Via),
+    keys: &[String],
+    callers: usize,
+) -> anyhow::Result<Record> {
+    let actors = handles(bed.client(), keys);
+    let before = total(&actors).await?;
+    let case = Case {
+        workload,
+        what: "durable increment",
+        shape,
+        actors: Some(keys.len()),
+        via,
+        through: Through::Any,
+        durable: durable(bed.nodes),
+    };
+    let (mut record, done) = load(bench, bed, case, keys, callers).await?;
+    let found = total(&actors).await?.saturating_sub(before);
+    record.verified = Some(Verified::new(done.tally.acknowledged, done.tally.unknown, found));
+    Ok(record)
 }
 
 /// Measures callers that increment the counters with these keys.

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clinch::Cluster;
-use clinch_types::NodeId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -134,15 +133,26 @@ async fn awake(cluster: &Cluster, actors: u64, sampled: u64) -> anyhow::Result<u
     Ok(awake)
 }
 
-/// The memory of the node after it has become stable, or after a timeout: checkpoints continue after the last call.
-async fn settled(bed: &Bed) -> anyhow::Result<Resident> {
+/// The memory of all nodes after it has become stable, or after a timeout: checkpoints continue after the last call.
+pub(super) async fn settled(bed: &Bed) -> anyhow::Result<Resident> {
     const EVERY: Duration = Duration::from_secs(1);
-    let pid = *bed.cluster.pids().get(&NodeId(1)).context("the node has ended")?;
+    let resident = || {
+        let pids = bed.cluster.pids();
+        anyhow::ensure!(pids.len() == bed.nodes as usize, "a node has ended");
+        pids.into_values()
+            .try_fold(Resident { total: 0, own: 0 }, |sum, pid| {
+                let one = usage::resident(pid)?;
+                Ok(Resident {
+                    total: sum.total + one.total,
+                    own: sum.own + one.own,
+                })
+            })
+    };
     let deadline = Instant::now() + SETTLE_MAX;
-    let mut last = usage::resident(pid)?;
+    let mut last = resident()?;
     loop {
         tokio::time::sleep(EVERY).await;
-        let now = usage::resident(pid)?;
+        let now = resident()?;
         if now.total.abs_diff(last.total) * 500 <= last.total || Instant::now() >= deadline {
             return Ok(now);
         }

@@ -7,6 +7,7 @@ pub(crate) mod increments;
 pub(crate) mod joining;
 pub(crate) mod memory;
 pub(crate) mod reads;
+pub(crate) mod scale;
 pub(crate) mod timers;
 
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::actors::BenchCounterHandle;
 use crate::report::Shape;
 
 /// Number of concurrent calls while a run is prepared or verified.
-const IN_FLIGHT: usize = 64;
+const IN_FLIGHT: usize = 256;
 
 /// Timeout of such a call: a cluster may need some time after an overload.
 const PREPARE_MAX: Duration = Duration::from_secs(60);
@@ -36,13 +37,24 @@ fn keys(shape: Shape, spread: u32) -> Vec<String> {
 /// # Errors
 /// The error of the first read that failed.
 async fn total(actors: &Arc<[BenchCounterHandle]>) -> anyhow::Result<u64> {
+    call_all(actors, BenchCounterHandle::get_count).await
+}
+
+/// Calls each actor once, and returns the sum of the answers.
+///
+/// # Errors
+/// The error of the first call that failed.
+async fn call_all(
+    actors: &Arc<[BenchCounterHandle]>,
+    call: impl Fn(&BenchCounterHandle) -> clinch::Call<i64> + Copy + Send + 'static,
+) -> anyhow::Result<u64> {
     let mut readers = JoinSet::new();
     for first in 0..IN_FLIGHT {
         let actors = actors.clone();
         readers.spawn(async move {
             let mut sum = 0;
             for actor in actors.iter().skip(first).step_by(IN_FLIGHT) {
-                sum += actor.get_count().timeout(PREPARE_MAX).await?;
+                sum += call(actor).timeout(PREPARE_MAX).await?;
             }
             Ok::<i64, clinch::Error>(sum)
         });
