@@ -183,7 +183,7 @@ impl NodeBackend {
             Some(known) => known,
             None => {
                 let look = RoutedCall::new(Target::Id(*id), CallOp::Look);
-                let reply = self.router.call(look).await?;
+                let reply = Box::pin(self.router.call(look)).await?;
                 let look = codec::decode::<ActorLook>(&reply.output).map_err(|_| missing(*id))?;
                 let namespace: Arc<str> = look.view.info.namespace.into();
                 self.namespaces.insert(*id, namespace.clone());
@@ -219,13 +219,9 @@ impl Backend for NodeBackend {
             self.check_namespace(&call).await?;
             // `Poll` needs no deduplication because it has no effect, and it may wait for long.
             let request = matches!(call.op, CallOp::Poll { .. }).then(|| (RequestId::default(), 0));
-            let routed = RoutedCall {
-                request,
-                ..routed(call)
-            };
             tokio::select! {
                 biased;
-                answer = self.router.call(routed) => answer.map_err(|error| self.explained(error)),
+                answer = self.router.call(RoutedCall { request, ..routed(call) }) => answer.map_err(|error| self.explained(error)),
                 reason = self.given_up() => Err(CallError::Perhaps { reason }),
             }
         })

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use clinch_client::Router;
 use clinch_shard::ReplyTo;
 use clinch_storage::{GroupId, Storage};
@@ -18,7 +19,6 @@ use clinch_types::{
     ActorError, CallError, CallOp, CallRequest, Epoch, Homing, HomingSlot, Incarnation, ListRequest, NodeId,
     ShardId, Target, code, codec, group, kind,
 };
-use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use crate::control::Control;
@@ -43,13 +43,14 @@ pub(crate) struct Dispatcher {
     incarnation: AtomicU64,
     leaving: Arc<Leaving>,
     here: Here,
-    parts: RwLock<Parts>,
-    shards: RwLock<BTreeMap<ShardId, ShardHandle>>,
+    /// Requests read them without a lock.
+    parts: ArcSwap<Parts>,
 }
 
 /// The parts that handle requests.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Parts {
+    handles: BTreeMap<ShardId, ShardHandle>,
     raft: Option<RaftDispatcher>,
     control: Option<Control>,
     router: Option<Router>,
@@ -75,11 +76,10 @@ impl Dispatcher {
             incarnation: AtomicU64::new(incarnation.unwrap_or_default().0),
             leaving: Arc::default(),
             here,
-            parts: RwLock::new(Parts {
+            parts: ArcSwap::from_pointee(Parts {
                 storage: Some(storage),
                 ..Parts::default()
             }),
-            shards: RwLock::new(BTreeMap::new()),
         })
     }
 
@@ -107,37 +107,45 @@ impl Dispatcher {
         Incarnation(self.incarnation.load(Ordering::Relaxed))
     }
 
+    /// Replaces the parts. `change` runs again if another change came first.
+    fn change(&self, change: impl Fn(&mut Parts)) {
+        self.parts.rcu(|old| {
+            let mut new = Parts::clone(old);
+            change(&mut new);
+            new
+        });
+    }
+
     pub(crate) fn put_copies(&self, shards: &Arc<Shards>) {
-        self.parts.write().shards = Some(Arc::downgrade(shards));
+        self.change(|parts| parts.shards = Some(Arc::downgrade(shards)));
     }
 
     pub(crate) fn put_raft(&self, raft: RaftDispatcher) {
-        self.parts.write().raft = Some(raft);
+        self.change(|parts| parts.raft = Some(raft.clone()));
     }
 
     pub(crate) fn put_control(&self, control: Control) {
-        self.parts.write().control = Some(control);
+        self.change(|parts| parts.control = Some(control.clone()));
     }
 
     pub(crate) fn put_router(&self, router: Router) {
-        self.parts.write().router = Some(router);
+        self.change(|parts| parts.router = Some(router.clone()));
     }
 
     /// Removes all parts. From then on calls are refused, and the store can be closed.
     pub(crate) fn close(&self) {
-        *self.parts.write() = Parts {
+        self.parts.store(Arc::new(Parts {
             is_closed: true,
             ..Parts::default()
-        };
-        self.shards.write().clear();
+        }));
     }
 
     pub(crate) fn put_shard(&self, shard: ShardHandle) {
-        self.shards.write().insert(shard.id, shard);
+        self.change(|parts| drop(parts.handles.insert(shard.id, shard.clone())));
     }
 
     pub(crate) fn remove_shard(&self, shard: ShardId) {
-        self.shards.write().remove(&shard);
+        self.change(|parts| drop(parts.handles.remove(&shard)));
     }
 
     /// Puts those actors of this node to sleep that have work to do before it stops.
@@ -147,20 +155,17 @@ impl Dispatcher {
     }
 
     pub(crate) fn shards(&self) -> Vec<ShardHandle> {
-        self.shards.read().values().cloned().collect()
+        self.parts.load().handles.values().cloned().collect()
     }
 
     pub(crate) fn shard(&self, id: ShardId) -> Option<ShardHandle> {
-        self.shards.read().get(&id).cloned()
+        self.parts.load().handles.get(&id).cloned()
     }
 
     /// Passes a call to the task of its shard, if this node has a replica of the shard.
     pub(crate) fn route(&self, request: Box<CallRequest>, deadline: Instant, reply: ReplyTo, way: Way) {
-        let (maps, is_closed) = {
-            let parts = self.parts.read();
-            (parts.router.as_ref().map(Router::maps), parts.is_closed)
-        };
-        if is_closed {
+        let parts = self.parts.load();
+        if parts.is_closed {
             // This error is not retried: the handle of the caller belongs to the stopped node, and cannot reach another
             // one.
             let message = "the node of this handle has stopped";
@@ -172,15 +177,10 @@ impl Dispatcher {
                 .tasks
                 .spawn_until_stop(homes::carry(router, request, deadline, reply));
         }
-        let found = maps.and_then(|(map, homes)| {
-            let shard = if way == Way::Aimed || request.homing.0.is_some() {
-                homes.shard_in(&map, self.here.region, request.target.slot())
-            } else {
-                homes.shard_of(&map, &request.target)
-            };
-            shard.map(|shard| (map, shard))
-        });
-        let Some((map, shard)) = found else {
+        let region = (way == Way::Aimed || request.homing.0.is_some()).then_some(self.here.region);
+        let router = parts.router.as_ref();
+        let shard = router.and_then(|router| router.shard_in(&request.target, region));
+        let Some((router, shard)) = router.zip(shard) else {
             let reason = "this node is not part of a formed cluster yet".into();
             return reply.send(Err(CallError::Unavailable {
                 shard: ShardId(0),
@@ -194,9 +194,10 @@ impl Dispatcher {
             let settled = homes::settle(me, control, self.here.clone(), request, deadline, reply);
             return self.tasks.spawn_until_stop(settled);
         }
-        if let Some(handle) = self.shard(shard) {
+        if let Some(handle) = parts.handles.get(&shard) {
             return handle.call(request, deadline, reply);
         }
+        let map = router.routes();
         let known = map.shards.get(&shard);
         let owner = known.and_then(|s| s.owner).filter(|o| *o != self.node);
         let epoch = known.map_or(Epoch(0), |s| s.epoch);
@@ -209,7 +210,7 @@ impl Dispatcher {
     }
 
     fn control(&self) -> Option<Control> {
-        self.parts.read().control.clone()
+        self.parts.load().control.clone()
     }
 
     /// The router that carries a request to the region of its actor, if its sender does not know regions.
@@ -217,7 +218,7 @@ impl Dispatcher {
         if way != Way::Plain || !self.here.may_have_regions() {
             return None;
         }
-        let router = self.parts.read().router.clone()?;
+        let router = self.parts.load().router.clone()?;
         let (_, homes) = router.maps();
         // An actor that was created here may have moved.
         let is_near = matches!(&request.target, Target::Key { namespace, .. }
@@ -269,49 +270,49 @@ impl Handler for Dispatcher {
             kind::AIMED => self.call_from_network(inbound, Way::Aimed),
             kind::LIST => self.list_from_network(inbound, ListTo::Plain),
             kind::VIEWS => self.list_from_network(inbound, ListTo::Remote),
-            kind::ROUTES => match self.parts.read().router.as_ref().map(Router::routes) {
+            kind::ROUTES => match self.parts.load().router.as_ref().map(Router::routes) {
                 Some(routes) => respond(inbound, &*routes),
                 None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
             },
-            kind::REGIONS => match self.parts.read().router.as_ref().map(Router::maps) {
+            kind::REGIONS => match self.parts.load().router.as_ref().map(Router::maps) {
                 Some((routes, homes)) => respond(inbound, &(&*routes, &*homes)),
                 None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
             },
-            kind::COPIES => match self.parts.read().router.as_ref().map(Router::maps) {
+            kind::COPIES => match self.parts.load().router.as_ref().map(Router::maps) {
                 Some((_, homes)) => respond(inbound, &homes.copies.to),
                 None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
             },
             kinds::COPY | kinds::COPY_AGES | kinds::LOST | kinds::DISCARD => {
-                let shards = self.parts.read().shards.as_ref().and_then(Weak::upgrade);
+                let shards = self.parts.load().shards.as_ref().and_then(Weak::upgrade);
                 match shards {
                     Some(shards) => shards.answer_about_copies(inbound),
                     None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
                 }
             }
             kinds::CAN_REGIONS | kinds::CAN_COPIES | kinds::CAN_COPY_BOTH_WAYS => {
-                match self.parts.read().storage.clone() {
+                match self.parts.load().storage.clone() {
                     Some(storage) => self.tasks.spawn_until_stop(homes::promise(storage, inbound)),
                     None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
                 }
             }
             kinds::STATUS => respond(inbound, &Incarnation(self.incarnation.load(Ordering::Relaxed))),
-            kinds::SILENT => match self.parts.read().raft.as_ref() {
+            kinds::SILENT => match self.parts.load().raft.as_ref() {
                 Some(raft) => respond(inbound, &raft.silent(self.here.node, self.here.heartbeat)),
                 None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
             },
-            kinds::RETURNING => match self.parts.read().raft.as_ref() {
+            kinds::RETURNING => match self.parts.load().raft.as_ref() {
                 Some(raft) => respond(inbound, &raft.doubts().is_returning()),
                 None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
             },
             kinds::LEAVING => self.leaving.request(inbound),
             kinds::CAN_GROW | kinds::CAN_SPLIT => respond(inbound, &()),
             kinds::JOIN | kinds::COMMAND | kinds::LOAD | kinds::SIZES => {
-                match self.parts.read().control.as_ref() {
+                match self.parts.load().control.as_ref() {
                     Some(control) => control.request(inbound),
                     None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
                 }
             }
-            other if RaftDispatcher::handles(other) => match self.parts.read().raft.as_ref() {
+            other if RaftDispatcher::handles(other) => match self.parts.load().raft.as_ref() {
                 Some(raft) => raft.request(inbound),
                 None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
             },
@@ -340,7 +341,7 @@ impl Handler for Dispatcher {
     }
 
     fn stream(&self, inbound: InboundStream) {
-        match (inbound.kind, self.parts.read().raft.as_ref(), &inbound.from) {
+        match (inbound.kind, self.parts.load().raft.as_ref(), &inbound.from) {
             (kinds::SNAPSHOT, Some(raft), PeerId::Node(_)) => raft.stream(inbound),
             // Dropping the stream stops its sender.
             (kind, _, from) => {

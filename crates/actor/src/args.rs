@@ -25,11 +25,11 @@ impl Args {
     /// # Errors
     /// `actor.invalid_request` when the bytes are not a CBOR array.
     pub fn parse(what: &'static str, bytes: &[u8]) -> Result<Self, Error> {
-        let values = match if bytes.is_empty() {
-            Ok(Value::Null)
-        } else {
-            cbor::value(bytes)
-        } {
+        let array = match bytes {
+            [] | [0x80] => Ok(Value::Null),
+            bytes => cbor::value(bytes),
+        };
+        let values = match array {
             Ok(Value::Array(values)) => values,
             Ok(Value::Null) => Vec::new(),
             Ok(_) => {
@@ -123,7 +123,12 @@ impl ArgsWriter {
         let bytes = bytes.map(|len| {
             let [_, _, high, low] = len.to_be_bytes();
             match len {
-                0..=23 => vec![0x80 | low],
+                0 => vec![0x80],
+                1..=23 => {
+                    let mut bytes = Vec::with_capacity(32);
+                    bytes.push(0x80 | low);
+                    bytes
+                }
                 24..=0xff => vec![0x98, low],
                 0x100..=0xffff => vec![0x99, high, low],
                 _ => [&[0x9a][..], &len.to_be_bytes()].concat(),

@@ -12,13 +12,18 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::request::Prepared;
 use crate::router::{RoutedCall, Router, RouterConfig};
 
 /// A view of a cluster for applications: handles to actors. Cheap to clone.
 ///
 /// A node provides its own. Outside the cluster, [`Client::cluster`] returns one.
 #[derive(Clone)]
-pub struct Cluster {
+pub struct Cluster(Arc<View>);
+
+/// What a cluster shares with its handles.
+#[derive(Clone)]
+struct View {
     router: Router,
     namespace: Arc<str>,
     /// Closes the client's connections when the last user of them is dropped. `None` in a node, which closes its own.
@@ -28,11 +33,11 @@ pub struct Cluster {
 impl Cluster {
     /// A view of the cluster in one namespace.
     pub fn new(router: Router, namespace: &str) -> Self {
-        Self {
+        Self(Arc::new(View {
             router,
             namespace: namespace.into(),
             _alive: None,
-        }
+        }))
     }
 
     /// A handle to the actor with this key; the first call creates it if it does not exist.
@@ -47,36 +52,58 @@ impl Cluster {
 
     /// A handle to an actor by its id.
     pub fn get_by_id<A: Actor>(&self, id: ActorId) -> A::Handle {
-        A::Handle::from(RawHandle::new(Arc::new(self.clone()), Target::Id(id)))
+        A::Handle::from(RawHandle::new(self.0.clone(), Target::Id(id)))
     }
 
     /// As [`Cluster::get`], for a type of which only the name is known.
     pub fn raw(&self, name: &str, key: impl IntoKey) -> RawHandle {
-        RawHandle::by_key(Arc::new(self.clone()), &self.namespace, name, key)
+        RawHandle::by_key(self.0.clone(), &self.0.namespace, name, key)
     }
 
     /// The same cluster in another namespace.
     pub fn in_namespace(&self, namespace: &str) -> Self {
-        Self {
+        Self(Arc::new(View {
             namespace: namespace.into(),
-            ..self.clone()
-        }
+            ..View::clone(&self.0)
+        }))
     }
 
     /// The router that carries the calls.
     pub fn router(&self) -> &Router {
-        &self.router
+        &self.0.router
     }
 }
 
 impl Caller for Cluster {
     fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>> {
+        self.0.call(call)
+    }
+
+    fn exchange(
+        &self,
+        call: OutgoingCall,
+        body: Option<Body>,
+    ) -> BoxFuture<'static, Result<Answered, Error>> {
+        self.0.exchange(call, body)
+    }
+
+    fn draw_conn(&self) -> Option<ConnId> {
+        self.0.draw_conn()
+    }
+
+    fn region(&self, name: &str) -> Result<Option<RegionId>, Error> {
+        self.0.region(name)
+    }
+}
+
+impl Caller for View {
+    fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>> {
         // A poll for events has no effect to deduplicate, and may wait for long, so it uses no sequence number.
         let poll = matches!(call.op, CallOp::Poll { .. }).then(|| (RequestId::default(), 0));
         let mut call = routed(call);
         call.request = call.request.or(poll);
-        let router = self.router.clone();
-        Box::pin(async move { router.call(call).await.map_err(Error::from) })
+        let (router, mut call) = (self.router.clone(), Prepared::from(call));
+        Box::pin(async move { router.call_prepared(&mut call).await.map_err(Error::from) })
     }
 
     fn exchange(
@@ -267,10 +294,11 @@ impl Client {
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
         }
-        let cluster = Cluster {
+        let cluster = Cluster(Arc::new(View {
+            router,
+            namespace: config.namespace.into(),
             _alive: Some(Arc::new(stop.drop_guard())),
-            ..Cluster::new(router, &config.namespace)
-        };
+        }));
         Ok(Self { cluster })
     }
 

@@ -60,7 +60,12 @@ impl Router {
     /// Whether a node of another region has no connection.
     pub(crate) fn is_cut_off(&self, node: NodeId) -> bool {
         let transport = &self.inner.transport;
-        transport.is_far(node) && !transport.is_up(node)
+        let is_here = self
+            .inner
+            .local
+            .as_ref()
+            .is_some_and(|local| local.node() == node);
+        !is_here && transport.is_far(node) && !transport.is_up(node)
     }
 
     /// Whether no replica in another region is connected that may have the actor.

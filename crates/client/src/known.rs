@@ -1,52 +1,70 @@
 //! What a router knows of the cluster: the routes, the owners of shards, and nodes that do not respond.
 //!
 //! Invariant: all of it are hints. A wrong one costs an attempt, and answers correct it.
+//! Calls read one snapshot without a lock. A change replaces the snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use clinch_types::{Homes, NodeId, RegionId, RouteMap, ShardId, Target};
-use parking_lot::RwLock;
 use tokio::time::Instant;
 
 pub(crate) struct KnownOwners {
-    maps: RwLock<(Arc<RouteMap>, Arc<Homes>)>,
-    /// Whether the maps have several regions. Each call asks, and should not need a lock for it.
-    has_regions: AtomicBool,
-    /// Owners known from answers. More recent than the hints of the route map.
-    owners: RwLock<BTreeMap<ShardId, NodeId>>,
-    /// Nodes that did not respond, with the time until which they are avoided.
-    suspects: RwLock<BTreeMap<NodeId, Instant>>,
-    /// Shards in other regions none of whose replicas answers, with the first call that has noticed it.
-    unheard: RwLock<BTreeMap<ShardId, Instant>>,
+    now: ArcSwap<Snapshot>,
     suspect_for: Duration,
+}
+
+#[derive(Clone, Default)]
+struct Snapshot {
+    routes: Arc<RouteMap>,
+    homes: Arc<Homes>,
+    /// Owners known from answers. More recent than the hints of the route map.
+    owners: BTreeMap<ShardId, NodeId>,
+    /// Nodes that did not respond, with the time until which they are avoided.
+    suspects: BTreeMap<NodeId, Instant>,
+    /// Shards in other regions none of whose replicas answers, with the first call that has noticed it.
+    unheard: BTreeMap<ShardId, Instant>,
+}
+
+impl Snapshot {
+    fn is_suspect(&self, node: NodeId) -> bool {
+        self.suspects
+            .get(&node)
+            .is_some_and(|until| Instant::now() < *until)
+    }
 }
 
 impl KnownOwners {
     pub(crate) fn new(suspect_for: Duration) -> Self {
         Self {
-            maps: RwLock::default(),
-            has_regions: AtomicBool::new(false),
-            owners: RwLock::default(),
-            suspects: RwLock::default(),
-            unheard: RwLock::default(),
+            now: ArcSwap::default(),
             suspect_for,
         }
     }
 
+    /// Replaces the snapshot. `change` runs again if another change came first.
+    fn change(&self, change: impl Fn(&mut Snapshot)) {
+        self.now.rcu(|old| {
+            let mut new = Snapshot::clone(old);
+            change(&mut new);
+            new
+        });
+    }
+
     pub(crate) fn routes(&self) -> Arc<RouteMap> {
-        self.maps.read().0.clone()
+        self.now.load().routes.clone()
     }
 
     /// The routes, and where actors live.
     pub(crate) fn maps(&self) -> (Arc<RouteMap>, Arc<Homes>) {
-        self.maps.read().clone()
+        let now = self.now.load();
+        (now.routes.clone(), now.homes.clone())
     }
 
     pub(crate) fn owner(&self, shard: ShardId) -> Option<NodeId> {
-        self.owners.read().get(&shard).copied()
+        self.now.load().owners.get(&shard).copied()
     }
 
     pub(crate) fn shard_of(&self, target: &Target) -> Option<ShardId> {
@@ -55,73 +73,69 @@ impl KnownOwners {
 
     /// The shard of an actor in a region. Without one, in the only region that can have it.
     pub(crate) fn shard_in(&self, target: &Target, region: Option<RegionId>) -> Option<ShardId> {
-        let maps = self.maps.read();
+        let now = self.now.load();
         match region {
-            Some(region) => maps.1.shard_in(&maps.0, region, target.slot()),
-            None => maps.1.shard_of(&maps.0, target),
+            Some(region) => now.homes.shard_in(&now.routes, region, target.slot()),
+            None => now.homes.shard_of(&now.routes, target),
         }
     }
 
     /// Where actors live, in a cluster with several regions.
     pub(crate) fn several_homes(&self) -> Option<Arc<Homes>> {
-        if !self.has_regions.load(Ordering::Acquire) {
-            return None;
-        }
-        Some(self.maps.read().1.clone()).filter(|homes| homes.are_several())
+        let now = self.now.load();
+        now.homes.are_several().then(|| now.homes.clone())
     }
 
     /// Takes over a route map, unless a newer one is known.
     pub(crate) fn replace(&self, map: RouteMap, homes: Homes) {
-        let mut owners = self.owners.write();
-        for (&shard, route) in &map.shards {
-            if let Some(owner) = route.owner {
-                owners.insert(shard, owner);
+        let (map, homes) = (Arc::new(map), Arc::new(homes));
+        self.change(|new| {
+            let shards = map.shards.iter();
+            new.owners
+                .extend(shards.filter_map(|(shard, route)| Some((*shard, route.owner?))));
+            if map.version >= new.routes.version {
+                (new.routes, new.homes) = (map.clone(), homes.clone());
             }
-        }
-        let mut maps = self.maps.write();
-        if map.version >= maps.0.version {
-            self.has_regions.store(homes.are_several(), Ordering::Release);
-            *maps = (Arc::new(map), Arc::new(homes));
-        }
+        });
     }
 
     pub(crate) fn suspect(&self, node: NodeId) {
         tracing::debug!(%node, "the node does not respond; avoiding it for a while");
-        self.suspects
-            .write()
-            .insert(node, Instant::now() + self.suspect_for);
+        self.change(|new| {
+            new.suspects.insert(node, Instant::now() + self.suspect_for);
+        });
     }
 
     pub(crate) fn is_suspect(&self, node: NodeId) -> bool {
-        self.suspects
-            .read()
-            .get(&node)
-            .is_some_and(|until| Instant::now() < *until)
+        self.now.load().is_suspect(node)
     }
 
     /// How long no replica of a shard in another region has answered.
     pub(crate) fn unheard_for(&self, shard: ShardId) -> Duration {
-        let known = self.unheard.read().get(&shard).copied();
-        let since = known.unwrap_or_else(|| *self.unheard.write().entry(shard).or_insert_with(Instant::now));
-        since.elapsed()
+        if let Some(since) = self.now.load().unheard.get(&shard) {
+            return since.elapsed();
+        }
+        self.change(|new| {
+            new.unheard.entry(shard).or_insert_with(Instant::now);
+        });
+        Duration::ZERO
     }
 
     /// A replica of the shard has answered.
     pub(crate) fn heard(&self, shard: ShardId) {
-        if self.unheard.read().contains_key(&shard) {
-            self.unheard.write().remove(&shard);
+        if self.now.load().unheard.contains_key(&shard) {
+            self.change(|new| {
+                new.unheard.remove(&shard);
+            });
         }
     }
 
     pub(crate) fn learn(&self, shard: ShardId, owner: Option<NodeId>) {
-        // Read first: normally nothing has changed, and a write lock would block all callers.
-        if self.owner(shard) == owner {
-            return;
-        }
-        let mut owners = self.owners.write();
-        match owner {
-            Some(node) => drop(owners.insert(shard, node)),
-            None => drop(owners.remove(&shard)),
+        if self.owner(shard) != owner {
+            self.change(|new| match owner {
+                Some(node) => drop(new.owners.insert(shard, node)),
+                None => drop(new.owners.remove(&shard)),
+            });
         }
     }
 
@@ -135,13 +149,13 @@ impl KnownOwners {
         here: Option<NodeId>,
         is_up: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        if let Some(owner) = self.owner(shard)
-            && !self.is_suspect(owner)
+        let now = self.now.load();
+        if let Some(&owner) = now.owners.get(&shard)
+            && !now.is_suspect(owner)
         {
             return Some(owner);
         }
-        let routes = self.routes();
-        let replicas = &routes.shards.get(&shard)?.replicas;
+        let replicas = &now.routes.shards.get(&shard)?.replicas;
         // A gateway asks its own replica first, which knows the owner without a network round trip.
         let local = here.filter(|node| tried == 0 && replicas.contains(node));
         if local.is_some() {
@@ -150,7 +164,7 @@ impl KnownOwners {
         let mut living: Vec<NodeId> = replicas
             .iter()
             .copied()
-            .filter(|node| !self.is_suspect(*node))
+            .filter(|node| !now.is_suspect(*node))
             .collect();
         living.sort_by_key(|node| !is_up(*node));
         let from = if living.is_empty() { replicas } else { &living };

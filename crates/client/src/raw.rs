@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::exchange::{Offer, Wire};
 use crate::failure::Failure;
-use crate::request::{To, encode_for, is_aimed};
+use crate::request::{Prepared, To, encode_for, is_aimed};
 use crate::router::{RoutedCall, Router};
 
 impl Router {
@@ -24,10 +24,10 @@ impl Router {
     /// As [`Router::call`]. A request that cannot be retried fails with [`CallError::Failed`] and the error that
     /// applications see.
     pub async fn exchange(&self, call: RoutedCall, body: Option<Body>) -> Result<Answered, CallError> {
-        let deadline = Instant::now() + call.timeout.unwrap_or(self.inner.config.call_timeout);
-        let is_patient = call.is_patient;
-        let (request, _ticket) = self.request_of(call);
-        self.send_exchange(request, body, deadline, is_patient).await
+        let mut call = Prepared::from(call);
+        let (deadline, _ticket) = self.begin(&mut call);
+        self.send_exchange(call.request, body, deadline, call.is_patient)
+            .await
     }
 
     /// As [`Router::exchange`], for a request that has an id.

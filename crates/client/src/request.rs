@@ -1,9 +1,55 @@
 //! A request of the router: where it goes, its id, and its bytes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use clinch_types::{CallRequest, RegionId, RequestId, SessionId, ShardId, Target, codec, hash_128};
+use clinch_types::{
+    CallRequest, HomingSlot, RegionId, RequestId, SessionId, ShardId, Target, codec, hash_128, planted,
+};
 
 use crate::known::KnownOwners;
+use crate::router::RoutedCall;
+
+/// A call that has not begun.
+pub(crate) struct Prepared {
+    pub(crate) request: CallRequest,
+    /// Whether the request gets the next number of a session.
+    pub(crate) needs_id: bool,
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) is_patient: bool,
+}
+
+impl From<RoutedCall> for Prepared {
+    fn from(call: RoutedCall) -> Self {
+        // An open sequence number blocks the cleanup of all later deduplication records. Calls with an idempotency key
+        // or their own request id may wait for long, so they take no sequence number.
+        let key = call
+            .idempotency_key
+            .as_deref()
+            .filter(|_| !planted!("key-ignored"));
+        let own = call.request.or_else(|| Some((idempotent(&call.target, key?), 0)));
+        let (request, acked_below) = own.unwrap_or_default();
+        Self {
+            request: CallRequest {
+                request,
+                acked_below,
+                long_dedup: call.idempotency_key.is_some() || call.request.is_some(),
+                target: call.target,
+                op: call.op,
+                if_active: call.if_active,
+                consistency: call.consistency,
+                chain: call.chain,
+                params: call.params.map(Vec::from),
+                trace: call.trace,
+                door: call.door,
+                homing: HomingSlot::default(),
+            },
+            needs_id: own.is_none(),
+            timeout: call.timeout,
+            is_patient: call.is_patient,
+        }
+    }
+}
 
 /// Where a request goes.
 #[derive(Clone, Copy)]
@@ -54,7 +100,7 @@ pub(crate) fn encode<T: codec::Encode>(value: &T) -> Bytes {
 }
 
 /// The request id for a user's idempotency key. The same actor and key give the same id in every process.
-pub(crate) fn idempotent(target: &Target, key: &str) -> RequestId {
+fn idempotent(target: &Target, key: &str) -> RequestId {
     let actor = match target {
         Target::Id(id) => id.to_string(),
         Target::Key {

@@ -13,9 +13,9 @@ pub use clinch_actor::BoxFuture;
 use clinch_actor::{Answered, Body};
 use clinch_transport::{Class, Transport};
 use clinch_types::{
-    CallError, CallOp, CallReply, CallRequest, ConnId, Consistency, Door, HomingSlot, ListReply, ListRequest,
-    NodeId, Reaction, RegionId, RequestId, RouteMap, SessionId, ShardId, Target, ViewReply, codec, hash_128,
-    kind, planted,
+    CallError, CallOp, CallReply, CallRequest, ConnId, Consistency, Door, ListReply, ListRequest, NodeId,
+    Reaction, RegionId, RequestId, RouteMap, SessionId, ShardId, Target, ViewReply, codec, hash_128, kind,
+    planted,
 };
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -27,7 +27,7 @@ use crate::homes::KnownHomes;
 use crate::known::KnownOwners;
 use crate::lanes::{Lanes, Place, Waited};
 use crate::metric_names::CALL_RETRIES;
-use crate::request::{To, encode, encode_for, idempotent, is_aimed};
+use crate::request::{Prepared, To, encode, encode_for, is_aimed};
 use crate::session::{Session, Ticket};
 
 /// The shards of this process, when the router runs inside a node. Calls to them do not use the network.
@@ -225,12 +225,15 @@ impl Router {
     /// # Errors
     /// [`CallError::Perhaps`] when the timeout passed after an attempt that may have been executed. Otherwise the
     /// definite answer, or the reason why the last attempt failed.
-    pub async fn call(&self, call: RoutedCall) -> Result<CallReply, CallError> {
-        let deadline = Instant::now() + call.timeout.unwrap_or(self.inner.config.call_timeout);
-        // The ticket must live until the answer is there.
-        let is_patient = call.is_patient;
-        let (request, _ticket) = self.request_of(call);
-        self.send(request, deadline, is_patient).await
+    pub fn call(&self, call: RoutedCall) -> impl Future<Output = Result<CallReply, CallError>> {
+        let mut call = Prepared::from(call);
+        async move { self.call_prepared(&mut call).await }
+    }
+
+    /// As [`Router::call`]. The request is borrowed, so that the futures of a call hold only one copy of it.
+    pub(crate) async fn call_prepared(&self, call: &mut Prepared) -> Result<CallReply, CallError> {
+        let (deadline, _ticket) = self.begin(call);
+        self.deliver(&mut call.request, deadline, call.is_patient).await
     }
 
     /// As [`Router::call`], for a request that has an id: a node carries it for a client of an earlier release.
@@ -243,15 +246,24 @@ impl Router {
         deadline: Instant,
         is_patient: bool,
     ) -> Result<CallReply, CallError> {
+        self.deliver(&mut request, deadline, is_patient).await
+    }
+
+    async fn deliver(
+        &self,
+        request: &mut CallRequest,
+        deadline: Instant,
+        is_patient: bool,
+    ) -> Result<CallReply, CallError> {
         request.check()?;
         self.keep_fresh();
         let conn = request.door.as_ref().and_then(|door| door.conn);
         let mut place = conn.map(|conn| self.inner.lanes.enter(conn));
         let patience = (deadline, is_patient);
         let shard = self.shard_of(&request.target, deadline).await?;
-        let Some(mut search) = self.search(&mut request)? else {
+        let Some(mut search) = self.search(request)? else {
             let reply = self
-                .send_to(To::actor(shard, &request), &request, patience, &mut place)
+                .send_to(To::actor(shard, request), request, patience, &mut place)
                 .await?;
             if shard.is_in_first_region() && !reply.meta.shard.is_in_first_region() {
                 // A node has carried the call to another region. The next one goes there at once.
@@ -262,10 +274,10 @@ impl Router {
         // Boxed because it is rare: otherwise the future of every call would reserve space for it.
         Box::pin(async {
             loop {
-                let to = self.stop_of(&search, shard, &request);
+                let to = self.stop_of(&search, shard, request);
                 let patience = (deadline, is_patient && !search.is_guess);
-                let called = self.send_to(to, &request, patience, &mut place).await;
-                if let Some(result) = self.follow(&mut search, &mut request, called, deadline).await {
+                let called = self.send_to(to, request, patience, &mut place).await;
+                if let Some(result) = self.follow(&mut search, request, called, deadline).await {
                     return result;
                 }
             }
@@ -274,22 +286,22 @@ impl Router {
     }
 
     /// Sends a call to the owner of a shard.
-    async fn send_to(
+    fn send_to(
         &self,
         to: To<'_>,
         request: &CallRequest,
         (deadline, is_patient): (Instant, bool),
         place: &mut Option<Place<'_>>,
-    ) -> Result<CallReply, CallError> {
+    ) -> impl Future<Output = Result<CallReply, CallError>> {
         // Encoded once: every remote attempt sends the same bytes.
         let mut encoded: Option<(u8, Bytes)> = None;
-        let called = self.route(to, (deadline, is_patient), place, |node, shard| {
+        self.route(to, (deadline, is_patient), place, move |node, shard| {
             let kind = match is_aimed(request, shard) {
                 true => kind::AIMED,
                 false if request.op.is_look() => kind::LOOK,
                 false => kind::CALL,
             };
-            let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
+            let local = self.inner.local.as_ref().filter(|l| l.node() == node);
             let body = match (&local, &encoded) {
                 (Some(_), _) => Bytes::new(),
                 (None, Some((known, body))) if *known == kind => body.clone(),
@@ -302,57 +314,32 @@ impl Router {
             } else {
                 body
             };
-            let far_poll = match local {
-                Some(_) => None,
-                None => self.far_poll(node, request),
-            };
-            let request = local.is_some().then(|| request.clone());
             async move {
-                if let (Some(local), Some(request)) = (local, request) {
-                    return local.call(request, deadline).await.map_err(Failure::from);
+                if let Some(local) = local {
+                    return local.call(request.clone(), deadline).await.map_err(Failure::from);
                 }
-                if let Some(poll) = far_poll
+                if let Some(poll) = self.far_poll(node, request)
                     && let Some(answer) = Box::pin(self.poll_feed(node, poll, deadline)).await
                 {
                     return answer;
                 }
                 self.remote(node, kind, body, deadline).await
             }
-        });
-        called.await
+        })
     }
 
-    /// Builds the request to send. The ticket must be held until the answer is there.
-    pub(crate) fn request_of(&self, call: RoutedCall) -> (CallRequest, Option<Ticket<'_>>) {
-        let long_dedup = call.idempotency_key.is_some() || call.request.is_some();
-        // An open sequence number blocks the cleanup of all later deduplication records. Calls with an idempotency key
-        // or their own request id may wait for long, so they take no sequence number.
-        let is_named = call.idempotency_key.is_some() && !planted!("key-ignored");
-        let unnamed = call.request.is_none() && !is_named;
-        let ticket = unnamed.then(|| match self.is_far(&call.target) {
-            true => self.inner.far.open(),
-            false => self.inner.session.open(),
+    /// Gives a call its request id, and returns its deadline. The ticket must be held until the answer is there.
+    pub(crate) fn begin(&self, call: &mut Prepared) -> (Instant, Option<Ticket<'_>>) {
+        let deadline = Instant::now() + call.timeout.unwrap_or(self.inner.config.call_timeout);
+        let ticket = call.needs_id.then(|| {
+            let (ticket, floor) = match self.is_far(&call.request.target) {
+                true => self.inner.far.open(),
+                false => self.inner.session.open(),
+            };
+            (call.request.request, call.request.acked_below) = (ticket.request(), floor);
+            ticket
         });
-        let drawn = ticket.as_ref().map(|(ticket, floor)| (ticket.request(), *floor));
-        let (request, acked_below) = call.request.or(drawn).unwrap_or_else(|| {
-            let key = call.idempotency_key.as_deref().unwrap_or_default();
-            (idempotent(&call.target, key), 0)
-        });
-        let request = CallRequest {
-            request,
-            acked_below,
-            long_dedup,
-            target: call.target,
-            op: call.op,
-            if_active: call.if_active,
-            consistency: call.consistency,
-            chain: call.chain,
-            params: call.params.map(Vec::from),
-            trace: call.trace,
-            door: call.door,
-            homing: HomingSlot::default(),
-        };
-        (request, ticket.map(|(ticket, _)| ticket))
+        (deadline, ticket)
     }
 
     /// Lists the actors of one shard. An owner of an earlier release only reports whether each actor is awake.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_transport::{Class, PeerId, RefusalCode, TransportError};
-use clinch_types::{CallError, Homes, NodeId, RouteMap, ShardId, Target, codec, kind};
+use clinch_types::{CallError, Homes, NodeId, RegionId, RouteMap, ShardId, Target, codec, kind};
 use tokio::time::Instant;
 
 use crate::failure::{Failure, NOT_SENT};
@@ -47,6 +47,12 @@ impl Router {
     /// The current routes, and where actors live.
     pub fn maps(&self) -> (Arc<RouteMap>, Arc<Homes>) {
         self.inner.known.maps()
+    }
+
+    /// The shard of an actor in a region. Without a region, the shard that has the actor, or knows where its key belongs. `None`
+    /// while the routes have no such shard.
+    pub fn shard_in(&self, target: &Target, region: Option<RegionId>) -> Option<ShardId> {
+        self.inner.known.shard_in(target, region)
     }
 
     /// The shard of an actor, or the one that knows where its key belongs.

@@ -3,7 +3,8 @@
 //! Invariant: a sequence number is settled only when its caller has the answer or has given up for good. Owners delete
 //! the deduplication records below the lowest open number.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use clinch_types::{RequestId, SessionId};
 use parking_lot::Mutex;
@@ -18,7 +19,8 @@ pub struct Session {
 #[derive(Debug)]
 struct Numbers {
     next: u64,
-    open: BTreeSet<u64>,
+    /// The open numbers, as bits of words of 64 numbers. No word is zero.
+    open: BTreeMap<u64, u64>,
 }
 
 /// A request id in use. Dropping the ticket settles its number.
@@ -35,7 +37,7 @@ impl Session {
             id,
             numbers: Mutex::new(Numbers {
                 next: 1,
-                open: BTreeSet::new(),
+                open: BTreeMap::new(),
             }),
         }
     }
@@ -45,8 +47,9 @@ impl Session {
         let mut numbers = self.numbers.lock();
         let seq = numbers.next;
         numbers.next += 1;
-        numbers.open.insert(seq);
-        let acked_below = numbers.open.first().copied().unwrap_or(seq);
+        *numbers.open.entry(seq / 64).or_default() |= 1 << (seq % 64);
+        let first = numbers.open.first_key_value();
+        let acked_below = first.map_or(seq, |(word, bits)| word * 64 + u64::from(bits.trailing_zeros()));
         (Ticket { session: self, seq }, acked_below)
     }
 }
@@ -62,7 +65,12 @@ impl Ticket<'_> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        self.session.numbers.lock().open.remove(&self.seq);
+        if let Entry::Occupied(mut word) = self.session.numbers.lock().open.entry(self.seq / 64) {
+            *word.get_mut() &= !(1 << (self.seq % 64));
+            if *word.get() == 0 {
+                word.remove();
+            }
+        }
     }
 }
 
@@ -83,5 +91,16 @@ mod tests {
         drop(first);
         let (_fourth, floor) = session.open();
         assert_eq!(floor, 3);
+    }
+
+    #[test]
+    fn the_floor_is_the_lowest_open_number_in_any_order_of_answers() {
+        let session = Session::new(SessionId(7));
+        let mut open: Vec<_> = (0..300).map(|_| session.open().0).collect();
+        for step in 0..300 {
+            assert_eq!(session.open().1, open[0].seq);
+            open.remove(step * 37 % open.len());
+        }
+        assert!(session.numbers.lock().open.is_empty());
     }
 }

@@ -276,7 +276,10 @@ pub(crate) fn visible(headers: &HeaderMap) -> Vec<(String, String)> {
 
 /// The text of a header, whose bytes beyond ASCII are Latin-1, as clients write them.
 fn latin_1(bytes: &[u8]) -> String {
-    bytes.iter().copied().map(char::from).collect()
+    match str::from_utf8(bytes) {
+        Ok(text) if text.is_ascii() => text.to_owned(),
+        _ => bytes.iter().copied().map(char::from).collect(),
+    }
 }
 
 /// The W3C trace context: `00-TRACE-PARENT-FLAGS`. All zero without a valid one.

@@ -3,6 +3,7 @@
 //!
 //! Invariant: every response has its CORS headers and the id of its request, errors included.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
@@ -15,7 +16,7 @@ use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::backend::Backend;
+use crate::backend::{Backend, BoxFuture};
 use crate::config::GatewayConfig;
 use crate::http::address::{self, Address, shown};
 use crate::http::error::HttpError;
@@ -38,10 +39,11 @@ const RAY_ID: HeaderName = HeaderName::from_static("x-rivet-ray-id");
 /// [`GatewayConfig::validate`].
 pub fn router(backend: Arc<dyn Backend>, config: GatewayConfig) -> Router {
     let gateway = Arc::new(Gateway::new(backend, config));
-    Router::new().fallback(move |request: Request| {
+    // A service needs fewer copies of the request than a handler of axum.
+    Router::new().fallback_service(tower::service_fn(move |request: Request| {
         let gateway = gateway.clone();
-        async move { answer(&gateway, request).await }
-    })
+        Box::pin(async move { Ok::<_, Infallible>(answer(&gateway, request).await) })
+    }))
 }
 
 /// An embedded gateway, to close it. Its router stays with the application, which may have it for longer than the node runs.
@@ -107,9 +109,10 @@ async fn answer(gateway: &Arc<Gateway>, mut request: Request) -> Response {
     } else if let Some(over) = over_limit {
         gateway.over_limit(&over).into_response()
     } else {
-        dispatch(gateway, request)
-            .await
-            .unwrap_or_else(HttpError::into_response)
+        match dispatch(gateway, request) {
+            Ok(handled) => handled.await.unwrap_or_else(HttpError::into_response),
+            Err(error) => error.into_response(),
+        }
     };
     cors::complete(&mut response, origin, allowed_origins);
     if let Some(ray) = ray {
@@ -119,25 +122,31 @@ async fn answer(gateway: &Arc<Gateway>, mut request: Request) -> Response {
     response
 }
 
-async fn dispatch(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
-    match address::parse(request.uri(), request.headers())? {
-        Some(address) => to_actor(gateway, request, address).await,
-        None if request.uri().path().starts_with("/actors") => manager::answer(gateway, request).await,
-        None if request.uri().path() == namespaces::PATH => namespaces::answer(gateway, request).await,
-        None if request.uri().path().starts_with(copies::PREFIX) => copies::answer(gateway, request).await,
-        None if request.uri().path() == regions::PATH => regions::answer(gateway, request).await,
-        None if request.uri().path().starts_with(nodes::PREFIX) => nodes::answer(gateway, request).await,
-        None if request.uri().path().starts_with(shards::PREFIX) => shards::answer(gateway, request).await,
-        None => {
+/// The response of a handler. Each is boxed: otherwise the future of every request would be as large as that of the largest one.
+type Handled<'a> = BoxFuture<'a, Result<Response, HttpError>>;
+
+/// Chooses the handler of a request.
+fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpError> {
+    if let Some(address) = address::parse(request.uri(), request.headers())? {
+        return to_actor(gateway, request, address);
+    }
+    Ok(match request.uri().path() {
+        namespaces::PATH => Box::pin(namespaces::answer(gateway, request)),
+        regions::PATH => Box::pin(regions::answer(gateway, request)),
+        path if path.starts_with("/actors") => Box::pin(manager::answer(gateway, request)),
+        path if path.starts_with(copies::PREFIX) => Box::pin(copies::answer(gateway, request)),
+        path if path.starts_with(nodes::PREFIX) => Box::pin(nodes::answer(gateway, request)),
+        path if path.starts_with(shards::PREFIX) => Box::pin(shards::answer(gateway, request)),
+        _ => Box::pin(async move {
             if node::shows_cluster(gateway, &request) {
                 gateway.backend.prepare_status().await;
             }
             node::answer(gateway, &request)
-        }
-    }
+        }),
+    })
 }
 
-async fn to_actor(gateway: &Gateway, mut request: Request, address: Address) -> Result<Response, HttpError> {
+fn to_actor(gateway: &Gateway, mut request: Request, address: Address) -> Result<Handled<'_>, HttpError> {
     // The inspector has no limits for an actor: it is needed most when clients have reached them.
     if !address.path.starts_with("/inspector/")
         && let Some(client) = request.extensions().get::<Client>()
@@ -149,19 +158,21 @@ async fn to_actor(gateway: &Gateway, mut request: Request, address: Address) -> 
         }
     }
     if let Some(name) = called("/action/", "action name", &address, request.method())? {
-        return action::answer(gateway, request, address, name).await;
+        return Ok(Box::pin(action::answer(gateway, request, address, name)?));
     }
     if let Some(name) = called("/queue/", "queue name", &address, request.method())? {
-        return queue::answer(gateway, request, address, name).await;
+        return Ok(Box::pin(queue::answer(gateway, request, address, name)));
     }
     match address.kind() {
-        "request" => raw::answer(gateway, request, address).await,
+        "request" => Ok(Box::pin(raw::answer(gateway, request, address))),
         kind @ ("connect" | "websocket") => Err(HttpError::bad_request(format!("/{kind} is for WebSockets"))),
-        "inspector" => inspector::answer(gateway, request, address).await,
+        "inspector" => Ok(Box::pin(inspector::answer(gateway, request, address))),
         kind @ ("inspect" | "dynamic") => Err(HttpError::not_implemented(&format!("/{kind}"))),
         "health" | "metadata" if address.path.matches('/').count() == 1 => {
             let (parts, _) = request.into_parts();
-            status::answer(gateway, &parts, address).await
+            Ok(Box::pin(
+                async move { status::answer(gateway, &parts, address).await },
+            ))
         }
         _ => Err(HttpError::new(
             group::ACTOR,

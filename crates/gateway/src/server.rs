@@ -23,7 +23,6 @@ use http::{StatusCode, Version};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
@@ -253,9 +252,10 @@ impl Connection {
     }
 
     async fn run(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
-        let router = TowerToHyperService::new(self.router);
+        let router = self.router;
         let context = self.context;
-        let (stop, drain_timeout) = (context.stop.clone(), context.drain);
+        // Each request waits for the stop. With its own token, a connection shares no lock with the others.
+        let (stop, drain_timeout) = (context.stop.child_token(), context.drain);
         let is_limited = context.client.is_limited();
         let backlog = context.backlogs.enter();
         let full = backlog.full().clone();
@@ -276,12 +276,16 @@ impl Connection {
                 request.extensions_mut().insert(context.client.clone());
             }
             let request = drain_body::drained(request.map(Body::new), &context.tracker);
-            let (response, backlog) = (hyper::service::Service::call(&router, request), backlog.clone());
+            // A router is always ready.
+            let (mut response, backlog) = (
+                tower::Service::call(&mut router.clone(), request),
+                backlog.clone(),
+            );
             let pending = requests.begin();
             async move {
                 let response = tokio::select! {
                     biased;
-                    response = response => response?,
+                    response = &mut response => response?,
                     () = last_chance(&stopping, drain_timeout) => cut_short(),
                 };
                 let mut response = backlog.count(response, pending);

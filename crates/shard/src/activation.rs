@@ -5,6 +5,7 @@
 //! Not here: running the turns (`turns`), creating, waking and destroying actors (`life`).
 
 use std::collections::VecDeque;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -244,6 +245,8 @@ pub(crate) struct Activation {
     pub(crate) stock: Option<Box<Stock>>,
     /// The state in memory is newer than the stored one.
     pub(crate) unsaved: bool,
+    /// Checksum of the last state that this activation has written. With it, a change is seen without a read of the store.
+    pub(crate) written: Option<NonZeroU32>,
     /// How often in a row the `run` hook has failed.
     pub(crate) run_failures: u32,
     pub(crate) state: Option<StateArc>,

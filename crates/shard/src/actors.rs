@@ -14,6 +14,7 @@ use crate::Activation;
 use crate::commit::Commit;
 use crate::keys::KeyHash;
 use crate::queues::Stock;
+use crate::seeded_map::SeededMap;
 
 /// The awake actors of a shard in one epoch.
 #[derive(Default)]
@@ -21,7 +22,7 @@ pub(crate) struct Actors {
     /// Nodes draw the ids at random, so no client can choose keys that collide, and a fast hash is safe. The values are boxed
     /// because a map that has just grown is half empty.
     awake: FxHashMap<ActorId, Box<Activation>>,
-    by_key: HashMap<KeyHash, ActorId>,
+    by_key: SeededMap<KeyHash, ActorId>,
     /// Namespaces and types of actors. Each text is in memory once.
     names: HashMap<String, Arc<str>>,
     /// Second of the shard's clock → actors to check for idleness then.

@@ -4,7 +4,6 @@
 //! the pending call and is not executed.
 //! Not here: the tables of recorded answers (`dedup`) and of rejected queue messages (`rejections`).
 
-use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
@@ -14,6 +13,7 @@ use crate::commit::{Commit, Write};
 use crate::dedup::{Dedup, Known};
 use crate::keys::{self, DedupRecord};
 use crate::rejections::{RejectionRecord, Rejections};
+use crate::seeded_map::SeededMap;
 use crate::{Release, ReplyTo};
 
 /// Expired records that may wait for the next batch. Above this number, a tick writes their deletion.
@@ -25,7 +25,7 @@ pub(crate) struct Calls {
     dedup: Dedup,
     rejections: Rejections,
     /// Calls that are admitted and not answered. The value holds further callers of the same request.
-    pending: HashMap<RequestId, Vec<ReplyTo>>,
+    pending: SeededMap<RequestId, Vec<ReplyTo>>,
 }
 
 /// What is to be done with a call that has arrived.
@@ -163,6 +163,7 @@ impl Calls {
     /// The answers to calls of an actor that leaves, for the next region. They count for the long window there.
     pub(crate) fn answers_of(&self, id: ActorId, now: WallMs) -> Vec<(RequestId, DedupRecord)> {
         let found = self.dedup.of_actor(id).into_iter();
+        let found = found.filter(|_| !planted!("answers-left-behind"));
         let record = |reply: Arc<CallReply>| DedupRecord {
             at: now,
             long: true,

@@ -13,7 +13,7 @@ pub(crate) struct ShardClock {
     born: Instant,
     /// Wall time at `born`.
     born_wall: WallMs,
-    /// When handling of the present message began. Reading the clock once per message is enough.
+    /// When handling of the present message began, or its last turn ended. Reading the clock more often is not needed.
     now: Instant,
 }
 
@@ -33,13 +33,13 @@ impl ShardClock {
         self.born
     }
 
-    /// The shard begins to handle a message. Returns the present time.
+    /// The shard begins to handle a message, or a turn has ended. Returns the present time.
     pub(crate) fn read(&mut self) -> Instant {
         self.now = Instant::now();
         self.now
     }
 
-    /// When handling of the present message began.
+    /// The time of the last [`ShardClock::read`].
     pub(crate) fn now(&self) -> Instant {
         self.now
     }

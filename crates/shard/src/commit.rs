@@ -51,6 +51,18 @@ struct Pending {
     actors: Vec<ActorId>,
 }
 
+impl Pending {
+    /// An empty batch with room for as much as this one has: the next batch is likely to be as large.
+    fn with_same_room(&self) -> Self {
+        Self {
+            writes: Vec::with_capacity(self.writes.len()),
+            releases: Vec::with_capacity(self.releases.len()),
+            actors: Vec::with_capacity(self.actors.len()),
+            ..Self::default()
+        }
+    }
+}
+
 /// A batch that is proposed and not committed.
 pub(crate) struct InFlight {
     pub(crate) seq: u64,
@@ -242,7 +254,11 @@ impl Commit {
     /// Adds an answer without effects. It has seen batches up to `seq`.
     pub(crate) fn after(&mut self, seq: u64, release: Release) {
         let seq = if planted!("read-at-once") { 0 } else { seq };
-        self.reads.entry(seq).or_default().push(release);
+        // All answers that need not wait share one entry.
+        self.reads
+            .entry(seq.max(self.committed))
+            .or_default()
+            .push(release);
     }
 
     /// Whether the batch being filled has any writes.
@@ -284,7 +300,8 @@ impl Commit {
 
     /// Cuts the batch being filled. The caller proposes it.
     pub(crate) fn cut(&mut self) -> Batch {
-        let pending = std::mem::take(&mut self.pending);
+        let next = self.pending.with_same_room();
+        let pending = std::mem::replace(&mut self.pending, next);
         // The log keeps the batch in memory for a while, so it is allocated with its exact size.
         let bytes = pending.writes.iter().map(|(key, write)| match write {
             Write::Put(value) | Write::PutFresh(value) => BatchBuilder::room_for(key, value),
@@ -366,7 +383,10 @@ impl Commit {
         }
         let later = self.reads.split_off(&(self.committed + 1));
         let ready = std::mem::replace(&mut self.reads, later);
-        ready.into_values().flatten().collect()
+        let mut ready = ready.into_values();
+        let mut all = ready.next().unwrap_or_default();
+        all.extend(ready.flatten());
+        all
     }
 
     /// The ownership is lost. Returns the answers whose batch may be committed, then those whose batch is certainly not.

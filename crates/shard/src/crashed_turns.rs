@@ -97,7 +97,7 @@ impl CrashedTurns {
     }
 
     /// The identity of a turn, if one like it has crashed. Hashing the arguments of all other turns would cost too much.
-    fn suspect(&self, turn: &Turn) -> Option<u128> {
+    pub(crate) fn suspect(&self, turn: &Turn) -> Option<u128> {
         if self.0.is_empty() {
             return None;
         }

@@ -6,13 +6,14 @@
 //! from its take-over on: by the clock of another node, a new record could look expired.
 //! Not here: requests that are being executed now (`calls`).
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_types::{ActorId, CallReply, RequestId, SessionId, WallMs, planted};
 
 use crate::keys::DedupRecord;
+use crate::seeded_map::SeededMap;
 
 /// How long an answer is kept for a caller that does not acknowledge it. Routers stop retrying long before (after 70 s).
 pub(crate) const WINDOW: Duration = Duration::from_secs(600);
@@ -53,7 +54,7 @@ struct Done {
 /// The deduplication table of a shard, as its owner keeps it.
 #[derive(Debug, Default)]
 pub(crate) struct Dedup {
-    sessions: HashMap<SessionId, Session>,
+    sessions: SeededMap<SessionId, Session>,
     by_age: Ages,
     by_age_long: Ages,
     swept: WallMs,
@@ -71,7 +72,7 @@ struct Ages {
 }
 
 impl Ages {
-    fn push(&mut self, at: WallMs, request: RequestId, sessions: &HashMap<SessionId, Session>) {
+    fn push(&mut self, at: WallMs, request: RequestId, sessions: &SeededMap<SessionId, Session>) {
         self.queue.push_back((at, request));
         if self.queue.len() > self.tidy_at {
             self.tidy(sessions);
@@ -79,7 +80,7 @@ impl Ages {
     }
 
     /// Removes requests without a record, and frees their memory.
-    fn tidy(&mut self, sessions: &HashMap<SessionId, Session>) {
+    fn tidy(&mut self, sessions: &SeededMap<SessionId, Session>) {
         self.queue.retain(|(_, request)| {
             sessions
                 .get(&request.session)
@@ -176,12 +177,13 @@ impl Dedup {
             return;
         }
         entry.floor = acked_below;
-        let keep = entry.done.split_off(&acked_below);
-        let gone = std::mem::replace(&mut entry.done, keep);
-        if !gone.is_empty() {
+        let before = self.garbage.len();
+        while let Some(done) = entry.done.first_entry().filter(|done| *done.key() < acked_below) {
+            let (seq, _) = done.remove_entry();
+            self.garbage.push(RequestId { session, seq });
+        }
+        if self.garbage.len() > before {
             self.raised.push(session);
-            self.garbage
-                .extend(gone.into_keys().map(|seq| RequestId { session, seq }));
         }
     }
 

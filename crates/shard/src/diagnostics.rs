@@ -39,7 +39,7 @@ impl Diagnostics {
         turn: &Turn,
         running: &Running,
         outcome: &Outcome<Exclusive>,
-        here: bool,
+        (at, here): (Instant, bool),
     ) -> u64 {
         let error = match outcome {
             Outcome::Done((_, result)) => result.as_ref().err(),
@@ -55,7 +55,7 @@ impl Diagnostics {
             open: running.open(),
             late: Duration::from_millis(late),
             exclusive: true,
-            at: Instant::now(),
+            at,
         };
         self.count(&ending, here);
         self.turns.ended(&ending, outcome, error)
@@ -68,7 +68,7 @@ impl Diagnostics {
         begun: Begun,
         open: &PendingCall,
         outcome: &Outcome<Result<Vec<u8>, Error>>,
-        here: bool,
+        (at, here): (Instant, bool),
     ) {
         let error = match outcome {
             Outcome::Done(result) => result.as_ref().err(),
@@ -80,7 +80,7 @@ impl Diagnostics {
             open: Some(open),
             late: Duration::ZERO,
             exclusive: false,
-            at: Instant::now(),
+            at,
         };
         self.count(&ending, here);
         self.turns.ended(&ending, outcome, error);

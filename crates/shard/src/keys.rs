@@ -46,6 +46,7 @@ use clinch_types::codec::CodecError;
 use clinch_types::{
     ActorId, Epoch, Key, RequestId, SessionId, ShardId, Slot, Version, WallMs, codec, hash_128,
 };
+use smallvec::{SmallVec, smallvec};
 
 /// The hash of (namespace, actor name, key), under which the directory of a shard has the id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -53,7 +54,7 @@ pub(crate) struct KeyHash(pub(crate) u128);
 
 impl KeyHash {
     pub(crate) fn of(namespace: &str, name: &str, key: &Key) -> Self {
-        let mut parts: Vec<&[u8]> = vec![namespace.as_bytes(), name.as_bytes()];
+        let mut parts: SmallVec<[&[u8]; 6]> = smallvec![namespace.as_bytes(), name.as_bytes()];
         parts.extend(key.components().iter().map(|c| c.as_bytes()));
         Self(hash_128(&parts))
     }

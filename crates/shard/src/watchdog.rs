@@ -1,14 +1,15 @@
 //! Watches for turns that block the thread of their shard. While one does, nothing else of the shard runs, so a separate thread
-//! watches. It reports such turns, and keeps the other shards of the node going.
+//! watches. It reports such turns, and keeps the other shards of the node going. Turns in lanes are watched in the same way.
 //!
 //! Not here: turns that wait without blocking, which delay only their own actor (`warnings`).
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clinch_actor::Turn;
 use clinch_storage::Driver;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::crash_notes::CrashNotes;
 use crate::metric_names::TURNS_BLOCKING;
@@ -21,7 +22,11 @@ const LONG: Duration = Duration::from_secs(1);
 
 /// The turns that run now on the threads of a node's shards. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Watchdog(Arc<Mutex<Vec<Arc<Mutex<Seen>>>>>);
+pub struct Watchdog {
+    threads: Arc<Mutex<Vec<Arc<Mutex<Seen>>>>>,
+    /// The free lanes of the node. There are none until a thread watches them.
+    lanes: Arc<OnceLock<Arc<Semaphore>>>,
+}
 
 struct Seen {
     turn: Option<Arc<Turn>>,
@@ -33,7 +38,16 @@ struct Seen {
 
 /// What the watchdog knows of one shard's thread.
 #[derive(Clone)]
-pub struct ShardThread(Arc<Mutex<Seen>>);
+pub struct ShardThread {
+    seen: Arc<Mutex<Seen>>,
+    watchdog: Watchdog,
+}
+
+/// The right to run one turn on another thread.
+pub(crate) struct Lane {
+    pub(crate) thread: ShardThread,
+    _permit: OwnedSemaphorePermit,
+}
 
 impl Watchdog {
     /// Adds a shard.
@@ -43,8 +57,11 @@ impl Watchdog {
             told_at: LONG,
             notes,
         }));
-        self.0.lock().push(Arc::clone(&seen));
-        ShardThread(seen)
+        self.threads.lock().push(Arc::clone(&seen));
+        ShardThread {
+            seen,
+            watchdog: self.clone(),
+        }
     }
 
     /// Starts the watching thread, which runs until the node stops. A simulation has none, because nothing blocks there.
@@ -54,6 +71,10 @@ impl Watchdog {
     pub fn watch(self, driver: Driver, tasks: &Tasks) -> std::io::Result<()> {
         if driver == Driver::Task {
             return Ok(());
+        }
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        if processors > 1 {
+            self.lanes.get_or_init(|| Arc::new(Semaphore::new(processors)));
         }
         let (stop_tx, stop_rx) = std::sync::mpsc::channel::<()>();
         let (runtime, noting) = (tokio::runtime::Handle::current(), tasks.clone());
@@ -75,7 +96,7 @@ impl Watchdog {
 
     fn look(&self, tasks: &Tasks) {
         let shards = {
-            let mut shards = self.0.lock();
+            let mut shards = self.threads.lock();
             // A shard that has no task any more was closed.
             shards.retain(|shard| Arc::strong_count(shard) > 1);
             shards.clone()
@@ -100,7 +121,11 @@ impl Watchdog {
                  computing into `tokio::task::spawn_blocking`"
             );
             if let Some(notes) = notes {
-                tasks.spawn_until_stop(ShardThread(shard).keep_note(notes, turn));
+                let thread = ShardThread {
+                    seen: shard,
+                    watchdog: self.clone(),
+                };
+                tasks.spawn_until_stop(thread.keep_note(notes, turn));
             }
         }
         if is_blocked {
@@ -114,13 +139,23 @@ impl Watchdog {
 impl ShardThread {
     /// Notes that the shard's thread runs this turn, until the returned guard is dropped.
     pub(crate) fn runs(&self, turn: Arc<Turn>) -> InTurn<'_> {
-        let mut seen = self.0.lock();
+        let mut seen = self.seen.lock();
         (seen.turn, seen.told_at) = (Some(turn), LONG);
         InTurn(self)
     }
 
+    /// A lane for a turn of this shard, if one is free.
+    pub(crate) fn lane(&self) -> Option<Lane> {
+        let permit = self.watchdog.lanes.get()?.clone().try_acquire_owned().ok()?;
+        let notes = self.seen.lock().notes.clone();
+        Some(Lane {
+            thread: self.watchdog.enter(notes),
+            _permit: permit,
+        })
+    }
+
     fn still_runs(&self, turn: &Arc<Turn>) -> bool {
-        let seen = self.0.lock();
+        let seen = self.seen.lock();
         seen.turn.as_ref().is_some_and(|now| Arc::ptr_eq(now, turn))
     }
 
@@ -144,7 +179,7 @@ pub(crate) struct InTurn<'a>(&'a ShardThread);
 
 impl Drop for InTurn<'_> {
     fn drop(&mut self) {
-        let ended = self.0.0.lock().turn.take();
+        let ended = self.0.seen.lock().turn.take();
         // Dropped after the lock is released, because this may be the last reference to the turn.
         drop(ended);
     }

@@ -194,7 +194,9 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        self.answer(Err(dropped()));
+        if self.to.is_some() {
+            self.answer(Err(dropped()));
+        }
     }
 }
 

@@ -20,7 +20,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::inbound::Trace;
-use crate::lane::Request;
 use crate::link::Link;
 use crate::meters::Meters;
 use crate::peer::Peer;
@@ -192,14 +191,14 @@ impl Transport {
     ///
     /// # Errors
     /// See [`TransportError`]: each variant says whether the request may have been executed.
-    pub async fn call(
+    pub fn call(
         &self,
         to: NodeId,
         class: Class,
         kind: u8,
         body: Bytes,
         deadline: Duration,
-    ) -> Result<Bytes, TransportError> {
+    ) -> impl Future<Output = Result<Bytes, TransportError>> {
         self.call_with(
             to,
             Outgoing {
@@ -210,17 +209,19 @@ impl Transport {
                 trace: None,
             },
         )
-        .await
     }
 
     /// As [`Transport::call`], with all options.
     ///
     /// # Errors
     /// See [`TransportError`].
-    pub async fn call_with(&self, to: NodeId, request: Outgoing) -> Result<Bytes, TransportError> {
+    pub async fn call_with(&self, to: NodeId, mut request: Outgoing) -> Result<Bytes, TransportError> {
         let link = self.shared.links.read().get(&to).cloned();
         let result = match link {
-            Some(link) => self.ask(&Dest::Node(to), &link, request, Instant::now()).await,
+            Some(link) => {
+                self.ask(&Dest::Node(to), &link, &mut request, Instant::now())
+                    .await
+            }
             None => match self.node(to) {
                 // Boxed: otherwise the future of every call would reserve space for it.
                 Some(peer) => Box::pin(self.connect_and_ask(&peer, request))
@@ -347,12 +348,12 @@ impl Transport {
     async fn connect_and_ask(
         &self,
         peer: &Arc<Peer>,
-        request: Outgoing,
+        mut request: Outgoing,
     ) -> Result<(Arc<Link>, Bytes), TransportError> {
         let begun = Instant::now();
         check_len(request.body.len(), FRAME_MAX)?;
         let link = peer.link(&self.shared, until(begun, request.deadline)).await?;
-        let body = self.ask(peer.dest(), &link, request, begun).await?;
+        let body = self.ask(peer.dest(), &link, &mut request, begun).await?;
         Ok((link, body))
     }
 
@@ -360,36 +361,18 @@ impl Transport {
         &self,
         dest: &Dest,
         link: &Arc<Link>,
-        request: Outgoing,
+        request: &mut Outgoing,
         begun: Instant,
     ) -> Result<Bytes, TransportError> {
-        let Outgoing {
-            class,
-            kind,
-            body,
-            deadline,
-            trace,
-        } = request;
-        check_len(body.len(), FRAME_MAX)?;
+        check_len(request.body.len(), FRAME_MAX)?;
         let lane = link
-            .lane(class, &self.shared.config, &self.shared.tracker)
+            .lane(request.class, &self.shared.config, &self.shared.tracker)
             .map_err(|reason| TransportError::NotSent {
                 peer: dest.clone(),
                 reason: reason.to_string(),
             })?;
-        let until = until(begun, deadline);
-        lane.call(
-            dest,
-            Request {
-                service: kind,
-                body,
-                trace,
-                begun,
-                until,
-                after: deadline,
-            },
-        )
-        .await
+        let until = until(begun, request.deadline);
+        lane.call(dest, request, begun, until).await
     }
 
     fn node(&self, id: NodeId) -> Option<Arc<Peer>> {

@@ -5,6 +5,7 @@
 //! seconds to decode.
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+use bincode::enc::write::SizeWriter;
 pub use bincode::{Decode, Encode};
 
 use crate::limits::FRAME_MAX;
@@ -46,7 +47,13 @@ pub enum CodecError {
 /// # Errors
 /// Only when the value is larger than [`FRAME_MAX`].
 pub fn encode<T: Encode>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut out = vec![FORMAT];
+    // With the exact size, the vector never grows, and it becomes `Bytes` without another allocation.
+    let mut size = SizeWriter::default();
+    bincode::encode_into_writer(value, &mut size, CONFIG).map_err(|e| CodecError::Malformed {
+        reason: e.to_string(),
+    })?;
+    let mut out = Vec::with_capacity(1 + size.bytes_written);
+    out.push(FORMAT);
     encode_into(value, &mut out)?;
     Ok(out)
 }

@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 60] = [
+pub const BUGS: [Bug; 64] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -274,6 +274,34 @@ pub const BUGS: [Bug; 60] = [
         ..bug(
             "copy-with-a-gap",
             "a copy in another region leaves out some of the writes of its source",
+        )
+    },
+    Bug {
+        faults: &[Fault::Split],
+        ..bug(
+            "split-fires-twice",
+            "after a split, the old shard keeps the actors that have left, and runs their schedules and queues",
+        )
+    },
+    Bug {
+        faults: &[Fault::HandOver, Fault::Delay, Fault::OneWay],
+        ..bug(
+            "served-on",
+            "an owner goes on serving after it has asked for the transfer of the leadership",
+        )
+    },
+    Bug {
+        faults: &[Fault::Wipe, Fault::Isolate, Fault::Kill],
+        ..bug(
+            "same-id",
+            "a replica that has lost its disk votes at once, as if it had forgotten nothing",
+        )
+    },
+    Bug {
+        faults: &[Fault::RegionOneWay, Fault::ClientCut, Fault::Loss],
+        ..bug(
+            "answers-left-behind",
+            "the records of answers do not move with their actor to another region",
         )
     },
     Bug {

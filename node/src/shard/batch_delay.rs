@@ -15,6 +15,9 @@ const ROUND_MIN: Duration = Duration::from_millis(2);
 /// Longest delay of a batch.
 const LINGER_MAX: Duration = Duration::from_millis(4);
 
+/// A batch with this many turns never waits. The round is a small part of its cost, and callers can work while it commits.
+const TURNS_ENOUGH: usize = 64;
+
 /// Decides when the next batch of one shard is proposed.
 #[derive(Debug, Default)]
 pub(crate) struct BatchDelay {
@@ -43,7 +46,7 @@ impl BatchDelay {
             return;
         }
         let batch_delay = self.round.min(LINGER_MAX);
-        self.waits = Some((now + batch_delay, turns + released));
+        self.waits = Some((now + batch_delay, (turns + released).min(TURNS_ENOUGH)));
     }
 
     /// Until when a batch with this number of turns should wait. `None` if it should be proposed now.
@@ -86,6 +89,13 @@ mod tests {
         assert_eq!(alone.until(now, 1), None);
         let (short, now) = after_rounds_of(Duration::from_millis(1), 5, 7);
         assert_eq!(short.until(now, 5), None);
+    }
+
+    #[test]
+    fn a_large_batch_does_not_wait() {
+        let (batch_delay, now) = after_rounds_of(Duration::from_millis(10), 0, 256);
+        assert!(batch_delay.until(now, TURNS_ENOUGH - 1).is_some());
+        assert_eq!(batch_delay.until(now, TURNS_ENOUGH), None);
     }
 
     #[test]

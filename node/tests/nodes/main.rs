@@ -22,6 +22,7 @@ mod inspector;
 mod inspector_token;
 mod items;
 mod kv_limit;
+mod lanes;
 mod leaving;
 mod loaded;
 mod lost_disk;

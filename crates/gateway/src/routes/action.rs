@@ -1,6 +1,7 @@
 //! `/action/NAME`: calls an action of an actor.
 
 use std::borrow::Cow;
+use std::fmt::Write as _;
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -24,13 +25,13 @@ use crate::state::Gateway;
 /// The point in the history of the actor at which the response was produced, for checkers and for people.
 const TURN: HeaderName = HeaderName::from_static("x-clinch-turn");
 
-/// Calls the action `name`, and answers with its output.
-pub(crate) async fn answer(
+/// Calls the action `name`, and answers with its output. The head of the request is checked at once, and is not kept.
+pub(crate) fn answer(
     gateway: &Gateway,
     request: Request,
     address: Address,
     name: String,
-) -> Result<Response, HttpError> {
+) -> Result<impl Future<Output = Result<Response, HttpError>>, HttpError> {
     if name.len() > limits::ACTION_NAME_MAX {
         return Err(ActorError::too_long("action name", name.len(), limits::ACTION_NAME_MAX).into());
     }
@@ -38,15 +39,20 @@ pub(crate) async fn answer(
     let encoding = call::encoding_of(&parts.headers)?;
     let modern = call::undoes_markers(&address.who, &parts.headers);
     let mut call = call::of_request(gateway, &parts.headers, address.who, address.token)?;
-    let body = gateway.bodies.read(body, ACTION_MAX).await?;
-    let (version, args) = decode(encoding, call::writer_of(&parts.headers), &body.bytes)?;
-    call.op = CallOp::Action { name, args };
-    let began = tokio::time::Instant::now();
-    let reply = call::send(gateway, call).await;
-    gateway.metrics.action_seconds.record(began.elapsed());
-    let reply = reply?;
-    per_actor::note_id(&parts.extensions, reply.meta.actor);
-    encode(encoding, version, modern, &reply)
+    let (writer, extensions) = (call::writer_of(&parts.headers), parts.extensions);
+    Ok(async move {
+        let body = gateway.bodies.read(body, ACTION_MAX).await?;
+        let (version, args) = decode(encoding, writer, &body.bytes)?;
+        // The connection can use its buffer again. Otherwise it would allocate a new one for each request.
+        drop(body);
+        call.op = CallOp::Action { name, args };
+        let began = tokio::time::Instant::now();
+        let reply = call::send(gateway, call).await;
+        gateway.metrics.action_seconds.record(began.elapsed());
+        let reply = reply?;
+        per_actor::note_id(&extensions, reply.meta.actor);
+        encode(encoding, version, modern, &reply)
+    })
 }
 
 /// The arguments as the actor decodes them, and the version of a BARE request.
@@ -135,9 +141,18 @@ pub(crate) fn json_output(output: &[u8]) -> Result<Response, HttpError> {
 }
 
 fn turn(meta: &CallMeta) -> HeaderValue {
-    let text = format!(
-        "actor={};shard={};epoch={};version={};created={}",
-        meta.actor, meta.shard, meta.epoch, meta.version, meta.created
+    let CallMeta {
+        actor,
+        shard,
+        epoch,
+        version,
+        created,
+    } = meta;
+    let mut text = String::with_capacity(128);
+    // Writing into a String does not fail.
+    let _ = write!(
+        text,
+        "actor={actor};shard={shard};epoch={epoch};version={version};created={created}"
     );
     HeaderValue::try_from(text).expect("ids and numbers are ASCII")
 }

@@ -1,19 +1,18 @@
 //! The effects of turns: written into the batch if the turn ended well, and rolled back if it did not.
 //!
 //! Invariant: the writes, events and answer of a turn are in one batch, or none of them is (G4).
-//! Not here: starting and ending turns (`turns`), filling and committing batches (`commit`).
+//! Not here: starting and ending turns (`turns`), the encoded state (`state`), filling and committing batches (`commit`).
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::{Effects, Error, QueueOp, RunOutcome, Turn, UpdateState, Visit};
-use clinch_types::{ActorId, CallReply, Version, code, codec, fp, group, limits, planted};
+use clinch_types::{ActorId, CallReply, Version, codec, fp, planted};
 use tokio::sync::oneshot;
 
 use super::Shard;
 use super::turns::TurnFor;
-use crate::commit::Write;
 use crate::crash_notes::RunningTurn;
 use crate::keys::{self, ActorRecord, KeyHash};
 use crate::queues::check_settled;
@@ -24,9 +23,18 @@ use crate::{EventBatch, PendingCall, Release, Running, last_words, schedules};
 /// The state and effects of a turn that ended well, checked against all limits.
 struct TurnResult {
     state: Bytes,
+    /// Whether the state differs from the one that the turn began with.
+    is_changed: bool,
     effects: Effects,
     /// Total size of the KV store after the turn, if the turn writes to it.
     kv_total: Option<u64>,
+}
+
+impl TurnResult {
+    /// Whether the turn has anything to commit. If not, it was a read.
+    fn must_write(&self) -> bool {
+        self.is_changed || !self.effects.is_empty()
+    }
 }
 
 impl Shard {
@@ -78,7 +86,7 @@ impl Shard {
                 }
             }
             Running::Guard { open, then } => {
-                if self.must_write(id, &left) {
+                if left.must_write() {
                     self.write_turn(id, left, None);
                 }
                 self.pass_guard(id, open, then, turn);
@@ -91,7 +99,7 @@ impl Shard {
                         self.diagnostics.usage.made(&slot.meta, second);
                     }
                 }
-                if created || self.must_write(id, &left) {
+                if created || left.must_write() {
                     self.write_turn(id, left, None);
                 }
                 self.diagnostics.wake_failures.forget(id);
@@ -108,7 +116,7 @@ impl Shard {
                 }
             }
             Running::Sleep => {
-                if self.must_write(id, &left) {
+                if left.must_write() {
                     self.write_turn(id, left, None);
                 }
                 self.slept(id);
@@ -129,21 +137,18 @@ impl Shard {
     /// Takes state and effects of a turn that ended well, and checks them against the limits.
     fn conclude(&mut self, id: ActorId, turn: &Arc<Turn>, tell: bool) -> Result<TurnResult, Error> {
         let state = self.encode_state(id)?;
-        if tell && self.changed(id, &state) {
+        let is_changed = self.changed(id, &state);
+        if tell && is_changed {
             self.tell_change(id, turn)?;
         }
         let effects = turn.take_effects();
         let kv_total = self.check(id, &effects)?;
         Ok(TurnResult {
             state,
+            is_changed,
             effects,
             kv_total,
         })
-    }
-
-    /// Whether the turn has anything to commit. If not, it was a read.
-    fn must_write(&mut self, id: ActorId, left: &TurnResult) -> bool {
-        !left.effects.is_empty() || self.changed(id, &left.state)
     }
 
     /// Runs `on_state_change`. What it asks for belongs to the turn.
@@ -186,7 +191,7 @@ impl Shard {
     fn commit_action(&mut self, id: ActorId, open: PendingCall, left: TurnResult, output: Vec<u8>) {
         if left.effects.destroy {
             // The other effects are committed before the end of the actor. The answer leaves when the destruction is committed.
-            if self.must_write(id, &left) {
+            if left.must_write() {
                 self.write_turn(id, left, None);
             }
             return self.start_destroy(id, Some(open), output);
@@ -196,7 +201,7 @@ impl Shard {
         {
             slot.busy().sleep = true;
         }
-        if !self.must_write(id, &left) {
+        if !left.must_write() {
             // Nothing to commit: the turn was a read.
             let (version, seq) = self
                 .actors
@@ -242,57 +247,6 @@ impl Shard {
         }
     }
 
-    /// Whether the encoded state differs from the one the turn began with.
-    fn changed(&mut self, id: ActorId, state: &Bytes) -> bool {
-        match self.base(id) {
-            Ok(Some((_, base))) => base != *state,
-            Ok(None) => true,
-            Err(error) => {
-                self.commit.fail(error);
-                true
-            }
-        }
-    }
-
-    /// The encoded state after the last executed turn, and the code version that wrote it.
-    pub(super) fn base(&self, id: ActorId) -> Result<Option<(u32, Bytes)>, String> {
-        if let Some(slot) = self.actors.get(&id)
-            && let Some(base) = slot.busy.as_ref().and_then(|b| b.base.clone())
-        {
-            return Ok(Some((slot.actor_type.version(), base)));
-        }
-        let stored = self
-            .commit
-            .get(&keys::state(id))
-            .map_err(|e| format!("the store cannot be read: {e}"))?;
-        let Some(stored) = stored else { return Ok(None) };
-        let (_, code, state) = keys::read_state(&stored).map_err(|e| format!("state of actor {id}: {e}"))?;
-        Ok(Some((code, state)))
-    }
-
-    pub(super) fn encode_state(&self, id: ActorId) -> Result<Bytes, Error> {
-        let slot = self
-            .actors
-            .get(&id)
-            .ok_or_else(|| Error::internal("the actor is gone"))?;
-        let state = slot
-            .state
-            .as_ref()
-            .ok_or_else(|| Error::internal("the state is held by another turn"))?;
-        let mut out = Vec::with_capacity(64);
-        slot.actor_type.encode(state, &mut out)?;
-        let max = slot.actor_type.options().state_max;
-        if out.len() > max {
-            let message = format!("the state has {} bytes, at most {max} are allowed", out.len());
-            return Err(Error::new(group::ACTOR, code::STATE_TOO_LARGE, message));
-        }
-        if out.len() > limits::STATE_WARN {
-            // Logged with every turn. The status of the actor shows it as a warning (`warnings::large`).
-            tracing::debug!(actor = %id, bytes = out.len(), "large state: it is written whole with every turn");
-        }
-        Ok(out.into())
-    }
-
     /// Writes the effects of a turn into the batch being filled.
     fn write_turn(&mut self, id: ActorId, left: TurnResult, answer: Option<(PendingCall, Vec<u8>)>) {
         let Some(slot) = self.actors.get_mut(&id) else {
@@ -304,6 +258,7 @@ impl Shard {
             state,
             effects,
             kv_total,
+            ..
         } = left;
         self.write_state(id, state);
         fp!("turn.state_written");
@@ -347,25 +302,6 @@ impl Shard {
             self.recorded(open, reply)
         });
         self.commit.end_turn(id, release, events);
-    }
-
-    /// Writes a state into the batch being filled.
-    pub(super) fn write_state(&mut self, id: ActorId, state: Bytes) {
-        let seq = self.commit.filling();
-        let Some(slot) = self.actors.get_mut(&id) else {
-            return;
-        };
-        let record = Bytes::from(keys::write_state(slot.version, slot.actor_type.version(), &state));
-        if slot.last_seq == seq {
-            self.commit.rewrite(slot.state_at as usize, record);
-        } else {
-            let at = self.commit.write(keys::state(id), Write::Put(record));
-            // A batch has far fewer than 2^32 writes (`batch_turns_max`, `EFFECTS_MAX`).
-            slot.state_at = at as u32;
-            slot.last_seq = seq;
-        }
-        slot.unsaved = false;
-        slot.busy().base = Some(state);
     }
 
     /// Answers an interleaved action, and records the answer for deduplication, although the action wrote nothing itself.
@@ -455,7 +391,7 @@ impl Shard {
         match checked {
             Ok((value, left)) => {
                 let release = Release::Update { done, value };
-                if !self.must_write(id, &left) {
+                if !left.must_write() {
                     let seq = self.actors.get(&id).map_or(0, |s| s.seen());
                     self.commit.after(seq, release);
                     return self.begin_spawns(id, &turn, false);
@@ -543,30 +479,6 @@ impl Shard {
                 tracing::error!(actor = %id, %error, "on_sleep failed");
                 self.slept(id);
             }
-        }
-    }
-
-    /// Restores the state from the bytes of the last executed turn.
-    pub(super) fn restore(&mut self, id: ActorId) {
-        let stored = match self.base(id) {
-            Ok(stored) => stored,
-            Err(error) => {
-                self.commit.fail(error);
-                return;
-            }
-        };
-        let Some(slot) = self.actors.get_mut(&id) else {
-            return;
-        };
-        match stored.map(|(code, bytes)| slot.actor_type.decode(code, &bytes)) {
-            Some(Ok(state)) => slot.state = Some(state),
-            Some(Err(error)) => {
-                // The actor type cannot decode what it has encoded. That concerns this actor, not the shard. The actor leaves
-                // memory, and its next caller gets the error of waking it.
-                tracing::error!(actor = %id, %error, "the last good state of an actor cannot be read back");
-                self.slept(id);
-            }
-            None => self.commit.fail(format!("actor {id} has no stored state")),
         }
     }
 }

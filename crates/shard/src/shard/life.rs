@@ -95,6 +95,7 @@ impl Shard {
             actor_type,
             stock: None,
             unsaved: false,
+            written: None,
             run_failures: 0,
             state,
             version,

@@ -17,12 +17,14 @@ mod firing;
 mod homing;
 pub(crate) mod inspect;
 mod journeys;
+mod launching;
 mod life;
 mod listing;
 mod moving;
 mod planted;
 mod queues;
 mod splitting;
+mod state;
 mod status;
 mod ticking;
 mod turns;
@@ -54,6 +56,7 @@ use crate::crashed_turns::CrashedTurns;
 use crate::diagnostics::Diagnostics;
 use crate::given::Given;
 use crate::host::{Internal, ShardHost};
+use crate::lanes::LongActions;
 use crate::moves::Moves;
 use crate::outbox::Outbox;
 use crate::schedules::Schedules;
@@ -74,6 +77,7 @@ pub struct Shard {
     /// Shared and interleaved turns in progress.
     reading: FxHashMap<u64, Reading>,
     crashed_turns: CrashedTurns,
+    long_actions: LongActions,
     schedules: Schedules,
     senders: Senders,
     outbox: Outbox,
@@ -111,6 +115,7 @@ impl Shard {
             actors: Actors::default(),
             reading: FxHashMap::default(),
             crashed_turns: CrashedTurns::default(),
+            long_actions: LongActions::default(),
             schedules: Schedules::default(),
             senders: Senders::default(),
             outbox: Outbox::new(context.clone(), epoch),

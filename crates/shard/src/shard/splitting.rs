@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use clinch_types::{ActorId, codec};
+use clinch_types::{ActorId, codec, planted};
 use tokio::sync::oneshot;
 
 use super::Shard;
@@ -35,7 +35,7 @@ impl Shard {
     pub fn give_away(&mut self, slots: &SlotSet) {
         let mut given = Given {
             slots: slots.clone(),
-            is_cleared: false,
+            is_cleared: planted!("split-fires-twice"),
             ahead: self.given.ahead + 1,
         };
         given.slots.unite(&self.given.slots);

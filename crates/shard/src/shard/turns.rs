@@ -1,8 +1,7 @@
 //! Starting and ending turns.
 //!
-//! Invariant: while an exclusive turn runs, no other turn of its actor starts, except for reentrant calls. A turn that does not
-//! wait runs in place; only a turn that waits gets a task.
-//! Not here: what a turn leaves behind (`effects`), polling the futures (`run`).
+//! Invariant: while an exclusive turn runs, no other turn of its actor starts, except for reentrant calls.
+//! Not here: what a turn leaves behind (`effects`), where its code runs (`launching`).
 
 use std::sync::Arc;
 
@@ -11,13 +10,12 @@ use clinch_actor::{ActionKind, BoxFuture, Error, Origin, Turn, TurnInit};
 use clinch_types::{ActorId, CallError, CallReply, RequestId, codec, planted};
 use tokio::time::Instant;
 
+use super::Shard;
 use super::connections::visitors::Visited;
-use super::{Finished, Shard};
-use crate::crash_notes::{RunningTurn, with_last_words};
+use super::launching::Unfinished;
 use crate::crashed_turns::Verdict;
-use crate::last_words;
 use crate::results::{answer_of, explain};
-use crate::run::{Exclusive, Outcome, poll_now, spawn, timed_out};
+use crate::run::{Exclusive, Outcome, timed_out};
 use crate::turn_log::Begun;
 use crate::{Ended, PendingCall, Running, Work};
 
@@ -291,39 +289,12 @@ impl Shard {
         slot.busy().running = Some((number, running, turn.clone()));
         match self.run_first(&turn, future) {
             Ok(outcome) => self.end_exclusive(id, number, outcome, true),
-            Err(future) => {
-                let future = with_last_words(self.context.crash_notes.clone(), turn, future);
-                let ended = self.context.ended.clone();
-                spawn(&self.context.tasks, future, deadline, move |outcome| async move {
-                    // The shard's task may have ended. The outcome is not needed then.
-                    drop(
-                        ended
-                            .send(Finished(Ended::Exclusive { id, number, outcome }))
-                            .await,
-                    );
-                });
-            }
+            Err(rest) => self.run_rest(turn, rest, deadline, move |outcome| Ended::Exclusive {
+                id,
+                number,
+                outcome,
+            }),
         }
-    }
-
-    /// Polls a turn once in place. Returns the outcome, or as `Err` the rest of a future that waits. A turn that has ended
-    /// other nodes is refused.
-    fn run_first<T>(
-        &mut self,
-        turn: &Arc<Turn>,
-        future: BoxFuture<'static, T>,
-    ) -> Result<Outcome<T>, BoxFuture<'static, T>> {
-        if let Some(error) = self.crashed_turns.judge(turn, &self.context).refusal() {
-            return Ok(Outcome::Refused(error));
-        }
-        let notes = &self.context.crash_notes;
-        let in_turn = self.context.thread.runs(turn.clone());
-        let polled = last_words::with(&RunningTurn { turn, notes }, || poll_now(future));
-        drop(in_turn);
-        if polled.is_ok() {
-            self.crashed_turns.survived(&mut self.commit, turn);
-        }
-        polled
     }
 
     /// Runs the future of a shared turn. A turn that does not wait is not counted in `readers`.
@@ -343,17 +314,18 @@ impl Shard {
         match polled {
             Ok(outcome) => {
                 let (seq, limit) = (slot.seen(), slot.actor_type.options().action_timeout);
-                self.diagnostics.note_shared(id, begun, &open, &outcome, true);
+                self.diagnostics
+                    .note_shared(id, begun, &open, &outcome, (self.clock.now(), true));
                 self.answer_shared(id, seq, open, None, outcome, limit);
             }
-            Err(future) => {
+            Err(rest) => {
                 slot.busy().readers += 1;
                 let reading = Reading {
                     open,
                     turn: None,
                     begun,
                 };
-                self.go_on_beside(id, turn, future, reading, deadline);
+                self.go_on_beside(id, turn, rest, reading, deadline);
             }
         }
     }
@@ -378,7 +350,7 @@ impl Shard {
                 self.reading.insert(number, reading);
                 self.end_shared(id, number, outcome, true);
             }
-            Err(future) => self.go_on_beside(id, turn, future, reading, deadline),
+            Err(rest) => self.go_on_beside(id, turn, rest, reading, deadline),
         }
     }
 
@@ -387,17 +359,16 @@ impl Shard {
         &mut self,
         id: ActorId,
         turn: Arc<Turn>,
-        future: BoxFuture<'static, Result<Vec<u8>, Error>>,
+        rest: Unfinished<Result<Vec<u8>, Error>>,
         reading: Reading,
         deadline: Instant,
     ) {
-        let future = with_last_words(self.context.crash_notes.clone(), turn, future);
         let number = self.context.next_turn();
         self.reading.insert(number, reading);
-        let ended = self.context.ended.clone();
-        spawn(&self.context.tasks, future, deadline, move |outcome| async move {
-            // The shard's task may have ended. The outcome is not needed then.
-            drop(ended.send(Finished(Ended::Shared { id, number, outcome })).await);
+        self.run_rest(turn, rest, deadline, move |outcome| Ended::Shared {
+            id,
+            number,
+            outcome,
         });
     }
 
@@ -448,7 +419,7 @@ impl Shard {
         }
         let noted = self
             .diagnostics
-            .note_exclusive(id, &turn, &running, &outcome, here);
+            .note_exclusive(id, &turn, &running, &outcome, (self.clock.now(), here));
         let wrote = self.commit.turns();
         self.conclude_exclusive(id, running, &turn, outcome, limit);
         if self.commit.turns() > wrote {
@@ -492,8 +463,13 @@ impl Shard {
         let Some(reading) = self.reading.remove(&number) else {
             return;
         };
-        self.diagnostics
-            .note_shared(id, reading.begun, &reading.open, &outcome, here);
+        self.diagnostics.note_shared(
+            id,
+            reading.begun,
+            &reading.open,
+            &outcome,
+            (self.clock.now(), here),
+        );
         let (open, interleaved) = (reading.open, reading.turn);
         let now = self.clock.seconds();
         let Some(slot) = self.actors.get_mut(&id) else {

@@ -17,25 +17,10 @@ use super::pending::{Answer, Next, NoSlot, Pending};
 use super::{Class, STREAM_VERSION, write_all};
 use crate::config::TransportConfig;
 use crate::frame::{self, Decoder, Frame, FrameType};
-use crate::inbound::Trace;
-use crate::{Dest, TransportError};
+use crate::{Dest, Outgoing, TransportError};
 
 /// Maximum chunks (about one packet each) per read.
 const READ_CHUNKS: usize = 32;
-
-/// A request without a correlation number.
-#[derive(Debug)]
-pub(crate) struct Request {
-    pub(crate) service: u8,
-    pub(crate) body: Bytes,
-    pub(crate) trace: Option<Trace>,
-    /// When the call started.
-    pub(crate) begun: Instant,
-    /// When the caller stops waiting.
-    pub(crate) until: Instant,
-    /// The caller's whole timeout, for the error.
-    pub(crate) after: Duration,
-}
 
 /// How long a peer has shown no sign of life, and how long it may.
 #[derive(Debug, Clone, Copy)]
@@ -81,23 +66,22 @@ impl CallLane {
 
     /// Sends a request and waits for its answer. Cancel-safe: if the future is dropped, the answer is discarded, and
     /// the request is taken back if it was not sent yet.
-    pub(crate) async fn call(&self, peer: &Dest, request: Request) -> Result<Bytes, TransportError> {
-        let Request {
-            service,
-            body,
-            trace,
-            begun,
-            until,
-            after,
-        } = request;
-        let kind = FrameType::Request;
+    /// The body is taken out of `request`.
+    pub(crate) async fn call(
+        &self,
+        peer: &Dest,
+        request: &mut Outgoing,
+        begun: Instant,
+        until: Instant,
+    ) -> Result<Bytes, TransportError> {
+        let after = request.deadline;
         let mut frame = Frame {
-            kind,
-            service,
+            kind: FrameType::Request,
+            service: request.kind,
             correlation: 0,
             deadline_ms: 0,
-            trace,
-            body,
+            trace: request.trace,
+            body: std::mem::take(&mut request.body),
         };
         let cost = self.cost(frame.wire_len());
         let now = if self.take_room(cost) {

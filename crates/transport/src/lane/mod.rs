@@ -14,7 +14,7 @@ mod serve;
 use std::future::poll_fn;
 
 use bytes::{Bytes, BytesMut};
-pub(crate) use call::{CallLane, Request, Silence};
+pub(crate) use call::{CallLane, Silence};
 use clinch_types::step_aside;
 use outbox::Outbox;
 pub(crate) use serve::{ReadEnd, ServeLane};

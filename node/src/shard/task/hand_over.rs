@@ -107,7 +107,7 @@ impl ShardTask {
         if self.hand_over.is_some() || self.giving.is_some() || !leaving && !self.again.is_due() {
             return;
         }
-        if !planted!("lease-through-transfer") {
+        if !planted!("lease-through-transfer") && !planted!("served-on") {
             self.lease_void = Some(owner.term());
         }
         let resting = leaving.then(|| {
@@ -159,6 +159,8 @@ impl ShardTask {
             fp!("shard.before_transfer");
             if let Err(error) = self.raft.trigger().transfer_leader(to.0).await {
                 tracing::warn!(shard = %self.context.shard.id, %error, "the hand-over could not be started");
+                self.end_hand_over();
+            } else if planted!("served-on") {
                 self.end_hand_over();
             }
         } else if is_late {

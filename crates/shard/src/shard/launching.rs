@@ -1,0 +1,102 @@
+//! Where the code of a turn runs: in place or in a lane until it waits, and then in a task.
+//!
+//! Invariant: a turn never ends while its code is running. So its timeout acts only where the code waits.
+//! Not here: which turn may start (`turns`), which turns use lanes (`crate::lanes`).
+
+use std::sync::Arc;
+
+use clinch_actor::{BoxFuture, Turn};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::{Finished, Shard};
+use crate::crash_notes::{RunningTurn, with_last_words};
+use crate::run::{Outcome, poll_now, spawn};
+use crate::watchdog::{Lane, ShardThread};
+use crate::{Context, Ended, last_words};
+
+/// A turn that has not ended in place.
+pub(super) struct Unfinished<T> {
+    future: BoxFuture<'static, T>,
+    /// Its lane, if it has not begun.
+    lane: Option<Lane>,
+}
+
+impl Shard {
+    /// Polls a turn once in place, unless it gets a lane. Returns the outcome, or what [`Shard::run_rest`] needs. A turn that has
+    /// ended other nodes is refused.
+    pub(super) fn run_first<T>(
+        &mut self,
+        turn: &Arc<Turn>,
+        future: BoxFuture<'static, T>,
+    ) -> Result<Outcome<T>, Unfinished<T>> {
+        if let Some(error) = self.crashed_turns.judge(turn, &self.context).refusal() {
+            return Ok(Outcome::Refused(error));
+        }
+        if self.long_actions.wants_lane(turn)
+            && self.crashed_turns.suspect(turn).is_none()
+            && let lane @ Some(_) = self.context.thread.lane()
+        {
+            return Err(Unfinished { future, lane });
+        }
+        let polled = poll_watched(&self.context, &self.context.thread, turn, future);
+        self.long_actions.ran(turn, self.clock.read());
+        if polled.is_ok() {
+            self.crashed_turns.survived(&mut self.commit, turn);
+        }
+        polled.map_err(|future| Unfinished { future, lane: None })
+    }
+
+    /// Runs the rest of a turn outside of the task of the shard. `end` makes the message about its end.
+    pub(super) fn run_rest<T: Send + 'static>(
+        &self,
+        turn: Arc<Turn>,
+        Unfinished { future, lane }: Unfinished<T>,
+        deadline: Instant,
+        end: impl FnOnce(Outcome<T>) -> Ended + Send + 'static,
+    ) {
+        let Some(lane) = lane else {
+            return run_in_task(&self.context, turn, future, deadline, end);
+        };
+        let context = self.context.clone();
+        self.context.tasks.tracker().spawn_blocking(move || {
+            let polled = poll_watched(&context, &lane.thread, &turn, future);
+            drop(lane);
+            match polled {
+                Ok(outcome) => context.tasks.spawn(report(context.ended.clone(), end(outcome))),
+                Err(future) => run_in_task(&context, turn, future, deadline, end),
+            }
+        });
+    }
+}
+
+/// Polls a turn once, so that it is reported if it blocks this thread or ends the process.
+fn poll_watched<T>(
+    context: &Context,
+    thread: &ShardThread,
+    turn: &Arc<Turn>,
+    future: BoxFuture<'static, T>,
+) -> Result<Outcome<T>, BoxFuture<'static, T>> {
+    let _in_turn = thread.runs(turn.clone());
+    let notes = &context.crash_notes;
+    last_words::with(&RunningTurn { turn, notes }, || poll_now(future))
+}
+
+fn run_in_task<T: Send + 'static>(
+    context: &Context,
+    turn: Arc<Turn>,
+    future: BoxFuture<'static, T>,
+    deadline: Instant,
+    end: impl FnOnce(Outcome<T>) -> Ended + Send + 'static,
+) {
+    let future = with_last_words(context.crash_notes.clone(), turn, future);
+    let shard = context.ended.clone();
+    spawn(&context.tasks, future, deadline, move |outcome| {
+        report(shard, end(outcome))
+    });
+}
+
+async fn report(shard: mpsc::Sender<Finished>, ended: Ended) {
+    // The shard's task may have ended. The outcome is not needed then.
+    drop(shard.send(Finished(ended)).await);
+}
