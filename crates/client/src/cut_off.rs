@@ -1,6 +1,4 @@
-//! How long a gateway waits for replicas that it cannot reach, and what the error of the call says about them.
-//!
-//! Only a router inside a node can tell, since a node keeps connections to all replicas.
+//! How long a call waits for replicas that cannot be reached, and what its error says about them.
 
 use std::time::Duration;
 
@@ -17,21 +15,42 @@ const CUT_OFF_MAX: Duration = Duration::from_secs(6);
 /// The same if all replicas are in another region, and none of them answers: an election there would not help.
 const UNHEARD_MAX: Duration = Duration::from_secs(1);
 
+/// What a call waits for until its timeout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// Neither for a missing majority, nor for a region that is cut off.
+    Short,
+    /// For a missing majority, but not for a region that is cut off.
+    InRegion,
+    /// For both.
+    Full,
+}
+
+impl Patience {
+    pub(crate) fn of(is_patient: bool) -> Self {
+        if is_patient { Self::Full } else { Self::Short }
+    }
+}
+
 /// Since when a call has had no replicas to go on with.
 #[derive(Debug)]
 pub(crate) struct Missing {
-    /// Whether the call waits until its timeout all the same.
-    is_patient: bool,
-    /// No majority of the replicas is connected.
-    cut_off: Option<Instant>,
+    patience: Patience,
+    since: Option<Instant>,
 }
 
 impl Missing {
-    pub(crate) fn new(is_patient: bool) -> Self {
+    pub(crate) fn new(patience: Patience) -> Self {
         Self {
-            is_patient,
-            cut_off: None,
+            patience,
+            since: None,
         }
+    }
+
+    /// Returns the reason once there has been one for this long.
+    fn after(&mut self, max: Duration, reason: Option<String>) -> Option<String> {
+        self.since = reason.as_ref().map(|_| self.since.unwrap_or_else(Instant::now));
+        reason.filter(|_| self.since.is_some_and(|since| since.elapsed() >= max))
     }
 }
 
@@ -44,17 +63,27 @@ impl Router {
         node: Option<NodeId>,
         since: &mut Missing,
     ) -> Option<String> {
-        if since.is_patient {
-            return None;
+        let known = &self.inner.known;
+        match since.patience {
+            Patience::Short => {
+                // Calls that follow do not wait again.
+                let unheard = self
+                    .unheard(shard, node)
+                    .filter(|_| known.unheard_for(shard) >= UNHEARD_MAX);
+                unheard.or_else(|| since.after(CUT_OFF_MAX, self.missing(shard)))
+            }
+            Patience::InRegion if known.several_homes().is_some() => {
+                since.after(UNHEARD_MAX, self.unheard(shard, node))
+            }
+            Patience::InRegion | Patience::Full => None,
         }
-        let unheard = self.long_unheard(shard, node);
-        unheard.or_else(|| {
-            let missing = self.missing(shard);
-            since.cut_off = missing
-                .as_ref()
-                .map(|_| since.cut_off.unwrap_or_else(Instant::now));
-            missing.filter(|_| since.cut_off.is_some_and(|since| since.elapsed() >= CUT_OFF_MAX))
-        })
+    }
+
+    /// The region of a node, for an error.
+    fn region_of(&self, node: NodeId) -> String {
+        let homes = self.inner.known.several_homes();
+        let name = homes.and_then(|homes| Some(homes.name_of(*homes.nodes.get(&node)?)));
+        name.map_or_else(|| "another region".into(), |name| format!("region {name}"))
     }
 
     /// Whether a node of another region has no connection.
@@ -82,25 +111,22 @@ impl Router {
         Failure {
             error: CallError::Unavailable {
                 shard: ShardId(0),
-                reason: format!("node {node} is in another region, and there is no connection to it"),
+                reason: format!(
+                    "node {node} is in {}, and there is no connection to it",
+                    self.region_of(node)
+                ),
             },
             reason: NOT_SENT,
         }
     }
 
-    /// Names the replicas of a shard in another region, once none of them has answered for [`UNHEARD_MAX`].
-    fn long_unheard(&self, shard: ShardId, node: Option<NodeId>) -> Option<String> {
-        let here = self.inner.local.as_ref()?.node();
-        let is_unheard =
-            |node: &NodeId| self.inner.known.is_suspect(*node) && self.inner.transport.is_far(*node);
-        let Some(_) = node.filter(is_unheard) else {
+    /// Names the region and the replicas of a shard, if the node that was asked last is in another region and does not answer.
+    fn unheard(&self, shard: ShardId, node: Option<NodeId>) -> Option<String> {
+        let is_unheard = |node: &NodeId| self.inner.known.is_suspect(*node) && self.is_in_other_region(*node);
+        let Some(node) = node.filter(is_unheard) else {
             self.inner.known.heard(shard);
             return None;
         };
-        // Calls that follow do not wait again.
-        if self.inner.known.unheard_for(shard) < UNHEARD_MAX {
-            return None;
-        }
         let routes = self.inner.known.routes();
         let replicas: Vec<String> = routes
             .shards
@@ -110,7 +136,8 @@ impl Router {
             .map(ToString::to_string)
             .collect();
         Some(format!(
-            "node {here} cannot reach the region of its replicas: no answer from node {}",
+            "its replicas are in {}, which cannot be reached: no answer from node {}",
+            self.region_of(node),
             replicas.join(", ")
         ))
     }

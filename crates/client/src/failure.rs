@@ -79,3 +79,13 @@ fn may_be_gone(error: &TransportError) -> bool {
         | TransportError::TooLarge { .. } => false,
     }
 }
+
+/// The error of an attempt, with its shard. `may_be_known`: the node does not know the request, but another replica may.
+pub(crate) fn of_shard(error: CallError, shard: ShardId, may_be_known: bool) -> CallError {
+    let reason = match error {
+        CallError::Unavailable { reason, .. } => reason,
+        other if may_be_known => other.to_string(),
+        other => return other,
+    };
+    CallError::Unavailable { shard, reason }
+}

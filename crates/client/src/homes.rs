@@ -5,11 +5,12 @@
 //! Not here: the decision of each region (`clinch-shard`), finding the owner inside a region (`router`).
 
 use clinch_types::{
-    ActorError, ActorId, CallError, CallRequest, Consistency, Grant, Homes, Homing, HomingSlot, Key, NodeId,
-    Reaction, RegionId, ShardId, Target, hash_128,
+    ActorError, ActorId, CallError, CallOp, CallRequest, Consistency, Grant, Homes, Homing, HomingSlot, Key,
+    NodeId, Reaction, RegionId, ShardId, Target, hash_128,
 };
 use tokio::time::Instant;
 
+use crate::cut_off::Patience;
 use crate::recent::Recent;
 use crate::request::To;
 use crate::router::Router;
@@ -52,12 +53,17 @@ pub(crate) struct Search {
     grant: Option<Grant>,
     stops: u32,
     /// Whether the actor was in that region when it was last called from here. It may have come to the region of the caller since.
-    pub(crate) is_guess: bool,
+    is_guess: bool,
     /// Why an earlier region may have executed the call.
     perhaps: Option<String>,
 }
 
 impl Search {
+    /// How long the call waits for the region that is asked now.
+    pub(crate) fn patience(&self, of_call: Patience) -> Patience {
+        if self.is_guess { Patience::Short } else { of_call }
+    }
+
     fn first(key: u128, region: RegionId, grant: Option<Grant>) -> Self {
         Self {
             key,
@@ -263,6 +269,10 @@ impl Router {
                 },
                 None => CallError::Unavailable { shard, reason },
             }));
+        }
+        if matches!(request.op, CallOp::Poll { .. }) && (1..Grant::PINNED).contains(&grant.generation) {
+            // The answer to a poll may take long, and the calls of its connection should follow the actor now.
+            self.inner.homes.learn(search.key, grant);
         }
         (search.region, search.grant) = (grant.region, Some(grant));
         if let HomingSlot(Some(homing)) = &mut request.homing {

@@ -8,6 +8,7 @@ use clinch_transport::TransportError;
 use clinch_types::{CallError, CallRequest, NodeId, kind};
 use tokio::time::Instant;
 
+use crate::cut_off::Patience;
 use crate::exchange::{Offer, Wire};
 use crate::failure::Failure;
 use crate::request::{Prepared, To, encode_for, is_aimed};
@@ -26,7 +27,7 @@ impl Router {
     pub async fn exchange(&self, call: RoutedCall, body: Option<Body>) -> Result<Answered, CallError> {
         let mut call = Prepared::from(call);
         let (deadline, _ticket) = self.begin(&mut call);
-        self.send_exchange(call.request, body, deadline, call.is_patient)
+        self.deliver_exchange(call.request, body, deadline, call.patience)
             .await
     }
 
@@ -36,23 +37,33 @@ impl Router {
     /// As [`Router::exchange`].
     pub async fn send_exchange(
         &self,
-        mut request: CallRequest,
+        request: CallRequest,
         body: Option<Body>,
         deadline: Instant,
         is_patient: bool,
     ) -> Result<Answered, CallError> {
+        self.deliver_exchange(request, body, deadline, Patience::of(is_patient))
+            .await
+    }
+
+    async fn deliver_exchange(
+        &self,
+        mut request: CallRequest,
+        body: Option<Body>,
+        deadline: Instant,
+        patience: Patience,
+    ) -> Result<Answered, CallError> {
         request.check()?;
-        let patience = (deadline, is_patient);
         let shard = self.shard_of(&request.target, deadline).await?;
         let offer = body.map(Offer::new);
         let Some(mut search) = self.search(&mut request)? else {
             return self
-                .exchange_with(To::actor(shard, &request), &request, patience, offer)
+                .exchange_with(To::actor(shard, &request), &request, (deadline, patience), offer)
                 .await;
         };
         loop {
             let to = self.stop_of(&search, shard, &request);
-            let patience = (deadline, is_patient && !search.is_guess);
+            let patience = (deadline, search.patience(patience));
             let called = self.exchange_with(to, &request, patience, offer.clone()).await;
             if let Some(result) = self.follow(&mut search, &mut request, called, deadline).await {
                 return result;
@@ -65,10 +76,10 @@ impl Router {
         &self,
         to: To<'_>,
         request: &CallRequest,
-        (deadline, is_patient): (Instant, bool),
+        (deadline, patience): (Instant, Patience),
         offer: Option<Offer>,
     ) -> Result<Answered, CallError> {
-        self.route(to, (deadline, is_patient), &mut None, |node, shard| {
+        self.route(to, (deadline, patience), &mut None, |node, shard| {
             let kind = if is_aimed(request, shard) {
                 kind::AIMED_HTTP
             } else {

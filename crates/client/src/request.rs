@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::{
-    CallRequest, HomingSlot, RegionId, RequestId, SessionId, ShardId, Target, codec, hash_128, planted,
+    CallRequest, HomingSlot, NodeId, RegionId, RequestId, SessionId, ShardId, Target, codec, hash_128,
+    planted,
 };
 
+use crate::cut_off::Patience;
 use crate::known::KnownOwners;
 use crate::router::RoutedCall;
 
@@ -16,7 +18,7 @@ pub(crate) struct Prepared {
     /// Whether the request gets the next number of a session.
     pub(crate) needs_id: bool,
     pub(crate) timeout: Option<Duration>,
-    pub(crate) is_patient: bool,
+    pub(crate) patience: Patience,
 }
 
 impl From<RoutedCall> for Prepared {
@@ -29,6 +31,11 @@ impl From<RoutedCall> for Prepared {
             .filter(|_| !planted!("key-ignored"));
         let own = call.request.or_else(|| Some((idempotent(&call.target, key?), 0)));
         let (request, acked_below) = own.unwrap_or_default();
+        // An actor that waits for another region would keep its own callers waiting.
+        let patience = match Patience::of(call.is_patient) {
+            Patience::Full if call.timeout.is_none() || !call.chain.is_empty() => Patience::InRegion,
+            patience => patience,
+        };
         Self {
             request: CallRequest {
                 request,
@@ -46,7 +53,7 @@ impl From<RoutedCall> for Prepared {
             },
             needs_id: own.is_none(),
             timeout: call.timeout,
-            is_patient: call.is_patient,
+            patience,
         }
     }
 }
@@ -68,6 +75,12 @@ impl<'a> To<'a> {
             target: Some(&request.target),
             region: None,
         }
+    }
+
+    /// Whether a node may have the shard: it responds, and is in the region that is asked.
+    pub(crate) fn may_be_at(&self, node: NodeId, known: &KnownOwners) -> bool {
+        let is_in = |region| known.maps().1.nodes.get(&node) == Some(&region);
+        !known.is_suspect(node) && self.region.is_none_or(is_in)
     }
 
     /// The shard to ask now. A split may have moved the actor since the last attempt, and its namespace may have become known.

@@ -20,8 +20,8 @@ use clinch_types::{
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::cut_off::Missing;
-use crate::failure::{Failure, NOT_SUPPORTED};
+use crate::cut_off::{Missing, Patience};
+use crate::failure::{Failure, NOT_SUPPORTED, of_shard};
 use crate::feeds::Feeds;
 use crate::homes::KnownHomes;
 use crate::known::KnownOwners;
@@ -110,7 +110,8 @@ pub struct RoutedCall {
     /// W3C trace context (trace id, parent span id, flags). All zero if there is none.
     pub trace: [u8; 25],
     /// Whether the call waits until its timeout for a missing majority of replicas, as calls of programs do. Other
-    /// calls fail after a few seconds, with an error that names the missing replicas.
+    /// calls fail after a few seconds, with an error that names the missing replicas. For a region that is cut off, only a
+    /// patient call with its own timeout waits, and only if no actor waits for it.
     pub is_patient: bool,
 }
 
@@ -233,7 +234,7 @@ impl Router {
     /// As [`Router::call`]. The request is borrowed, so that the futures of a call hold only one copy of it.
     pub(crate) async fn call_prepared(&self, call: &mut Prepared) -> Result<CallReply, CallError> {
         let (deadline, _ticket) = self.begin(call);
-        self.deliver(&mut call.request, deadline, call.is_patient).await
+        self.deliver(&mut call.request, deadline, call.patience).await
     }
 
     /// As [`Router::call`], for a request that has an id: a node carries it for a client of an earlier release.
@@ -246,24 +247,29 @@ impl Router {
         deadline: Instant,
         is_patient: bool,
     ) -> Result<CallReply, CallError> {
-        self.deliver(&mut request, deadline, is_patient).await
+        self.deliver(&mut request, deadline, Patience::of(is_patient))
+            .await
     }
 
     async fn deliver(
         &self,
         request: &mut CallRequest,
         deadline: Instant,
-        is_patient: bool,
+        patience: Patience,
     ) -> Result<CallReply, CallError> {
         request.check()?;
         self.keep_fresh();
         let conn = request.door.as_ref().and_then(|door| door.conn);
         let mut place = conn.map(|conn| self.inner.lanes.enter(conn));
-        let patience = (deadline, is_patient);
         let shard = self.shard_of(&request.target, deadline).await?;
         let Some(mut search) = self.search(request)? else {
             let reply = self
-                .send_to(To::actor(shard, request), request, patience, &mut place)
+                .send_to(
+                    To::actor(shard, request),
+                    request,
+                    (deadline, patience),
+                    &mut place,
+                )
                 .await?;
             if shard.is_in_first_region() && !reply.meta.shard.is_in_first_region() {
                 // A node has carried the call to another region. The next one goes there at once.
@@ -275,7 +281,7 @@ impl Router {
         Box::pin(async {
             loop {
                 let to = self.stop_of(&search, shard, request);
-                let patience = (deadline, is_patient && !search.is_guess);
+                let patience = (deadline, search.patience(patience));
                 let called = self.send_to(to, request, patience, &mut place).await;
                 if let Some(result) = self.follow(&mut search, request, called, deadline).await {
                     return result;
@@ -290,12 +296,12 @@ impl Router {
         &self,
         to: To<'_>,
         request: &CallRequest,
-        (deadline, is_patient): (Instant, bool),
+        (deadline, patience): (Instant, Patience),
         place: &mut Option<Place<'_>>,
     ) -> impl Future<Output = Result<CallReply, CallError>> {
         // Encoded once: every remote attempt sends the same bytes.
         let mut encoded: Option<(u8, Bytes)> = None;
-        self.route(to, (deadline, is_patient), place, move |node, shard| {
+        self.route(to, (deadline, patience), place, move |node, shard| {
             let kind = match is_aimed(request, shard) {
                 true => kind::AIMED,
                 false if request.op.is_look() => kind::LOOK,
@@ -354,7 +360,7 @@ impl Router {
             target: None,
             region: None,
         };
-        self.route(to, (deadline, false), &mut None, |node, _| {
+        self.route(to, (deadline, Patience::Short), &mut None, |node, _| {
             let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
             let (request, body) = (request.clone(), body.clone());
             async move {
@@ -400,7 +406,7 @@ impl Router {
     pub(crate) async fn route<T, F, Fut>(
         &self,
         to: To<'_>,
-        (deadline, is_patient): (Instant, bool),
+        (deadline, patience): (Instant, Patience),
         place: &mut Option<Place<'_>>,
         mut attempt: F,
     ) -> Result<T, CallError>
@@ -412,14 +418,16 @@ impl Router {
         let mut tried = 0usize;
         let mut perhaps: Option<String> = None;
         let mut hint: Option<NodeId> = None;
-        let mut missing = Missing::new(is_patient);
+        let mut missing = Missing::new(patience);
         loop {
             let shard = to.shard(tried, &self.inner.known);
             let node = hint.take().or_else(|| self.pick(shard, tried));
             // The first attempt follows the earlier calls of the connection. The cache may have lost their owner for a
             // moment, and these calls may take long.
             let before = place.as_ref().filter(|_| tried == 0).and_then(Place::follows);
-            let node = before.filter(|node| !self.inner.known.is_suspect(*node)).or(node);
+            let node = before
+                .filter(|node| to.may_be_at(*node, &self.inner.known))
+                .or(node);
             if let (Some(place), Some(node)) = (place.as_mut(), node)
                 && !place.goes_to(node)
             {
@@ -458,17 +466,9 @@ impl Router {
                 },
             };
             Box::pin(self.renew_routes(node, &failure, deadline)).await;
-            let error = match failure.error {
-                CallError::Unavailable { reason, .. } => CallError::Unavailable { shard, reason },
-                other
-                    if failure.reason == NOT_SUPPORTED
-                        && self.inner.known.may_be_newer_elsewhere(shard, node, tried) =>
-                {
-                    let reason = other.to_string();
-                    CallError::Unavailable { shard, reason }
-                }
-                other => other,
-            };
+            let may_be_known = failure.reason == NOT_SUPPORTED
+                && self.inner.known.may_be_newer_elsewhere(shard, node, tried);
+            let error = of_shard(failure.error, shard, may_be_known);
             if error.reaction() == Reaction::Final {
                 return Err(error);
             }

@@ -65,7 +65,17 @@ pub struct Context {
     pub turns: AtomicU64,
 }
 
+/// Tells the ownerships of a shard on this node apart. Epochs do not: a node can give its shard up, and take it over again in the same
+/// term, while messages of the earlier ownership are under way.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Ownership(u64);
+
 impl Context {
+    /// Begins an ownership.
+    pub(crate) fn next_ownership(&self) -> Ownership {
+        Ownership(self.next_turn())
+    }
+
     /// The number of the next turn. No number is used twice, not even by a later ownership, because a turn of an earlier one
     /// may still end.
     pub(crate) fn next_turn(&self) -> u64 {

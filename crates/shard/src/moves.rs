@@ -52,7 +52,7 @@ impl Luggage {
 /// How far a move is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Connections end, and one-way sends arrive.
+    /// Connections end that cannot travel, and one-way sends arrive.
     Settling,
     /// The actor falls asleep.
     Sleeping,
@@ -66,6 +66,8 @@ pub(crate) enum Step {
 pub(crate) struct Leaving {
     pub(crate) to: RegionId,
     pub(crate) step: Step,
+    /// Whether its connections are closed instead of travelling.
+    pub(crate) closes_conns: bool,
     /// Until when the actor must be ready to leave.
     pub(crate) until: Instant,
     pub(crate) departure: Departure,
@@ -101,15 +103,10 @@ impl Moves {
 /// The end of a message to another region.
 pub(crate) enum Reported {
     /// The new region has stored the records, or not.
-    Received {
-        id: ActorId,
-        epoch: Epoch,
-        result: Result<(), Error>,
-    },
+    Received { id: ActorId, result: Result<(), Error> },
     /// Where an expected actor is.
     Found {
         id: ActorId,
-        epoch: Epoch,
         generation: u64,
         result: Result<CallReply, Error>,
     },

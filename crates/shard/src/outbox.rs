@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::{
-    ActorId, Consistency, Epoch, Reaction, RequestId, SessionId, Target, Version, code, codec, group,
-    hash_128, limits, planted,
+    ActorId, Consistency, Reaction, RequestId, SessionId, Target, Version, code, codec, group, hash_128,
+    limits, planted,
 };
 use tokio::time::Instant;
 
 use crate::commit::Commit;
+use crate::context::Ownership;
 use crate::records::{self, SendRecord};
 use crate::{Context, Ended, Finished, Release};
 
@@ -47,7 +48,7 @@ struct Waiting {
 /// The sends of a shard that have not arrived.
 pub(crate) struct Outbox {
     context: Arc<Context>,
-    epoch: Epoch,
+    ownership: Ownership,
     lanes: BTreeMap<Lane, Waiting>,
     /// Number of sends by source, for the limit.
     counts: HashMap<ActorId, usize>,
@@ -62,15 +63,15 @@ pub(crate) struct Outbox {
 pub(crate) struct Attempt {
     lane: Lane,
     number: u64,
-    epoch: Epoch,
+    ownership: Ownership,
     result: Result<(), Error>,
 }
 
 impl Outbox {
-    pub(crate) fn new(context: Arc<Context>, epoch: Epoch) -> Self {
+    pub(crate) fn new(context: Arc<Context>, ownership: Ownership) -> Self {
         Self {
             context,
-            epoch,
+            ownership,
             lanes: BTreeMap::new(),
             counts: HashMap::new(),
             ready: VecDeque::new(),
@@ -223,7 +224,7 @@ impl Outbox {
             }),
         };
         let sent = self.context.caller.call(call);
-        let (ended, epoch) = (self.context.ended.clone(), self.epoch);
+        let (ended, ownership) = (self.context.ended.clone(), self.ownership);
         self.context.tasks.spawn_until_stop(async move {
             let result = sent.await.map(drop);
             // The shard's task may have ended. The next owner sends again.
@@ -232,7 +233,7 @@ impl Outbox {
                     .send(Finished(Ended::Sent(Attempt {
                         lane,
                         number,
-                        epoch,
+                        ownership,
                         result,
                     })))
                     .await,
@@ -242,8 +243,8 @@ impl Outbox {
 
     /// Handles the end of an attempt.
     pub(crate) fn ended(&mut self, commit: &mut Commit, attempt: Attempt) {
-        // An earlier epoch has begun the attempt: this epoch sends by itself.
-        if attempt.epoch != self.epoch {
+        // An earlier ownership has begun the attempt: this ownership sends by itself.
+        if attempt.ownership != self.ownership {
             return;
         }
         let Attempt {

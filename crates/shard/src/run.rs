@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use clinch_seams::Tasks;
 
+use crate::context::Ownership;
 use crate::moves::Reported;
 use crate::outbox::Attempt;
 
@@ -59,7 +60,7 @@ pub(crate) enum Ended {
     /// An attempt to deliver a send has ended.
     Sent(Attempt),
     /// A message about a move has ended.
-    Reported(Box<Reported>),
+    Reported(Ownership, Box<Reported>),
 }
 
 /// Polls the future once. If it waits, `Err` returns it for [`spawn`].

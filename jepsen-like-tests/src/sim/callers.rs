@@ -14,6 +14,7 @@ use clinch::simulate::Simulation;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
+use rand::seq::IteratorRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
@@ -196,6 +197,8 @@ impl Caller {
             self.crew.calls.recorder.complete(id, answer);
             if self.moves && self.rng.random_bool(0.05) {
                 self.move_one(key).await;
+            } else if self.moves && self.rng.random_bool(0.03) {
+                self.move_hall().await;
             }
             let pause = self.rng.random_range(5..200);
             tokio::time::sleep(Duration::from_millis(pause)).await;
@@ -234,6 +237,24 @@ impl Caller {
             "{key} to {region}: {}",
             matches!(moved, Ok(Ok(answer)) if answer.starts_with("HTTP/1.1 200"))
         ));
+    }
+
+    /// Moves an actor that has connections.
+    async fn move_hall(&mut self) {
+        let halls = self.crew.keys.iter().filter(|key| Role::of(key) == Role::Hall);
+        let Some(key) = halls.choose(&mut self.rng).cloned() else {
+            return;
+        };
+        let path = format!("/actors?name=hall&key={key}");
+        let found = tokio::time::timeout(CALL_MAX, request(&self.at, "GET", &path, "")).await;
+        if let Ok(Ok(found)) = found
+            && let Some((_, body)) = found.split_once("\r\n\r\n")
+            && let Ok(list) = serde_json::from_str::<serde_json::Value>(body)
+            && let Some(id) = list["actors"][0]["actor_id"].as_str()
+        {
+            self.homes.lock().insert(key.clone(), id.to_owned());
+            self.move_one(&key).await;
+        }
     }
 
     /// What the laws demand of a call with this answer. A key may belong to another region until an answer has shown where it is.

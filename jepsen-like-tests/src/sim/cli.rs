@@ -108,7 +108,7 @@ impl CorpusArgs {
         Ok(self.totals()?.verdict())
     }
 
-    /// Runs every seed of the file. Each line begins with a seed; the rest is a comment.
+    /// Runs every seed of the file. Each line begins with a seed, which `--faults A,B` may follow; the rest is a comment.
     ///
     /// # Errors
     /// When the file cannot be read or processes cannot be started.
@@ -118,15 +118,29 @@ impl CorpusArgs {
         let lines = text
             .lines()
             .filter(|line| !line.trim().is_empty() && !line.starts_with('#'));
-        let seeds: Result<Vec<u64>, _> = lines
-            .map(|line| line.split_whitespace().next().unwrap_or_default().parse())
-            .collect();
-        let args = SimArgs::of_bug(None, &[], self.jobs);
-        let totals = args.many(&seeds.with_context(what)?, |summary| {
-            if !summary.broken.is_empty() {
-                args.tell(summary);
-            }
-        })?;
+        let mut by_faults: BTreeMap<Vec<Fault>, Vec<u64>> = BTreeMap::new();
+        for line in lines {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            let faults = match words[1..] {
+                ["--faults", names, ..] => names.split(',').map(str::parse).collect(),
+                _ => Ok(Vec::new()),
+            };
+            let faults = faults.map_err(anyhow::Error::msg).with_context(what)?;
+            by_faults
+                .entry(faults)
+                .or_default()
+                .push(words[0].parse().with_context(what)?);
+        }
+        let mut totals = Totals::default();
+        for (faults, seeds) in by_faults {
+            let args = SimArgs::of_bug(None, &faults, self.jobs);
+            let ran = args.many(&seeds, |summary| {
+                if !summary.broken.is_empty() {
+                    args.tell(summary);
+                }
+            })?;
+            totals.summaries.extend(ran.summaries);
+        }
         println!("{}", totals.text());
         Ok(totals)
     }

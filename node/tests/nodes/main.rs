@@ -42,6 +42,7 @@ mod stale;
 mod status;
 mod streams;
 mod survivors;
+mod travelling;
 mod turns;
 mod upgrade;
 mod warnings;

@@ -235,6 +235,10 @@ async fn each_region_serves_its_own_actors_while_the_link_is_cut() {
         count.timeout(Duration::from_millis(500)).await.is_err()
     })
     .await;
+    let begun = Instant::now();
+    let error = far.get::<Counter>("a").get_count().await.unwrap_err().to_string();
+    assert!(error.contains("region us, which cannot be reached"), "{error}");
+    assert!(begun.elapsed() < Duration::from_secs(5), "{:?}", begun.elapsed());
     for count in 2..20 {
         assert_eq!(increment(&eu, "a").await, count);
         assert_eq!(increment(&us, "a").await, count + 1);

@@ -144,7 +144,10 @@ impl Shard {
 
     /// Loads the one-way sends that earlier owners left. Those of actors that another region serves never leave from here.
     pub(super) fn load_sends(&mut self) -> io::Result<()> {
-        let mut outbox = std::mem::replace(&mut self.outbox, Outbox::new(self.context.clone(), self.epoch));
+        let mut outbox = std::mem::replace(
+            &mut self.outbox,
+            Outbox::new(self.context.clone(), self.ownership),
+        );
         outbox.load(&self.commit, |id| Ok(!self.is_elsewhere(id)?))?;
         self.outbox = outbox;
         Ok(())

@@ -1,6 +1,6 @@
 //! What an actor takes along to another region, and how its move ends here: the actor has left, or it stays.
 //!
-//! Not here: the steps before, and the arrival of an actor (`super::moving`).
+//! Not here: the steps before (`moving`), the arrival of an actor (`arriving`).
 
 use std::io;
 
@@ -9,7 +9,7 @@ use clinch_types::{ActorError, ActorId, Grant, group};
 use super::Shard;
 use crate::keys::{self, KeyHash};
 use crate::moves::{Departure, Leaving, ROWS_MAX, Step};
-use crate::records::Prefix;
+use crate::records::{Prefix, awake_mark};
 
 impl Shard {
     /// The new region has everything. From the commit of this batch on, the actor is there.
@@ -36,6 +36,7 @@ impl Shard {
         };
         self.put_grant(keys::grant(departure.slot, hash), grant);
         self.put_grant(keys::moved(id), grant);
+        self.pass_conns_on(id, grant)?;
         tracing::info!(actor = %id, region = %to, "an actor has moved to another region");
         for sender in self.senders.take_of(id) {
             // Its message is in the other region, and the retry waits there.
@@ -60,11 +61,29 @@ impl Shard {
         if matches!(leaving.step, Step::Noting(_) | Step::Sending) {
             self.stay(id, leaving.departure);
         }
+        if leaving.step != Step::Settling {
+            // Some calls of a connection were refused, and its later calls must not run before their retries.
+            self.close_conns_of(id, "the actor could not move to another region");
+            self.wake_again(id);
+        }
         if let Some(open) = leaving.open {
             let text = format!("actor {id} cannot move to region {}: {reason}", leaving.to);
             let error = ActorError::new(group::ACTOR, "cannot_move", text);
             self.answer_after(self.commit.horizon(), open, Err(error.into()));
         }
+    }
+
+    /// Begins the move again, because the actor is too large together with its connections.
+    pub(super) fn move_without_conns(&mut self, id: ActorId) {
+        let Some(leaving) = self.moves.leaving.get_mut(&id) else {
+            return;
+        };
+        let noted = leaving.departure;
+        leaving.departure.generation = noted.generation.saturating_add(1);
+        (leaving.step, leaving.closes_conns) = (Step::Settling, true);
+        self.stay(id, noted);
+        self.close_conns_of(id, "the actor moves to another region");
+        self.wake_again(id);
     }
 
     /// Ends a departure that was noted. The other region may have the records, so their generation must never become a grant for it.
@@ -96,6 +115,7 @@ impl Shard {
             keys::directory(hash),
             keys::state(id),
             keys::kv_bytes(id),
+            awake_mark(id),
         ] {
             let key = at(&key);
             if let Some(value) = self.commit.get(&key)? {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use clinch_types::{ActorId, codec};
 
 use super::Shard;
+use super::connections::travelling::is_of_conn;
 use crate::copies::copied;
 use crate::keys::{self, ActorRecord};
 use crate::moves::{Expected, Luggage};
@@ -40,7 +41,7 @@ impl Shard {
                 for (key, _) in self.rows_at(id, luggage.key(), copied)? {
                     self.commit.delete(key);
                 }
-                for (key, value) in &luggage.rows {
+                for (key, value) in luggage.rows.iter().filter(|(key, _)| !is_of_conn(key)) {
                     self.commit.put(copied(key), Bytes::copy_from_slice(value));
                 }
                 for (request, answer) in &luggage.answers {

@@ -6,6 +6,7 @@
 //! Not here: winning and losing the ownership (crate `clinch`).
 
 mod admission;
+mod arriving;
 mod background;
 pub(crate) mod connections;
 mod copying;
@@ -52,6 +53,7 @@ use crate::actors::Actors;
 use crate::calls::Calls;
 use crate::clock::ShardClock;
 use crate::commit::Commit;
+use crate::context::Ownership;
 use crate::crashed_turns::CrashedTurns;
 use crate::diagnostics::Diagnostics;
 use crate::given::Given;
@@ -68,6 +70,7 @@ pub struct Shard {
     context: Arc<Context>,
     term: Epoch,
     epoch: Epoch,
+    ownership: Ownership,
     clock: ShardClock,
     /// What turns see of the shard.
     host: Arc<ShardHost>,
@@ -106,7 +109,9 @@ impl Shard {
         let epoch = Epoch(term.0 + given.ahead);
         let store = Arc::new(Provisional::hiding(context.reader.clone(), given.hidden()));
         let clock = ShardClock::start(context.clock.clone());
+        let ownership = context.next_ownership();
         let mut shard = Self {
+            ownership,
             term,
             epoch,
             host: Arc::new(ShardHost::new(context.clone(), store.clone(), epoch)),
@@ -118,7 +123,7 @@ impl Shard {
             long_actions: LongActions::default(),
             schedules: Schedules::default(),
             senders: Senders::default(),
-            outbox: Outbox::new(context.clone(), epoch),
+            outbox: Outbox::new(context.clone(), ownership),
             moves: Moves::default(),
             copying: Copying::default(),
             connections: Connections::default(),
@@ -143,18 +148,23 @@ impl Shard {
         self.crashed_turns.load(&mut self.commit, &self.context)?;
         self.load_copies()?;
         self.load_sends()?;
-        self.load_conns()?;
+        self.load_conns(None)?;
         self.load_moves()?;
         self.background.load(&self.commit)?;
         tracing::info!(shard = %self.context.id, epoch = %self.epoch, dedup_records = records, "shard taken over");
         Ok(())
     }
 
+    /// The epoch of an actor. It may be ahead of that of the shard, if the actor has come from another region.
+    fn epoch_of(&self, id: ActorId) -> Epoch {
+        Epoch(self.epoch.0 + self.moves.ahead_of(id))
+    }
+
     pub(super) fn call_meta(&self, id: ActorId, version: Version, created: bool) -> CallMeta {
         CallMeta {
             actor: id,
             shard: self.context.id,
-            epoch: Epoch(self.epoch.0 + self.moves.ahead_of(id)),
+            epoch: self.epoch_of(id),
             version,
             created,
         }

@@ -1,26 +1,23 @@
-//! Moves an actor to another region, and receives those that come.
+//! Moves an actor to another region.
 //!
 //! The old region waits until the actor is quiet, lets it fall asleep, and sends its records. The new region stores them without using
 //! them. Then the old region commits that the actor has left, and from there on answers calls with the new region. A call that brings this
 //! answer tells the new region that the actor is there.
 //! Invariant: until that commit only the old region serves the actor, and afterwards only the new one. A move that ends before leaves the
 //! actor where it was.
-//! Not here: what travels (`crate::moves`), following the answers (`clinch-client`).
+//! Not here: what travels (`crate::moves`), the arrival (`arriving`), following the answers (`clinch-client`).
 
 use std::io;
 use std::time::Duration;
 
 use clinch_actor::{Error, OutgoingCall};
-use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallReply, Consistency, Grant, RegionId, Target, Version, codec,
-    group, planted,
-};
+use clinch_types::{ActorError, ActorId, CallError, CallOp, CallReply, Consistency, RegionId, Target, codec};
 use tokio::time::Instant;
 
 use super::Shard;
 use crate::keys::{self, ActorRecord, KeyHash};
-use crate::moves::{BYTES_MAX, Departure, Expected, Leaving, Luggage, ROWS_MAX, Reported, Step};
-use crate::{Ended, Finished, PendingCall, Release};
+use crate::moves::{BYTES_MAX, Departure, Leaving, Luggage, ROWS_MAX, Reported, Step};
+use crate::{Ended, Finished, PendingCall};
 
 /// How long an actor may take until it is quiet: its turns, its connections and its one-way sends.
 const QUIET_MAX: Duration = Duration::from_secs(60);
@@ -30,10 +27,6 @@ const SENDS_MAX: Duration = Duration::from_secs(2);
 const SEND_MAX: Duration = Duration::from_secs(30);
 /// How many actors of a shard may travel at once. The records of each are in memory until the new region has them.
 const TRAVELLING_MAX: usize = 16;
-/// Pause before the old region is asked again where an actor is.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
-/// The same if no region knows the actor.
-const ASK_SELDOM: Duration = Duration::from_secs(600);
 
 impl Shard {
     /// Continues with the moves that earlier owners have begun.
@@ -117,10 +110,12 @@ impl Shard {
         let slot = clinch_types::slot_of(&record.namespace, &record.name, &record.key);
         let hash = KeyHash::of(&record.namespace, &record.name, &record.key);
         let newest = self.grant_of(slot, hash)?.map_or(0, |grant| grant.generation);
-        self.close_conns_of(id, "the actor moves to another region");
+        // Events of actors with a lower durability are not stored, so the new region could not deliver them.
+        let closes_conns = self.may_have_lost(id);
         let leaving = Leaving {
             to,
             step: Step::Settling,
+            closes_conns,
             until: Instant::now() + QUIET_MAX,
             departure: Departure {
                 slot,
@@ -175,7 +170,7 @@ impl Shard {
     /// Why an actor takes no new connections now: they would be closed at once.
     pub(super) fn closes(&self, id: ActorId) -> Option<CallError> {
         let leaving = self.moves.leaving.get(&id)?;
-        Some(self.is_moving(id, leaving.to))
+        leaving.closes_conns.then(|| self.is_moving(id, leaving.to))
     }
 
     fn is_moving(&self, id: ActorId, to: RegionId) -> CallError {
@@ -206,8 +201,12 @@ impl Shard {
 
     /// `room` is how many more actors may fall asleep to travel.
     fn continue_move(&mut self, id: ActorId, room: &mut usize) -> io::Result<()> {
+        let closes_conns = self.closes(id).is_some();
+        if closes_conns {
+            self.close_conns_of(id, "the actor moves to another region");
+        }
         let (has_conns, has_sends, is_awake) = (
-            self.has_conns(id),
+            closes_conns && self.has_conns(id),
             self.outbox.has_sends_of(id),
             self.actors.contains(&id),
         );
@@ -264,19 +263,24 @@ impl Shard {
             return Ok(());
         };
         let (to, departure) = (leaving.to, leaving.departure);
-        let rows = self.rows_to_move(id, KeyHash(departure.hash))?;
+        let mut rows = self.rows_to_move(id, KeyHash(departure.hash))?;
+        rows.extend(self.conn_rows(id)?);
         let count = rows.len();
         let luggage = Luggage {
             id,
             slot: departure.slot,
             hash: departure.hash,
             generation: departure.generation,
-            epoch: self.call_meta(id, Version::default(), false).epoch,
+            epoch: self.epoch_of(id),
             rows,
             answers: self.calls.answers_of(id, self.context.clock.wall()),
         };
         let luggage = match codec::encode(&luggage) {
             Ok(luggage) if luggage.len() <= BYTES_MAX && count <= ROWS_MAX => luggage,
+            _ if self.has_conns(id) && !leaving.closes_conns => {
+                self.move_without_conns(id);
+                return Ok(());
+            }
             _ => {
                 let text = format!(
                     "it has more than {BYTES_MAX} bytes or {ROWS_MAX} records, with the recorded answers to its calls: delete what it \
@@ -291,18 +295,16 @@ impl Shard {
         }
         // An id of the new region leads to the shard that is to have the actor.
         let target = Target::Id(ActorId::new(to, departure.slot, self.context.rng.u128()));
-        let epoch = self.epoch;
         self.report(target, CallOp::Receive { luggage }, move |result| {
             Reported::Received {
                 id,
-                epoch,
                 result: result.map(drop),
             }
         });
         Ok(())
     }
 
-    fn report(
+    pub(super) fn report(
         &self,
         target: Target,
         op: CallOp,
@@ -320,18 +322,18 @@ impl Shard {
             request: None,
             door: None,
         });
-        let ended = self.context.ended.clone();
+        let (ended, ownership) = (self.context.ended.clone(), self.ownership);
         self.context.tasks.spawn_until_stop(async move {
-            let reported = make(sent.await);
+            let reported = Ended::Reported(ownership, Box::new(make(sent.await)));
             // The task of the shard may have ended. The next owner continues.
-            drop(ended.send(Finished(Ended::Reported(Box::new(reported)))).await);
+            drop(ended.send(Finished(reported)).await);
         });
     }
 
     /// A message to another region has ended.
     pub(super) fn reported(&mut self, reported: Reported) -> io::Result<()> {
         match reported {
-            Reported::Received { id, epoch, result } if epoch == self.epoch => match result {
+            Reported::Received { id, result } => match result {
                 Ok(()) => self.depart(id),
                 Err(error) => {
                     self.give_up_move(id, &format!("the other region has not received it: {error}"));
@@ -340,198 +342,9 @@ impl Shard {
             },
             Reported::Found {
                 id,
-                epoch,
                 generation,
                 result,
-            } if epoch == self.epoch => self.found(id, generation, &result),
-            Reported::Received { .. } | Reported::Found { .. } => Ok(()),
+            } => self.found(id, generation, &result),
         }
-    }
-
-    /// Stores the records of an actor that is about to come.
-    pub(super) fn receive(&mut self, bytes: &[u8], open: PendingCall) -> io::Result<()> {
-        let luggage: Luggage = match codec::decode(bytes) {
-            Ok(luggage) => luggage,
-            Err(error) => {
-                let text = format!("the records of an actor cannot be read: {error}");
-                let error = ActorError::new(group::ACTOR, "invalid_request", text);
-                self.answer(open, Err(error.into()));
-                return Ok(());
-            }
-        };
-        let id = luggage.id;
-        let known = self.grant_of(luggage.slot, luggage.key())?;
-        let expected = self.moves.expected.get(&id).map(|expected| expected.generation);
-        let newest = known
-            .map(|known| known.generation)
-            .max(expected.map(|expected| expected.saturating_sub(1)));
-        let is_late = newest.is_some_and(|newest| newest >= luggage.generation);
-        if is_late || self.commit.get(&keys::record(id))?.is_some() {
-            // A late copy of a message: the actor has come, and may have left again.
-            let text = format!("actor {id} has come already");
-            self.answer(
-                open,
-                Err(ActorError::new(group::ACTOR, "invalid_request", text).into()),
-            );
-            return Ok(());
-        }
-        self.commit.put(keys::luggage(id), bytes.to_vec().into());
-        let index = bytes::Bytes::copy_from_slice(id.as_bytes());
-        self.commit
-            .put(keys::luggage_by_key(luggage.slot, luggage.key()), index);
-        let reply = CallReply {
-            meta: self.call_meta(id, Version::default(), false),
-            output: Vec::new(),
-        };
-        self.commit.end_with(id, Release::answer(open, Ok(reply)));
-        self.expect(id, luggage.generation);
-        if planted!("both-regions-serve") {
-            self.arrive(id, luggage.generation)?;
-        }
-        Ok(())
-    }
-
-    fn expect(&mut self, id: ActorId, generation: u64) {
-        let expected = Expected {
-            generation,
-            ask_at: Some(Instant::now()),
-            is_missing: false,
-        };
-        self.moves.expected.insert(id, expected);
-    }
-
-    /// Asks where the expected actors are. While the old region still has one, the question waits there.
-    fn ask_for_expected(&mut self) {
-        let now = Instant::now();
-        let mut due = Vec::new();
-        for (id, expected) in &mut self.moves.expected {
-            if expected.ask_at.take_if(|at| *at <= now).is_some() {
-                due.push((*id, expected.generation));
-            }
-        }
-        let epoch = self.epoch;
-        for (id, generation) in due {
-            self.report(Target::Id(id), CallOp::Look, move |result| Reported::Found {
-                id,
-                epoch,
-                generation,
-                result,
-            });
-        }
-    }
-
-    fn found(&mut self, id: ActorId, generation: u64, result: &Result<CallReply, Error>) -> io::Result<()> {
-        let Some(expected) = self
-            .moves
-            .expected
-            .get_mut(&id)
-            .filter(|at| at.generation == generation)
-        else {
-            return Ok(());
-        };
-        let is_elsewhere = result
-            .as_ref()
-            .is_ok_and(|reply| reply.meta.shard != self.context.id);
-        if !is_elsewhere {
-            // If no region knows the actor, it was destroyed, or the note of its move is lost. Its records are kept.
-            let is_missing = result
-                .as_ref()
-                .is_err_and(|error| error.is(group::ACTOR, clinch_types::code::NOT_FOUND));
-            expected.is_missing = is_missing;
-            let pause = if is_missing { ASK_SELDOM } else { ASK_AGAIN };
-            expected.ask_at = Some(Instant::now() + pause);
-            return Ok(());
-        }
-        // The move was given up.
-        self.moves.expected.remove(&id);
-        if let Some(luggage) = self.luggage_of(id)? {
-            self.drop_luggage(&luggage);
-            self.commit.end(id);
-        }
-        Ok(())
-    }
-
-    pub(super) fn luggage_of(&self, id: ActorId) -> io::Result<Option<Luggage>> {
-        let bytes = self.commit.get(&keys::luggage(id))?;
-        bytes
-            .map(|bytes| codec::decode(&bytes).map_err(io::Error::other))
-            .transpose()
-    }
-
-    pub(super) fn drop_luggage(&mut self, luggage: &Luggage) {
-        self.commit.delete(keys::luggage(luggage.id));
-        let index = keys::luggage_by_key(luggage.slot, luggage.key());
-        // Another actor may have got the key since, and may be expected as well.
-        match self.commit.get(&index) {
-            Ok(Some(id)) if id[..] == luggage.id.as_bytes()[..] => self.commit.delete(index),
-            Ok(_) => {}
-            Err(error) => self.commit.unreadable(&error),
-        }
-    }
-
-    /// An expected actor has left its old region, if that has given the grant of this generation. Returns whether it is here now.
-    pub(super) fn arrive(&mut self, id: ActorId, generation: u64) -> io::Result<bool> {
-        if !self.moves.expected.contains_key(&id) {
-            return Ok(false);
-        }
-        let Some(luggage) = self
-            .luggage_of(id)?
-            .filter(|luggage| luggage.generation == generation)
-        else {
-            return Ok(false);
-        };
-        self.moves.expected.remove(&id);
-        self.drop_luggage(&luggage);
-        let grant = Grant {
-            region: self.context.region,
-            generation,
-        };
-        self.put_grant(keys::grant(luggage.slot, luggage.key()), grant);
-        self.commit.delete(keys::moved(id));
-        // The epochs of an actor grow with each owner, also over regions.
-        let ahead = luggage.epoch.0.saturating_add(1).saturating_sub(self.epoch.0);
-        if ahead > 0 {
-            self.moves.ahead.insert(id, ahead);
-            self.commit
-                .put_encoded(keys::ahead(id), codec::encode(&ahead), "an epoch");
-        }
-        for (key, value) in luggage.rows {
-            if let Some((due, actor, schedule)) = keys::parse_schedule(&key) {
-                self.schedules.arrived(due, actor, schedule);
-            }
-            self.commit.put(key, value.into());
-        }
-        let now = self.clock.steady();
-        for (request, record) in luggage.answers {
-            self.calls.take_over(&mut self.commit, request, record, now);
-        }
-        self.commit.end(id);
-        tracing::info!(actor = %id, "an actor has come from another region");
-        Ok(true)
-    }
-
-    /// The actor leaves, or is destroyed.
-    pub(super) fn forget_ahead(&mut self, id: ActorId) {
-        if self.moves.ahead.remove(&id).is_some() {
-            self.commit.delete(keys::ahead(id));
-        }
-    }
-
-    /// The region to which an actor has moved.
-    pub(super) fn moved_to(&self, id: ActorId) -> io::Result<Option<Grant>> {
-        self.read_grant(&keys::moved(id))
-    }
-
-    /// The expected actor with this key.
-    pub(super) fn expected_with_key(
-        &self,
-        slot: clinch_types::Slot,
-        hash: KeyHash,
-    ) -> io::Result<Option<ActorId>> {
-        if self.moves.expected.is_empty() {
-            return Ok(None);
-        }
-        let id = self.commit.get(&keys::luggage_by_key(slot, hash))?;
-        Ok(id.and_then(|id| ActorId::from_bytes(id[..].try_into().ok()?).ok()))
     }
 }

@@ -390,7 +390,9 @@ impl Shard {
                 id
             }
             Ended::Sent(attempt) => return self.outbox.ended(&mut self.commit, attempt),
-            Ended::Reported(reported) => {
+            // This ownership has ended the moves of earlier ones, and may have begun them again.
+            Ended::Reported(ownership, _) if ownership != self.ownership => return,
+            Ended::Reported(_, reported) => {
                 if let Err(error) = self.reported(*reported) {
                     self.commit.unreadable(&error);
                 }

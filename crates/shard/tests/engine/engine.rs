@@ -2,6 +2,8 @@
 //!
 //! Not here: replicas, leases, disks and the network. The tests of nodes have them.
 
+mod driver;
+
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,24 +14,22 @@ use clinch::{
 };
 use clinch_seams::{NodeRng, Tasks};
 use clinch_shard::{
-    Asked, Context, CrashNotes, EventHub, EventStream, Finished, HttpSeat, ProposerConfig, Replicas, ReplyTo,
-    Shard, SlotSet, Watchdog,
+    Context, CrashNotes, EventHub, EventStream, HttpSeat, ProposerConfig, Replicas, ReplyTo, Shard, SlotSet,
+    Watchdog,
 };
-use clinch_storage::{Batch, GroupId, MemoryGroup};
+use clinch_storage::{GroupId, MemoryGroup};
 use clinch_types::{
-    ActorId, CallError, CallOp, CallReply, CallRequest, Clock, ClusterId, Epoch, HomingSlot, ListRequest,
-    NodeId, Reaction, RequestId, SessionId, ShardId, Slot, Target, WallMs, hash_128,
+    ActorId, CallError, CallOp, CallReply, CallRequest, Clock, ClusterId, Epoch, Homes, HomingSlot, NodeId,
+    Reaction, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs, hash_128,
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::driver::Driver;
+
 /// Timeout of a call that names none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(70);
-/// Longest pause between two ticks of the shard.
-const TICK: Duration = Duration::from_millis(250);
-/// Most messages taken at once. Their turns share a batch.
-const TAKE_MAX: usize = 256;
 /// Pause before a call is repeated.
 const PAUSE: Duration = Duration::from_millis(5);
 const SHARD: ShardId = ShardId(0);
@@ -53,7 +53,12 @@ struct Inner {
     epoch: AtomicU64,
     /// The current ownership, unless the shard is stopped.
     owner: Mutex<Option<Owner>>,
+    /// Gets the moves to a second region, if the test plays one.
+    far: Mutex<Option<mpsc::UnboundedSender<Receipt>>>,
 }
+
+/// Answers the message that has the records of a moving actor.
+pub type Receipt = oneshot::Sender<Result<CallReply, Error>>;
 
 #[derive(Clone)]
 struct Owner {
@@ -64,6 +69,7 @@ struct Owner {
 enum Message {
     Call(Box<CallRequest>, Instant, ReplyTo),
     List(ActorId, oneshot::Sender<bool>),
+    TakeOverAgain,
     Stop(oneshot::Sender<()>),
     /// Give these slots to another shard, and end.
     GiveAway(Box<SlotSet>, oneshot::Sender<()>),
@@ -102,6 +108,7 @@ impl Engine {
             calls: AtomicU64::new(0),
             epoch: AtomicU64::new(0),
             owner: Mutex::new(None),
+            far: Mutex::new(None),
         }));
         engine.begin(registry);
         engine
@@ -126,6 +133,7 @@ impl Engine {
         let (ended, ended_rx) = mpsc::channel(1024);
         let (asked, asked_rx) = mpsc::channel(1024);
         let notes = CrashNotes::new(|_, _| Box::pin(std::future::ready(false)));
+        let engine = self.clone();
         let context = Context {
             id: SHARD,
             cluster: ClusterId::default(),
@@ -144,7 +152,13 @@ impl Engine {
             asked,
             thread: Watchdog::default().enter(notes.clone()),
             crash_notes: notes,
-            regions: Box::new(Arc::default),
+            regions: Box::new(move || {
+                let far = engine.0.far.lock().is_some().then_some((RegionId(1), Vec::new()));
+                Arc::new(Homes {
+                    slots: far.into_iter().collect(),
+                    ..Homes::default()
+                })
+            }),
             replicas: Box::new(|| Replicas {
                 up: vec![(NodeId(1), Duration::MAX)],
                 all: 1,
@@ -152,10 +166,12 @@ impl Engine {
             continue_trace: |_, _| {},
             turns: AtomicU64::new(1),
         };
-        let shard = Shard::take_over(Arc::new(context), epoch).expect("a readable store");
+        let context = Arc::new(context);
+        let shard = Shard::take_over(context.clone(), epoch).expect("a readable store");
         let driver = Driver {
             engine: self.clone(),
             shard,
+            context,
             commits: inner.commits.subscribe(),
             in_flight: None,
             messages: received,
@@ -170,6 +186,18 @@ impl Engine {
     pub async fn restart(&self, registry: Registry) {
         self.stop().await;
         self.begin(registry);
+    }
+
+    /// Gives the shard up and takes it over in the same term, as a node does after a refused batch.
+    pub fn take_over_again(&self) {
+        self.send(Message::TakeOverAgain);
+    }
+
+    /// Lets the test play region 1: it answers the moves to there.
+    pub fn second_region(&self) -> mpsc::UnboundedReceiver<Receipt> {
+        let (far, moves) = mpsc::unbounded_channel();
+        *self.0.far.lock() = Some(far);
+        moves
     }
 
     /// Gives a slot to another shard, and ends the ownership.
@@ -258,6 +286,12 @@ impl Engine {
 
     /// Sends a call, and repeats it as clients do while it may still be executed.
     async fn carry(&self, call: OutgoingCall) -> Result<CallReply, Error> {
+        let far = self.0.far.lock().clone();
+        if let (CallOp::Receive { .. }, Some(far)) = (&call.op, far) {
+            let (receipt, answer) = oneshot::channel();
+            drop(far.send(receipt));
+            return answer.await.map_err(|_| overdue())?;
+        }
         let until = Instant::now() + call.timeout.unwrap_or(CALL_TIMEOUT);
         let request = self.request_of(call);
         loop {
@@ -345,121 +379,5 @@ impl Caller for Engine {
 
     fn draw_conn(&self) -> Option<ConnId> {
         Some(ConnId(self.0.rng.u128()))
-    }
-}
-
-/// Does for the shard what a node does for one that it owns.
-struct Driver {
-    engine: Engine,
-    shard: Shard,
-    commits: watch::Receiver<bool>,
-    /// The proposed batch, with the number of its turns.
-    in_flight: Option<(Batch, usize)>,
-    messages: mpsc::UnboundedReceiver<Message>,
-    ended: mpsc::Receiver<Finished>,
-    asked: mpsc::Receiver<Asked>,
-}
-
-impl Driver {
-    async fn run(mut self) {
-        let mut tick_at = Instant::now();
-        let (mut endings, mut messages) = (Vec::new(), Vec::new());
-        let mut stopping: Option<(oneshot::Receiver<()>, oneshot::Sender<()>)> = None;
-        loop {
-            let mut given = None;
-            tokio::select! {
-                biased;
-                _ = self.commits.changed() => {}
-                _ = self.ended.recv_many(&mut endings, TAKE_MAX) => {}
-                Some(asked) = self.asked.recv() => self.shard.asked(asked),
-                _ = self.messages.recv_many(&mut messages, TAKE_MAX) => {}
-                () = tokio::time::sleep_until(tick_at) => {}
-            }
-            for ending in endings.drain(..) {
-                self.shard.turn_ended(ending);
-            }
-            for message in messages.drain(..) {
-                match message {
-                    Message::Call(request, until, reply) => self.shard.call(*request, until, reply),
-                    Message::List(actor, reply) => drop(reply.send(self.is_awake(actor))),
-                    Message::Stop(done) => {
-                        let (rest, rested) = oneshot::channel();
-                        self.shard.rest(rest);
-                        stopping = Some((rested, done));
-                    }
-                    Message::GiveAway(slots, done) => {
-                        self.commit();
-                        self.shard.give_away(&slots);
-                        self.commit();
-                        given = Some(done);
-                    }
-                }
-            }
-            if let Some(done) = given {
-                self.shard.abandon(None, 0);
-                return done.send(()).expect("the test waits for the end");
-            }
-            if Instant::now() >= tick_at {
-                self.shard.tick();
-                tick_at = Instant::now() + TICK;
-            }
-            self.commit();
-            if let Some(due) = self.shard.next_due() {
-                let left = due.0.saturating_sub(self.engine.now().0);
-                tick_at = tick_at.min(Instant::now() + Duration::from_millis(left));
-            }
-            if let Some((rested, _)) = &mut stopping
-                && rested.try_recv() != Err(oneshot::error::TryRecvError::Empty)
-            {
-                self.shard.save_all();
-                self.commit();
-                break;
-            }
-        }
-        self.shard.abandon(None, 0);
-        if let Some((_, done)) = stopping {
-            done.send(()).expect("the test waits for the stop");
-        }
-    }
-
-    /// Commits what may be committed, and releases what waited for it.
-    fn commit(&mut self) {
-        loop {
-            self.shard.settle_all().expect("sound records");
-            if let Some(waiting) = self.shard.waiting_batch() {
-                let batch = self.shard.next_batch().expect("a batch that fits into a frame");
-                self.in_flight = Some((batch, waiting.turns));
-                self.shard.proposed();
-            }
-            for held in self.shard.take_held() {
-                self.shard.release(held);
-            }
-            if !*self.commits.borrow() {
-                return;
-            }
-            let Some((batch, turns)) = self.in_flight.take() else {
-                return;
-            };
-            self.engine.0.group.apply(batch).expect("a sound batch");
-            {
-                let mut committed = self.engine.0.committed.lock();
-                committed.0 += 1;
-                committed.1 += turns;
-            }
-            self.shard.committed();
-        }
-    }
-
-    fn is_awake(&self, actor: ActorId) -> bool {
-        let request = ListRequest {
-            shard: SHARD,
-            namespace: "default".into(),
-            name: None,
-            ids: vec![actor],
-            after: None,
-            limit: 1,
-        };
-        let listed = self.shard.list(&request).expect("a readable store");
-        listed.actors.first().is_some_and(|actor| actor.info.awake)
     }
 }

@@ -7,6 +7,7 @@ mod exposed;
 mod guarantees;
 mod lifecycle;
 mod limits;
+mod moving;
 mod outbox;
 mod queues;
 mod repeated;

@@ -226,9 +226,25 @@ fn shards(cluster: &Value) -> Finding {
             "wait a moment for their owners to hand them over; if this lasts, a node lags behind: check the logs",
         )
     } else {
-        Finding::ok(ABOUT, format!("{} shards, each with an owner", shards.len()))
+        let hint = fewer_shards(shards.len(), list(cluster, "nodes")).unwrap_or_default();
+        Finding::ok(
+            ABOUT,
+            format!("{} shards, each with an owner{hint}", shards.len()),
+        )
     };
     finding.with(value)
+}
+
+/// How a cluster with many shards for each node can commit faster.
+fn fewer_shards(shards: usize, nodes: &[Value]) -> Option<String> {
+    let owners = nodes.iter().filter(|node| node["owned"] != 0).count();
+    (shards > owners * 4).then(|| {
+        format!(
+            ". Short writes to many actors are faster with one or two shards for each node. Shards are not merged: grow to {} \
+             nodes, or create a new cluster without the setting cluster.shards",
+            shards.div_ceil(2)
+        )
+    })
 }
 
 /// Findings about the clocks of the other nodes whose gateways can be reached from this machine.
@@ -282,6 +298,10 @@ mod tests {
         assert_eq!(shards(&cluster).level, Level::Warn);
         cluster["shards"][1]["owner"] = 2.into();
         assert_eq!(shards(&cluster).level, Level::Ok);
+        assert_eq!(shards(&cluster).found, "2 shards, each with an owner");
+        cluster["shards"] = vec![cluster["shards"][0].clone(); 16].into();
+        let found = shards(&cluster);
+        assert!(found.level == Level::Ok && found.found.contains("grow to 8 nodes"));
         cluster["formed"] = false.into();
         assert_eq!(shards(&cluster).level, Level::Bad);
     }

@@ -34,7 +34,10 @@ impl Shard {
             version,
             items,
         } = deliveries;
-        if let Some(room) = self.connections.rooms.get_mut(&actor) {
+        // The highest version is that of a close, not of a turn.
+        if let Some(room) = self.connections.rooms.get_mut(&actor)
+            && version < u64::MAX
+        {
             room.delivered = room.delivered.max(version);
         }
         let (mut touched, mut slow) = (BTreeSet::new(), BTreeSet::new());
@@ -86,7 +89,7 @@ impl Shard {
     }
 
     fn answer_polled(&mut self, actor: ActorId, open: PendingCall, items: Vec<(u64, ConnItem)>) {
-        let epoch = self.epoch;
+        let epoch = self.epoch_of(actor);
         match codec::encode(&Polled { epoch, items }) {
             Ok(output) => {
                 let meta = self.call_meta(actor, Version::default(), false);
@@ -113,7 +116,7 @@ impl Shard {
             return self.answer_after(self.commit.horizon(), open, Err(error));
         };
         let (actor, gone) = (line.actor, line.phase == Phase::Gone);
-        let is_new = epoch != Epoch(0) && epoch != self.epoch;
+        let is_new = epoch != Epoch(0) && epoch != self.epoch_of(actor);
         if is_new
             && line.phase == Phase::Open
             && self.may_have_lost(actor)
@@ -148,7 +151,7 @@ impl Shard {
     }
 
     /// Whether events of the last owner may be lost: the durability of the actor type allows it.
-    pub(super) fn may_have_lost(&mut self, actor: ActorId) -> bool {
+    pub(in crate::shard) fn may_have_lost(&mut self, actor: ActorId) -> bool {
         let kind = self.type_of(actor);
         kind.is_some_and(|kind| kind.options().durability != Durability::Replicated)
     }

@@ -3,27 +3,43 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use clinch_types::{ConnItem, codec, planted};
+use bytes::Bytes;
+use clinch_types::{ActorId, ConnItem, codec, planted};
 use tokio::time::Instant;
 
 use super::TOO_SLOW;
 use super::delivery::{AGAIN, LOST};
 use super::records::{self, ConnRecord};
 use super::subscribers::{Phase, Subscriber};
+use crate::keys;
+use crate::records::Prefix;
 use crate::shard::Shard;
 
 impl Shard {
-    /// Loads the connections that earlier owners left.
-    pub(in crate::shard) fn load_conns(&mut self) -> std::io::Result<()> {
+    /// The records of this kind: those of one actor, or at the take-over those of all.
+    pub(super) fn conn_records(
+        &self,
+        kind: u8,
+        only: Option<ActorId>,
+    ) -> std::io::Result<Vec<(Bytes, Bytes)>> {
+        let Some(actor) = only else {
+            return self.commit.scan_all(&[kind]);
+        };
+        let range = Prefix::of(keys::with_id(kind, actor, &[]));
+        self.commit.scan(range.start(), range.end(), usize::MAX)
+    }
+
+    /// Loads the connections that earlier owners left, or only those of an actor that has come from another region.
+    pub(in crate::shard) fn load_conns(&mut self, only: Option<ActorId>) -> std::io::Result<()> {
         let bad = |what: &str| std::io::Error::new(std::io::ErrorKind::InvalidData, what.to_owned());
         let due = Instant::now() + LOST;
         let mut closing = Vec::new();
         let mut left = BTreeSet::new();
-        for (key, _) in self.commit.scan_all(b"L")? {
+        for (key, _) in self.conn_records(b'L', only)? {
             let mark = records::parse_conn(&key);
             left.insert(mark.ok_or_else(|| bad("mark of an ended connection"))?.1);
         }
-        for (key, value) in self.commit.scan_all(b"C")? {
+        for (key, value) in self.conn_records(b'C', only)? {
             let (actor, conn) = records::parse_conn(&key).ok_or_else(|| bad("key of a connection"))?;
             let record: ConnRecord =
                 codec::decode(&value).map_err(|e| bad(&format!("record of connection {conn}: {e}")))?;
@@ -54,7 +70,7 @@ impl Shard {
             self.connections.lines.insert(conn, line);
         }
         if !self.connections.lines.is_empty() && !planted!("told-forgotten") {
-            self.load_told()?;
+            self.load_told(only)?;
         }
         // The events from before the close are delivered, and then the close.
         for (conn, code, reason) in closing {
@@ -71,9 +87,9 @@ impl Shard {
     }
 
     /// Adds the events of earlier owners to the queues of their connections.
-    fn load_told(&mut self) -> std::io::Result<()> {
+    fn load_told(&mut self, only: Option<ActorId>) -> std::io::Result<()> {
         let bad = |what: &str| std::io::Error::new(std::io::ErrorKind::InvalidData, what.to_owned());
-        for (key, value) in self.commit.scan_all(b"E")? {
+        for (key, value) in self.conn_records(b'E', only)? {
             let (actor, version) = records::parse_told(&key).ok_or_else(|| bad("key of an event"))?;
             let Some(room) = self.connections.rooms.get_mut(&actor) else {
                 continue;

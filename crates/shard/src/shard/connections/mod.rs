@@ -12,6 +12,7 @@ mod loading;
 pub(crate) mod operations;
 pub(crate) mod records;
 pub(crate) mod subscribers;
+pub(super) mod travelling;
 pub(crate) mod visitors;
 
 use std::collections::BTreeSet;
@@ -333,9 +334,12 @@ impl Shard {
         self.actor_type(&record.name)
     }
 
-    /// Takes the connections whose end still needs its turn.
+    /// Takes the connections whose end still needs its turn. Those that travel stay until the move has ended.
     pub(in crate::shard) fn take_leaving(&mut self) -> Vec<ConnId> {
-        std::mem::take(&mut self.connections.leaving)
+        let all = std::mem::take(&mut self.connections.leaving).into_iter();
+        let (now, later) = all.partition(|conn| self.conn_travels(*conn).is_none());
+        self.connections.leaving = later;
+        now
     }
 
     /// The actor of a connection that has not ended.
@@ -447,32 +451,6 @@ impl Shard {
             version: u64::MAX,
             items: vec![(Arc::new(ConnItem::Close { code, reason }), closed)],
         })
-    }
-
-    /// Ends the connections of an actor that moves away. Clients connect again, and then reach the next region.
-    pub(in crate::shard) fn close_conns_of(&mut self, actor: ActorId, reason: &str) {
-        let conns: Vec<ConnId> = match self.connections.rooms.get(&actor) {
-            Some(room) => room.conns.iter().copied().collect(),
-            None => return,
-        };
-        let closed: Vec<ConnId> = conns
-            .into_iter()
-            .filter(|conn| self.begin_close(*conn, AGAIN, reason))
-            .collect();
-        if closed.is_empty() {
-            return;
-        }
-        let reason = reason.to_owned();
-        let items = vec![(Arc::new(ConnItem::Close { code: AGAIN, reason }), closed)];
-        let version = u64::MAX;
-        self.commit.end_with(
-            actor,
-            crate::Release::Deliver(Deliveries {
-                actor,
-                version,
-                items,
-            }),
-        );
     }
 
     /// Whether the actor has connections that are not settled, so that the store still needs its events.

@@ -24,6 +24,12 @@ impl Shard {
         op: CallOp,
         open: PendingCall,
     ) -> std::io::Result<Option<(CallOp, PendingCall)>> {
+        if let CallOp::Subscribe { conn, .. } | CallOp::Disconnect { conn } = &op
+            && let Some(error) = self.conn_travels(*conn)
+        {
+            self.answer(open, Err(error));
+            return Ok(None);
+        }
         match op {
             CallOp::Poll { conn, seen, epoch } => self.poll(conn, (seen, None), epoch, open),
             CallOp::Follow {

@@ -1,0 +1,85 @@
+//! The connections of an actor that moves to another region. Their records travel with the actor, and the new region loads them as a
+//! new owner does. The sockets stay at their gateways.
+//!
+//! Invariant: while the records travel, no subscription changes and no connection ends here.
+//! Not here: the move itself (`shard::moving`), loading the records (`loading`).
+
+use std::io;
+use std::sync::Arc;
+
+use clinch_types::{ActorId, CallError, ConnId, ConnItem, Grant};
+
+use super::delivery::AGAIN;
+use super::subscribers::Deliveries;
+use crate::shard::Shard;
+
+/// The kinds of records that connections have.
+const KINDS: [u8; 3] = *b"CLE";
+
+/// Whether this is the key of a connection, or of its events.
+pub(in crate::shard) fn is_of_conn(key: &[u8]) -> bool {
+    key.first().is_some_and(|kind| KINDS.contains(kind))
+}
+
+impl Shard {
+    /// Why a connection cannot change now.
+    pub(super) fn conn_travels(&self, conn: ConnId) -> Option<CallError> {
+        self.leaves(self.actor_of(conn)?, &[])
+    }
+
+    /// The records of the connections of an actor, and of their events.
+    pub(in crate::shard) fn conn_rows(&self, actor: ActorId) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let mut rows = Vec::new();
+        for kind in KINDS {
+            let found = self.conn_records(kind, Some(actor))?;
+            rows.extend(found.into_iter().map(|(key, value)| (key.into(), value.into())));
+        }
+        Ok(rows)
+    }
+
+    /// Deletes the connections of an actor that leaves with this batch. After its commit, the gateways poll in the new region.
+    pub(in crate::shard) fn pass_conns_on(&mut self, actor: ActorId, grant: Grant) -> io::Result<()> {
+        for (key, _) in self.conn_rows(actor)? {
+            self.commit.delete(key);
+        }
+        for conn in self.connections.rooms.remove(&actor).unwrap_or_default().conns {
+            self.host.seats().remove(actor, conn);
+            if let Some(poll) = self
+                .connections
+                .lines
+                .get_mut(&conn)
+                .and_then(|line| line.poll.take())
+            {
+                self.answer_after(self.commit.horizon(), poll, Err(grant.refusal()));
+            }
+            self.remove_line(conn);
+        }
+        Ok(())
+    }
+
+    /// Ends connections that cannot travel. Clients connect again, and then reach the region that has the actor.
+    pub(in crate::shard) fn close_conns_of(&mut self, actor: ActorId, reason: &str) {
+        let conns: Vec<ConnId> = match self.connections.rooms.get(&actor) {
+            Some(room) => room.conns.iter().copied().collect(),
+            None => return,
+        };
+        let closed: Vec<ConnId> = conns
+            .into_iter()
+            .filter(|conn| self.begin_close(*conn, AGAIN, reason))
+            .collect();
+        if closed.is_empty() {
+            return;
+        }
+        let reason = reason.to_owned();
+        let items = vec![(Arc::new(ConnItem::Close { code: AGAIN, reason }), closed)];
+        let version = u64::MAX;
+        self.commit.end_with(
+            actor,
+            crate::Release::Deliver(Deliveries {
+                actor,
+                version,
+                items,
+            }),
+        );
+    }
+}
