@@ -34,7 +34,7 @@ impl From<String> for Region {
 
 impl<A> Ctx<A> {
     /// Moves the actor to another region after this turn, as `"us"`. It takes along all that it has. Calls wait meanwhile, and
-    /// connections are opened again. If it cannot move, it stays, and the log of the node says why. In a cluster with one region nothing
+    /// connections stay open. If it cannot move, it stays, and the log of the node says why. In a cluster with one region nothing
     /// happens.
     ///
     /// # Errors

@@ -15,6 +15,9 @@ const CUT_OFF_MAX: Duration = Duration::from_secs(6);
 /// The same if all replicas are in another region, and none of them answers: an election there would not help.
 const UNHEARD_MAX: Duration = Duration::from_secs(1);
 
+/// The same for a call of a program. Each of them waits for this time.
+const UNHEARD_PATIENT_MAX: Duration = Duration::from_millis(1500);
+
 /// What a call waits for until its timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Patience {
@@ -56,7 +59,7 @@ impl Missing {
 
 impl Router {
     /// Names the missing replicas, once they have been missing for so long that the call is given up. `node` is the one that was asked
-    /// last.
+    /// last, unless it has answered.
     pub(crate) fn long_missing(
         &self,
         shard: ShardId,
@@ -73,7 +76,7 @@ impl Router {
                 unheard.or_else(|| since.after(CUT_OFF_MAX, self.missing(shard)))
             }
             Patience::InRegion if known.several_homes().is_some() => {
-                since.after(UNHEARD_MAX, self.unheard(shard, node))
+                since.after(UNHEARD_PATIENT_MAX, self.unheard(shard, node))
             }
             Patience::InRegion | Patience::Full => None,
         }

@@ -33,6 +33,13 @@ impl From<CallError> for Failure {
     }
 }
 
+impl Failure {
+    /// Whether the node may not have answered at all.
+    pub(crate) fn may_be_silence(&self) -> bool {
+        self.reason == NOT_SENT || matches!(self.error, CallError::Perhaps { .. })
+    }
+}
+
 impl Router {
     pub(crate) fn transport_failure(&self, node: NodeId, error: TransportError) -> Failure {
         let text = format!("node {node}: {error}");

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::{
-    CallRequest, HomingSlot, NodeId, RegionId, RequestId, SessionId, ShardId, Target, codec, hash_128,
-    planted,
+    CallOp, CallRequest, HomingSlot, NodeId, RegionId, RequestId, SessionId, ShardId, Target, codec,
+    hash_128, planted,
 };
 
 use crate::cut_off::Patience;
@@ -33,6 +33,7 @@ impl From<RoutedCall> for Prepared {
         let (request, acked_below) = own.unwrap_or_default();
         // An actor that waits for another region would keep its own callers waiting.
         let patience = match Patience::of(call.is_patient) {
+            Patience::Full if matches!(call.op, CallOp::Poll { .. }) => Patience::Full,
             Patience::Full if call.timeout.is_none() || !call.chain.is_empty() => Patience::InRegion,
             patience => patience,
         };

@@ -468,6 +468,7 @@ impl Router {
             Box::pin(self.renew_routes(node, &failure, deadline)).await;
             let may_be_known = failure.reason == NOT_SUPPORTED
                 && self.inner.known.may_be_newer_elsewhere(shard, node, tried);
+            let silent = node.filter(|_| failure.may_be_silence());
             let error = of_shard(failure.error, shard, may_be_known);
             if error.reaction() == Reaction::Final {
                 return Err(error);
@@ -489,7 +490,7 @@ impl Router {
                 // clear error by `Perhaps`.
                 is_late = Instant::now() >= deadline;
             }
-            let error = match self.long_missing(shard, node, &mut missing) {
+            let error = match self.long_missing(shard, silent, &mut missing) {
                 Some(reason) => {
                     is_late = true;
                     perhaps = perhaps.map(|before| format!("{before}; {reason}"));

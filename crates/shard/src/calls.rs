@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
-use clinch_types::{ActorError, ActorId, CallError, CallReply, RequestId, WallMs, codec, planted};
+use clinch_types::{ActorError, ActorId, CallError, CallReply, RequestId, SessionId, WallMs, codec, planted};
 
 use crate::commit::{Commit, Write};
 use crate::dedup::{Dedup, Known};
@@ -170,6 +170,33 @@ impl Calls {
             reply: CallReply::clone(&reply),
         };
         found.map(|(request, reply)| (request, record(reply))).collect()
+    }
+
+    /// The records of the floors that travel with an actor. Without them, the next region would execute a late copy of a request
+    /// whose answer is acknowledged and deleted.
+    pub(crate) fn floors_of(&self, id: ActorId, now: WallMs) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let floors = self
+            .dedup
+            .floors_of(id)
+            .filter(|_| !planted!("floors-left-behind"));
+        let row = |(session, floor)| {
+            let value = codec::encode(&(floor, now)).map_err(io::Error::other)?;
+            Ok((keys::dedup(RequestId { session, seq: 0 }), value))
+        };
+        floors.map(row).collect()
+    }
+
+    /// Takes over one of these records.
+    pub(crate) fn take_floor(
+        &mut self,
+        id: ActorId,
+        session: SessionId,
+        record: &[u8],
+        now: WallMs,
+    ) -> io::Result<()> {
+        let (floor, _): (u64, WallMs) = codec::decode(record).map_err(io::Error::other)?;
+        self.dedup.take_floor(id, session, floor, now);
+        Ok(())
     }
 
     /// Takes over an answer of another region. An older copy may be here, if the actor has been here before.

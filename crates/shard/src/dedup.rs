@@ -24,6 +24,8 @@ pub(crate) const WINDOW_LONG: Duration = Duration::from_secs(24 * 3600);
 const TIDY_MIN: usize = 1024;
 /// Most records that one batch deletes. After a change of owner, all of them expire at the same time.
 pub(crate) const CLEAR_MAX: usize = 8192;
+/// Most floors that travel with an actor.
+const FLOORS_MAX: usize = 16_384;
 /// Time between two checks of all sessions.
 const SWEEP: Duration = Duration::from_secs(30);
 
@@ -43,6 +45,13 @@ struct Session {
     floor: u64,
     used: WallMs,
     done: BTreeMap<u64, Done>,
+    /// Has the [`bit`] of each actor that the session may have called.
+    actors: u64,
+}
+
+/// One of 64 bits, by the random end of the id.
+fn bit(actor: ActorId) -> u64 {
+    1 << (actor.as_bytes()[15] % 64)
 }
 
 #[derive(Debug)]
@@ -103,6 +112,7 @@ impl Dedup {
     pub(crate) fn load(&mut self, request: RequestId, record: DedupRecord, now: WallMs) {
         let session = self.sessions.entry(request.session).or_default();
         session.used = session.used.max(now);
+        session.actors |= bit(record.reply.meta.actor);
         session.done.insert(
             request.seq,
             Done {
@@ -123,6 +133,30 @@ impl Dedup {
         let entry = self.sessions.entry(session).or_default();
         entry.floor = entry.floor.max(floor);
         entry.used = entry.used.max(now);
+        entry.actors = u64::MAX;
+    }
+
+    /// The floors of the sessions that may have called an actor: at most [`FLOORS_MAX`], of those that were used last.
+    pub(crate) fn floors_of(&self, actor: ActorId) -> impl Iterator<Item = (SessionId, u64)> {
+        let sessions = self.sessions.iter();
+        let mut found: Vec<_> = sessions
+            .filter(|(_, session)| session.floor > 0 && session.actors & bit(actor) != 0)
+            .collect();
+        found.sort_unstable_by_key(|(id, session)| (session.used, **id));
+        found
+            .into_iter()
+            .rev()
+            .take(FLOORS_MAX)
+            .map(|(id, session)| (*id, session.floor))
+    }
+
+    /// Takes over a floor that has come with an actor from another region. The next batch writes it.
+    pub(crate) fn take_floor(&mut self, actor: ActorId, session: SessionId, floor: u64, now: WallMs) {
+        let entry = self.sessions.entry(session).or_default();
+        entry.used = now;
+        entry.actors |= bit(actor);
+        self.acknowledge(session, floor);
+        self.raised.push(session);
     }
 
     /// Ends the loading: sorts the ages, which expiry needs. Call it after the last [`Dedup::load`].
@@ -198,6 +232,7 @@ impl Dedup {
     ) {
         let session = self.sessions.entry(request.session).or_default();
         session.used = now;
+        session.actors |= bit(reply.meta.actor);
         session.done.insert(request.seq, Done { seq, reply });
         let queue = if long {
             &mut self.by_age_long

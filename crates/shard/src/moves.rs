@@ -37,7 +37,7 @@ pub(crate) struct Luggage {
     pub(crate) generation: u64,
     /// The last epoch of the actor in the old region.
     pub(crate) epoch: Epoch,
-    /// Records of the store, with their keys.
+    /// Records of the store, with their keys: those of the actor and of its connections, and floors of sessions.
     pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,
     /// The answers to calls of the actor, for retries.
     pub(crate) answers: Vec<(RequestId, DedupRecord)>,

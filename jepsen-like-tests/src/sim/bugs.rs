@@ -291,17 +291,17 @@ pub const BUGS: [Bug; 64] = [
         )
     },
     Bug {
-        faults: &[Fault::Wipe, Fault::Isolate, Fault::Kill],
-        ..bug(
-            "same-id",
-            "a replica that has lost its disk votes at once, as if it had forgotten nothing",
-        )
-    },
-    Bug {
-        faults: &[Fault::RegionOneWay, Fault::ClientCut, Fault::Loss],
+        faults: &[Fault::RegionSlow, Fault::ClientCut],
         ..bug(
             "answers-left-behind",
             "the records of answers do not move with their actor to another region",
+        )
+    },
+    Bug {
+        faults: &[Fault::RegionSlow],
+        ..bug(
+            "floors-left-behind",
+            "the floors of sessions do not move with an actor to another region",
         )
     },
     Bug {

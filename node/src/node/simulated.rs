@@ -71,12 +71,12 @@ impl Node {
     pub(crate) fn has_lost_state(&self) -> bool {
         let state = self.parts.control.state();
         let lost = self.parts.storage.needs_rebuild();
-        // A replica that was closed stays as it is.
+        // A replica that was closed stays as it is. If it is placed here again, it gets its state before it votes.
         lost.into_iter().any(|group| match group.0.checked_sub(1) {
             None => true,
             Some(shard) => {
                 let placed = state.as_ref().and_then(|state| state.shards.get(&ShardId(shard)));
-                placed.is_none_or(|placement| placement.holds(self.id))
+                placed.is_none_or(|placement| placement.actual.contains(&self.id))
             }
         })
     }

@@ -1,17 +1,18 @@
-//! Connections and background work of an actor that moves to another region.
+//! Connections, requests and background work of an actor that moves to another region.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use clinch::prelude::*;
+use clinch_client::RoutedCall;
 use clinch_engine_tests::actors::visited::Room;
 use clinch_engine_tests::socket::{Socket, target};
-use clinch_types::{RegionId, Target};
+use clinch_types::{CallOp, RegionId, RequestId, SessionId, Target};
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::common::{PATIENCE, eventually};
+use crate::common::{Counter, PATIENCE, eventually};
 use crate::regions::World;
 
 #[derive(Event)]
@@ -173,4 +174,34 @@ async fn the_run_hook_goes_on_in_the_new_region_without_a_call() {
     eventually("it runs", || async { RUNS.load(Ordering::Relaxed) == 1 }).await;
     move_to(&world, &keeper, "us").await;
     eventually("it runs again", || async { RUNS.load(Ordering::Relaxed) == 2 }).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn g5_a_late_copy_of_a_request_does_not_run_again_in_the_new_region() {
+    let (world, eu) = two_regions(Registry::new().actor::<Counter>()).await;
+    let us = world.cluster.node(1).cluster();
+    // Each request acknowledges those before it.
+    let increment = |seq| {
+        let op = CallOp::Action {
+            name: "increment".into(),
+            args: clinch::encode(&[1]).unwrap(),
+        };
+        RoutedCall {
+            request: Some((
+                RequestId {
+                    session: SessionId(7),
+                    seq,
+                },
+                seq,
+            )),
+            ..RoutedCall::new(target("counter", "a"), op)
+        }
+    };
+    eu.router().call(increment(1)).await.unwrap();
+    let second = eu.router().call(increment(2)).await.unwrap();
+    move_to(&world, &Target::Id(second.meta.actor), "us").await;
+    let late = us.router().call(increment(1)).await.unwrap_err().to_string();
+    assert!(late.contains("acknowledged before"), "{late}");
+    assert_eq!(us.router().call(increment(2)).await.unwrap(), second);
+    assert_eq!(us.get::<Counter>("a").get_count().await.unwrap(), 2);
 }

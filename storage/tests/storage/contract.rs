@@ -258,6 +258,53 @@ fn sled_keeps_the_contract() {
     whole_contract::<Sled>(12);
 }
 
+/// Sorted writes, as a checkpoint makes them, fill, split, empty and merge the leaves of sled while another thread reads.
+#[test]
+fn sled_keeps_long_runs_of_sorted_writes() {
+    let subject = Sled::fresh();
+    let mut model = BTreeMap::new();
+    for (step, size) in [
+        (3, Some(20)),
+        (1, Some(5)),
+        (97, Some(3000)),
+        (2, None),
+        (5, Some(200)),
+        (1, None),
+        (7, Some(0)),
+    ] {
+        let key = |n: usize| bytes(&format!("key-{n:05}"));
+        let value = |n: usize| size.map(|size| Bytes::from(vec![n as u8; size]));
+        let writes: Vec<KeyWrite> = (0..15_000).step_by(step).map(|n| (key(n), value(n))).collect();
+        let before = model.clone();
+        for (key, value) in writes.clone() {
+            match value {
+                Some(value) => model.insert(key, value),
+                None => model.remove(&key),
+            };
+        }
+        let store = subject.open();
+        std::thread::scope(|scope| {
+            scope.spawn(|| store.apply(writes).unwrap());
+            for key in (0..15_000).map(key) {
+                let found = store.get(&key).unwrap();
+                assert!(
+                    [before.get(&key), model.get(&key)].contains(&found.as_ref()),
+                    "{key:?}"
+                );
+            }
+        });
+        store.flush().unwrap();
+        drop(store);
+        let all = subject
+            .open()
+            .scan(Bound::Unbounded, Bound::Unbounded, usize::MAX, false);
+        assert!(
+            all.unwrap() == Vec::from_iter(model.clone()),
+            "every {step}. key, {size:?}"
+        );
+    }
+}
+
 #[test]
 fn a_store_on_a_simulated_disk_is_rewritten_when_most_of_it_is_history() {
     let subject = OnSimDisk::fresh();

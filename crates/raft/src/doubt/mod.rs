@@ -24,7 +24,7 @@ use clinch_storage::raft::LogId;
 use clinch_storage::{GroupId, Storage};
 use clinch_transport::Transport;
 use clinch_types::codec::{self, Decode, Encode};
-use clinch_types::{Incarnation, NodeId, planted};
+use clinch_types::{Incarnation, NodeId};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -186,9 +186,6 @@ impl Doubts {
 
     /// What the replica of a group may do.
     pub(crate) fn gate(&self, group: u32) -> Gate {
-        if planted!("same-id") {
-            return Gate::Open;
-        }
         self.inner.gates.read().get(&group).copied().unwrap_or(Gate::Open)
     }
 

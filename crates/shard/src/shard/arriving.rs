@@ -170,13 +170,17 @@ impl Shard {
             self.commit
                 .put_encoded(keys::ahead(id), codec::encode(&ahead), "an epoch");
         }
+        let now = self.clock.steady();
         for (key, value) in luggage.rows {
+            if let Some(floor) = keys::parse_dedup(&key) {
+                self.calls.take_floor(id, floor.session, &value, now)?;
+                continue;
+            }
             if let Some((due, actor, schedule)) = keys::parse_schedule(&key) {
                 self.schedules.arrived(due, actor, schedule);
             }
             self.commit.put(key, value.into());
         }
-        let now = self.clock.steady();
         for (request, record) in luggage.answers {
             self.calls.take_over(&mut self.commit, request, record, now);
         }

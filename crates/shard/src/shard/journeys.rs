@@ -41,7 +41,8 @@ impl Shard {
                 for (key, _) in self.rows_at(id, luggage.key(), copied)? {
                     self.commit.delete(key);
                 }
-                for (key, value) in luggage.rows.iter().filter(|(key, _)| !is_of_conn(key)) {
+                let is_copied = |key| !is_of_conn(key) && keys::parse_dedup(key).is_none();
+                for (key, value) in luggage.rows.iter().filter(|(key, _)| is_copied(key)) {
                     self.commit.put(copied(key), Bytes::copy_from_slice(value));
                 }
                 for (request, answer) in &luggage.answers {

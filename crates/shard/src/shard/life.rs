@@ -85,6 +85,10 @@ impl Shard {
         state: Option<StateArc>,
         version: Version,
     ) {
+        debug_assert!(
+            !self.given.slots.contains(id.slot()),
+            "actor {id} belongs to another shard"
+        );
         let used = self.clock.seconds();
         if let Some(after) = actor_type.options().sleep_after {
             self.actors.check_idle(id, used, after, 0);

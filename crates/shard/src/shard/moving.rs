@@ -266,6 +266,10 @@ impl Shard {
         let mut rows = self.rows_to_move(id, KeyHash(departure.hash))?;
         rows.extend(self.conn_rows(id)?);
         let count = rows.len();
+        // The floors do not count towards the limits: the application cannot delete them.
+        let floors = self.calls.floors_of(id, self.context.clock.wall())?;
+        let bytes_max = BYTES_MAX + codec::encode(&floors).map_err(io::Error::other)?.len();
+        rows.extend(floors);
         let luggage = Luggage {
             id,
             slot: departure.slot,
@@ -276,7 +280,7 @@ impl Shard {
             answers: self.calls.answers_of(id, self.context.clock.wall()),
         };
         let luggage = match codec::encode(&luggage) {
-            Ok(luggage) if luggage.len() <= BYTES_MAX && count <= ROWS_MAX => luggage,
+            Ok(luggage) if luggage.len() <= bytes_max && count <= ROWS_MAX => luggage,
             _ if self.has_conns(id) && !leaving.closes_conns => {
                 self.move_without_conns(id);
                 return Ok(());

@@ -58,7 +58,7 @@ struct Inner {
 }
 
 /// Answers the message that has the records of a moving actor.
-pub type Receipt = oneshot::Sender<Result<CallReply, Error>>;
+type Receipt = oneshot::Sender<Result<CallReply, Error>>;
 
 #[derive(Clone)]
 struct Owner {
