@@ -31,7 +31,7 @@ pub(crate) struct Link {
     state: Mutex<State>,
     /// Created under the lock of `state`, but read without it, since every call reads it.
     lanes: [OnceLock<Arc<CallLane>>; Class::ALL.len()],
-    /// The number of received datagrams at the last check, and since when it has not changed.
+    /// The number of signs of life at the last check, and since when it has not changed.
     heard: Mutex<(u64, Instant)>,
     /// The exchanges that the peer still allows.
     exchanges: Arc<Semaphore>,
@@ -86,11 +86,21 @@ impl Link {
         &self.connection
     }
 
-    /// How long nothing has been received. The time counts from the first call that found no new datagram. Such a call
+    /// The number of signs of life so far. A link between regions may break in one direction, and the peer then goes on sending.
+    /// So only its acknowledgements count.
+    fn signs_of_life(&self) -> u64 {
+        let stats = self.connection.stats();
+        match self.distance {
+            Distance::Near => stats.udp_rx.datagrams,
+            Distance::Far => stats.frame_rx.acks,
+        }
+    }
+
+    /// How long there has been no sign of life. The time counts from the first call that found no new one. Such a call
     /// also sends a datagram that the peer must acknowledge: a peer that works on a long answer has no other reason to
     /// send anything.
     pub(crate) fn silent_for(&self) -> Duration {
-        let received = self.connection.stats().udp_rx.datagrams;
+        let received = self.signs_of_life();
         let mut heard = self.heard.lock();
         if heard.0 != received {
             *heard = (received, Instant::now());
@@ -103,7 +113,12 @@ impl Link {
 
     /// How long the peer may show no sign of life.
     pub(crate) fn silence_max(&self) -> Duration {
-        profile::silence_max(self.silence_near, self.connection.rtt())
+        let measured = self.connection.rtt();
+        let round_trip = match self.distance {
+            Distance::Near => measured,
+            Distance::Far => measured.min(self.connection.min_rtt() + profile::FAR_QUEUEING_MAX),
+        };
+        profile::silence_max(self.silence_near, round_trip)
     }
 
     /// Returns when the peer has shown no sign of life for too long.

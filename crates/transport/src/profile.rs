@@ -18,6 +18,8 @@ const FAR_STREAM: u32 = 8 << 20;
 const FAR_CONNECTION: u64 = 64 << 20;
 /// Added to three round trips: an acknowledgement may be late, and so may the check.
 const SILENCE_SLACK: Duration = Duration::from_millis(100);
+/// How much longer than its shortest one the round trip to another region may count. After a cut, the measured one includes the cut.
+pub(crate) const FAR_QUEUEING_MAX: Duration = Duration::from_millis(100);
 
 /// Length of the first connection id of a far dialler, in bytes. That of others is quinn's, which is 20.
 const FAR_ID_BYTES: usize = 18;

@@ -36,9 +36,11 @@ pub(super) const NEW: &str = "new";
 const CALL_MAX: Duration = Duration::from_secs(30);
 /// Maximum duration of a call in the region of its actor.
 const NEAR_MAX: Duration = Duration::from_secs(2);
-/// Maximum duration of a call that fails because the region of its actor is cut off. Usually it is below two seconds, but after a cut
-/// the measured round trip is too long for some time, and so is the silence that a node may keep.
+/// Maximum duration of a call that fails because the region of its actor is cut off. Usually it is below two seconds, but a call may
+/// ask two regions.
 const FAR_MAX: Duration = Duration::from_secs(5);
+/// What a call may take longer for each time that the link comes back: after a sign of life, the call waits anew.
+const AFTER_CUT_MAX: Duration = Duration::from_secs(2);
 
 /// The callers of one run.
 pub(super) struct Callers {
@@ -51,6 +53,7 @@ pub(super) struct Callers {
     homes: Arc<Mutex<BTreeMap<String, String>>>,
     /// Number of calls so far, by which all callers choose the same new actor.
     called: Arc<AtomicU64>,
+    cuts_ended: Arc<AtomicU64>,
     made: u64,
     running: BTreeMap<usize, JoinHandle<()>>,
     /// The writers of a namespace with a copy.
@@ -71,6 +74,7 @@ impl Callers {
             has_two_homes,
             homes: Arc::default(),
             called: Arc::default(),
+            cuts_ended: Arc::default(),
             made: 0,
             running: BTreeMap::new(),
             copies,
@@ -78,7 +82,8 @@ impl Callers {
     }
 
     /// Starts a caller at each gateway that has none.
-    pub(super) fn tend(&mut self, sim: &mut Simulation, crew: &Crew) {
+    pub(super) fn tend(&mut self, sim: &mut Simulation, crew: &Crew, cuts_ended: u64) {
+        self.cuts_ended.store(cuts_ended, Ordering::Relaxed);
         self.copies.tend(sim);
         for node in 0..sim.len() {
             if self.running.get(&node).is_some_and(|task| !task.is_finished()) {
@@ -96,6 +101,7 @@ impl Callers {
                 // During a move the calls of the actor wait.
                 far_max: (self.is_strict && !moves).then_some(self.far_max),
                 moves,
+                cuts_ended: self.cuts_ended.clone(),
                 homes: self.homes.clone(),
                 called: self.has_two_homes.then(|| self.called.clone()),
                 rng: StdRng::seed_from_u64(seed),
@@ -154,6 +160,7 @@ struct Caller {
     called: Option<Arc<AtomicU64>>,
     /// Whether it moves actors between the regions.
     moves: bool,
+    cuts_ended: Arc<AtomicU64>,
     rng: StdRng,
 }
 
@@ -177,7 +184,7 @@ impl Caller {
             } else {
                 Op::Increment(self.crew.calls.number())
             };
-            let begun = Instant::now();
+            let (begun, cuts) = (Instant::now(), self.cuts_ended.load(Ordering::Relaxed));
             let id = self.crew.calls.recorder.invoke(&name, key, op);
             let answer = match tokio::time::timeout(CALL_MAX, call(&self.at, key, op)).await {
                 Ok(Ok(answer)) => answer,
@@ -186,7 +193,7 @@ impl Caller {
             };
             let took = begun.elapsed();
             if let Some(law) = self
-                .limit(key, &answer)
+                .limit(key, &answer, self.cuts_ended.load(Ordering::Relaxed) - cuts)
                 .and_then(|limit| limit.broken_by(&answer, took))
             {
                 self.crew.broken.lock().push(Broken {
@@ -258,12 +265,12 @@ impl Caller {
     }
 
     /// What the laws demand of a call with this answer. A key may belong to another region until an answer has shown where it is.
-    fn limit(&self, key: &str, answer: &Answer) -> Option<Limit> {
+    fn limit(&self, key: &str, answer: &Answer, cuts_ended: u64) -> Option<Limit> {
         let mut homes = self.homes.lock();
         if let Some(meta) = &answer.meta {
             homes.insert(key.to_owned(), meta.incarnation.clone());
         }
-        let far = Limit::Far(self.far_max?);
+        let far = Limit::Far(self.far_max? + AFTER_CUT_MAX * cuts_ended as u32);
         let is_near = homes.get(key).is_some_and(|id| id.starts_with(self.region));
         Some(if is_near { Limit::Near } else { far })
     }

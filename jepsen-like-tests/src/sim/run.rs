@@ -299,7 +299,7 @@ fn live(
             listeners.subscribe(sim, crew);
             visitors.tend(sim, crew);
             if has_regions {
-                callers.tend(sim, crew);
+                callers.tend(sim, crew, nemesis.cuts_ended);
             }
         }
     }

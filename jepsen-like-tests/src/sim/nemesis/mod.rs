@@ -71,6 +71,8 @@ pub(super) struct Nemesis {
     suspects: Suspects,
     parting: Option<Parting>,
     clients: Vec<Machine>,
+    /// Number of cuts that have ended.
+    pub(super) cuts_ended: u64,
     shards: u32,
     next: Duration,
     undo: BTreeMap<(Duration, u64), Undo>,
@@ -158,6 +160,7 @@ impl Nemesis {
             removed: BTreeSet::new(),
             removed_at: None,
             wiped: None,
+            cuts_ended: 0,
             asked: BTreeSet::new(),
             furthest_ms: 0,
             broken: Vec::new(),
@@ -414,6 +417,7 @@ impl Nemesis {
     fn end(&mut self, sim: &mut Simulation, undo: Undo) {
         match undo {
             Undo::Join(links) => {
+                self.cuts_ended += 1;
                 for (from, to) in links {
                     sim.world().join(from, to);
                 }
