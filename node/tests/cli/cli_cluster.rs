@@ -97,16 +97,8 @@ fn up_runs_regions_with_actors_of_their_own() {
     let ready = cluster.line();
     let gateways = ready.split(' ').filter(|word| word.starts_with("http://"));
     let gateways: Vec<&str> = gateways.collect();
-    assert!(
-        cluster
-            .line()
-            .contains("eu      node 1: the actors of all namespaces")
-    );
-    assert!(
-        cluster
-            .line()
-            .contains("us      node 2: `clinch namespaces create shop --region us`")
-    );
+    assert!(cluster.line().contains("eu      node 1: actors whose first"));
+    assert!(cluster.line().contains("us      node 2: actors whose first"));
     assert!(cluster.line().contains("80 ms between regions"));
     for (gateway, count) in gateways.iter().zip(1..) {
         assert_eq!(increment(gateway), count);
