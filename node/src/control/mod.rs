@@ -14,6 +14,7 @@ mod span;
 mod split;
 mod votes;
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,6 +52,10 @@ pub(crate) enum ControlError {
     /// No leader could be reached.
     #[error("the control group has no leader that can be reached: {0}")]
     Unavailable(String),
+}
+
+fn unavailable(reason: impl std::fmt::Display) -> ControlError {
+    ControlError::Unavailable(reason.to_string())
 }
 
 /// A handle of the control group for the other parts of the node. Cheap to clone.
@@ -160,6 +165,8 @@ impl Control {
                 });
             }
             Ok(None) => {}
+            // The state can be read when the group has applied more entries.
+            Err(error) if error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::WouldBlock) => {}
             Err(error) => tracing::error!(%error, "the cluster state cannot be read"),
         }
     }
@@ -168,17 +175,15 @@ impl Control {
         read_state(&self.group().reader)
     }
 
-    /// Creates the cluster: writes the first state, with this node in it. Called only once, on the bootstrapping node.
-    pub(crate) async fn bootstrap(&self, state: ClusterState) -> anyhow::Result<()> {
+    /// Creates the cluster, unless it exists: writes the first state, with this node in it. After a restart the state may not be
+    /// readable yet, so only the group can say that there is none.
+    pub(crate) async fn bootstrap(&self, first: ClusterState) -> anyhow::Result<()> {
         self.group().initialize(&[self.inner.node]).await?;
         let _judging = self.inner.judging.lock().await;
         let deadline = Instant::now() + Duration::from_secs(30);
-        loop {
-            self.refresh();
-            if self.state().is_some() {
-                return Ok(());
-            }
-            if let Err(error) = self.write(&state).await {
+        while self.state().is_none() && self.is_alone() {
+            let created = self.update(|state| Ok(state.is_none().then(|| first.clone())));
+            if let Err(error) = created.await {
                 anyhow::ensure!(
                     Instant::now() < deadline,
                     "the cluster could not be created: {error}"
@@ -186,6 +191,15 @@ impl Control {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
+        Ok(())
+    }
+
+    /// Whether the control group has no other member.
+    fn is_alone(&self) -> bool {
+        let metrics = self.group().raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let mut members = metrics.membership_config.membership().nodes();
+        members.all(|(id, _)| *id == self.inner.node.0)
     }
 
     /// Changes the cluster state, on this node or through the leader.
@@ -253,48 +267,46 @@ impl Control {
 
     /// Applies a command to the latest state and commits the result. Only on the leader.
     async fn judge(&self, command: Command) -> Result<(), ControlError> {
-        let unavailable = |error: anyhow::Error| ControlError::Unavailable(error.to_string());
         let _judging = self.inner.judging.lock().await;
-        self.group()
-            .raft
-            .ensure_linearizable(openraft::ReadPolicy::ReadIndex)
-            .await
-            .map_err(|error| unavailable(error.into()))?;
-        let state = self.read().map_err(unavailable)?;
-        let state = state.ok_or_else(|| unavailable(anyhow::anyhow!("the cluster is not formed yet")))?;
-        if let Command::SetNodeState {
-            node,
-            state: NodeState::Draining,
-            ..
-        } = &command
-        {
-            // The node that has passed on the request may know an older state.
-            let checked = state.change_node(*node, NodeChange::Drain);
-            checked.map_err(|e| ControlError::Rejected(e.to_string()))?;
-        }
-        let next = state
-            .apply(command)
-            .map_err(|e| ControlError::Rejected(e.to_string()))?;
-        if next.version == state.version {
-            return Ok(());
-        }
-        self.write(&next).await.map_err(unavailable)?;
-        self.refresh();
-        Ok(())
+        self.update(|state| {
+            let state = state.ok_or_else(|| unavailable("the cluster is not formed yet"))?;
+            if let Command::SetNodeState {
+                node,
+                state: NodeState::Draining,
+                ..
+            } = &command
+            {
+                // The node that has passed on the request may know an older state.
+                let checked = state.change_node(*node, NodeChange::Drain);
+                checked.map_err(|e| ControlError::Rejected(e.to_string()))?;
+            }
+            let next = state
+                .apply(command)
+                .map_err(|e| ControlError::Rejected(e.to_string()))?;
+            Ok((next.version != state.version).then_some(next))
+        })
+        .await
     }
 
-    /// Commits a complete state under the current term.
-    async fn write(&self, state: &ClusterState) -> anyhow::Result<()> {
+    /// Reads the latest state, and commits the one that `change` returns, if any. Both happen in one term. This is the only way to
+    /// write the state; the caller holds `judging`.
+    async fn update(
+        &self,
+        change: impl FnOnce(Option<ClusterState>) -> Result<Option<ClusterState>, ControlError>,
+    ) -> Result<(), ControlError> {
         let raft = self.group().raft;
-        let leader = raft.as_leader()?.to_committed_leader_id();
-        let mut batch = BatchBuilder::default();
-        batch.put(STATE_KEY, &state.encode()?);
-        let (responder, receipt) = ProgressResponder::complete_only();
-        raft.write(batch.finish())
-            .with_leader(leader)
-            .responder(responder)
-            .await?;
-        receipt.await??;
+        let leader = raft.as_leader().map_err(unavailable)?.to_committed_leader_id();
+        let applied = raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
+        applied.await.map_err(unavailable)?;
+        if let Some(next) = change(self.read().map_err(unavailable)?)? {
+            let mut batch = BatchBuilder::default();
+            batch.put(STATE_KEY, &next.encode().map_err(unavailable)?);
+            let (responder, receipt) = ProgressResponder::complete_only();
+            let write = raft.write(batch.finish()).with_leader(leader);
+            write.responder(responder).await.map_err(unavailable)?;
+            receipt.await.map_err(unavailable)?.map_err(unavailable)?;
+        }
+        self.refresh();
         Ok(())
     }
 
