@@ -189,10 +189,13 @@ pub const BUGS: [Bug; 64] = [
         "ready-wants-all",
         "a node is ready only when it knows owners of shards it has no replica of",
     ),
-    bug(
-        "dedup-by-wall-clock",
-        "records of answers age by the difference of two nodes' wall clocks",
-    ),
+    Bug {
+        faults: &[Fault::ClockSkew, Fault::HandOver, Fault::Duplicate],
+        ..bug(
+            "dedup-by-wall-clock",
+            "records of answers age by the difference of two nodes' wall clocks",
+        )
+    },
     bug(
         "listeners-kept",
         "listeners stay on a node that owns the shard no more, and miss events without a word",
@@ -298,7 +301,7 @@ pub const BUGS: [Bug; 64] = [
         )
     },
     Bug {
-        faults: &[Fault::RegionSlow],
+        faults: &[Fault::RegionSlow, Fault::Duplicate],
         ..bug(
             "floors-left-behind",
             "the floors of sessions do not move with an actor to another region",

@@ -14,6 +14,8 @@ use crate::history::{Op, Outcome};
 const CALL_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of messages that are removed from one queue.
 const MESSAGES_MAX: usize = 5000;
+/// Time after the last attempt of a client in which all leases on messages end.
+const LEASES_END: Duration = Duration::from_secs(2);
 /// Number of checks for one-way messages before they count as lost, and the pause between two checks.
 const LOOKS_MAX: usize = 60;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -28,6 +30,7 @@ impl Crew {
 
     /// Empties the queues. All other clients have stopped.
     pub(super) async fn drain(&self, door: &Door) {
+        tokio::time::sleep(LEASES_END).await;
         for key in self.of_role(Role::Queue) {
             for _ in 0..MESSAGES_MAX {
                 tokio::time::sleep(Duration::from_millis(1)).await;

@@ -52,7 +52,7 @@ pub enum Fault {
     ClientCut,
     /// Packets are lost.
     Loss,
-    /// Packets arrive twice.
+    /// Packets arrive twice, and late copies of requests arrive.
     Duplicate,
     /// Packets overtake each other.
     Reorder,

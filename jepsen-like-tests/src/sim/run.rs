@@ -228,7 +228,7 @@ fn gather(sim: &mut Simulation, rng: &mut StdRng, nodes: u64) -> anyhow::Result<
 }
 
 /// Chooses the clients of a run.
-fn manners(sim: &Simulation, crew: &Crew, rng: &mut StdRng) -> Vec<Manner> {
+fn manners(sim: &Simulation, crew: &Crew, plan: &Plan, rng: &mut StdRng) -> Vec<Manner> {
     // Nodes of the second region have no replicas, so they would refuse every call of such a client.
     let pinned = (0..sim.len()).filter(|node| !sim.is_far(*node));
     let mut manners: Vec<Manner> = pinned.map(Manner::Pinned).collect();
@@ -236,6 +236,9 @@ fn manners(sim: &Simulation, crew: &Crew, rng: &mut StdRng) -> Vec<Manner> {
     manners.extend((0..rng.random_range(1..3)).map(|_| Manner::Repeating));
     if crew.keys.iter().any(|key| Role::of(key) == Role::Hall) {
         manners.extend((0..rng.random_range(1..3)).map(|_| Manner::Staying));
+    }
+    if plan.faults.contains(&Fault::Duplicate) {
+        manners.extend([true, false].map(|acknowledges| Manner::Late { acknowledges }));
     }
     manners
 }
@@ -267,7 +270,7 @@ fn live(
     let moves = plan.faults.contains(&Fault::Join) || plan.faults.contains(&Fault::Wipe);
     let nodes = sim.len();
     let machines: Vec<_> = (0..nodes).map(|node| sim.machine(node)).collect();
-    let manners = manners(sim, crew, &mut rng);
+    let manners = manners(sim, crew, &plan, &mut rng);
     let recorder = crew.calls.recorder.clone();
     let mut visitors = Visitors::draw(&mut rng, crew);
     let has_regions = plan.has_regions();

@@ -6,6 +6,8 @@
 //!
 //! Invariant: every call is recorded in the history before it is sent.
 
+mod repeating;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -55,6 +57,8 @@ pub(super) enum Manner {
     Staying,
     /// Repeats its requests at different nodes.
     Repeating,
+    /// Sends requests again, seconds after their answers. If it acknowledges its answers, such a late copy must be refused.
+    Late { acknowledges: bool },
 }
 
 /// One client.
@@ -88,6 +92,7 @@ impl Crew {
                 Manner::Pinned(node) => format!("{number}-pinned-{}", node + 1),
                 Manner::Staying => format!("{number}-staying"),
                 Manner::Repeating => format!("{number}-repeating"),
+                Manner::Late { .. } => format!("{number}-late"),
             },
             pause_ms: rng.random_range(2..60),
             reads: rng.random_range(20..80),
@@ -138,10 +143,10 @@ impl Crew {
                     ended();
                 });
             }
-            Manner::Repeating => {
+            Manner::Repeating | Manner::Late { .. } => {
                 let way = self.way(sim, machine, number as u128);
                 sim.world().spawn(machine, async move {
-                    member.repeat(way).await;
+                    member.repeat(way, manner).await;
                     ended();
                 });
             }
@@ -316,97 +321,5 @@ impl Member {
             self.learn(&key, &answer);
             self.rest(answer.is_ok()).await;
         }
-    }
-
-    async fn repeat(mut self, way: Way) {
-        let Some(doors) = way.doors() else { return };
-        self.reads = self.reads.min(30);
-        while !self.stopped() {
-            let (key, op) = self.draw();
-            let id = self.crew.calls.recorder.invoke(&self.name, &key, op);
-            let answer = self.insist(&doors, &key, op).await;
-            let answered = answer.is_ok();
-            self.learn(&key, &answer);
-            self.crew.calls.recorder.complete(id, answer);
-            self.rest(answered).await;
-        }
-    }
-
-    /// Sends one request until there is a response: sometimes to several nodes at once, sometimes again afterwards.
-    async fn insist(&mut self, doors: &[Direct], key: &str, op: Op) -> Answer {
-        // Any client can build the request: they share the session and the counter of requests.
-        let request = doors[0].request(key, op);
-        let attempts = self.rng.random_range(3..40);
-        let mut perhaps = false;
-        let mut error = String::new();
-        for _ in 0..attempts {
-            let timeout = Duration::from_millis(self.rng.random_range(30..800));
-            let (one, two) = (
-                self.rng.random_range(0..doors.len()),
-                self.rng.random_range(0..doors.len()),
-            );
-            let twice = self.rng.random_bool(0.3);
-            let second = async {
-                if twice {
-                    Some(doors[two].send(&request, timeout).await)
-                } else {
-                    None
-                }
-            };
-            let (first, second) = tokio::join!(doors[one].send(&request, timeout), second);
-            let mut answers = Vec::new();
-            for result in [Some(first), second].into_iter().flatten() {
-                match result {
-                    Ok(answer) => answers.push(answer),
-                    Err(no) => {
-                        perhaps |= no.perhaps;
-                        error = no.text;
-                    }
-                }
-            }
-            if let Some(answer) = answers.pop() {
-                if self.rng.random_bool(0.2) {
-                    let again = doors[self.rng.random_range(0..doors.len())]
-                        .send(&request, timeout)
-                        .await;
-                    answers.extend(again.ok());
-                }
-                self.compare(key, op, &answer, &answers);
-                return answer;
-            }
-            let pause = self.rng.random_range(1..60);
-            tokio::time::sleep(Duration::from_millis(pause)).await;
-        }
-        Answer::error(perhaps, error)
-    }
-
-    /// G5: a repeated request receives the first response. Requests without a change are not recorded, so they may run
-    /// again.
-    fn compare(&self, key: &str, op: Op, first: &Answer, others: &[Answer]) {
-        if !op.is_remembered(&first.list) {
-            return;
-        }
-        for other in others {
-            let same_version = |a: &Answer| a.meta.as_ref().map(|m| m.version);
-            let same_value = other.outcome == first.outcome && other.list == first.list;
-            if !same_value || same_version(other) != same_version(first) {
-                self.crew.broken.lock().push(Broken {
-                    law: "A5 exactly once (G5)".into(),
-                    text: format!(
-                        "{} called {op:?} of {key} with one request id, and received {} and {}",
-                        self.name,
-                        told(first),
-                        told(other)
-                    ),
-                });
-            }
-        }
-    }
-}
-
-fn told(answer: &Answer) -> String {
-    match (answer.outcome, &answer.meta) {
-        (Outcome::Ok(value), Some(meta)) => format!("{value} (version {})", meta.version),
-        (outcome, _) => format!("{outcome:?}"),
     }
 }
