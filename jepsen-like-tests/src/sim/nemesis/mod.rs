@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clinch::simulate::{LinkRule, Machine, Simulation};
-use clinch_storage::{SimCounts, SimFaults};
+use clinch_storage::SimFaults;
 use clinch_types::ShardId;
 use rand::Rng as _;
 use rand::rngs::StdRng;
@@ -511,32 +511,7 @@ impl Nemesis {
 
     /// The counts of all faults, including those of the disks and the network.
     pub(super) fn fired(&self, sim: &mut Simulation) -> Fired {
-        let mut fired = self.fired.clone();
-        for node in 0..sim.len() {
-            let SimCounts {
-                syncs_failed,
-                syncs_lied,
-                writes_lost,
-                writes_torn,
-                names_lost,
-                writes_refused,
-                syncs: _,
-            } = sim.disk(node).counts();
-            fired.add("syncs-failed", syncs_failed);
-            fired.add(Fault::LyingSync.name(), syncs_lied);
-            fired.add("writes-lost", writes_lost);
-            fired.add("writes-torn", writes_torn);
-            fired.add("names-lost", names_lost);
-            fired.add("writes-refused", writes_refused);
-        }
-        let net = sim.world().net_counts();
-        // These are conditions of the whole run, so they are counted for each packet.
-        fired.add("packets-cut", net.cut);
-        fired.add(Fault::Loss.name(), net.lost);
-        fired.add(Fault::Duplicate.name(), net.duplicated);
-        fired.add(Fault::Reorder.name(), net.straggled);
-        fired.add(Fault::Corrupt.name(), net.corrupted);
-        fired
+        self.fired.clone().with_world(sim)
     }
 }
 
