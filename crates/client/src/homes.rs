@@ -49,6 +49,8 @@ pub(crate) struct Search {
     key: u128,
     /// The region to ask now.
     pub(crate) region: RegionId,
+    /// The region that the namespace is pinned to, as far as this call knows.
+    pinned: Option<RegionId>,
     /// The grant that led there.
     grant: Option<Grant>,
     stops: u32,
@@ -68,6 +70,7 @@ impl Search {
         Self {
             key,
             region,
+            pinned: None,
             grant,
             stops: 0,
             is_guess: false,
@@ -152,7 +155,10 @@ impl Router {
         let near = caller.filter(|caller| accepts_copy(request) && has_copy(caller));
         if let Some(home) = homes.pinned.get(namespace) {
             request.homing = HomingSlot(Some(Homing::Pinned));
-            return Ok(Some(Search::first(hash, near.unwrap_or(*home), None)));
+            return Ok(Some(Search {
+                pinned: Some(*home),
+                ..Search::first(hash, near.unwrap_or(*home), None)
+            }));
         }
         // The actor may have come to the region of the caller since, which then serves it without the other one.
         let known = self.inner.homes.get(hash).filter(|_| near.is_none());
@@ -167,6 +173,7 @@ impl Router {
         Ok(Some(Search {
             key: hash,
             region: known.map(|grant| grant.region).or(caller).unwrap_or(homes.first),
+            pinned: None,
             grant: known,
             stops: 0,
             perhaps: None,
@@ -210,6 +217,7 @@ impl Router {
             shard: self.inner.known.shard_in(&request.target, region).unwrap_or(any),
             target: Some(&request.target),
             region,
+            pinned: search.pinned,
         }
     }
 
@@ -231,6 +239,14 @@ impl Router {
             Err(error) => error,
         };
         let is_guess = std::mem::take(&mut search.is_guess);
+        // A call that may have run in the lost region is not repeated.
+        if let (CallError::Unavailable { shard, .. }, None) = (&error, &search.perhaps)
+            && let Some(home) = self.stop_of(search, *shard, request).successor(&self.inner.known)
+        {
+            (search.region, search.pinned, search.grant) = (home, Some(home), None);
+            request.homing = HomingSlot(Some(Homing::Pinned));
+            return None;
+        }
         let Some(grant) = Grant::of(&error) else {
             let is_unheard = matches!(error, CallError::Unavailable { .. } | CallError::Perhaps { .. });
             if let Some(Homing::Spread {

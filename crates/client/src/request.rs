@@ -67,6 +67,8 @@ pub(crate) struct To<'a> {
     pub(crate) target: Option<&'a Target>,
     /// The region that is asked for the actor. `None` if only one can have it.
     pub(crate) region: Option<RegionId>,
+    /// The region that the namespace was pinned to when `region` was chosen.
+    pub(crate) pinned: Option<RegionId>,
 }
 
 impl<'a> To<'a> {
@@ -75,7 +77,17 @@ impl<'a> To<'a> {
             shard,
             target: Some(&request.target),
             region: None,
+            pinned: None,
         }
+    }
+
+    /// The other region that has taken over the namespace since the call began.
+    pub(crate) fn successor(&self, known: &KnownOwners) -> Option<RegionId> {
+        let (Target::Key { namespace, .. }, asked) = (self.target?, self.region?) else {
+            return None;
+        };
+        let home = *known.several_homes()?.pinned.get(namespace)?;
+        (home != asked && Some(home) != self.pinned).then_some(home)
     }
 
     /// Whether a node may have the shard: it responds, and is in the region that is asked.

@@ -359,6 +359,7 @@ impl Router {
             shard: request.shard,
             target: None,
             region: None,
+            pinned: None,
         };
         self.route(to, (deadline, Patience::Short), &mut None, |node, _| {
             let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
@@ -498,7 +499,7 @@ impl Router {
                 }
                 None => error,
             };
-            if is_late {
+            if is_late || (silent.is_some() && to.successor(&self.inner.known).is_some()) {
                 // The error of the node may not say which replicas are missing.
                 return Err(perhaps.map_or(error, |reason| CallError::Perhaps {
                     reason: format!("shard {shard}: {reason}"),

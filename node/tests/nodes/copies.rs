@@ -157,6 +157,26 @@ async fn g1_a_copy_takes_over_from_a_lost_region_which_serves_nothing_of_it_late
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_waits_for_a_lost_region_goes_on_to_the_copy_that_takes_over() {
+    let (mut world, eu, _) = two_regions().await;
+    let counter = eu.in_namespace("shop").get::<Counter>("k");
+    counter.increment(1).await.unwrap();
+    copy(&world).await;
+    world.cluster.stop_node(1).await;
+    eventually("calls are not sent any more", || async {
+        counter.get_count().await.is_err_and(|error| !error.is_perhaps())
+    })
+    .await;
+    let lost = json!({ "lost": "us" });
+    let (count, (status, answer)) = tokio::join!(
+        counter.increment(1).timeout(PATIENCE).into_future(),
+        world.request("POST", "/namespaces/shop/copy", &lost)
+    );
+    assert_eq!(status, 200, "{answer}");
+    assert_eq!(count.unwrap(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_copy_that_makes_no_sense_is_refused_with_the_reason() {
     let (world, ..) = two_regions().await;
     let refused = |path: &'static str, body: Value| {
