@@ -25,7 +25,7 @@ pub(crate) struct Peer {
     state: Mutex<State>,
     /// Notified when the phase changes or an attempt ends.
     changed: Notify,
-    /// Notified when the address changes, which ends the pause.
+    /// Notified when the address changes, which ends the pause or restarts the attempt.
     rerouted: Notify,
 }
 
@@ -284,11 +284,21 @@ async fn run(peer: Arc<Peer>, shared: Arc<Shared>) {
 async fn dial_once(peer: &Arc<Peer>, shared: &Arc<Shared>) {
     let attempt = async {
         peer.pause().await;
-        let (address, distance) = {
-            let state = peer.state.lock();
-            (state.address.clone().unwrap_or_default(), state.distance)
-        };
-        crate::dial::dial(shared, &peer.dest, &address, distance).await
+        loop {
+            let rerouted = peer.rerouted.notified();
+            let (address, distance) = {
+                let state = peer.state.lock();
+                (state.address.clone().unwrap_or_default(), state.distance)
+            };
+            tokio::select! {
+                biased;
+                result = crate::dial::dial(shared, &peer.dest, &address, distance) => return result,
+                () = rerouted => {}
+            }
+            if peer.state.lock().forgotten {
+                return Err("the route was removed".to_owned());
+            }
+        }
     };
     let result = tokio::select! {
         biased;

@@ -314,6 +314,20 @@ async fn a_new_route_cuts_the_pause_after_a_failure_short() {
 }
 
 #[tokio::test]
+async fn a_new_address_ends_the_attempt_to_connect_to_the_old_one() {
+    let (one, two) = pair(TransportConfig::default());
+    let mute = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    one.transport
+        .set_route(PeerId::Node(TWO), mute.local_addr().unwrap().to_string());
+    let call = one.transport.call(TWO, Class::Action, ECHO, bytes("q"), LONG);
+    let (answer, ()) = tokio::join!(call, async {
+        mute.recv(&mut [0; 2048]).await.unwrap();
+        one.transport.set_route(PeerId::Node(TWO), two.address());
+    });
+    assert_eq!(answer, Ok(bytes("q")));
+}
+
+#[tokio::test]
 async fn a_peer_that_shuts_down_says_so_at_once() {
     let (one, mut two) = pair(patient());
     let call = |kind| one.transport.call(TWO, Class::Action, kind, Bytes::new(), LONG);

@@ -163,7 +163,6 @@ async fn lose(
     drop(old);
     world.cluster.stop_node(lost).await;
     world.set_cut(false);
-    // A call keeps to the region that its node knew when it began.
     take_over(world, other, name).await;
     let missing = was.missing(&shop(world, other)).await;
     assert!(missing.len() > 10, "{missing:?}");

@@ -61,6 +61,15 @@ impl World {
             self.start_node(index).await;
         }
         self.cluster.ready().await;
+        // The folders of earlier releases have other addresses.
+        for index in 0..self.sockets.len() {
+            for config in &self.cluster.configs {
+                eventually("each node knows the current addresses", || async {
+                    self.cluster.seen(index, config.node.0)["address"] == config.listen.to_string().as_str()
+                })
+                .await;
+            }
+        }
     }
 
     pub(crate) async fn start_node(&mut self, index: usize) {
