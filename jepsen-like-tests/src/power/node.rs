@@ -69,6 +69,9 @@ async fn work(options: LocalOptions, record: &Path) -> anyhow::Result<Vec<Answer
     let (cluster, client) = start(options).await?;
     let callers = (0..CALLERS).map(|caller| call(client.cluster().clone(), caller, record));
     let answered = futures_util::future::try_join_all(callers).await?;
+    // While the record is locked, the node is not between a change of a file and its event.
+    let locked = std::fs::File::open(record)?;
+    locked.lock()?;
     cluster.kill_all().await?;
     Ok(answered.into_iter().flatten().collect())
 }

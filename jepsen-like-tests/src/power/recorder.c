@@ -7,6 +7,9 @@
 // An event is a head of five numbers (kind, inode, two more, the length of what follows) and its bytes; see recording.rs,
 // which reads it. All is done under one lock, so that the order of the events is an order in which everything can have
 // happened: a change is recorded after it was made, a sync where it begins and where it ends.
+//
+// The process must not end between a change and its event. So `exit` waits for the lock, and the lock includes `flock` of the
+// record: a test takes that before it kills the process.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -18,13 +21,14 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
 #define REAL(name) ((__typeof__(&name))real(#name))
 
-static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 static int record_fd = -1;
 static char dir[PATH_MAX];
 static size_t dir_len;
@@ -45,6 +49,22 @@ __attribute__((constructor)) static void begin(void) {
   dir_len = strlen(dir);
   const char *max = getenv("RECORD_MAX");
   events_left = max ? strtoull(max, NULL, 10) : 0;
+}
+
+static void lock(void) {
+  pthread_mutex_lock(&mutex);
+  while (flock(record_fd, LOCK_EX) != 0)
+    if (errno != EINTR) { perror("locking the record"); abort(); }
+}
+
+static void unlock(void) {
+  flock(record_fd, LOCK_UN);
+  pthread_mutex_unlock(&mutex);
+}
+
+// Other threads run until the process is gone.
+__attribute__((destructor)) static void end(void) {
+  if (record_fd >= 0) lock();
 }
 
 // What a path names below the folder; NULL when it lies elsewhere. Relative paths start from the working directory.
@@ -104,11 +124,11 @@ static int open_with(const char *function, const char *path, int flags, mode_t m
   char room[PATH_MAX];
   const char *name = flags & (O_CREAT | O_TRUNC) ? below(path, room) : NULL;
   if (!name) return open_it(path, flags, mode);
-  pthread_mutex_lock(&lock);
+  lock();
   struct stat64 found;
   int was_there = stat64(path, &found) == 0;
   int fd = opened(open_it(path, flags, mode), flags, name, was_there), error = errno;
-  pthread_mutex_unlock(&lock);
+  unlock();
   errno = error;
   return fd;
 }
@@ -129,10 +149,10 @@ int rename(const char *from, const char *to) {
   const char *old = below(from, room), *new = below(to, other_room);
   if (!old && !new) return REAL(rename)(from, to);
   if (!old || !new) { fprintf(stderr, "a file crosses the border of %s: %s, %s\n", dir, from, to); abort(); }
-  pthread_mutex_lock(&lock);
+  lock();
   int result = REAL(rename)(from, to), error = errno;
   if (result == 0) record_names('R', 0, old, new);
-  pthread_mutex_unlock(&lock);
+  unlock();
   errno = error;
   return result;
 }
@@ -141,10 +161,10 @@ static int change(char kind, const char *path, int (*make)(const char *)) {
   char room[PATH_MAX];
   const char *name = below(path, room);
   if (!name) return make(path);
-  pthread_mutex_lock(&lock);
+  lock();
   int result = make(path), error = errno;
   if (result == 0) record_names(kind, 0, name, "");
-  pthread_mutex_unlock(&lock);
+  unlock();
   errno = error;
   return result;
 }
@@ -155,11 +175,11 @@ int mkdir(const char *path, mode_t mode) {
   char room[PATH_MAX];
   const char *name = below(path, room);
   if (!name) return REAL(mkdir)(path, mode);
-  pthread_mutex_lock(&lock);
+  lock();
   int result = REAL(mkdir)(path, mode), error = errno;
   struct stat64 found;
   if (result == 0 && stat64(path, &found) == 0) record_names('D', found.st_ino, name, "");
-  pthread_mutex_unlock(&lock);
+  unlock();
   errno = error;
   return result;
 }
@@ -184,9 +204,9 @@ static ssize_t wrote(uint64_t file, int fd, ssize_t len, off64_t at, const struc
 #define WRITE(call, fd, at, parts)                                                                                     \
   uint64_t file = number_of(fd);                                                                                       \
   if (!file) return call;                                                                                              \
-  pthread_mutex_lock(&lock);                                                                                           \
+  lock();                                                                                                              \
   ssize_t len = wrote(file, fd, call, at, parts);                                                                      \
-  pthread_mutex_unlock(&lock);                                                                                         \
+  unlock();                                                                                                            \
   return len;
 
 ssize_t write(int fd, const void *bytes, size_t size) {
@@ -206,10 +226,10 @@ ssize_t pwrite64(int fd, const void *bytes, size_t size, off64_t at) {
 static int set_length(int fd, off64_t len, int (*set)(int, off64_t)) {
   uint64_t file = number_of(fd);
   if (!file) return set(fd, len);
-  pthread_mutex_lock(&lock);
+  lock();
   int result = set(fd, len), error = errno;
   if (result == 0) record('T', file, len, 0, NULL, 0);
-  pthread_mutex_unlock(&lock);
+  unlock();
   errno = error;
   return result;
 }
@@ -223,14 +243,14 @@ static uint64_t syncs;
 static int sync_by(int fd, int (*sync_it)(int)) {
   uint64_t file = number_of(fd);
   if (!file) return sync_it(fd);
-  pthread_mutex_lock(&lock);
+  lock();
   uint64_t number = ++syncs;
   record('B', file, number, 0, NULL, 0);
-  pthread_mutex_unlock(&lock);
+  unlock();
   int result = sync_it(fd), error = errno;
-  pthread_mutex_lock(&lock);
+  lock();
   if (result == 0) record('S', file, number, 0, NULL, 0);
-  pthread_mutex_unlock(&lock);
+  unlock();
   errno = error;
   return result;
 }
@@ -242,9 +262,9 @@ int sync_file_range(int fd, off64_t at, off64_t len, unsigned int flags) {
   int result = REAL(sync_file_range)(fd, at, len, flags);
   uint64_t file = result == 0 ? number_of(fd) : 0;
   if (file) {
-    pthread_mutex_lock(&lock);
+    lock();
     record('F', file, at, len, NULL, 0);
-    pthread_mutex_unlock(&lock);
+    unlock();
   }
   return result;
 }
