@@ -5,12 +5,16 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
 use clinch::simulate::LinkRule;
 use rand::Rng as _;
 use rand::rngs::StdRng;
+
+/// In these seeds nodes always join and leave, and half of them have two regions. The report uses them.
+pub(super) const CHANGING_SEEDS: Range<u64> = 2_000_000..3_000_000;
 
 /// The faults of a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -291,6 +295,14 @@ impl Plan {
             8 if only.is_none() => faults = [Fault::RegionCut, Fault::RegionOneWay].into(),
             24 if only.is_none() => faults.extend(Fault::OF_REGIONS),
             _ => {}
+        }
+        if only.is_none() && CHANGING_SEEDS.contains(&seed) {
+            faults.extend([Fault::Join, Fault::Remove]);
+            faults.extend([Fault::Split, Fault::Wipe].into_iter().filter(|_| rng.random_bool(0.4)));
+            // The lowest bit decides whether the cluster begins with one node.
+            if seed & 2 != 0 {
+                faults.extend(Fault::OF_REGIONS);
+            }
         }
         let shortest = rng.random_range(50..800);
         let gap = (

@@ -18,6 +18,7 @@ use serde::de::DeserializeOwned;
 use super::Summary;
 use super::bugs::BUGS;
 use super::cli::{SimArgs, Totals};
+use super::faults::CHANGING_SEEDS;
 use super::planted::{self, PlantedArgs, Score, Trial};
 use super::{places, rates};
 
@@ -32,7 +33,7 @@ pub struct ReportArgs {
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
     /// First of these seeds
-    #[arg(long, default_value_t = 1_000_000)]
+    #[arg(long, default_value_t = CHANGING_SEEDS.start)]
     seed: u64,
     /// Run only one part; two processes can run the parts at the same time, and a third one writes the report
     #[arg(long)]
