@@ -7,6 +7,7 @@ use clinch_types::NodeId;
 
 use crate::command::Command;
 use crate::node::NodeState;
+use crate::placement::odd;
 use crate::state::ClusterState;
 
 /// A change of a node that an operator requests.
@@ -128,12 +129,16 @@ impl ClusterState {
             1 => "1 node would stay".to_owned(),
             _ => format!("{stay} nodes would stay"),
         };
+        let fewer = match odd(stay) {
+            fewer if stay > 0 && fewer < replicas => format!(", or run `clinch set replicas {fewer}`"),
+            _ => String::new(),
+        };
         let replicas = match most {
             1 => "1 replica".to_owned(),
             _ => format!("{most} replicas"),
         };
         Err(Refused(format!(
-            "node {node} cannot be drained: {nodes}, and shards have {replicas}. Start another node first"
+            "node {node} cannot be drained: {nodes}, and shards have {replicas}. Start another node first{fewer}"
         )))
     }
 

@@ -190,7 +190,7 @@ fn the_replicas_of_a_drained_node_go_to_others_and_a_drain_without_room_is_refus
         .to_string();
     assert_eq!(
         refused,
-        "node 3 cannot be drained: 2 nodes would stay, and shards have 3 replicas. Start another node first"
+        "node 3 cannot be drained: 2 nodes would stay, and shards have 3 replicas. Start another node first, or run `clinch set replicas 1`"
     );
     let four = joined(&three, 4);
     let command = four.change_node(node, NodeChange::Drain).unwrap().unwrap();

@@ -10,7 +10,7 @@ use clinch_gateway::{
     Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, ListQuery, Listing, NewRegion, Scope,
     StreamBody,
 };
-use clinch_membership::{ClusterState, Command, NodeChange, NodeState};
+use clinch_membership::{ClusterState, Command, NodeChange, NodeState, Setting};
 use clinch_transport::{Class, Transport, TransportError};
 use clinch_types::{
     ActorError, ActorId, ActorLook, CallError, CallOp, CallReply, Clock, NodeId, RegionId, RequestId,
@@ -376,6 +376,12 @@ impl Backend for NodeBackend {
 
     fn split_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(), ActorError>> {
         Box::pin(async move { self.control.split(shard).await.map_err(refused) })
+    }
+
+    fn set_replicas(&self, replicas: u8) -> BoxFuture<'_, Result<(), ActorError>> {
+        let setting = Setting::Replicas(replicas);
+        let set = self.control.propose(Command::SetSetting { setting }, CHANGE_MAX);
+        Box::pin(async move { set.await.map_err(refused) })
     }
 
     fn metrics(&self) -> String {

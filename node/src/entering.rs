@@ -148,7 +148,7 @@ fn warn_of_unused(config: &NodeConfig, cluster: &Settings) {
     if mine.replicas != default.replicas && mine.replicas != cluster.replicas {
         let (here, there) = (mine.replicas, cluster.replicas);
         tracing::warn!(
-            "cluster.replicas = {here} has no effect: this cluster was made with {there} replicas of each shard"
+            "cluster.replicas = {here} has no effect: this cluster has {there} replicas of each shard. `clinch set replicas` changes that"
         );
     }
     if mine.shards != default.shards && mine.shards != cluster.shards {

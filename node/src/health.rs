@@ -187,6 +187,7 @@ impl NodeBackend {
                 json!({
                     "id": n.id, "state": shown(n), "incarnation": n.incarnation, "address": n.address,
                     "gateway": n.gateway, "zone": n.zone, "region": n.region, "codeVersion": n.code_version,
+                    "capacity": n.capacity,
                     "replicas": state.shards_on(n.id).count(),
                     "owned": owned.values().filter(|(owner, _)| *owner == n.id).count(),
                 })
@@ -208,7 +209,7 @@ impl NodeBackend {
             "node": self.node, "formed": state.is_placed(), "cluster": state.cluster.to_string(), "name": state.name,
             "split": state.split().map(|split| json!({ "from": split.from, "to": split.to })),
             "version": state.version, "nodes": nodes, "shards": shards, "problem": self.raft.doubts().explanation(),
-            "regions": self.regions_seen(state), "control": self.votes_seen(state),
+            "regions": self.regions_seen(state), "control": self.votes_seen(state), "replicas": state.settings.replicas,
         })
     }
 

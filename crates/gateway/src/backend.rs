@@ -335,6 +335,15 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
     }
 
+    /// Sets the number of replicas of each shard. Returns when the cluster has recorded it.
+    ///
+    /// # Errors
+    /// `guard.service_unavailable` when the cluster cannot decide.
+    fn set_replicas(&self, replicas: u8) -> BoxFuture<'_, Result<(), ActorError>> {
+        let text = format!("setting {replicas} replicas is not supported here");
+        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+    }
+
     /// All metrics of this node in the Prometheus text format.
     fn metrics(&self) -> String;
 

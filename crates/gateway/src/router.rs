@@ -24,7 +24,8 @@ use crate::http::{cors, drain_body};
 use crate::limits::backlog::Backlogs;
 use crate::limits::per_address::Client;
 use crate::routes::{
-    action, copies, inspector, manager, namespaces, node, nodes, queue, raw, regions, shards, status,
+    action, copies, inspector, manager, namespaces, node, nodes, queue, raw, regions, settings, shards,
+    status,
 };
 use crate::socket;
 use crate::state::{ConnectionContext, Gateway};
@@ -133,6 +134,7 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
     Ok(match request.uri().path() {
         namespaces::PATH => Box::pin(namespaces::answer(gateway, request)),
         regions::PATH => Box::pin(regions::answer(gateway, request)),
+        settings::PATH => Box::pin(settings::answer(gateway, request)),
         path if path.starts_with("/actors") => Box::pin(manager::answer(gateway, request)),
         path if path.starts_with(copies::PREFIX) => Box::pin(copies::answer(gateway, request)),
         path if path.starts_with(nodes::PREFIX) => Box::pin(nodes::answer(gateway, request)),

@@ -298,7 +298,11 @@ impl Plan {
         }
         if only.is_none() && CHANGING_SEEDS.contains(&seed) {
             faults.extend([Fault::Join, Fault::Remove]);
-            faults.extend([Fault::Split, Fault::Wipe].into_iter().filter(|_| rng.random_bool(0.4)));
+            faults.extend(
+                [Fault::Split, Fault::Wipe]
+                    .into_iter()
+                    .filter(|_| rng.random_bool(0.4)),
+            );
             // The lowest bit decides whether the cluster begins with one node.
             if seed & 2 != 0 {
                 faults.extend(Fault::OF_REGIONS);

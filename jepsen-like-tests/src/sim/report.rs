@@ -27,7 +27,9 @@ const HEAD: &str = include_str!("report_head.md");
 
 /// Run many seeds and all planted bugs, and write the report
 #[derive(Debug, Clone, Args)]
-#[command(after_help = "Example: cargo run -p jepsen-like-tests --features planted -- report --seeds 1000")]
+#[command(
+    after_help = "Example: cargo run --profile soak -p jepsen-like-tests --features planted -- report --seeds 1000"
+)]
 pub struct ReportArgs {
     /// Number of seeds without a planted bug
     #[arg(long, default_value_t = 1000)]

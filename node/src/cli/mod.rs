@@ -23,9 +23,11 @@ mod node_commands;
 mod observe;
 mod region_commands;
 mod remote;
+mod set_command;
 mod shard_commands;
 mod split_command;
 mod start;
+mod status_notes;
 mod terminal;
 #[cfg(feature = "typescript")]
 mod typescript;
@@ -76,6 +78,7 @@ enum Command {
     Drain(node_commands::DrainArgs),
     Remove(node_commands::RemoveArgs),
     ReplaceDisk(node_commands::ReplaceDiskArgs),
+    Set(set_command::Args),
     Shard(shard_commands::Args),
     Cert(cert::Args),
     Doctor(doctor::Args),
@@ -151,6 +154,7 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Drain(args) => node_commands::drain(&args).await,
             Command::Remove(args) => node_commands::remove(&args).await,
             Command::ReplaceDisk(args) => node_commands::replace_disk(&args).await,
+            Command::Set(args) => set_command::run(&args).await,
             Command::Shard(args) => shard_commands::run(&args).await,
             Command::Cert(args) => cert::run(&args),
             Command::Doctor(args) => doctor::run(args).await,

@@ -96,7 +96,7 @@ pub(crate) async fn drain(args: &DrainArgs) -> Outcome {
         return common.print(*node, "draining", &text);
     }
     let client = common.remote.client()?;
-    let (mut said, mut most, mut since) = (None, 0, Instant::now());
+    let mut progress = Progress::new(format!("node {node}"), "replicas left");
     loop {
         let cluster = client.request(Method::GET, "/cluster", None).await?;
         let record = node_in(&cluster, *node);
@@ -117,24 +117,49 @@ pub(crate) async fn drain(args: &DrainArgs) -> Outcome {
             );
             return common.print(*node, "drained", &text);
         }
-        most = left.max(most);
-        if said != Some(left) {
-            say(&format!("node {node}: {left} of {most} replicas left"));
-            (said, since) = (Some(left), Instant::now());
-        }
-        if since.elapsed() > STILL {
-            say(&format!(
-                "node {node}: no replica has moved for {} s{}",
-                STILL.as_secs(),
-                waits_for(&cluster)
-            ));
-            since = Instant::now();
-        }
+        progress.show(left, &cluster);
         tokio::time::sleep(LOOK).await;
     }
 }
 
-/// What a drain may be waiting for.
+/// Shows on the terminal how far replicas have moved, and what they may be waiting for.
+pub(super) struct Progress {
+    subject: String,
+    unit: &'static str,
+    shown: Option<u64>,
+    most: u64,
+    since: Instant,
+}
+
+impl Progress {
+    /// For lines like `SUBJECT: 5 of 12 UNIT`.
+    pub(super) fn new(subject: String, unit: &'static str) -> Self {
+        Self {
+            subject,
+            unit,
+            shown: None,
+            most: 0,
+            since: Instant::now(),
+        }
+    }
+
+    /// Prints a line if the number has changed, or has stood still for long.
+    pub(super) fn show(&mut self, left: u64, cluster: &Value) {
+        let (subject, unit) = (&self.subject, self.unit);
+        self.most = left.max(self.most);
+        if self.shown != Some(left) {
+            say(&format!("{subject}: {left} of {} {unit}", self.most));
+        } else if self.since.elapsed() > STILL {
+            let (seconds, why) = (STILL.as_secs(), waits_for(cluster));
+            say(&format!("{subject}: no replica has moved for {seconds} s{why}"));
+        } else {
+            return;
+        }
+        (self.shown, self.since) = (Some(left), Instant::now());
+    }
+}
+
+/// What replicas may be waiting for.
 fn waits_for(cluster: &Value) -> String {
     let nodes = cluster["nodes"].as_array().into_iter().flatten();
     let down = nodes.filter(|record| record["state"] == "down" || record["state"] == "unreachable");

@@ -10,6 +10,7 @@ use super::exit::{Failure, Outcome};
 use super::lost_commands::{diff, discard};
 use super::namespace_commands::{copies_in, copy_path, copy_text, regions_of};
 use super::remote::Common;
+use super::status_notes;
 use super::terminal::{print, table};
 use crate::SystemClock;
 
@@ -115,7 +116,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             print(&if common.json {
                 regions.to_string()
             } else {
-                regions_text(regions)
+                let notes = status_notes::of_regions(&cluster).into_iter();
+                notes.fold(regions_text(regions), |text, note| format!("{text}\n{note}"))
             })
         }
         RegionsCommand::Promote {

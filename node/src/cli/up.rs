@@ -152,8 +152,13 @@ fn regions_text(regions: &Regions) -> String {
     for (name, nodes) in regions.nodes() {
         let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         let (what, ids) = (if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "));
+        let small = if nodes.len() < 3 {
+            "; tolerates no loss of a node"
+        } else {
+            ""
+        };
         lines.push(format!(
-            "  region {name:<8}{what} {ids}: actors whose first caller is here"
+            "  region {name:<8}{what} {ids}: actors whose first caller is here{small}"
         ));
     }
     if !regions.round_trip().is_zero() {

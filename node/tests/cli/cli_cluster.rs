@@ -114,6 +114,9 @@ fn up_runs_regions_with_actors_of_their_own() {
         status.contains("without region"),
         "two regions need one of them: {status}"
     );
+    for said in [&status, &listed] {
+        assert!(said.contains("region us tolerates no loss"), "{said}");
+    }
     let called = at(&[
         "actors",
         "call",

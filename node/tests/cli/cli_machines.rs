@@ -73,6 +73,37 @@ fn the_commands_of_the_guide_grow_drain_and_repair_a_cluster() {
 }
 
 #[test]
+fn with_one_replica_three_nodes_shrink_to_one_and_grow_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let machines = Machines::prepare(dir.path());
+    let mut nodes = [1, 2, 3].map(|node| machines.start(node));
+    machines.wait_for_copies(3, &[1, 2, 3]);
+    increment(&machines, 3, 1);
+    let gateway = machines.gateway(3);
+    let at = |arguments: &[&str]| stdout_of(&[arguments, &["--gateway", &gateway]].concat());
+    assert!(failure_of(&["set", "replicas", "8"], 2).contains("1..=7"));
+    assert!(at(&["set", "replicas", "5"]).contains("start further nodes"));
+    assert_eq!(at(&["set", "replicas", "1"]).trim(), "each shard has 1 replica");
+    assert!(at(&["status"]).contains("the cluster tolerates no loss"));
+    increment(&machines, 3, 2);
+    for node in ["1", "2"] {
+        at(&["drain", node, "--no-wait"]);
+    }
+    for (node, process) in ["1", "2"].into_iter().zip(&mut nodes) {
+        at(&["drain", node]);
+        at(&["remove", node]);
+        process.wait();
+    }
+    increment(&machines, 3, 3);
+
+    at(&["set", "replicas", "3"]);
+    let _new = [4, 5].map(|node| machines.start(node));
+    machines.wait_for_copies(3, &[3, 4, 5]);
+    signal(nodes[2].pid(), libc::SIGKILL);
+    increment(&machines, 4, 4);
+}
+
+#[test]
 fn a_cluster_is_recovered_from_the_only_disk_that_is_left() {
     let dir = tempfile::tempdir().unwrap();
     let machines = Machines::prepare(dir.path());

@@ -15,5 +15,6 @@ mod pages;
 pub(crate) mod queue;
 pub(crate) mod raw;
 pub(crate) mod regions;
+pub(crate) mod settings;
 pub(crate) mod shards;
 pub(crate) mod status;

@@ -62,6 +62,7 @@ mod tests {
                 "/namespaces/{namespace}/lost/{region}",
                 "/cluster/nodes/{node}/{change}",
                 "/cluster/regions",
+                "/cluster/settings",
                 "/cluster/shards/{shard}/split",
             ]
             .map(str::to_owned),

@@ -6,6 +6,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { createHash } from "node:crypto";
+import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
@@ -60,7 +61,7 @@ async function made(name, key) {
 const state = async (id) => (await ask("GET", `gateway/${id}/inspector/state`)).body.state;
 
 /** A page of a person who has entered this token. */
-async function open(browser, hash, { token = ADMIN, width = 1100 } = {}) {
+async function open(browser, hash, { token = ADMIN, width = 1100, at = gateway } = {}) {
 	const context = await browser.newContext({ viewport: { width, height: 900 } });
 	context.setDefaultTimeout(PATIENCE_MS);
 	const page = await context.newPage();
@@ -70,7 +71,7 @@ async function open(browser, hash, { token = ADMIN, width = 1100 } = {}) {
 		window.violations = [];
 		document.addEventListener("securitypolicyviolation", (event) => window.violations.push(event.violatedDirective));
 	});
-	await page.goto(`${gateway}/inspector/ui/${hash}`);
+	await page.goto(`${at}/inspector/ui/${hash}`);
 	if (token) {
 		await page.getByLabel("Token").fill(token);
 		await page.getByRole("button", { name: "Use" }).click();
@@ -248,6 +249,29 @@ const cases = {
 		await nodes.getByText("up", { exact: true }).waitFor();
 		assert.equal(await page.part("Shards").getByRole("row").count(), body.shards.length + 1);
 		await page.close();
+	},
+
+	async "regions are shown for nodes, shards and actors"(browser) {
+		const options = ["--regions", "eu:1,us:1", "--base-port", `${port + 2}`, "--dir", join(dir, "regions")];
+		const up = spawn(program, ["up", ...options], { stdio: ["ignore", "pipe", "inherit"] });
+		const ended = once(up, "exit");
+		try {
+			await Promise.race([once(up.stdout, "data"), ended]);
+			const at = `http://127.0.0.1:${port + 3}`;
+			execFileSync(program, ["actors", "call", "counter", "lobby", "increment", "--gateway", at]);
+			const page = await open(browser, "#/cluster", { token: "", at });
+			const us = (part) => page.part(part).getByText("us", { exact: true }).first().waitFor();
+			await Promise.all(["Regions", "Nodes", "Shards"].map(us));
+			if (process.env.SHOTS) await page.page.screenshot({ path: join(process.env.SHOTS, "regions.png"), fullPage: true });
+			await page.page.goto(`${at}/inspector/ui/#/actors?name=counter`);
+			await us("Actors counter");
+			await page.page.getByRole("link", { name: "lobby" }).click();
+			await us("Facts");
+			await page.close();
+		} finally {
+			up.kill("SIGINT");
+			await ended;
+		}
 	},
 
 	async "a token that does not suffice is refused with the reason"(browser) {

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::Finding;
 use super::ask::{Answer, get};
-use crate::cli::cluster_commands::is_orphan;
+use crate::cli::cluster_commands::{is_orphan, items};
+use crate::cli::status_notes;
 
 /// Difference of two clocks above which `doctor` warns, in ms. Gateways report their time in whole seconds.
 const CLOCKS_APART_MS: i64 = 2_000;
@@ -76,6 +77,8 @@ pub(super) async fn examine(
         Ok(answer) if answer.status == 200 => {
             findings.extend(members(&answer.body));
             findings.push(shards(&answer.body));
+            let notes = status_notes::of_regions(&answer.body).into_iter();
+            findings.extend(notes.map(|note| Finding::warn("regions", note.found, note.advice)));
             findings.extend(clocks(gateway, &answer.body, timeout).await);
         }
         Ok(answer) if matches!(answer.status, 401 | 403) => findings.push(Finding::warn(
@@ -139,10 +142,6 @@ fn side(ahead: i64) -> &'static str {
     if ahead > 0 { "ahead of" } else { "behind" }
 }
 
-fn list<'a>(cluster: &'a Value, name: &str) -> &'a [Value] {
-    cluster[name].as_array().map_or(&[], Vec::as_slice)
-}
-
 /// A JSON value for people: strings without quotes.
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
@@ -151,7 +150,7 @@ fn text(value: &Value) -> String {
 fn members(cluster: &Value) -> Vec<Finding> {
     const ABOUT: &str = "nodes";
     let present = |node: &&Value| !matches!(node["state"].as_str(), Some("left" | "replaced"));
-    let nodes: Vec<&Value> = list(cluster, "nodes").iter().filter(present).collect();
+    let nodes: Vec<&Value> = items(&cluster["nodes"]).iter().filter(present).collect();
     let mut findings = Vec::new();
     for node in &nodes {
         let found = format!(
@@ -187,7 +186,7 @@ fn members(cluster: &Value) -> Vec<Finding> {
 
 fn shards(cluster: &Value) -> Finding {
     const ABOUT: &str = "shards";
-    let shards = list(cluster, "shards");
+    let shards = items(&cluster["shards"]);
     if cluster["formed"] != true {
         let advice = "start as many nodes as cluster.expect-nodes requires";
         return Finding::bad(
@@ -226,7 +225,7 @@ fn shards(cluster: &Value) -> Finding {
             "wait a moment for their owners to hand them over; if this lasts, a node lags behind: check the logs",
         )
     } else {
-        let hint = fewer_shards(shards.len(), list(cluster, "nodes")).unwrap_or_default();
+        let hint = fewer_shards(shards.len(), items(&cluster["nodes"])).unwrap_or_default();
         Finding::ok(
             ABOUT,
             format!("{} shards, each with an owner{hint}", shards.len()),
@@ -250,7 +249,7 @@ fn fewer_shards(shards: usize, nodes: &[Value]) -> Option<String> {
 /// Findings about the clocks of the other nodes whose gateways can be reached from this machine.
 async fn clocks(asked: &str, cluster: &Value, timeout: Duration) -> Vec<Finding> {
     let me = &cluster["node"];
-    let gateways = list(cluster, "nodes").iter().filter_map(|node| {
+    let gateways = items(&cluster["nodes"]).iter().filter_map(|node| {
         let up = node["state"] == "up" && node["id"] != *me;
         node["gateway"].as_str().filter(|gateway| up && *gateway != asked)
     });

@@ -99,19 +99,27 @@ function warnings(all) {
 
 async function cluster() {
 	const all = await ask("cluster");
+	const regions = listed(all.regions).length > 1 ? all.regions : [];
+	const regionOf = (list, id) => regions.find((region) => region[list].includes(id))?.name;
+	const stateOfNode = ({ state, replicas }) => (state === "draining" ? `draining, replicas left: ${replicas}` : plain(state));
 	const nodes = listed(all.nodes).map((node) => [
-		node.id, el("span", { class: node.state === "up" ? "good" : "bad" }, plain(node.state)), node.address, node.gateway, node.zone,
-		node.owned, node.replicas, node.incarnation, node.codeVersion,
+		node.id, el("span", { class: node.state === "up" ? "good" : "bad" }, stateOfNode(node)), regionOf("nodes", node.id), node.address,
+		node.gateway, node.zone, node.owned, node.replicas, node.incarnation, node.codeVersion,
 	]);
 	const ids = (nodes) => listed(nodes).join(", ");
+	// Before the group of a shard has formed, nothing is copied.
+	const copied = ({ replicas, voters }) => (listed(voters).length ? listed(replicas).filter((node) => !voters.includes(node)) : []);
 	const shards = listed(all.shards).map((shard) => [
-		shard.id, shard.owner ?? el("span", { class: "bad" }, "unknown"), shard.preferred, ids(shard.voters), ids(shard.replicas), shard.epoch,
+		shard.id, regionOf("shards", shard.id), shard.owner ?? el("span", { class: "bad" }, "unknown"), shard.preferred, ids(shard.voters),
+		ids(shard.replicas), ids(copied(shard)), shard.id === all.split?.from ? all.split.to : "", shard.epoch,
 	]);
+	const regionRows = regions.map((region) => [region.name, region.id, ids(region.nodes), region.shards.length]);
 	return [
 		bar(all.name ? `Cluster ${all.name}` : "Cluster"),
 		section("Facts", facts([["Id", all.cluster], ["As seen by node", all.node], ["Shards are placed", all.formed], ["Version of its state", all.version]])),
-		section("Nodes", table("Nodes", ["Node", "State", "Address", "Gateway", "Zone", "Owns", "Replicas", "Start", "Code"], nodes)),
-		section("Shards", table("Shards", ["Shard", "Owner", "Preferred", "Voters", "Should be on", "Epoch"], shards)),
+		...(regions.length ? [section("Regions", table("Regions", ["Region", "Number", "Nodes", "Shards"], regionRows))] : []),
+		section("Nodes", table("Nodes", ["Node", "State", "Region", "Address", "Gateway", "Zone", "Owns", "Replicas", "Start", "Code"], nodes)),
+		section("Shards", table("Shards", ["Shard", "Region", "Owner", "Preferred", "Voters", "Should be on", "Being copied to", "Being split into", "Epoch"], shards)),
 	];
 }
 
@@ -139,13 +147,13 @@ async function actors(_, query) {
 	for (const part of ["key", "cursor"]) if (query.get(part)) asked.set(part, query.get(part));
 	const page = await ask(`actors?${asked}`);
 	const rows = listed(page.actors).map((actor) => [
-		el("a", { href: `#/actor/${actor.actor_id}` }, actor.key), actor.status, time(actor.create_ts), code(actor.actor_id),
+		el("a", { href: `#/actor/${actor.actor_id}` }, actor.key), actor.status, actor.datacenter, time(actor.create_ts), code(actor.actor_id),
 	]);
 	const next = page.pagination?.cursor;
 	return [
 		...parts,
 		...warnings(page.warnings),
-		section(`Actors ${name}`, table(`Actors ${name}`, ["Key", "Status", "Created", "Id"], rows),
+		section(`Actors ${name}`, table(`Actors ${name}`, ["Key", "Status", "Region", "Created", "Id"], rows),
 			el("p", {}, next ? el("a", { href: link({ name, cursor: next }) }, "Next page") : "")),
 	];
 }
@@ -297,7 +305,7 @@ async function actor([id]) {
 		bar(label),
 		section("Facts", facts([
 			["Name", info.name], ["Key", info.key], ["Id", el("code", {}, id)], ["Status", summary.status ?? info.status],
-			["Crashed", crash ? brief(crash) : undefined], ["Created", info.create_ts === undefined ? undefined : time(info.create_ts)],
+			["Region", info.datacenter], ["Crashed", crash ? brief(crash) : undefined], ["Created", info.create_ts === undefined ? undefined : time(info.create_ts)],
 		])),
 		...warnings(summary.warnings),
 		...parts.map(({ part }) => part),

@@ -1,0 +1,41 @@
+//! `/cluster/settings`: changes the number of replicas of each shard. `GET /cluster` shows it.
+
+use axum::extract::Request;
+use axum::response::Response;
+use clinch_membership::limits::REPLICAS_MAX;
+use http::Method;
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::call::admit_admin;
+use crate::codec::cbor::from_json;
+use crate::http::body::MANAGER_MAX;
+use crate::http::error::HttpError;
+use crate::http::response::json_of;
+use crate::state::Gateway;
+
+/// The path of this route.
+pub(crate) const PATH: &str = "/cluster/settings";
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Settings {
+    replicas: i64,
+}
+
+pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
+    admit_admin(gateway, request.headers())?;
+    if *request.method() != Method::PUT {
+        return Err(HttpError::method("api", "PUT"));
+    }
+    let body = gateway.bodies.read(request.into_body(), MANAGER_MAX).await?;
+    let Settings { replicas } = from_json::read(&body.bytes)
+        .map_err(|e| HttpError::bad_request(format!("Request is invalid: {e}")))?;
+    let Ok(number @ 1..=REPLICAS_MAX) = u8::try_from(replicas) else {
+        let text = format!("replicas is {replicas}: choose a number from 1 to {REPLICAS_MAX}");
+        return Err(HttpError::invalid_input(text));
+    };
+    let _permit = gateway.admit()?;
+    gateway.backend.set_replicas(number).await?;
+    Ok(json_of(&json!({ "replicas": number })))
+}
