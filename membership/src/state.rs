@@ -338,13 +338,15 @@ impl ClusterState {
             .filter(|(shard, _)| with_slots.contains(shard))
             .map(|(&shard, at)| {
                 let owner = owners.get(&shard);
+                let mut replicas = if at.actual.is_empty() {
+                    at.desired.clone()
+                } else {
+                    at.actual.clone()
+                };
+                // A router that does not know the owner asks the first one. In another region, a wrong one costs a round trip.
+                replicas.sort_by_key(|node| *node != at.leader);
                 let route = ShardRoute {
-                    replicas: if at.actual.is_empty() {
-                        &at.desired
-                    } else {
-                        &at.actual
-                    }
-                    .clone(),
+                    replicas,
                     owner: owner.map(|&(node, _)| node),
                     epoch: owner.map_or(Epoch::default(), |&(_, epoch)| epoch),
                 };

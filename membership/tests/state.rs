@@ -446,14 +446,16 @@ fn routes_show_present_nodes_replicas_and_owners_as_last_heard() {
         (map.shards[&ShardId(0)].owner, map.shards[&ShardId(0)].epoch),
         (Some(NodeId(3)), Epoch(9))
     );
-    assert_eq!(
-        map.shards[&ShardId(0)].replicas,
-        state.shards[&ShardId(0)].desired
-    );
-    assert_eq!(
-        (map.shards[&ShardId(1)].owner, &map.shards[&ShardId(1)].replicas),
-        (None, &voters)
-    );
+    let replicas = |shard| {
+        let mut replicas = map.shards[&ShardId(shard)].replicas.clone();
+        replicas.sort_unstable();
+        replicas
+    };
+    assert_eq!(replicas(0), state.shards[&ShardId(0)].desired);
+    assert_eq!((map.shards[&ShardId(1)].owner, replicas(1)), (None, voters));
+    for (shard, route) in map.shards.iter().skip(2) {
+        assert_eq!(route.replicas[0], state.shards[shard].leader, "it is asked first");
+    }
     assert_eq!(map.shard_of(Slot(64)), Some(ShardId(1)));
     assert!(map.nodes.keys().copied().eq([1, 2, 3].map(NodeId)));
     assert_eq!(map.nodes[&NodeId(2)].address, "10.0.0.2:7000");

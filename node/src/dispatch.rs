@@ -282,6 +282,7 @@ impl Handler for Dispatcher {
                 Some((_, homes)) => respond(inbound, &homes.copies.to),
                 None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
             },
+            kind::HOME => homes::share(self.parts.load().router.as_ref(), inbound),
             kinds::COPY | kinds::COPY_AGES | kinds::LOST | kinds::DISCARD => {
                 let shards = self.parts.load().shards.as_ref().and_then(Weak::upgrade);
                 match shards {

@@ -175,3 +175,15 @@ fn home(control: &Control, target: &Target) -> Home {
         .filter(|region| *region != state.region);
     pinned.map_or(Home::Here, Home::Elsewhere)
 }
+
+/// Answers a router of this region that asks for the region of a key, or passes it on.
+pub(crate) fn share(router: Option<&Router>, inbound: Inbound) {
+    match router.map(|router| router.answer_home(&inbound.body)) {
+        Some(Ok(answer)) => inbound.respond(answer),
+        Some(Err(error)) => {
+            let text = format!("the region of a key cannot be decoded: {error}");
+            inbound.refuse(Refusal::new(RefusalCode::Invalid, text));
+        }
+        None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
+    }
+}

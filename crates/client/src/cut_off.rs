@@ -130,14 +130,9 @@ impl Router {
             self.inner.known.heard(shard);
             return None;
         };
-        let routes = self.inner.known.routes();
-        let replicas: Vec<String> = routes
-            .shards
-            .get(&shard)?
-            .replicas
-            .iter()
-            .map(ToString::to_string)
-            .collect();
+        let mut replicas = self.inner.known.routes().shards.get(&shard)?.replicas.clone();
+        replicas.sort_unstable();
+        let replicas: Vec<String> = replicas.iter().map(ToString::to_string).collect();
         Some(format!(
             "its replicas are in {}, which cannot be reached: no answer from node {}",
             self.region_of(node),
@@ -150,7 +145,8 @@ impl Router {
     fn missing(&self, shard: ShardId) -> Option<String> {
         let here = self.inner.local.as_ref()?.node();
         let routes = self.inner.known.routes();
-        let replicas = &routes.shards.get(&shard)?.replicas;
+        let mut replicas = routes.shards.get(&shard)?.replicas.clone();
+        replicas.sort_unstable();
         let is_gone = |node: &&NodeId| **node != here && !self.inner.transport.is_up(**node);
         let gone: Vec<String> = replicas.iter().filter(is_gone).map(ToString::to_string).collect();
         (gone.len() * 2 >= replicas.len() && !gone.is_empty()).then(|| {

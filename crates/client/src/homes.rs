@@ -4,6 +4,8 @@
 //! request id.
 //! Not here: the decision of each region (`clinch-shard`), finding the owner inside a region (`router`).
 
+use std::sync::Arc;
+
 use clinch_types::{
     ActorError, ActorId, CallError, CallOp, CallRequest, Consistency, Grant, Homes, Homing, HomingSlot, Key,
     NodeId, Reaction, RegionId, ShardId, Target, hash_128,
@@ -14,6 +16,7 @@ use crate::cut_off::Patience;
 use crate::recent::Recent;
 use crate::request::To;
 use crate::router::Router;
+use crate::shared_homes::is_third;
 
 /// Number of keys whose region is remembered. There may be twice as many for some time.
 const KEYS_MAX: usize = 50_000;
@@ -32,11 +35,11 @@ impl Default for KnownHomes {
 }
 
 impl KnownHomes {
-    fn get(&self, key: u128) -> Option<Grant> {
+    pub(crate) fn get(&self, key: u128) -> Option<Grant> {
         self.0.get(&key)
     }
 
-    fn learn(&self, key: u128, grant: Grant) {
+    pub(crate) fn learn(&self, key: u128, grant: Grant) {
         let is_newer = |known: Grant| grant.generation > known.generation;
         if self.get(key).is_none_or(is_newer) {
             self.0.insert(key, grant);
@@ -233,6 +236,12 @@ impl Router {
             Ok(value) => {
                 if let Some(grant) = search.grant {
                     self.inner.homes.learn(search.key, grant);
+                    if let Some((homes, here)) = self.caller_of(request).filter(|_| search.stops > 1)
+                        && is_third(&homes, here, grant.region)
+                    {
+                        Box::pin(self.share_home(here, (&request.target, search.key), Some(grant), deadline))
+                            .await;
+                    }
                 }
                 return Some(Ok(value));
             }
@@ -247,7 +256,7 @@ impl Router {
             request.homing = HomingSlot(Some(Homing::Pinned));
             return None;
         }
-        let Some(grant) = Grant::of(&error) else {
+        let Some(mut grant) = Grant::of(&error) else {
             let is_unheard = matches!(error, CallError::Unavailable { .. } | CallError::Perhaps { .. });
             if let Some(Homing::Spread {
                 caller: Some(home),
@@ -271,6 +280,9 @@ impl Router {
                 _ => error,
             }));
         };
+        if let Some(shared) = Box::pin(self.shared_home(search, request, grant, deadline)).await {
+            (grant, search.is_guess) = (shared, true);
+        }
         search.stops += 1;
         let is_known = search.stops < STOPS_MAX && Box::pin(self.knows(grant.region, deadline)).await;
         if !is_known {
@@ -299,6 +311,32 @@ impl Router {
             }
         }
         None
+    }
+
+    /// The regions, and that of the caller, for a call by key in a namespace that spans regions.
+    fn caller_of(&self, request: &CallRequest) -> Option<(Arc<Homes>, RegionId)> {
+        let Homing::Spread { caller, .. } = request.homing.0? else {
+            return None;
+        };
+        self.inner.known.several_homes().zip(caller)
+    }
+
+    /// The third region in which another caller of this region has found the key, if the first answer only names the first region.
+    async fn shared_home(
+        &self,
+        search: &Search,
+        request: &CallRequest,
+        answer: Grant,
+        deadline: Instant,
+    ) -> Option<Grant> {
+        let is_unknown = search.stops == 0 && answer.generation == 0;
+        let (homes, here) = self.caller_of(request).filter(|_| is_unknown)?;
+        homes.slots.keys().find(|home| is_third(&homes, here, **home))?;
+        let shared = self
+            .share_home(here, (&request.target, search.key), None, deadline)
+            .await?;
+        let is_cut_off = self.is_region_cut_off(shared.region, &request.target);
+        (is_third(&homes, here, shared.region) && !is_cut_off).then_some(shared)
     }
 
     /// Waits until the routes have this region.

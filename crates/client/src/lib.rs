@@ -20,6 +20,7 @@ mod request;
 mod router;
 mod routes;
 mod session;
+mod shared_homes;
 
 pub use client::{Client, ClientConfig, ClientError, Cluster};
 pub use clinch_actor::Answered;

@@ -508,7 +508,7 @@ impl Router {
         }
     }
 
-    fn pick(&self, shard: ShardId, tried: usize) -> Option<NodeId> {
+    pub(crate) fn pick(&self, shard: ShardId, tried: usize) -> Option<NodeId> {
         let here = self.inner.local.as_ref().map(|local| local.node());
         let is_up = |node| here == Some(node) || self.inner.transport.is_up(node);
         self.inner.known.pick(shard, tried, here, is_up)

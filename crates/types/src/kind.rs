@@ -30,3 +30,6 @@ pub const REGIONS: u8 = 9;
 pub const FEED: u8 = 10;
 /// Empty → the copied namespaces, each with the region of its copy. Earlier releases refuse this kind as unknown.
 pub const COPIES: u8 = 12;
+/// (hash of a key, optional [`crate::Grant`]) → the newest grant of the key that the node knows, if any. The node remembers the one in the
+/// request. Earlier releases refuse this kind as unknown.
+pub const HOME: u8 = 13;

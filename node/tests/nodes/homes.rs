@@ -72,6 +72,32 @@ async fn g2_a_key_is_one_actor_in_all_regions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_region_asks_the_first_one_only_once_for_a_key_in_a_third_one() {
+    let mut world = World::start(3, counters()).await;
+    world.add_us().await;
+    let asia = json!({ "name": "asia", "number": 2 });
+    let (status, answer) = world.request("POST", "/cluster/regions", &asia).await;
+    assert_eq!(status, 200, "{answer}");
+    eventually("all nodes know the regions", || async {
+        let knows = |index| world.cluster.node(index).cluster().router().maps().1.slots.len() == 2;
+        (0..3).all(knows)
+    })
+    .await;
+    world.cluster.ready().await;
+    let client_in_us = async || {
+        let identity = CertBundle::load(&world.cluster.certs(), &PeerId::Client("test".into())).unwrap();
+        let seeds = vec![world.cluster.node(1).address().to_string()];
+        Client::connect(ClientConfig::new(identity, seeds)).await.unwrap()
+    };
+    let (first, second) = (client_in_us().await, client_in_us().await);
+    assert_eq!(increment(world.cluster.node(2).cluster(), "a").await, 1);
+    assert_eq!(increment(first.cluster(), "a").await, 2);
+    world.cluster.stop_node(0).await;
+    assert_eq!(increment(second.cluster(), "a").await, 3);
+    assert_eq!(increment(world.cluster.node(1).cluster(), "a").await, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_caller_chooses_the_region_of_a_new_actor() {
     let (world, eu, us) = two_regions().await;
     let far = eu.get::<Counter>("far").in_region(US);
