@@ -99,11 +99,15 @@ impl Core {
             .log
             .purged(group)
             .is_some_and(|purged| stored.index() < Some(purged.index) && !planted!("old-state-accepted"));
-        if lost {
-            tracing::warn!(
-                %group, stored = ?stored.index(),
-                "the state store has lost the state of a group, and the log is purged: another node must send the state"
-            );
+        match stored.index() {
+            Some(stored) if lost => {
+                tracing::warn!(%group, stored, "the state of a group is older than its log: another node must send the state")
+            }
+            // A replica that comes back to this node looks the same.
+            None if lost => {
+                tracing::info!(%group, "this node has no state of a group: another node must send it")
+            }
+            Some(_) | None => {}
         }
         let cell = Arc::new(Cell::new(
             group,

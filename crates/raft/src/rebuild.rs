@@ -95,7 +95,7 @@ pub async fn rebuild(
                 Ok((from, meta, data)) => {
                     let (_, mut machine, _) = parts.storage.group(group)?;
                     machine.install_snapshot(&meta, data).await?;
-                    tracing::info!(%group, %from, "this node has got the state of a group that it had lost");
+                    tracing::info!(%group, %from, "this node has got the state of a group");
                     return Ok(());
                 }
                 Err(problem) => drop(problems.insert(address, format!("{problem:#}"))),
