@@ -115,11 +115,13 @@ impl ClusterState {
                 None => Ok(()),
             };
         }
-        let (up, replicas) = (self.placeable().count(), usize::from(self.settings.replicas));
+        let replicas = usize::from(self.settings.replicas);
+        let members = self.nodes.values();
+        let members = members.filter(|node| self.is_for_shards(node) && node.state.keeps_replicas());
         let stay = self.placeable().filter(|other| other.id != node).count();
         let present = self.shards.values().map(|at| at.actual.len().max(1)).max();
-        // Shards may be getting the replicas that they lack.
-        let coming = if up >= replicas { replicas } else { 1 };
+        // Shards may be getting the replicas that they lack, also when a node that is down comes back.
+        let coming = if members.count() >= replicas { replicas } else { 1 };
         let most = present.unwrap_or(1).max(coming);
         if stay >= most {
             return Ok(());

@@ -235,6 +235,15 @@ fn the_replicas_of_a_drained_node_go_to_others_and_a_drain_without_room_is_refus
 }
 
 #[test]
+fn a_growing_cluster_keeps_three_nodes_also_while_one_is_down() {
+    let three = joined(&joined(&cluster(1, 1), 2), 3);
+    for state in [set(&three, 1, NodeState::Down), three] {
+        let refused = state.change_node(NodeId(2), NodeChange::Drain).unwrap_err();
+        assert!(refused.to_string().contains("3 replicas"), "{refused}");
+    }
+}
+
+#[test]
 fn one_node_hands_everything_to_another() {
     let two = joined(&cluster(1, 1), 2);
     let draining = with(
