@@ -47,7 +47,12 @@ const BATCH: u64 = 4;
 const BATCH_QUICK: u64 = 2;
 
 /// A description of when the search for a bug ends. `most` is the number of seeds for a bug that is not detected.
-pub(super) fn rule(most: u64) -> String {
+pub(super) fn rule(most: u64, quick: bool) -> String {
+    if quick {
+        return format!(
+            "Each on up to {most} seeds until it is noticed (`--quick`); {BATCH_QUICK} seeds at a time."
+        );
+    }
     let seldom = SELDOM.min(most);
     format!(
         "Each on up to {most} seeds until it is noticed, and on up to {seldom} until it was noticed {ENOUGH} times; {BATCH} seeds at a time."

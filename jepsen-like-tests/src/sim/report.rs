@@ -52,6 +52,9 @@ pub struct ReportArgs {
     /// Maximum number of seeds for a bug that is not detected
     #[arg(long, default_value_t = 100)]
     bug_seeds: u64,
+    /// Stop at the first seed that detects a bug, and leave the file of the detection rates as it is
+    #[arg(long)]
+    quick: bool,
     /// Number of concurrent processes; default: one for each processor
     #[arg(long)]
     jobs: Option<usize>,
@@ -175,7 +178,7 @@ impl ReportArgs {
     fn planted(&self, dir: &Path) -> anyhow::Result<()> {
         let mut results = Results::open(dir, "planted.jsonl")?;
         let known: Vec<Trial> = results.all()?;
-        let args = PlantedArgs::new(self.bug_seeds, false, self.jobs);
+        let args = PlantedArgs::new(self.bug_seeds, self.quick, self.jobs);
         for bug in args.chosen()? {
             let score = args.hunt(bug, &known, |trial| results.add(trial))?;
             println!("{}", score.line());
@@ -194,8 +197,10 @@ impl ReportArgs {
         let scores: Vec<Score> = BUGS.into_iter().map(|bug| Score::of(bug, &known)).collect();
         let text = self.report(program, &totals, &scores)?;
         std::fs::write(&self.out, text).with_context(|| format!("writing {}", self.out.display()))?;
-        std::fs::write(&self.rates, rates::text(&scores))
-            .with_context(|| format!("writing {}", self.rates.display()))?;
+        if !self.quick {
+            std::fs::write(&self.rates, rates::text(&scores))
+                .with_context(|| format!("writing {}", self.rates.display()))?;
+        }
         let whole = totals.summaries.len() as u64 == self.seeds && scores.iter().all(|s| s.tried > 0);
         let passed = whole && totals.is_sound() && scores.iter().all(|s| s.caught > 0);
         Ok(if passed {
@@ -242,7 +247,7 @@ impl ReportArgs {
                 scores.len() - tried
             )?;
         }
-        writeln!(out, "{}\n", planted::rule(self.bug_seeds))?;
+        writeln!(out, "{}\n", planted::rule(self.bug_seeds, self.quick))?;
         writeln!(out, "| bug | what it does | seeds that catch it | first | laws |")?;
         writeln!(out, "|---|---|---|---|---|")?;
         for score in scores.iter().filter(|s| s.tried > 0) {
