@@ -170,6 +170,15 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let cell = &self.cell;
+        if planted!("snapshot-unready") {
+            // The task begins late. Otherwise it takes many runs until it begins during an installation.
+            for _ in 0..500 {
+                if cell.state.read().phase == Phase::Installing {
+                    break;
+                }
+                tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+            }
+        }
         loop {
             let idle = cell.idle.notified();
             let busy = {
