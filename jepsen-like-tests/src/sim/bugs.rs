@@ -294,7 +294,7 @@ pub const BUGS: [Bug; 64] = [
         )
     },
     Bug {
-        faults: &[Fault::RegionSlow, Fault::ClientCut],
+        faults: &[Fault::RegionSlow, Fault::Duplicate],
         ..bug(
             "answers-left-behind",
             "the records of answers do not move with their actor to another region",
