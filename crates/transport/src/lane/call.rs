@@ -163,7 +163,7 @@ impl CallLane {
             self.room
                 .add_permits(frames.iter().map(|frame| self.cost(frame.wire_len())).sum());
         };
-        write_all(&self.outbox, &mut stream, taken).await
+        write_all(&self.outbox, &mut stream, || self.pending.len() > 1, taken).await
     }
 
     /// Ends requests whose deadline has passed, and all requests if the peer has been silent for too long, until the lane

@@ -78,18 +78,35 @@ pub(crate) const STREAM_VERSION: u8 = 1;
 const BATCH_BYTES: usize = 64 << 10;
 /// Bodies up to this size are copied after their header, so that packets consist of few pieces.
 const COPY_MAX: usize = 8 << 10;
+/// How often a writer lets other tasks run before one write, at most.
+const GATHER_MAX: usize = 4;
+
+/// Lets the tasks run that are ready, as long as they add frames. It never waits for time or for the network.
+async fn gather(outbox: &Outbox) {
+    for _ in 0..GATHER_MAX {
+        let before = outbox.bytes();
+        step_aside().await;
+        if outbox.bytes() == before {
+            return;
+        }
+    }
+}
 
 /// Writes the frames of the outbox until it is closed. Calls `taken` with each batch before it is written.
+///
+/// The first frame wakes this task before other tasks that are about to send. If `has_company`, they run first, for a larger batch.
+/// Otherwise that would only wake another thread.
 async fn write_all(
     outbox: &Outbox,
     stream: &mut quinn::SendStream,
+    has_company: impl Fn() -> bool,
     taken: impl Fn(&[Frame]),
 ) -> Result<(), quinn::WriteError> {
     let (mut frames, mut pieces, mut buffer) = (Vec::new(), Vec::<Bytes>::new(), BytesMut::new());
     while poll_fn(|cx| outbox.poll_any(cx)).await {
-        // The first frame wakes this task before other tasks that are about to send. Let them run first, to get a
-        // larger batch.
-        step_aside().await;
+        if has_company() {
+            gather(outbox).await;
+        }
         outbox.take(&mut frames, BATCH_BYTES);
         taken(&frames);
         let small = |frame: &Frame| {

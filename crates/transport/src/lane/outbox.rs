@@ -70,6 +70,11 @@ impl Outbox {
         Some(frame)
     }
 
+    /// Wire bytes of the queued frames.
+    pub(super) fn bytes(&self) -> usize {
+        self.state.lock().bytes
+    }
+
     /// Waits until there may be frames to take. Returns `false` when closed.
     pub(super) fn poll_any(&self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut state = self.state.lock();

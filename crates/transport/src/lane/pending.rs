@@ -114,6 +114,12 @@ impl Pending {
         Ok((correlation, rx))
     }
 
+    /// The number of requests.
+    pub(super) fn len(&self) -> usize {
+        let slots = self.slots.lock();
+        slots.slots.len() - slots.free.len()
+    }
+
     /// Removes the requests whose deadline has passed. Returns when to check again.
     pub(super) fn expire(&self, now: Instant, out: &mut Vec<oneshot::Sender<Answer>>) -> Next {
         let mut slots = self.slots.lock();

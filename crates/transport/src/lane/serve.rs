@@ -97,7 +97,8 @@ impl ServeLane {
     pub(crate) async fn run_writer(&self, mut stream: quinn::SendStream) -> Result<(), quinn::WriteError> {
         // If the stream is already closed, the first write fails.
         let _ = stream.set_priority(self.class.priority());
-        write_all(&self.outbox, &mut stream, |_| {}).await
+        // The task of a shard adds all its answers before the writer runs.
+        write_all(&self.outbox, &mut stream, || false, |_| {}).await
     }
 
     /// Passes requests to the handler until the stream ends. `Ok` means that the peer ended it properly.
