@@ -6,7 +6,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_types::{ActorId, CallOp, CallReply, ConnId, Consistency, Door, RegionId, RequestId, Target};
+use clinch_types::{
+    ActorId, CallOp, CallReply, ConnId, Consistency, Door, PlainCall, RegionId, RequestId, Target,
+};
 
 use crate::{Body, Error};
 
@@ -20,6 +22,15 @@ pub type Answered = (CallReply, Option<Body>);
 pub trait Caller: Send + Sync + 'static {
     /// Returns the reply or an error; never waits without bound. Retries happen inside, all under one request id.
     fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>>;
+
+    /// As [`Caller::call`], for an action without options. Callers that send it over the network save its conversion.
+    fn call_plain(
+        &self,
+        call: PlainCall,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'static, Result<CallReply, Error>> {
+        self.call(OutgoingCall::plain(call, timeout))
+    }
 
     /// As [`Caller::call`] for a raw HTTP request. `body` is the request's body if it is streamed; the result has the
     /// response's body if that is streamed. Callers that cannot stream bodies return `actor.not_supported`.
@@ -69,6 +80,33 @@ pub struct OutgoingCall {
     pub request: Option<OwnRequest>,
     /// How the call reaches the actor, when it opens a connection or travels over one.
     pub door: Option<Box<Door>>,
+}
+
+impl OutgoingCall {
+    /// A call with every option at its default.
+    pub(crate) fn new(target: Target, op: CallOp) -> Self {
+        Self {
+            target,
+            op,
+            timeout: None,
+            idempotency_key: None,
+            consistency: Consistency::default(),
+            if_active: false,
+            chain: Vec::new(),
+            params: None,
+            request: None,
+            door: None,
+        }
+    }
+
+    /// The general form of an action without options.
+    pub fn plain(call: PlainCall, timeout: Option<Duration>) -> Self {
+        let (target, op) = call.into_parts();
+        Self {
+            timeout,
+            ..Self::new(target, op)
+        }
+    }
 }
 
 /// A request id that its caller stores itself.

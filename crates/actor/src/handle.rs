@@ -11,8 +11,8 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use clinch_types::{
-    ActorId, CallMeta, CallOp, CallReply, ConnId, Consistency, CreateSpec, Door, Target, Wait, WallMs, code,
-    group, limits,
+    ActorId, CallMeta, CallOp, CallReply, ConnId, Consistency, CreateSpec, Door, EncodedTarget, PlainCall,
+    Target, Wait, WallMs, code, group, limits,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,6 +43,8 @@ enum Route {
 #[derive(Clone)]
 pub struct RawHandle {
     route: Route,
+    /// The target, for actions from outside of turns. `None` if the handle has options, or a long key.
+    encoded: Option<EncodedTarget>,
     target: Result<Target, Error>,
     params: Option<Bytes>,
     /// The name of the region for a new actor.
@@ -50,53 +52,42 @@ pub struct RawHandle {
 }
 
 impl RawHandle {
-    /// A handle to `target` whose calls go through `caller`.
-    pub fn new(caller: Arc<dyn Caller>, target: Target) -> Self {
+    fn of(route: Route, target: Result<Target, Error>) -> Self {
+        let encoded = match (&route, &target) {
+            (Route::Outside(_), Ok(target)) => EncodedTarget::new(target),
+            _ => None,
+        };
         Self {
-            route: Route::Outside(caller),
-            target: Ok(target),
+            route,
+            encoded,
+            target,
             params: None,
             region: None,
         }
+    }
+
+    /// A handle to `target` whose calls go through `caller`.
+    pub fn new(caller: Arc<dyn Caller>, target: Target) -> Self {
+        Self::of(Route::Outside(caller), Ok(target))
     }
 
     /// A handle to the actor with this name and key. The first call creates the actor.
     pub fn by_key(caller: Arc<dyn Caller>, namespace: &str, name: &str, key: impl IntoKey) -> Self {
-        Self {
-            route: Route::Outside(caller),
-            target: key_target(namespace, name, key),
-            params: None,
-            region: None,
-        }
+        Self::of(Route::Outside(caller), key_target(namespace, name, key))
     }
 
     pub(crate) fn from_turn(turn: Arc<Turn>, name: &str, key: impl IntoKey) -> Self {
         let target = key_target(&turn.actor.namespace, name, key);
-        Self {
-            route: Route::Turn(turn),
-            target,
-            params: None,
-            region: None,
-        }
+        Self::of(Route::Turn(turn), target)
     }
 
     pub(crate) fn from_turn_to(turn: Arc<Turn>, id: ActorId) -> Self {
-        Self {
-            route: Route::Turn(turn),
-            target: Ok(Target::Id(id)),
-            params: None,
-            region: None,
-        }
+        Self::of(Route::Turn(turn), Ok(Target::Id(id)))
     }
 
     pub(crate) fn me(turn: Arc<Turn>) -> Self {
         let target = Ok(Target::Id(turn.actor.id));
-        Self {
-            route: Route::Me(turn),
-            target,
-            params: None,
-            region: None,
-        }
+        Self::of(Route::Me(turn), target)
     }
 
     /// Calls only an existing actor. Calls to a missing one fail with `actor.not_found`.
@@ -105,6 +96,9 @@ impl RawHandle {
         if let Ok(Target::Key { create, .. }) = &mut self.target {
             *create = None;
         }
+        self.encoded = self
+            .encoded
+            .and_then(|_| EncodedTarget::new(self.target.as_ref().ok()?));
         self
     }
 
@@ -122,6 +116,7 @@ impl RawHandle {
             Ok(input) => self.with_create(|create| create.input = Some(input)),
             Err(error) => Self {
                 target: Err(error),
+                encoded: None,
                 ..self
             },
         }
@@ -152,6 +147,7 @@ impl RawHandle {
     /// Sets the parameters that the connection hooks get.
     #[must_use]
     pub fn with_params<P: Serialize + ?Sized>(mut self, params: &P) -> Self {
+        self.encoded = None;
         match cbor::to_vec(params) {
             Ok(bytes) => self.params = Some(bytes.into()),
             Err(error) => self.target = Err(error),
@@ -160,6 +156,7 @@ impl RawHandle {
     }
 
     fn with_create(mut self, change: impl FnOnce(&mut CreateSpec)) -> Self {
+        self.encoded = None;
         if let Ok(Target::Key { create, .. }) = &mut self.target {
             change(create.get_or_insert_default());
         }
@@ -261,32 +258,31 @@ impl RawHandle {
     }
 
     pub(crate) fn call<R>(&self, op: Result<CallOp, Error>) -> Call<R> {
+        let call = match (&self.encoded, op) {
+            (Some(target), Ok(op)) => match PlainCall::new(target, op) {
+                Ok(call) => Ok(Form::Plain(call, None)),
+                Err(op) => self.full(Ok(op)),
+            },
+            (_, op) => self.full(op),
+        };
+        Call {
+            route: self.route.clone(),
+            call,
+            missed: MissedTick::default(),
+            result: PhantomData,
+        }
+    }
+
+    fn full(&self, op: Result<CallOp, Error>) -> Result<Form, Error> {
         let chain = match &self.route {
             Route::Outside(_) => Vec::new(),
             Route::Turn(turn) | Route::Me(turn) => turn.outgoing_chain(),
         };
-        let call = self.placed().and_then(|target| {
-            let params = self.params.clone();
-            let consistency = Consistency::default();
-            Ok(OutgoingCall {
-                target,
-                op: op?,
-                timeout: None,
-                idempotency_key: None,
-                consistency,
-                if_active: false,
-                chain,
-                params,
-                request: None,
-                door: None,
-            })
-        });
-        Call {
-            route: self.route.clone(),
-            call: call.map(Box::new),
-            missed: MissedTick::default(),
-            result: PhantomData,
-        }
+        Ok(Form::Full(Box::new(OutgoingCall {
+            chain,
+            params: self.params.clone(),
+            ..OutgoingCall::new(self.placed()?, op?)
+        })))
     }
 }
 
@@ -329,15 +325,36 @@ impl IntoWallMs for jiff::Timestamp {
 #[must_use = "a call does nothing until it is awaited, sent or scheduled"]
 pub struct Call<R> {
     route: Route,
-    call: Result<Box<OutgoingCall>, Error>,
+    call: Result<Form, Error>,
     missed: MissedTick,
     result: PhantomData<fn() -> R>,
 }
 
+/// What a [`Call`] asks for.
+enum Form {
+    /// An action without other options than its timeout.
+    Plain(PlainCall, Option<Duration>),
+    Full(Box<OutgoingCall>),
+}
+
+impl Form {
+    fn full(self) -> Box<OutgoingCall> {
+        match self {
+            Self::Plain(call, timeout) => Box::new(OutgoingCall::plain(call, timeout)),
+            Self::Full(call) => call,
+        }
+    }
+}
+
 impl<R> Call<R> {
     /// Sets the maximum wait for the result. Inside a turn, the turn's own deadline applies too.
-    pub fn timeout(self, timeout: Duration) -> Self {
-        self.with(|call| call.timeout = Some(timeout))
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        match &mut self.call {
+            Ok(Form::Plain(_, limit)) => *limit = Some(timeout),
+            Ok(Form::Full(call)) => call.timeout = Some(timeout),
+            Err(_) => {}
+        }
+        self
     }
 
     /// Sets an idempotency key. A second call with the same key, from any client, gets the first call's answer.
@@ -372,9 +389,11 @@ impl<R> Call<R> {
     }
 
     fn with(mut self, change: impl FnOnce(&mut OutgoingCall)) -> Self {
-        if let Ok(call) = &mut self.call {
-            change(call);
-        }
+        self.call = self.call.map(|form| {
+            let mut call = form.full();
+            change(&mut call);
+            Form::Full(call)
+        });
         self
     }
 
@@ -387,7 +406,7 @@ impl<R> Call<R> {
             Route::Turn(turn) | Route::Me(turn) => turn,
             Route::Outside(_) => return Err(outside("send")),
         };
-        let OutgoingCall { target, op, .. } = *self.call?;
+        let OutgoingCall { target, op, .. } = *self.call?.full();
         match &op {
             CallOp::Action { .. } => {}
             CallOp::Push {
@@ -526,7 +545,7 @@ impl<R> Call<R> {
             }
             Route::Outside(_) => return Err(outside(how)),
         };
-        let CallOp::Action { name, args } = self.call?.op else {
+        let CallOp::Action { name, args } = self.call?.full().op else {
             return Err(Error::invalid_request("only actions can be scheduled"));
         };
         turn.life.own_action(&name)?;
@@ -534,6 +553,14 @@ impl<R> Call<R> {
     }
 
     fn perform(self) -> BoxFuture<'static, Result<CallReply, Error>> {
+        if let Self {
+            route: Route::Outside(caller),
+            call: Ok(Form::Plain(call, timeout)),
+            ..
+        } = self
+        {
+            return caller.call_plain(call, timeout);
+        }
         match self.outgoing() {
             Ok((caller, call)) => caller.call(call),
             Err(error) => Box::pin(ready(Err(error))),
@@ -550,7 +577,7 @@ impl<R> Call<R> {
 
     /// The outgoing call and its [`Caller`].
     fn outgoing(self) -> Result<(Arc<dyn Caller>, OutgoingCall), Error> {
-        let mut call = *self.call?;
+        let mut call = *self.call?.full();
         let len = call.chain.len();
         if len > limits::CHAIN_MAX {
             let max = limits::CHAIN_MAX;

@@ -7,7 +7,9 @@ use clinch_actor::{Actor, Answered, Body, BoxFuture, Caller, Error, IntoKey, Out
 use clinch_transport::{
     CertBundle, IdentityError, PeerId, RefuseAll, Sockets, Transport, TransportConfig, UdpSockets,
 };
-use clinch_types::{ActorId, CallOp, CallReply, ConnId, RegionId, RequestId, SessionId, Target, text};
+use clinch_types::{
+    ActorId, CallOp, CallReply, ConnId, PlainCall, RegionId, RequestId, SessionId, Target, text,
+};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -79,6 +81,14 @@ impl Caller for Cluster {
         self.0.call(call)
     }
 
+    fn call_plain(
+        &self,
+        call: PlainCall,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'static, Result<CallReply, Error>> {
+        self.0.call_plain(call, timeout)
+    }
+
     fn exchange(
         &self,
         call: OutgoingCall,
@@ -100,10 +110,19 @@ impl Caller for View {
     fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>> {
         // A poll for events has no effect to deduplicate, and may wait for long, so it uses no sequence number.
         let poll = matches!(call.op, CallOp::Poll { .. }).then(|| (RequestId::default(), 0));
-        let mut call = routed(call);
+        let mut call = RoutedCall::of(call);
         call.request = call.request.or(poll);
         let (router, mut call) = (self.router.clone(), Prepared::from(call));
         Box::pin(async move { router.call_prepared(&mut call).await.map_err(Error::from) })
+    }
+
+    fn call_plain(
+        &self,
+        call: PlainCall,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'static, Result<CallReply, Error>> {
+        let router = self.router.clone();
+        Box::pin(async move { router.call_plain(call, timeout).await.map_err(Error::from) })
     }
 
     fn exchange(
@@ -112,7 +131,12 @@ impl Caller for View {
         body: Option<Body>,
     ) -> BoxFuture<'static, Result<Answered, Error>> {
         let router = self.router.clone();
-        Box::pin(async move { router.exchange(routed(call), body).await.map_err(Error::from) })
+        Box::pin(async move {
+            router
+                .exchange(RoutedCall::of(call), body)
+                .await
+                .map_err(Error::from)
+        })
     }
 
     fn draw_conn(&self) -> Option<ConnId> {
@@ -133,23 +157,6 @@ impl Caller for View {
                 Err(Error::new("validation", "invalid_input", text))
             }
         }
-    }
-}
-
-fn routed(call: OutgoingCall) -> RoutedCall {
-    RoutedCall {
-        is_patient: true,
-        target: call.target,
-        op: call.op,
-        timeout: call.timeout,
-        idempotency_key: call.idempotency_key,
-        consistency: call.consistency,
-        if_active: call.if_active,
-        chain: call.chain,
-        params: call.params,
-        request: call.request.map(|own| (own.id, own.acked_below)),
-        door: call.door,
-        trace: [0; 25],
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use clinch_types::{Homes, NodeId, RegionId, RouteMap, ShardId, Target};
+use clinch_types::{Homes, NodeId, RegionId, RouteMap, ShardId, Slot, Target};
 use tokio::time::Instant;
 
 pub(crate) struct KnownOwners {
@@ -71,6 +71,17 @@ impl KnownOwners {
         self.shard_in(target, None)
     }
 
+    /// The shard of a slot and its owner, if the cluster has one region and that owner is known to respond.
+    pub(crate) fn only_way(&self, slot: Slot) -> Option<(ShardId, NodeId)> {
+        let now = self.now.load();
+        if now.homes.are_several() {
+            return None;
+        }
+        let shard = now.routes.shard_of(slot)?;
+        let owner = *now.owners.get(&shard)?;
+        (!now.is_suspect(owner)).then_some((shard, owner))
+    }
+
     /// The shard of an actor in a region. Without one, in the only region that can have it.
     pub(crate) fn shard_in(&self, target: &Target, region: Option<RegionId>) -> Option<ShardId> {
         let now = self.now.load();
@@ -125,6 +136,17 @@ impl KnownOwners {
     pub(crate) fn heard(&self, shard: ShardId) {
         if self.now.load().unheard.contains_key(&shard) {
             self.change(|new| {
+                new.unheard.remove(&shard);
+            });
+        }
+    }
+
+    /// The owner of the shard has answered.
+    pub(crate) fn answered(&self, shard: ShardId, owner: NodeId) {
+        let now = self.now.load();
+        if now.owners.get(&shard) != Some(&owner) || now.unheard.contains_key(&shard) {
+            self.change(|new| {
+                new.owners.insert(shard, owner);
                 new.unheard.remove(&shard);
             });
         }

@@ -5,6 +5,7 @@
 
 mod client;
 mod cut_off;
+mod delivery;
 mod exchange;
 mod failure;
 mod feed_frame;

@@ -26,7 +26,7 @@ impl Router {
     /// applications see.
     pub async fn exchange(&self, call: RoutedCall, body: Option<Body>) -> Result<Answered, CallError> {
         let mut call = Prepared::from(call);
-        let (deadline, _ticket) = self.begin(&mut call);
+        let (deadline, _ticket) = self.begin(&mut call, Instant::now());
         self.deliver_exchange(call.request, body, deadline, call.patience)
             .await
     }
@@ -79,7 +79,7 @@ impl Router {
         (deadline, patience): (Instant, Patience),
         offer: Option<Offer>,
     ) -> Result<Answered, CallError> {
-        self.route(to, (deadline, patience), &mut None, |node, shard| {
+        self.route(to, (deadline, patience), &mut None, None, |node, shard| {
             let kind = if is_aimed(request, shard) {
                 kind::AIMED_HTTP
             } else {

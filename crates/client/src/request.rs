@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_types::{
     CallOp, CallRequest, HomingSlot, NodeId, RegionId, RequestId, SessionId, ShardId, Target, codec,
-    hash_128, planted,
+    hash_128, kind, planted,
 };
 
 use crate::cut_off::Patience;
@@ -108,6 +108,15 @@ impl<'a> To<'a> {
 /// Whether a request for this shard says where its key may belong.
 pub(crate) fn is_aimed(request: &CallRequest, shard: ShardId) -> bool {
     request.homing.0.is_some() || !shard.is_in_first_region()
+}
+
+/// The kind of a call for this shard, on the wire.
+pub(crate) fn kind_for(shard: ShardId, request: &CallRequest) -> u8 {
+    match is_aimed(request, shard) {
+        true => kind::AIMED,
+        false if request.op.is_look() => kind::LOOK,
+        false => kind::CALL,
+    }
 }
 
 /// The body or the header of a request for this shard.

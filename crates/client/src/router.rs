@@ -2,7 +2,8 @@
 //!
 //! Invariant: a retry keeps the request id. If any attempt may have been executed, the error is `Perhaps`. Routes are
 //! hints: answers correct a wrong route, without polling.
-//! Not here: the content of calls (`actor`), the choice of owners (the shards), raw HTTP requests (`raw`).
+//! Not here: the content of calls (`actor`), the choice of owners (the shards), the attempts of calls (`delivery`) and of raw HTTP
+//! requests (`raw`).
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -10,14 +11,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub use clinch_actor::BoxFuture;
-use clinch_actor::{Answered, Body};
+use clinch_actor::{Answered, Body, OutgoingCall};
 use clinch_transport::{Class, Transport};
 use clinch_types::{
     CallError, CallOp, CallReply, CallRequest, ConnId, Consistency, Door, ListReply, ListRequest, NodeId,
     Reaction, RegionId, RequestId, RouteMap, SessionId, ShardId, Target, ViewReply, codec, hash_128, kind,
-    planted,
 };
-use parking_lot::Mutex;
+use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use crate::cut_off::{Missing, Patience};
@@ -27,7 +27,7 @@ use crate::homes::KnownHomes;
 use crate::known::KnownOwners;
 use crate::lanes::{Lanes, Place, Waited};
 use crate::metric_names::CALL_RETRIES;
-use crate::request::{Prepared, To, encode, encode_for, is_aimed};
+use crate::request::{Prepared, To, encode};
 use crate::session::{Session, Ticket};
 
 /// The shards of this process, when the router runs inside a node. Calls to them do not use the network.
@@ -116,6 +116,24 @@ pub struct RoutedCall {
 }
 
 impl RoutedCall {
+    /// The call of a handle.
+    pub(crate) fn of(call: OutgoingCall) -> Self {
+        Self {
+            is_patient: true,
+            target: call.target,
+            op: call.op,
+            timeout: call.timeout,
+            idempotency_key: call.idempotency_key,
+            consistency: call.consistency,
+            if_active: call.if_active,
+            chain: call.chain,
+            params: call.params,
+            request: call.request.map(|own| (own.id, own.acked_below)),
+            door: call.door,
+            trace: [0; 25],
+        }
+    }
+
     /// A call with every option at its default.
     pub fn new(target: Target, op: CallOp) -> Self {
         Self {
@@ -144,7 +162,7 @@ pub struct Router {
 pub(crate) struct Inner {
     pub(crate) config: RouterConfig,
     pub(crate) transport: Transport,
-    session: Session,
+    pub(crate) session: Session,
     /// For calls to other regions. A call that waits there would otherwise keep the records of all answers in this region.
     far: Session,
     pub(crate) local: Option<Arc<dyn LocalShards>>,
@@ -158,8 +176,8 @@ pub(crate) struct Inner {
     pub(crate) homes: KnownHomes,
     pub(crate) refreshing: tokio::sync::Mutex<()>,
     /// When newer routes were last requested.
-    pub(crate) renewed: Mutex<Option<Instant>>,
-    lanes: Lanes,
+    pub(crate) renewed: RwLock<Option<Instant>>,
+    pub(crate) lanes: Lanes,
     pub(crate) feeds: Feeds,
 }
 
@@ -197,7 +215,7 @@ impl Router {
                 known,
                 homes: KnownHomes::default(),
                 refreshing: tokio::sync::Mutex::new(()),
-                renewed: Mutex::new(None),
+                renewed: RwLock::new(None),
                 lanes: Lanes::default(),
                 feeds: Feeds::default(),
             }),
@@ -233,8 +251,10 @@ impl Router {
 
     /// As [`Router::call`]. The request is borrowed, so that the futures of a call hold only one copy of it.
     pub(crate) async fn call_prepared(&self, call: &mut Prepared) -> Result<CallReply, CallError> {
-        let (deadline, _ticket) = self.begin(call);
-        self.deliver(&mut call.request, deadline, call.patience).await
+        let now = Instant::now();
+        let (deadline, _ticket) = self.begin(call, now);
+        self.deliver(&mut call.request, now, (deadline, call.patience))
+            .await
     }
 
     /// As [`Router::call`], for a request that has an id: a node carries it for a client of an earlier release.
@@ -247,96 +267,13 @@ impl Router {
         deadline: Instant,
         is_patient: bool,
     ) -> Result<CallReply, CallError> {
-        self.deliver(&mut request, deadline, Patience::of(is_patient))
+        self.deliver(&mut request, Instant::now(), (deadline, Patience::of(is_patient)))
             .await
     }
 
-    async fn deliver(
-        &self,
-        request: &mut CallRequest,
-        deadline: Instant,
-        patience: Patience,
-    ) -> Result<CallReply, CallError> {
-        request.check()?;
-        self.keep_fresh();
-        let conn = request.door.as_ref().and_then(|door| door.conn);
-        let mut place = conn.map(|conn| self.inner.lanes.enter(conn));
-        let shard = self.shard_of(&request.target, deadline).await?;
-        let Some(mut search) = self.search(request)? else {
-            let reply = self
-                .send_to(
-                    To::actor(shard, request),
-                    request,
-                    (deadline, patience),
-                    &mut place,
-                )
-                .await?;
-            if shard.is_in_first_region() && !reply.meta.shard.is_in_first_region() {
-                // A node has carried the call to another region. The next one goes there at once.
-                Box::pin(self.learn_homes(deadline)).await;
-            }
-            return Ok(reply);
-        };
-        // Boxed because it is rare: otherwise the future of every call would reserve space for it.
-        Box::pin(async {
-            loop {
-                let to = self.stop_of(&search, shard, request);
-                let patience = (deadline, search.patience(patience));
-                let called = self.send_to(to, request, patience, &mut place).await;
-                if let Some(result) = self.follow(&mut search, request, called, deadline).await {
-                    return result;
-                }
-            }
-        })
-        .await
-    }
-
-    /// Sends a call to the owner of a shard.
-    fn send_to(
-        &self,
-        to: To<'_>,
-        request: &CallRequest,
-        (deadline, patience): (Instant, Patience),
-        place: &mut Option<Place<'_>>,
-    ) -> impl Future<Output = Result<CallReply, CallError>> {
-        // Encoded once: every remote attempt sends the same bytes.
-        let mut encoded: Option<(u8, Bytes)> = None;
-        self.route(to, (deadline, patience), place, move |node, shard| {
-            let kind = match is_aimed(request, shard) {
-                true => kind::AIMED,
-                false if request.op.is_look() => kind::LOOK,
-                false => kind::CALL,
-            };
-            let local = self.inner.local.as_ref().filter(|l| l.node() == node);
-            let body = match (&local, &encoded) {
-                (Some(_), _) => Bytes::new(),
-                (None, Some((known, body))) if *known == kind => body.clone(),
-                (None, _) => encoded.insert((kind, encode_for(shard, request))).1.clone(),
-            };
-            let body = if planted!("retry-under-new-id") {
-                let mut anew = request.clone();
-                anew.request = self.inner.session.open().0.request();
-                encode_for(shard, &anew)
-            } else {
-                body
-            };
-            async move {
-                if let Some(local) = local {
-                    return local.call(request.clone(), deadline).await.map_err(Failure::from);
-                }
-                if let Some(poll) = self.far_poll(node, request)
-                    && let Some(answer) = Box::pin(self.poll_feed(node, poll, deadline)).await
-                {
-                    return answer;
-                }
-                self.remote(node, kind, body, deadline).await
-            }
-        })
-    }
-
     /// Gives a call its request id, and returns its deadline. The ticket must be held until the answer is there.
-    pub(crate) fn begin(&self, call: &mut Prepared) -> (Instant, Option<Ticket<'_>>) {
-        let deadline = Instant::now() + call.timeout.unwrap_or(self.inner.config.call_timeout);
+    pub(crate) fn begin(&self, call: &mut Prepared, now: Instant) -> (Instant, Option<Ticket<'_>>) {
+        let deadline = now + call.timeout.unwrap_or(self.inner.config.call_timeout);
         let ticket = call.needs_id.then(|| {
             let (ticket, floor) = match self.is_far(&call.request.target) {
                 true => self.inner.far.open(),
@@ -361,16 +298,17 @@ impl Router {
             region: None,
             pinned: None,
         };
-        self.route(to, (deadline, Patience::Short), &mut None, |node, _| {
+        self.route(to, (deadline, Patience::Short), &mut None, None, |node, _| {
             let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
             let (request, body) = (request.clone(), body.clone());
             async move {
                 if let Some(local) = local {
                     return local.list(request, deadline).await.map_err(Failure::from);
                 }
-                match self.remote(node, kind::VIEWS, body.clone(), deadline).await {
+                let left = || deadline.saturating_duration_since(Instant::now());
+                match self.remote(node, kind::VIEWS, body.clone(), left()).await {
                     Err(failure) if failure.reason == NOT_SUPPORTED => {
-                        let listed = self.remote::<ListReply>(node, kind::LIST, body, deadline);
+                        let listed = self.remote::<ListReply>(node, kind::LIST, body, left());
                         listed.await.map(ViewReply::from)
                     }
                     viewed => viewed,
@@ -381,14 +319,13 @@ impl Router {
     }
 
     /// Calls one node and waits as long as it shows signs of life. The transport watches for them.
-    async fn remote<T: codec::Decode<()>>(
+    pub(crate) async fn remote<T: codec::Decode<()>>(
         &self,
         node: NodeId,
         kind: u8,
         body: Bytes,
-        deadline: Instant,
+        left: Duration,
     ) -> Result<T, Failure> {
-        let left = deadline.saturating_duration_since(Instant::now());
         let answer = self
             .inner
             .transport
@@ -403,12 +340,13 @@ impl Router {
         }
     }
 
-    /// The retry loop of all calls.
+    /// The retry loop of all calls. `failed` is the first attempt, if it is over.
     pub(crate) async fn route<T, F, Fut>(
         &self,
         to: To<'_>,
         (deadline, patience): (Instant, Patience),
         place: &mut Option<Place<'_>>,
+        mut failed: Option<(NodeId, Failure)>,
         mut attempt: F,
     ) -> Result<T, CallError>
     where
@@ -418,7 +356,7 @@ impl Router {
         let mut pause = self.inner.config.pause_min;
         let mut tried = 0usize;
         let mut perhaps: Option<String> = None;
-        let mut hint: Option<NodeId> = None;
+        let mut hint = failed.as_ref().map(|(node, _)| *node);
         let mut missing = Missing::new(patience);
         loop {
             let shard = to.shard(tried, &self.inner.known);
@@ -450,21 +388,26 @@ impl Router {
                     reason: "no known node holds a replica".into(),
                 }),
                 // The transport dials such a node all the time, so the call does not have to wait for an attempt.
-                Some(node) if self.is_cut_off(node) => self.not_connected(node),
-                Some(node) => match attempt(node, shard).await {
-                    Ok(value) => {
-                        self.inner.known.learn(shard, Some(node));
-                        self.inner.known.heard(shard);
-                        return Ok(value);
-                    }
-                    Err(failure) => {
-                        if let Some(place) = place {
-                            place.comes_back();
+                Some(node) if failed.is_none() && self.is_cut_off(node) => self.not_connected(node),
+                Some(node) => {
+                    let result = match failed.take() {
+                        Some((_, failure)) => Err(failure),
+                        None => attempt(node, shard).await,
+                    };
+                    match result {
+                        Ok(value) => {
+                            self.inner.known.answered(shard, node);
+                            return Ok(value);
                         }
-                        hint = self.hint(shard, node, &failure.error);
-                        failure
+                        Err(failure) => {
+                            if let Some(place) = place {
+                                place.comes_back();
+                            }
+                            hint = self.hint(shard, node, &failure.error);
+                            failure
+                        }
                     }
-                },
+                }
             };
             Box::pin(self.renew_routes(node, &failure, deadline)).await;
             let may_be_known = failure.reason == NOT_SUPPORTED

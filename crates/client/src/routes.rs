@@ -116,7 +116,7 @@ impl Router {
         for peer in asked.chain(self.inner.seeds.iter().map(Peer::Seed)) {
             match self.ask_for_routes(&peer, left).await {
                 Ok(()) => {
-                    *self.inner.renewed.lock() = Some(Instant::now());
+                    *self.inner.renewed.write() = Some(Instant::now());
                     return Ok(());
                 }
                 Err(error) => problem = format!("{peer}: {error}"),
@@ -143,8 +143,9 @@ impl Router {
     }
 
     /// Fetches newer routes in the background once they are old. The router inside a node gets them from the node.
-    pub(crate) fn keep_fresh(&self) {
-        if self.inner.local.is_none() && self.is_due_after(RENEW_EVERY) {
+    pub(crate) fn keep_fresh(&self, now: Instant) {
+        let is_fresh = || self.inner.renewed.read().is_some_and(|at| now < at + RENEW_EVERY);
+        if self.inner.local.is_none() && !is_fresh() && self.is_due_after(RENEW_EVERY) {
             let router = self.clone();
             tokio::spawn(async move { router.refresh(Instant::now() + RENEW_EVERY / 6).await });
         }
@@ -155,7 +156,7 @@ impl Router {
     }
 
     fn is_due_after(&self, time: Duration) -> bool {
-        let mut renewed = self.inner.renewed.lock();
+        let mut renewed = self.inner.renewed.write();
         let is_due = renewed.is_none_or(|at| at.elapsed() >= time);
         if is_due {
             *renewed = Some(Instant::now());

@@ -38,6 +38,46 @@ impl Target {
             } => slot_of(namespace, name, key),
         }
     }
+
+    /// Checks the limits of a target from outside.
+    pub(crate) fn check(&self) -> Result<(), crate::ActorError> {
+        use crate::ActorError as E;
+        if let Target::Key {
+            namespace,
+            name,
+            key,
+            create,
+        } = self
+        {
+            if namespace.len() > limits::NAMESPACE_MAX {
+                return Err(E::too_long("namespace", namespace.len(), limits::NAMESPACE_MAX));
+            }
+            if name.len() > limits::ACTOR_NAME_MAX && name.chars().count() > limits::ACTOR_NAME_MAX {
+                return Err(E::too_long(
+                    "actor name",
+                    name.chars().count(),
+                    limits::ACTOR_NAME_MAX,
+                ));
+            }
+            if let Err(error) = key.check() {
+                return Err(E::new(
+                    crate::group::ACTOR,
+                    crate::code::KEY_TOO_LARGE,
+                    error.to_string(),
+                ));
+            }
+            if let Some(len) = create.as_ref().and_then(|c| c.input.as_ref()).map(Vec::len)
+                && len > limits::INPUT_MAX
+            {
+                return Err(E::new(
+                    crate::group::ACTOR,
+                    crate::code::INPUT_TOO_LARGE,
+                    format!("input has {len} bytes, at most {} are allowed", limits::INPUT_MAX),
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// How to create an actor that does not exist yet.
@@ -303,40 +343,7 @@ impl CallRequest {
     /// `actor.invalid_request`, `actor.key_too_large` and similar errors, naming value and limit.
     pub fn check(&self) -> Result<(), crate::ActorError> {
         use crate::ActorError as E;
-        if let Target::Key {
-            namespace,
-            name,
-            key,
-            create,
-        } = &self.target
-        {
-            if namespace.len() > limits::NAMESPACE_MAX {
-                return Err(E::too_long("namespace", namespace.len(), limits::NAMESPACE_MAX));
-            }
-            if name.chars().count() > limits::ACTOR_NAME_MAX {
-                return Err(E::too_long(
-                    "actor name",
-                    name.chars().count(),
-                    limits::ACTOR_NAME_MAX,
-                ));
-            }
-            if let Err(error) = key.check() {
-                return Err(E::new(
-                    crate::group::ACTOR,
-                    crate::code::KEY_TOO_LARGE,
-                    error.to_string(),
-                ));
-            }
-            if let Some(len) = create.as_ref().and_then(|c| c.input.as_ref()).map(Vec::len)
-                && len > limits::INPUT_MAX
-            {
-                return Err(E::new(
-                    crate::group::ACTOR,
-                    crate::code::INPUT_TOO_LARGE,
-                    format!("input has {len} bytes, at most {} are allowed", limits::INPUT_MAX),
-                ));
-            }
-        }
+        self.target.check()?;
         if let CallOp::Action { name, args } = &self.op {
             if name.len() > limits::ACTION_NAME_MAX {
                 return Err(E::too_long("action name", name.len(), limits::ACTION_NAME_MAX));

@@ -13,6 +13,9 @@ use crate::limits::FRAME_MAX;
 /// The format that this release writes.
 pub const FORMAT: u8 = 1;
 
+/// Messages up to this length are encoded in one pass. Longer ones are measured first.
+const SHORT: usize = 512;
+
 const CONFIG: Configuration<LittleEndian, Varint, Limit<FRAME_MAX>> =
     bincode::config::standard().with_limit::<FRAME_MAX>();
 
@@ -48,6 +51,10 @@ pub enum CodecError {
 /// Only when the value is larger than [`FRAME_MAX`].
 pub fn encode<T: Encode>(value: &T) -> Result<Vec<u8>, CodecError> {
     // With the exact size, the vector never grows, and it becomes `Bytes` without another allocation.
+    let mut short = [FORMAT; SHORT];
+    if let Some(len) = encode_into_slice(value, &mut short[1..]) {
+        return Ok(short[..=len].to_vec());
+    }
     let mut size = SizeWriter::default();
     bincode::encode_into_writer(value, &mut size, CONFIG).map_err(|e| CodecError::Malformed {
         reason: e.to_string(),
@@ -56,6 +63,11 @@ pub fn encode<T: Encode>(value: &T) -> Result<Vec<u8>, CodecError> {
     out.push(FORMAT);
     encode_into(value, &mut out)?;
     Ok(out)
+}
+
+/// Encodes without the format byte, and returns the length. `None` if the value does not fit.
+pub(crate) fn encode_into_slice<T: Encode>(value: &T, out: &mut [u8]) -> Option<usize> {
+    bincode::encode_into_slice(value, out, CONFIG).ok()
 }
 
 /// Encodes a value at the end of `out`, without a format byte.

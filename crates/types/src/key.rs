@@ -62,6 +62,16 @@ impl Key {
                 }
             }
         }
+        // Even with every byte escaped, most keys are far below the limit.
+        if self
+            .0
+            .iter()
+            .map(|component| 2 * component.len() + 3)
+            .sum::<usize>()
+            <= limits::KEY_MAX
+        {
+            return Ok(());
+        }
         match self.serialized_len() {
             len if len > limits::KEY_MAX => Err(KeyError::Whole { len }),
             _ => Ok(()),
@@ -196,16 +206,16 @@ impl fmt::Display for Key {
 ///
 /// Hashed bytes: for namespace, actor name and each key component, its length as u32 little-endian, then its bytes.
 pub fn slot_of(namespace: &str, name: &str, key: &Key) -> Slot {
-    let mut bytes = Vec::with_capacity(64);
-    for part in [namespace, name]
+    let parts = [namespace, name]
         .into_iter()
-        .chain(key.0.iter().map(String::as_str))
-    {
-        // The limits keep every part far below 4 GiB.
-        bytes.extend_from_slice(&(part.len() as u32).to_le_bytes());
-        bytes.extend_from_slice(part.as_bytes());
-    }
-    Slot((xxhash_rust::xxh3::xxh3_64(&bytes) % u64::from(Slot::COUNT)) as u16)
+        .chain(key.0.iter().map(String::as_str));
+    // The limits keep every part far below 4 GiB.
+    let hash = joined(
+        parts.map(str::as_bytes),
+        |len| (len as u32).to_le_bytes(),
+        xxhash_rust::xxh3::xxh3_64,
+    );
+    Slot((hash % u64::from(Slot::COUNT)) as u16)
 }
 
 /// A 128-bit identifier for a list of byte strings, the same in every process: the first half of SHA-256 over
@@ -215,14 +225,31 @@ pub fn slot_of(namespace: &str, name: &str, key: &Key) -> Slot {
 /// takes a minute to find, and would give access to actors of other users. The hash does not protect input that can be
 /// guessed.
 pub fn hash_128(parts: &[&[u8]]) -> u128 {
-    let mut bytes = Vec::with_capacity(64);
-    for part in parts {
-        bytes.extend_from_slice(&(part.len() as u64).to_le_bytes());
-        bytes.extend_from_slice(part);
-    }
-    let digest = ring::digest::digest(&ring::digest::SHA256, &bytes);
+    let sha_256 = |bytes: &[u8]| ring::digest::digest(&ring::digest::SHA256, bytes);
+    let digest = joined(parts.iter().copied(), |len| (len as u64).to_le_bytes(), sha_256);
     let half = digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes");
     u128::from_be_bytes(*half)
+}
+
+/// The hash of all parts, each behind its length. Short inputs need no allocation.
+fn joined<'a, const N: usize, T>(
+    parts: impl Iterator<Item = &'a [u8]> + Clone,
+    length: impl Fn(usize) -> [u8; N],
+    hash: impl FnOnce(&[u8]) -> T,
+) -> T {
+    let total = parts.clone().map(|part| N + part.len()).sum();
+    let (mut short, mut long) = ([0; 128], Vec::new());
+    let bytes = short.get_mut(..total).unwrap_or_else(|| {
+        long.resize(total, 0);
+        &mut long
+    });
+    let mut at = 0;
+    for part in parts {
+        bytes[at..at + N].copy_from_slice(&length(part.len()));
+        bytes[at + N..][..part.len()].copy_from_slice(part);
+        at += N + part.len();
+    }
+    hash(bytes)
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ mod key;
 pub mod kind;
 pub mod limits;
 pub mod pem;
+mod plain;
 pub mod probe;
 mod route;
 mod step_aside;
@@ -37,6 +38,7 @@ pub use info::{
     ActorInfo, ActorLook, ActorStatus, ActorView, ActorWarning, Crash, ListReply, ListRequest, ViewReply,
 };
 pub use key::{Key, KeyError, hash_128, slot_of};
+pub use plain::{EncodedTarget, PlainCall};
 pub use route::{NodeRoute, RouteMap, ShardRoute};
 pub use step_aside::step_aside;
 pub use turns::{TurnCause, TurnOutcome, TurnTrace, TurnsReply};
