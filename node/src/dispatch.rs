@@ -232,7 +232,7 @@ impl Dispatcher {
                 let deadline = inbound
                     .deadline
                     .unwrap_or_else(|| Instant::now() + DEADLINE_DEFAULT);
-                let reply = ReplyTo::Remote(Box::new(RemoteCall(inbound)));
+                let reply = ReplyTo::Remote(Box::new(RemoteCall(inbound.responder)));
                 self.route(Box::new(request), deadline, reply, way);
             }
             Err(refusal) => inbound.refuse(refusal),

@@ -22,7 +22,7 @@ mod rebuild;
 mod retire;
 mod stored;
 
-use clinch_transport::Inbound;
+use clinch_transport::{Inbound, Responder};
 use clinch_types::codec;
 
 pub use config::{RaftConfig, Span};
@@ -40,12 +40,17 @@ pub use stored::{STATE_KEY, keep_addresses, known_addresses, read_state, stored_
 
 /// Answers a request from the network with an encoded value.
 pub fn respond<T: codec::Encode>(inbound: Inbound, value: &T) {
+    respond_to(inbound.responder, value);
+}
+
+/// As [`respond`], for a request of which only the responder is kept.
+pub fn respond_to<T: codec::Encode>(responder: Responder, value: &T) {
     match codec::encode(value) {
-        Ok(bytes) => inbound.respond(bytes.into()),
+        Ok(bytes) => responder.respond(bytes.into()),
         Err(error) => {
             tracing::error!(%error, "an answer could not be encoded");
             // The caller learns that there is no answer, and that its request may have been executed.
-            drop(inbound);
+            drop(responder);
         }
     }
 }

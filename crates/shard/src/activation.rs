@@ -358,13 +358,8 @@ impl PendingCall {
             .is_some_and(|caller| caller.seat.is_none() && caller.door.conn.is_none())
     }
 
-    /// Splits a request into the call to keep and the rest.
-    pub(crate) fn of(
-        mut request: CallRequest,
-        arrived: Instant,
-        deadline: Instant,
-        reply: ReplyTo,
-    ) -> (CallRequest, Self) {
+    /// Takes the call to keep out of a request. Its target and operation stay there.
+    pub(crate) fn of(request: &mut CallRequest, arrived: Instant, deadline: Instant, reply: ReplyTo) -> Self {
         let (door, params) = (request.door.take(), request.params.take());
         // Calls of other actors, and of programs with a certificate of the cluster, have neither.
         let caller = (door.is_some() || params.is_some()).then(|| {
@@ -374,18 +369,17 @@ impl PendingCall {
                 seat: None,
             })
         });
-        let open = Self {
+        Self {
             caller,
             request: request.request,
             long_dedup: request.long_dedup,
-            chain: request.chain.clone(),
+            chain: std::mem::take(&mut request.chain),
             deadline,
             arrived,
             trace: (request.trace != [0; 25]).then(|| Box::new(request.trace)),
             reply,
             created: false,
-        };
-        (request, open)
+        }
     }
 }
 

@@ -4,11 +4,13 @@
 //! Not here: how actors wake, sleep and end (`shard::life`).
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_types::{ActorId, CallError, ShardId};
 use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 
 use crate::Activation;
 use crate::commit::Commit;
@@ -77,6 +79,28 @@ impl Actors {
     /// The awake actor with this key.
     pub(crate) fn with_key(&self, key: KeyHash) -> Option<ActorId> {
         self.by_key.get(&key).copied()
+    }
+
+    /// Reads the memory that a turn of these actors begins with. The loops are short, so that the processor overlaps their reads.
+    pub(crate) fn prefetch(&self, ids: impl Iterator<Item = ActorId>) {
+        let actors: SmallVec<[&Activation; 64]> = ids.filter_map(|id| self.get(&id)).collect();
+        for actor in &actors {
+            black_box((
+                actor.used,
+                actor.version,
+                actor.busy.is_some(),
+                Arc::as_ptr(&actor.actor_type),
+            ));
+        }
+        for actor in actors {
+            let state = actor.state.as_ref().map(Arc::strong_count);
+            black_box((
+                Arc::strong_count(&actor.meta),
+                actor.meta.id,
+                Arc::strong_count(&actor.life),
+                state,
+            ));
+        }
     }
 
     /// The shared copy of a namespace or type name.

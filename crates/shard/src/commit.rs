@@ -28,6 +28,8 @@ use crate::{EventBatch, ProposerConfig, Provisional, Release};
 const WRITE_COST: usize = 16;
 /// Longest entry. One append must fit into a frame, together with its header.
 const BATCH_MAX: usize = limits::FRAME_MAX - (64 << 10);
+/// Answers without effects that usually leave together. Growing their list would copy them several times.
+const READS_USUAL: usize = 16;
 
 /// One write of a batch.
 #[derive(Debug)]
@@ -257,7 +259,7 @@ impl Commit {
         // All answers that need not wait share one entry.
         self.reads
             .entry(seq.max(self.committed))
-            .or_default()
+            .or_insert_with(|| Vec::with_capacity(READS_USUAL))
             .push(release);
     }
 

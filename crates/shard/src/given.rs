@@ -8,7 +8,7 @@ use std::io;
 use bincode::{Decode, Encode};
 use clinch_storage::GroupReader;
 use clinch_types::codec::CodecError;
-use clinch_types::{ActorId, Epoch, Slot, codec, planted};
+use clinch_types::{ActorId, Epoch, Slot, Target, codec, planted};
 
 use crate::copies::{COPIED, answered_by};
 use crate::keys::{self, DedupRecord};
@@ -22,6 +22,11 @@ impl SlotSet {
     pub fn contains(&self, slot: Slot) -> bool {
         let word = self.0.get(usize::from(slot.0 / 64));
         word.is_some_and(|word| word & (1 << (slot.0 % 64)) != 0)
+    }
+
+    /// Whether the slot of an actor is in the set. Most sets are empty, and then no key is hashed.
+    pub fn has_target(&self, target: &Target) -> bool {
+        self.0.iter().fold(0, |all, word| all | word) != 0 && self.contains(target.slot())
     }
 
     /// Whether a record belongs to an actor in one of these slots.

@@ -67,7 +67,7 @@ pub use fault::Fault;
 pub use given::{SlotSet, first_record, given_slots, goes_along};
 pub use last_words::listen as listen_for_crashes;
 pub use reply::{HttpSeat, RemoteCaller, ReplyTo};
-pub use shard::{Asked, Discard, DiscardStep, Finished, Held, Shard, WaitingBatch};
+pub use shard::{Asked, Discard, DiscardStep, Finished, Held, Prefetched, Shard, WaitingBatch};
 pub use stale::{StaleRead, max_age};
 pub use watchdog::{ShardThread, Watchdog};
 

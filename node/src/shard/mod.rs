@@ -12,10 +12,12 @@ mod task;
 
 use std::sync::Arc;
 
-use clinch_raft::respond;
+use clinch_raft::{respond, respond_to};
 use clinch_shard::{Changes, CopyPart, DiscardStep, RemoteCaller, ReplyTo};
-use clinch_transport::Inbound;
-use clinch_types::{CallError, CallReply, CallRequest, ListReply, ListRequest, NodeId, ShardId, ViewReply};
+use clinch_transport::{Inbound, Responder};
+use clinch_types::{
+    CallError, CallReply, CallRequest, ListReply, ListRequest, NodeId, ShardId, Target, ViewReply,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -24,11 +26,11 @@ pub(crate) use owners::Owners;
 pub(crate) use task::{GiveAway, ShardContext, ShardEnds, ShardTask};
 
 /// A call that arrived over the network.
-pub(crate) struct RemoteCall(pub(crate) Inbound);
+pub(crate) struct RemoteCall(pub(crate) Responder);
 
 impl RemoteCaller for RemoteCall {
     fn answer(self: Box<Self>, result: Result<CallReply, CallError>) {
-        respond(self.0, &result);
+        respond_to(self.0, &result);
     }
 }
 
@@ -60,6 +62,16 @@ pub(crate) enum ShardMsg {
     HasWork { reply: oneshot::Sender<bool> },
     /// The node is about to stop: put those actors to sleep that have work to do before.
     Rest { done: oneshot::Sender<()> },
+}
+
+impl ShardMsg {
+    /// The actor of a call.
+    fn target(&self) -> Option<&Target> {
+        match self {
+            Self::Call { request, .. } => Some(&request.target),
+            _ => None,
+        }
+    }
 }
 
 /// Gets an answer when a change of the records of a copy, or of a lost region, is committed.

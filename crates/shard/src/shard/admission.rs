@@ -12,14 +12,23 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
-use super::Shard;
+use super::{Prefetched, Shard};
 use crate::calls::Admission;
 use crate::keys::{self, ActorRecord, KeyHash};
 use crate::{PendingCall, ReplyTo, Work};
 
+/// The CBOR of an empty array.
+const NO_ARGS: &[u8] = &[0x80];
+
 impl Shard {
     /// Admits one call.
-    pub(super) fn admit(&mut self, request: CallRequest, deadline: Instant, reply: ReplyTo) {
+    pub(super) fn admit(
+        &mut self,
+        request: Box<CallRequest>,
+        found: Prefetched,
+        deadline: Instant,
+        reply: ReplyTo,
+    ) {
         if deadline <= self.clock.read() {
             let reason = "the call's time was up before it reached its actor".into();
             return reply.send(Err(CallError::Unavailable {
@@ -43,21 +52,27 @@ impl Shard {
             }
         };
         fp!("owner.admitted");
-        if let Err(error) = self.dispatch(request, deadline, reply) {
+        if let Err(error) = self.dispatch(request, found, deadline, reply) {
             self.commit.unreadable(&error);
         }
     }
 
     /// Finds the actor of a call, wakes or creates it, and queues the work.
-    fn dispatch(&mut self, request: CallRequest, deadline: Instant, reply: ReplyTo) -> std::io::Result<()> {
-        let (request, open) = PendingCall::of(request, self.clock.now(), deadline, reply);
+    fn dispatch(
+        &mut self,
+        mut request: Box<CallRequest>,
+        found: Prefetched,
+        deadline: Instant,
+        reply: ReplyTo,
+    ) -> std::io::Result<()> {
+        let open = PendingCall::of(&mut request, self.clock.now(), deadline, reply);
         let CallRequest {
             target,
             op,
             if_active,
             homing: HomingSlot(homing),
             ..
-        } = request;
+        } = *request;
         if let Target::Key {
             namespace, name, key, ..
         } = &target
@@ -109,7 +124,12 @@ impl Shard {
                 key,
                 create,
             } => {
-                let hash = KeyHash::of(&namespace, &name, &key);
+                let hash = found.key.unwrap_or_else(|| KeyHash::of(&namespace, &name, &key));
+                debug_assert_eq!(
+                    hash,
+                    KeyHash::of(&namespace, &name, &key),
+                    "the hash of another call"
+                );
                 if let Some(id) = self.find(hash, if_active)? {
                     if matches!(op, CallOp::Create) {
                         self.refuse_duplicate(id, &key, open);
@@ -293,7 +313,12 @@ impl Shard {
                 Some(index) => Work::Action {
                     open,
                     index,
-                    args: Bytes::from(args),
+                    // The turn shares the arguments, which would cost another allocation.
+                    args: if args == NO_ARGS {
+                        Bytes::from_static(NO_ARGS)
+                    } else {
+                        args.into()
+                    },
                 },
                 None => {
                     let message = format!("actor type {} has no action {name:?}", slot.meta.name);

@@ -8,12 +8,13 @@
 use std::fmt;
 
 use clinch_storage::Batch;
-use clinch_types::{ActorId, CallError, CallRequest, Epoch};
+use clinch_types::{ActorId, CallError, CallRequest, Epoch, Target};
 use tokio::time::Instant;
 
 use super::Shard;
 use crate::Fault;
 use crate::host::Internal;
+use crate::keys::KeyHash;
 use crate::{Ended, Release, ReplyTo};
 
 /// The end of a turn that ran in its own task.
@@ -24,6 +25,14 @@ pub struct Asked(pub(crate) Internal);
 
 /// An answer that may leave if this node is still the owner.
 pub struct Held(Release);
+
+/// What [`Shard::prefetch`] has computed for the target of a call. The default is nothing.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Prefetched {
+    pub(super) key: Option<KeyHash>,
+    /// Only a hint: an earlier call may destroy the actor.
+    id: Option<ActorId>,
+}
 
 /// The size of the batch being filled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +84,42 @@ impl Shard {
 
     /// Admits a call.
     pub fn call(&mut self, request: CallRequest, deadline: Instant, reply: ReplyTo) {
-        self.admit(request, deadline, reply);
+        self.admit(Box::new(request), Prefetched::default(), deadline, reply);
+    }
+
+    /// Loads what calls to these targets will need into the caches of the processor. Adds one result for each target to `found`.
+    ///
+    /// Among many actors, each call would wait for about ten reads of memory, one after the other. Here the reads of all calls overlap.
+    pub fn prefetch<'a>(&self, targets: impl Iterator<Item = &'a Target>, found: &mut Vec<Prefetched>) {
+        let first = found.len();
+        found.extend(targets.map(|target| match target {
+            Target::Id(id) => Prefetched {
+                key: None,
+                id: Some(*id),
+            },
+            Target::Key {
+                namespace, name, key, ..
+            } => Prefetched {
+                key: Some(KeyHash::of(namespace, name, key)),
+                id: None,
+            },
+        }));
+        let found = &mut found[first..];
+        for target in found.iter_mut() {
+            target.id = target.id.or_else(|| self.actors.with_key(target.key?));
+        }
+        self.actors.prefetch(found.iter().filter_map(|target| target.id));
+    }
+
+    /// As [`Shard::call`], with what [`Shard::prefetch`] has found for the target of this request.
+    pub fn call_prefetched(
+        &mut self,
+        request: Box<CallRequest>,
+        found: Prefetched,
+        deadline: Instant,
+        reply: ReplyTo,
+    ) {
+        self.admit(request, found, deadline, reply);
     }
 
     /// Handles the end of a turn.

@@ -43,7 +43,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::discarding::{Discard, DiscardStep};
-pub use self::driving::{Asked, Finished, Held, WaitingBatch};
+pub use self::driving::{Asked, Finished, Held, Prefetched, WaitingBatch};
 
 use self::background::Background;
 use self::connections::subscribers::Connections;

@@ -9,7 +9,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use clinch_shard::Shard;
+use clinch_shard::{Prefetched, Shard};
 use clinch_types::{ActorId, CallError, Epoch, NodeId, fp, planted};
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::oneshot;
@@ -208,7 +208,7 @@ impl ShardTask {
 
     pub(super) fn admit_parked(&mut self) {
         for (request, deadline, reply) in std::mem::take(&mut self.parked) {
-            self.call(request, deadline, reply);
+            self.call(request, Prefetched::default(), deadline, reply);
         }
     }
 }

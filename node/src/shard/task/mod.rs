@@ -10,12 +10,13 @@ mod lease;
 mod proposing;
 mod regions;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clinch_client::Router;
-use clinch_shard::{Asked, Context, Finished, Held, ReplyTo, Shard, SlotSet};
+use clinch_shard::{Asked, Context, Finished, Held, Prefetched, ReplyTo, Shard, SlotSet};
 use clinch_storage::TypeConfig;
 use clinch_storage::raft::{CommittedLeaderId, committed_leader};
 use clinch_transport::Transport;
@@ -192,15 +193,20 @@ impl ShardTask {
         // The newest turn is first.
         let mut endings = Vec::with_capacity(TAKE_MAX);
         let (mut tick_at, mut cut_at) = (Instant::now(), None);
+        // Kept across the rounds of the loop: registering them costs more than a call.
+        let (mut stopped, mut alarm) = (pin!(stop.cancelled()), pin!(tokio::time::sleep_until(tick_at)));
         self.leadership().await;
         loop {
             let recovering = matches!(self.role, Role::Recovering { .. });
             let wake_at = cut_at.map_or(tick_at, |at| tick_at.min(at));
+            if alarm.deadline() != wake_at {
+                alarm.as_mut().reset(wake_at);
+            }
             let is_frozen = self.is_frozen();
             let more = !endings.is_empty() && self.has_room() && !is_frozen;
             tokio::select! {
                 biased;
-                () = stop.cancelled() => break,
+                () = &mut stopped => break,
                 changed = self.server.changed() => {
                     if changed.is_err() {
                         self.group_ended();
@@ -226,11 +232,9 @@ impl ShardTask {
                     if taken == 0 {
                         break;
                     }
-                    for message in messages.drain(..) {
-                        self.message(message);
-                    }
+                    self.messages(&mut messages);
                 }
-                () = tokio::time::sleep_until(wake_at) => {}
+                () = &mut alarm => {}
             }
             self.take_up(&mut endings);
             // Not a branch of the `select!`: while messages keep arriving, it would never run.
@@ -364,7 +368,7 @@ impl ShardTask {
                     leader,
                 };
                 for (request, deadline, reply) in std::mem::take(&mut self.parked) {
-                    self.call(request, deadline, reply);
+                    self.call(request, Prefetched::default(), deadline, reply);
                 }
             }
             Err(error) => {
@@ -475,13 +479,28 @@ impl ShardTask {
         }
     }
 
-    fn message(&mut self, message: ShardMsg) {
+    fn messages(&mut self, messages: &mut Vec<ShardMsg>) {
+        let mut found = Vec::new();
+        if let Role::Owner { owner, .. } = &self.role
+            && messages.len() > 1
+        {
+            found.reserve(messages.len());
+            owner.prefetch(messages.iter().filter_map(ShardMsg::target), &mut found);
+        }
+        let mut found = found.into_iter();
+        for message in messages.drain(..) {
+            let found = message.target().and_then(|_| found.next());
+            self.message(message, found.unwrap_or_default());
+        }
+    }
+
+    fn message(&mut self, message: ShardMsg, found: Prefetched) {
         match message {
             ShardMsg::Call {
                 request,
                 deadline,
                 reply,
-            } => self.call(request, deadline, reply),
+            } => self.call(request, found, deadline, reply),
             ShardMsg::List { request, reply } => reply.send(match &self.role {
                 Role::Owner { owner, .. } => owner.list(&request),
                 Role::Recovering { .. } => Err(self.unavailable("the owner is recovering")),
@@ -520,8 +539,8 @@ impl ShardTask {
         }
     }
 
-    fn call(&mut self, request: Box<CallRequest>, deadline: Instant, reply: ReplyTo) {
-        if self.given.contains(request.target.slot()) && !planted!("split-serves-on") {
+    fn call(&mut self, request: Box<CallRequest>, found: Prefetched, deadline: Instant, reply: ReplyTo) {
+        if self.given.has_target(&request.target) && !planted!("split-serves-on") {
             return reply.send(Err(self.moved()));
         }
         let Some((request, deadline, reply)) = self.stale(request, deadline, reply) else {
@@ -546,7 +565,7 @@ impl ShardTask {
                         .is_none_or(|g| g.lets_in(owner, &request.chain))
                     || (planted!("lease-through-transfer") && owner.is_look(&request)) =>
             {
-                owner.call(*request, deadline, reply)
+                owner.call_prefetched(request, found, deadline, reply)
             }
             Role::Owner { .. } | Role::Recovering { .. } | Role::Follower => {
                 if self.parked.len() >= self.context.config.proposer.queue_max {
