@@ -43,10 +43,10 @@ pub(crate) async fn open(
         if let Some(tls) = tls.clone() {
             door.spawn_until_stop(certificates::watch(tls, backend.clock.clone()));
         }
-        let router = clinch_gateway::router(backend.clone(), config.http.clone());
+        let routes = clinch_gateway::Routes::new(backend.clone(), config.http.clone());
         let (stop, tracker) = (door.stop().clone(), door.tracker().clone());
         let http = config.http.clone();
-        door.spawn(clinch_gateway::serve(listeners, router, http, tls, stop, tracker));
+        door.spawn(clinch_gateway::serve(listeners, routes, http, tls, stop, tracker));
     }
     Ok(addresses)
 }

@@ -11,7 +11,8 @@
 //! - `limits`: limits for each connection, client address and actor;
 //! - `state`, `call`: what all handlers share, and how they call the backend;
 //! - `routes`, `socket`: the handlers, for requests and for WebSockets;
-//! - `router`, `server`: from a request to its handler, and from a connection to its requests.
+//! - `router`, `connection`, `server`: from a request to its handler, from a connection to its requests, and from a listener to its
+//!   connections.
 //!
 //! Not here: finding the owner of an actor and retrying while it moves (the backend), running actions (`clinch-shard`).
 
@@ -19,6 +20,7 @@ mod backend;
 mod call;
 mod codec;
 mod config;
+mod connection;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -38,5 +40,5 @@ pub use backend::{
     NewRegion, Scope, StreamBody,
 };
 pub use config::{ConfigError, GatewayConfig};
-pub use router::{Embedded, embedded, router};
+pub use router::{Embedded, Routes, embedded, router};
 pub use server::{serve, serve_one};

@@ -10,6 +10,8 @@ use axum::Router;
 use axum::extract::Request;
 use axum::response::Response;
 use clinch_types::{code, group};
+use futures_util::FutureExt;
+use futures_util::future::Either;
 use http::header::{COOKIE, HOST, HeaderName, ORIGIN};
 use http::{HeaderValue, Method, Version};
 use parking_lot::RwLock;
@@ -34,17 +36,57 @@ use crate::state::{ConnectionContext, Gateway};
 /// sides.
 const RAY_ID: HeaderName = HeaderName::from_static("x-rivet-ray-id");
 
-/// The gateway as a router: one handler for every path, to be served by [`serve`](crate::serve).
+/// The gateway as a router: one handler for every path.
 ///
 /// Metrics go to the recorder that is installed when this is called. `config` must have passed
 /// [`GatewayConfig::validate`].
 pub fn router(backend: Arc<dyn Backend>, config: GatewayConfig) -> Router {
-    let gateway = Arc::new(Gateway::new(backend, config));
-    // A service needs fewer copies of the request than a handler of axum.
-    Router::new().fallback_service(tower::service_fn(move |request: Request| {
-        let gateway = gateway.clone();
-        Box::pin(async move { Ok::<_, Infallible>(answer(&gateway, request).await) })
-    }))
+    Routes::new(backend, config).router
+}
+
+/// What [`serve`](crate::serve) answers: a gateway, or any router.
+#[derive(Clone)]
+pub struct Routes {
+    router: Router,
+    /// Answers POST requests without the layers of the router. These only matter for other methods, such as HEAD.
+    gateway: Option<Arc<Gateway>>,
+}
+
+impl Routes {
+    /// The same answers as those of [`router`], at a lower cost.
+    pub fn new(backend: Arc<dyn Backend>, config: GatewayConfig) -> Self {
+        let gateway = Arc::new(Gateway::new(backend, config));
+        let routed = gateway.clone();
+        // A service needs fewer copies of the request than a handler of axum.
+        let router = Router::new().fallback_service(tower::service_fn(move |request: Request| {
+            let gateway = routed.clone();
+            Box::pin(async move { Ok::<_, Infallible>(answer(&gateway, request).await) })
+        }));
+        Self {
+            router,
+            gateway: Some(gateway),
+        }
+    }
+
+    pub(crate) fn answer(&self, request: Request) -> impl Future<Output = Response> {
+        match &self.gateway {
+            Some(gateway) if request.method() == Method::POST => Either::Left(answer(gateway, request)),
+            // A router is always ready.
+            _ => Either::Right(
+                Box::pin(tower::Service::call(&mut self.router.clone(), request))
+                    .map(|Ok(response)| response),
+            ),
+        }
+    }
+}
+
+impl From<Router> for Routes {
+    fn from(router: Router) -> Self {
+        Self {
+            router,
+            gateway: None,
+        }
+    }
 }
 
 /// An embedded gateway, to close it. Its router stays with the application, which may have it for longer than the node runs.
@@ -92,7 +134,8 @@ pub fn embedded(
     (router, embedded)
 }
 
-async fn answer(gateway: &Arc<Gateway>, mut request: Request) -> Response {
+/// Chooses the handler at once, so that the future holds no copy of the request.
+fn answer(gateway: &Arc<Gateway>, mut request: Request) -> impl Future<Output = Response> {
     add_http1_headers(&mut request);
     let allowed_origins = &gateway.config.allowed_origins;
     let origin = request.headers().get(ORIGIN).cloned();
@@ -100,27 +143,32 @@ async fn answer(gateway: &Arc<Gateway>, mut request: Request) -> Response {
     let is_preflight = request.method() == Method::OPTIONS;
     let client = request.extensions().get().filter(|_| !is_preflight);
     let over_limit = client.and_then(|client: &Client| client.take_request().err());
-    let mut response = if is_preflight {
-        cors::preflight(request.headers())
+    let at_once = |result| -> Handled<'_> { Box::pin(std::future::ready(result)) };
+    let handled = if is_preflight {
+        at_once(Ok(cors::preflight(request.headers())))
     } else if cors::is_foreign(&request, allowed_origins) {
         let message = "`http.allowed-origins` does not list the origin of this page";
-        HttpError::new(group::AUTH, code::FORBIDDEN, message.to_owned()).into_response()
+        at_once(Err(HttpError::new(
+            group::AUTH,
+            code::FORBIDDEN,
+            message.to_owned(),
+        )))
     } else if socket::is_upgrade(&request) {
-        socket::accept(gateway, request, over_limit).unwrap_or_else(HttpError::into_response)
+        at_once(socket::accept(gateway, request, over_limit))
     } else if let Some(over) = over_limit {
-        gateway.over_limit(&over).into_response()
+        at_once(Err(gateway.over_limit(&over)))
     } else {
-        match dispatch(gateway, request) {
-            Ok(handled) => handled.await.unwrap_or_else(HttpError::into_response),
-            Err(error) => error.into_response(),
-        }
+        dispatch(gateway, request).unwrap_or_else(|error| at_once(Err(error)))
     };
-    cors::complete(&mut response, origin, allowed_origins);
-    if let Some(ray) = ray {
-        response.headers_mut().insert(RAY_ID, ray);
-    }
-    gateway.metrics.answered(response.status());
-    response
+    handled.map(move |handled| {
+        let mut response = handled.unwrap_or_else(HttpError::into_response);
+        cors::complete(&mut response, origin, allowed_origins);
+        if let Some(ray) = ray {
+            response.headers_mut().insert(RAY_ID, ray);
+        }
+        gateway.metrics.answered(response.status());
+        response
+    })
 }
 
 /// The response of a handler. Each is boxed: otherwise the future of every request would be as large as that of the largest one.

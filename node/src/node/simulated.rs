@@ -45,10 +45,10 @@ impl Node {
     pub fn dial(&self) -> tokio::io::DuplexStream {
         let (client, server) = tokio::io::duplex(PIPE_BYTES);
         let config = clinch_gateway::GatewayConfig::default();
-        let router = clinch_gateway::router(self.parts.backend.clone(), config.clone());
+        let routes = clinch_gateway::Routes::new(self.parts.backend.clone(), config.clone());
         let (stop, tracker) = (self.door.stop().clone(), self.door.tracker().clone());
         self.door.spawn(async move {
-            clinch_gateway::serve_one(server, router, &config, stop, tracker).await;
+            clinch_gateway::serve_one(server, routes, &config, stop, tracker).await;
         });
         client
     }

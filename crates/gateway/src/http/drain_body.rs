@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use axum::BoxError;
 use axum::body::{Body, HttpBody};
 use axum::extract::Request;
 use bytes::Bytes;
@@ -23,46 +24,60 @@ const DRAIN_MAX: usize = 32 << 20;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Wraps the body of a request, if it has one. The unread part is read by a task on `tracker`.
-pub(crate) fn drained(request: Request, tracker: &TaskTracker) -> Request {
+pub(crate) fn drained<B: RequestBody>(request: Request<B>, tracker: &TaskTracker) -> Request {
     // A client that sends `Expect` waits for `100 Continue`, and sends nothing without it.
     if request.headers().contains_key(EXPECT) || request.body().is_end_stream() {
-        return request;
+        return request.map(Body::new);
     }
     let tracker = tracker.clone();
-    request.map(|body| Body::new(Drained { body, tracker }))
+    request.map(|body| {
+        Body::new(Drained {
+            body: Some(body),
+            tracker,
+        })
+    })
 }
 
-struct Drained {
-    body: Body,
+/// The body of a request, as hyper or axum provides it.
+pub(crate) trait RequestBody:
+    HttpBody<Data = Bytes, Error: Into<BoxError> + Send> + Send + Unpin + 'static
+{
+}
+
+impl<B: HttpBody<Data = Bytes, Error: Into<BoxError> + Send> + Send + Unpin + 'static> RequestBody for B {}
+
+struct Drained<B: RequestBody> {
+    /// `None` only while this is dropped.
+    body: Option<B>,
     tracker: TaskTracker,
 }
 
-impl HttpBody for Drained {
+impl<B: RequestBody> HttpBody for Drained<B> {
     type Data = Bytes;
-    type Error = axum::Error;
+    type Error = B::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let body = self.body.as_mut();
+        body.map_or(Poll::Ready(None), |body| Pin::new(body).poll_frame(cx))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.body.as_ref().is_none_or(B::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        self.body.as_ref().map(B::size_hint).unwrap_or_default()
     }
 }
 
-impl Drop for Drained {
+impl<B: RequestBody> Drop for Drained<B> {
     fn drop(&mut self) {
-        if self.body.is_end_stream() {
+        let Some(mut rest) = self.body.take_if(|body| !body.is_end_stream()) else {
             return;
-        }
-        let mut rest = std::mem::take(&mut self.body);
+        };
         self.tracker.spawn(async move {
             let read = async {
                 let mut left = DRAIN_MAX;

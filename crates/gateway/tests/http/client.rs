@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_gateway::{GatewayConfig, Tls, router, serve};
+use clinch_gateway::{GatewayConfig, Routes, Tls, serve};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -35,10 +35,10 @@ impl Server {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let (stop, tracker) = (CancellationToken::new(), TaskTracker::new());
-        let router = router(memory.clone(), config.clone());
+        let routes = Routes::new(memory.clone(), config.clone());
         tracker.spawn(serve(
             vec![listener],
-            router,
+            routes,
             config.clone(),
             Tls::load(&config).expect("the test's certificate is sound"),
             stop.clone(),

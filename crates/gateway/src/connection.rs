@@ -1,0 +1,227 @@
+//! One connection: speaks HTTP/1.1 or HTTP/2 (with prior knowledge) on it, and drains it when the gateway stops.
+//!
+//! Invariant: a client keeps its connection only while it makes progress. A connection is closed when its first request
+//! does not come in time, when its headers are too slow or too long, when its client does not read, or when it is over
+//! a limit.
+//! Not here: accepting connections (`server`), what is answered (`router`), the TLS handshake (`http::tls`).
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::Response;
+use clinch_types::CallError;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use http::header::{CONNECTION, HeaderValue};
+use http::{StatusCode, Version};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use hyper_util::server::conn::auto::Builder;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::http::drain_body;
+use crate::http::error::HttpError;
+use crate::http::tls::{Accepted, Tls};
+use crate::http::write_timeout::WriteTimeout;
+use crate::limits::backlog::Backlog;
+use crate::limits::connection_limit::{ConnectionSlot, Requests};
+use crate::router::Routes;
+use crate::state::ConnectionContext;
+
+/// How long an HTTP/1 connection stays open when the gateway stops, with `connection: close` in every response. Without
+/// this time a client could send its next request while the connection is closed, and would not know whether the
+/// request was executed.
+const LINGER: Duration = Duration::from_millis(500);
+
+/// Runs the tasks of hyper (HTTP/2 streams) on the tracker, so that a stop waits for them.
+#[derive(Clone)]
+pub(crate) struct Tracked(pub(crate) TaskTracker);
+
+impl<F> hyper::rt::Executor<F> for Tracked
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    fn execute(&self, task: F) {
+        self.0.spawn(task);
+    }
+}
+
+/// A connection that is admitted.
+pub(crate) struct Connection {
+    pub(crate) builder: Builder<Tracked>,
+    pub(crate) routes: Routes,
+    pub(crate) tls: Option<Tls>,
+    pub(crate) context: ConnectionContext,
+    pub(crate) slot: ConnectionSlot,
+    pub(crate) first_request_timeout: Duration,
+}
+
+/// What the requests of a connection share.
+struct Shared {
+    routes: Routes,
+    context: ConnectionContext,
+    backlog: Backlog,
+    requests: Requests,
+    /// Fires when the gateway stops. With its own token, a connection shares no lock with the others.
+    stop: CancellationToken,
+    /// Whether the task of the connection has seen `stop`.
+    is_stopping: AtomicBool,
+    has_requests: AtomicBool,
+    /// Whether the last request came over HTTP/2.
+    is_h2: AtomicBool,
+}
+
+/// Why a connection ends although its client has not closed it.
+enum End {
+    /// It is over a limit, or its first request has not come.
+    Close,
+    /// The gateway stops.
+    Drain,
+}
+
+impl Connection {
+    /// Does the TLS handshake if there is to be one, and serves the connection.
+    pub(crate) async fn accept(self, stream: TcpStream) {
+        let Some(tls) = self.tls.clone() else {
+            return self.run(stream).await;
+        };
+        let accepted = tokio::select! {
+            accepted = tokio::time::timeout(self.first_request_timeout, tls.accept(stream)) => accepted,
+            () = self.slot.evicted().cancelled() => return,
+            () = self.context.stop.cancelled() => return,
+        };
+        match accepted {
+            Ok(Ok(Accepted::Plain(stream))) => self.run(stream).await,
+            Ok(Ok(Accepted::Tls(stream))) => self.run(stream).await,
+            Ok(Err(error)) => tracing::debug!(%error, "the TLS handshake failed"),
+            Err(_) => {}
+        }
+    }
+
+    /// Serves the connection until it ends.
+    pub(crate) async fn run(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
+        let shared = Arc::new(Shared {
+            routes: self.routes,
+            backlog: self.context.backlogs.enter(),
+            requests: self.slot.requests(),
+            stop: self.context.stop.child_token(),
+            context: self.context,
+            is_stopping: AtomicBool::new(false),
+            has_requests: AtomicBool::new(false),
+            is_h2: AtomicBool::new(false),
+        });
+        let served = shared.clone();
+        let service = hyper::service::service_fn(move |request| served.clone().answer(request));
+        let connection = self
+            .builder
+            .serve_connection_with_upgrades(TokioIo::new(WriteTimeout::new(stream)), service);
+        tokio::pin!(connection);
+        // A set polls its future only when that is woken. Otherwise each request would poll its three tokens and its timer.
+        let mut ends = FuturesUnordered::from_iter([shared.end(&self.slot, self.first_request_timeout)]);
+        tokio::select! {
+            biased;
+            end = ends.next() => if !matches!(end, Some(End::Drain)) {
+                return;
+            },
+            ended = connection.as_mut() => return log_end(ended),
+        }
+        shared.is_stopping.store(true, Ordering::Relaxed);
+        if shared.has_requests.load(Ordering::Relaxed)
+            && !shared.is_h2.load(Ordering::Relaxed)
+            && let Ok(ended) = tokio::time::timeout(LINGER, connection.as_mut()).await
+        {
+            return log_end(ended);
+        }
+        connection.as_mut().graceful_shutdown();
+        match tokio::time::timeout(shared.context.drain, connection).await {
+            Ok(ended) => log_end(ended),
+            Err(_) => tracing::info!("connection cut: its requests did not end within http.drain-timeout-ms"),
+        }
+    }
+}
+
+impl Shared {
+    /// Waits until the connection has to end.
+    async fn end(&self, slot: &ConnectionSlot, first_request_timeout: Duration) -> End {
+        // hyper has no timeout for the detection of the version, nor for the HTTP/2 handshake. This is one for both.
+        let is_silent = async {
+            tokio::time::sleep(first_request_timeout).await;
+            !self.has_requests.load(Ordering::Relaxed)
+        };
+        tokio::select! {
+            () = self.backlog.full().cancelled() => End::Close,
+            () = slot.evicted().cancelled() => End::Close,
+            true = is_silent => End::Close,
+            () = self.stop.cancelled() => End::Drain,
+        }
+    }
+
+    fn answer(
+        self: Arc<Self>,
+        mut request: Request<Incoming>,
+    ) -> impl Future<Output = Result<Response, Infallible>> {
+        let is_h2 = request.version() == Version::HTTP_2;
+        self.has_requests.store(true, Ordering::Relaxed);
+        self.is_h2.store(is_h2, Ordering::Relaxed);
+        if ConnectionContext::is_needed_by(&request) {
+            request.extensions_mut().insert(self.context.clone());
+            request.extensions_mut().insert(self.requests.clone());
+        }
+        if self.context.client.is_limited() {
+            request.extensions_mut().insert(self.context.client.clone());
+        }
+        let request = drain_body::drained(request, &self.context.tracker);
+        let pending = self.requests.begin();
+        async move {
+            let mut response = pin!(self.routes.answer(request));
+            // Over HTTP/1 this runs in the task of the connection, which polls it after the stop. So it needs no wake-up of its own.
+            let is_stopping = || self.is_stopping.load(Ordering::Relaxed);
+            let answered = poll_fn(|cx| match response.as_mut().poll(cx) {
+                Poll::Pending if is_h2 || is_stopping() => Poll::Ready(None),
+                polled => polled.map(Some),
+            });
+            let response = match answered.await {
+                Some(response) => response,
+                None => tokio::select! {
+                    biased;
+                    response = response => response,
+                    () = Box::pin(last_chance(&self.stop, self.context.drain)) => cut_short(),
+                },
+            };
+            let mut response = self.backlog.count(response, pending);
+            if !is_h2 && is_stopping() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(CONNECTION, close);
+            }
+            Ok(response)
+        }
+    }
+}
+
+/// Waits until the gateway is about to cut its connections. A request that is still pending then has to be answered.
+async fn last_chance(stop: &CancellationToken, drain_timeout: Duration) {
+    stop.cancelled().await;
+    tokio::time::sleep(drain_timeout * 9 / 10).await;
+}
+
+/// The response to a request that is pending when the gateway ends. It may have been executed.
+fn cut_short() -> Response {
+    let reason = "this node is stopping, and the call has not ended in time".into();
+    HttpError::from(CallError::Perhaps { reason }).into_response()
+}
+
+/// Logs why a connection failed, at debug level only: clients disconnect at any time.
+fn log_end(ended: Result<(), Box<dyn std::error::Error + Send + Sync>>) {
+    if let Err(error) = ended {
+        tracing::debug!(%error, "connection ended");
+    }
+}
