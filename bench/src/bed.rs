@@ -207,7 +207,7 @@ impl Bed {
                 continue;
             };
             if let Ok(body) = http.get("/metrics").await {
-                texts.insert(node, String::from_utf8_lossy(&body).into_owned());
+                texts.insert(node, String::from_utf8_lossy(body).into_owned());
             }
         }
         texts

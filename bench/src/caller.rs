@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use clinch::Cluster;
-use http::{Method, StatusCode, Uri};
-use rand::rngs::StdRng;
+use http::{StatusCode, Uri};
+use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +40,7 @@ pub(crate) enum Via {
 }
 
 /// Chooses the actor of the next operation at random, with equal probability.
-fn draw<'a, T>(rng: &mut StdRng, all: &'a [T]) -> &'a T {
+fn draw<'a, T>(rng: &mut SmallRng, all: &'a [T]) -> &'a T {
     &all[rng.random_range(0..all.len())]
 }
 
@@ -49,7 +48,7 @@ fn draw<'a, T>(rng: &mut StdRng, all: &'a [T]) -> &'a T {
 pub(crate) struct QuicCaller {
     op: Op,
     actors: Arc<[BenchCounterHandle]>,
-    rng: StdRng,
+    rng: SmallRng,
 }
 
 impl QuicCaller {
@@ -58,7 +57,7 @@ impl QuicCaller {
         let one = |n| Self {
             op,
             actors: actors.clone(),
-            rng: StdRng::seed_from_u64(n as u64),
+            rng: SmallRng::seed_from_u64(n as u64),
         };
         (0..count).map(one).collect()
     }
@@ -88,9 +87,9 @@ pub(crate) fn handles<'a>(
 /// Calls actors through a gateway.
 pub(crate) struct HttpCaller {
     actors: Arc<[Uri]>,
-    body: Bytes,
+    body: &'static [u8],
     http: Http,
-    rng: StdRng,
+    rng: SmallRng,
 }
 
 impl HttpCaller {
@@ -104,24 +103,23 @@ impl HttpCaller {
             actors,
             body: body(op),
             http,
-            rng: StdRng::seed_from_u64(number as u64),
+            rng: SmallRng::seed_from_u64(number as u64),
         })
     }
 }
 
 impl Caller for HttpCaller {
     async fn call(&mut self) -> Result<i64, Failure> {
-        let uri = draw(&mut self.rng, &self.actors).clone();
-        post(&mut self.http, uri, self.body.clone()).await
+        post(&mut self.http, draw(&mut self.rng, &self.actors), self.body).await
     }
 }
 
 /// The body of an action.
-pub(crate) fn body(op: Op) -> Bytes {
-    Bytes::from_static(match op {
+pub(crate) fn body(op: Op) -> &'static [u8] {
+    match op {
         Op::Increment => br#"{"args":[1]}"#,
         Op::Get => br#"{"args":[]}"#,
-    })
+    }
 }
 
 /// The address of an action of the counter with this key.
@@ -149,9 +147,9 @@ pub(crate) fn uris<'a>(op: Op, keys: impl IntoIterator<Item = &'a String>) -> an
 ///
 /// # Errors
 /// The error of the gateway.
-pub(crate) async fn post(http: &mut Http, uri: Uri, body: Bytes) -> Result<i64, Failure> {
-    let (status, answer) = http.send(Method::POST, uri, body).await?;
-    output(status, &answer)
+pub(crate) async fn post(http: &mut Http, uri: &Uri, body: &[u8]) -> Result<i64, Failure> {
+    let (status, answer) = http.send("POST", uri, body).await?;
+    output(status, answer)
 }
 
 fn output(status: StatusCode, answer: &[u8]) -> Result<i64, Failure> {
@@ -241,7 +239,7 @@ impl Caller for HttpCreator {
     async fn call(&mut self) -> Result<i64, Failure> {
         let op = Op::Increment;
         let uri = uri(&self.keys.next(), op).map_err(|e| Failure::refused("bench.key", e.to_string()))?;
-        first(post(&mut self.http, uri, body(op)).await?)
+        first(post(&mut self.http, &uri, body(op)).await?)
     }
 }
 

@@ -100,7 +100,7 @@ pub(crate) async fn run(asked: Endpoint) -> anyhow::Result<bool> {
         let first = &asked.url[0];
         let mut http = Http::new(first, PREPARE_MAX)?;
         for key in &keys {
-            let made = post(&mut http, uri(key, Op::Get)?, body(Op::Get)).await;
+            let made = post(&mut http, &uri(key, Op::Get)?, body(Op::Get)).await;
             made.map_err(|no| anyhow!("counter {key} at {first}: {}: {}", no.kind, no.text))?;
         }
         let addresses = uris(Op::Increment, &keys)?;

@@ -1,29 +1,35 @@
 //! A minimal HTTP/1.1 client with one keep-alive connection and without retries.
 //!
-//! Not here: the content of the requests (`caller`, `bed`).
+//! It shares the processors with the measured nodes, so it does as little as it can: one write and one read for most requests.
+//! Not here: the content of the requests (`caller`, `bed`), the format of responses (`response`).
 
+use std::io;
+use std::pin::Pin;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
-use http::{HeaderValue, Method, Request, StatusCode, Uri};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
+use http::{HeaderValue, StatusCode, Uri};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep};
 
+use crate::response::{self, Response};
 use crate::tally::Failure;
 
 /// Maximum size of a response, in bytes.
 const ANSWER_MAX: usize = 16 << 20;
+/// Least room for one read, in bytes.
+const READ_MIN: usize = 256;
 
 /// One connection to a gateway. After it is lost, the next request opens it again.
 pub(crate) struct Http {
     /// `host:port`.
     address: String,
-    host: HeaderValue,
     timeout: Duration,
-    connection: Option<SendRequest<Full<Bytes>>>,
+    /// One timer for all requests: to move it costs less than a new one.
+    timer: Pin<Box<Sleep>>,
+    connection: Option<TcpStream>,
+    /// The request, and then its response.
+    buffer: Vec<u8>,
 }
 
 impl Http {
@@ -37,12 +43,13 @@ impl Http {
             .unwrap_or(base)
             .trim_end_matches('/')
             .to_owned();
-        let host = HeaderValue::from_str(&address)?;
+        HeaderValue::from_str(&address)?;
         Ok(Self {
             address,
-            host,
             timeout,
+            timer: Box::pin(tokio::time::sleep(timeout)),
             connection: None,
+            buffer: Vec::new(),
         })
     }
 
@@ -52,75 +59,86 @@ impl Http {
     /// `http.connect` when nothing was sent; `http.lost` and `http.timeout` when the request may have taken effect.
     pub(crate) async fn send(
         &mut self,
-        method: Method,
-        uri: Uri,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), Failure> {
-        let timeout = self.timeout;
-        let answer = tokio::time::timeout(timeout, self.exchange(method, uri, body)).await;
-        let answer = answer.unwrap_or_else(|_| {
-            Err(Failure::perhaps(
-                "http.timeout",
-                format!("no answer within {} ms", timeout.as_millis()),
-            ))
-        });
-        if answer.is_err() {
-            // Close the connection: a late response would be taken for that of the next request.
-            self.connection = None;
-        }
-        answer
+        method: &str,
+        uri: &Uri,
+        body: &[u8],
+    ) -> Result<(StatusCode, &[u8]), Failure> {
+        self.write_request(method, uri, body);
+        self.timer.as_mut().reset(Instant::now() + self.timeout);
+        // After a failure the connection is closed: a late response would be taken for that of the next request.
+        let open = self.connection.take().filter(is_idle);
+        let exchange = async {
+            let mut stream = match open {
+                Some(stream) => stream,
+                None => Box::pin(connect(&self.address)).await?,
+            };
+            let response = exchange(&mut stream, &mut self.buffer).await;
+            let response = response.map_err(|e| Failure::perhaps("http.lost", e.to_string()))?;
+            Ok::<_, Failure>((stream, response))
+        };
+        let (stream, response) = tokio::select! {
+            biased;
+            answered = exchange => answered?,
+            () = &mut self.timer => {
+                let text = format!("no answer within {} ms", self.timeout.as_millis());
+                return Err(Failure::perhaps("http.timeout", text));
+            }
+        };
+        self.connection = response.keeps_alive.then_some(stream);
+        Ok((response.status, &self.buffer[response.body]))
     }
 
     /// Sends a `GET` request like [`Http::send`], and returns the body.
     ///
     /// # Errors
     /// As [`Http::send`], and `http.status` for every status except 200.
-    pub(crate) async fn get(&mut self, path: &'static str) -> Result<Bytes, Failure> {
-        let (status, body) = self
-            .send(Method::GET, Uri::from_static(path), Bytes::new())
-            .await?;
-        match status {
-            StatusCode::OK => Ok(body),
-            other => Err(Failure::refused("http.status", format!("{path} answers {other}"))),
+    pub(crate) async fn get(&mut self, path: &'static str) -> Result<&[u8], Failure> {
+        match self.send("GET", &Uri::from_static(path), &[]).await? {
+            (StatusCode::OK, body) => Ok(body),
+            (other, _) => Err(Failure::refused("http.status", format!("{path} answers {other}"))),
         }
     }
 
-    async fn exchange(
-        &mut self,
-        method: Method,
-        uri: Uri,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), Failure> {
-        let connection = match &mut self.connection {
-            Some(connection) => connection,
-            none => none.insert(connect(&self.address).await?),
-        };
-        let refused = |what: &dyn std::fmt::Display| Failure::refused("http.connect", what.to_string());
-        connection.ready().await.map_err(|e| refused(&e))?;
-        let mut request = Request::new(Full::new(body));
-        *request.method_mut() = method;
-        *request.uri_mut() = uri;
-        request.headers_mut().insert(HOST, self.host.clone());
-        request
-            .headers_mut()
-            .insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let lost = |what: &dyn std::fmt::Display| Failure::perhaps("http.lost", what.to_string());
-        let response = connection.send_request(request).await.map_err(|e| lost(&e))?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), ANSWER_MAX)
-            .collect()
-            .await
-            .map_err(|e| lost(&e))?;
-        Ok((status, body.to_bytes()))
+    fn write_request(&mut self, method: &str, uri: &Uri, body: &[u8]) {
+        use std::io::Write;
+        let path = uri.path_and_query().map_or("/", |path| path.as_str());
+        let rest = "\r\ncontent-type: application/json\r\ncontent-length: ";
+        self.buffer.clear();
+        for part in [method, " ", path, " HTTP/1.1\r\nhost: ", &self.address, rest] {
+            self.buffer.extend_from_slice(part.as_bytes());
+        }
+        // Writing into a vector does not fail.
+        let _ = Write::write_fmt(&mut self.buffer, format_args!("{}\r\n\r\n", body.len()));
+        self.buffer.extend_from_slice(body);
     }
 }
 
-async fn connect(address: &str) -> Result<SendRequest<Full<Bytes>>, Failure> {
-    let refused = |e: &dyn std::fmt::Display| Failure::refused("http.connect", format!("{address}: {e}"));
-    let stream = TcpStream::connect(address).await.map_err(|e| refused(&e))?;
-    stream.set_nodelay(true).map_err(|e| refused(&e))?;
-    let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|e| refused(&e))?;
-    // The task ends with the connection. Its error also appears in the request that uses the connection.
-    tokio::spawn(connection);
-    Ok(sender)
+/// Whether the server has neither closed the connection nor sent anything since its last response.
+fn is_idle(stream: &TcpStream) -> bool {
+    stream
+        .try_read(&mut [0])
+        .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+}
+
+/// Sends the request in `buffer`, and replaces it by the response.
+async fn exchange(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Response> {
+    stream.write_all(buffer).await?;
+    buffer.clear();
+    while buffer.len() <= ANSWER_MAX {
+        buffer.reserve(READ_MIN);
+        let is_closed = stream.read_buf(buffer).await? == 0;
+        if let Some(response) = response::parse(buffer, is_closed).map_err(io::Error::other)? {
+            return Ok(response);
+        }
+    }
+    Err(io::Error::other(format!(
+        "the response has more than {ANSWER_MAX} bytes"
+    )))
+}
+
+async fn connect(address: &str) -> Result<TcpStream, Failure> {
+    let refused = |e: io::Error| Failure::refused("http.connect", format!("{address}: {e}"));
+    let stream = TcpStream::connect(address).await.map_err(refused)?;
+    stream.set_nodelay(true).map_err(refused)?;
+    Ok(stream)
 }

@@ -16,6 +16,7 @@ mod load;
 mod measure;
 mod options;
 mod report;
+mod response;
 mod scrape;
 mod serve;
 mod tally;
@@ -35,7 +36,7 @@ use crate::workloads::{cold, failover, fanout, increments, joining, memory, read
 /// The same allocator as in the `clinch` program, whose nodes are measured.
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: clinch::Allocator = clinch::Allocator;
 
 #[tokio::main]
 async fn main() -> ExitCode {

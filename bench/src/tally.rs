@@ -13,6 +13,8 @@ use tokio::time::Instant;
 const UNIT_NANOS: u128 = 100;
 /// Maximum latency in the histogram: two minutes, more than every timeout here.
 const UNITS_MAX: u64 = 120 * 10_000_000;
+/// Number of latencies that are added to the histogram together.
+const RECENT_MAX: usize = 1024;
 
 /// The error of an operation.
 #[derive(Debug, Clone)]
@@ -68,6 +70,8 @@ pub(crate) struct ErrorCount {
 /// The counters of one caller, or the sum of many.
 pub(crate) struct Tally {
     latencies: Histogram<u32>,
+    /// Latencies that are not in the histogram yet. With a histogram for each caller, every single one would miss the processor's cache.
+    recent: Vec<u32>,
     errors: BTreeMap<String, ErrorCount>,
     /// Acknowledged operations, including the warm-up.
     pub(crate) acknowledged: u64,
@@ -81,6 +85,7 @@ impl Default for Tally {
         let latencies = Histogram::new_with_bounds(1, UNITS_MAX, 3).expect("the bounds are valid constants");
         Self {
             latencies,
+            recent: Vec::new(),
             errors: BTreeMap::new(),
             acknowledged: 0,
             unknown: 0,
@@ -103,8 +108,12 @@ impl Tally {
         self.last = self.last.max(Some(ended));
         match result {
             Ok(_) => {
-                let units = u64::try_from(latency.as_nanos() / UNIT_NANOS).unwrap_or(UNITS_MAX);
-                self.latencies.saturating_record(units.max(1));
+                let units = u32::try_from(latency.as_nanos() / UNIT_NANOS).unwrap_or(u32::MAX);
+                self.recent.push(units.max(1));
+                if self.recent.len() >= RECENT_MAX {
+                    record(&mut self.latencies, &self.recent);
+                    self.recent.clear();
+                }
             }
             Err(failure) => self.error(failure),
         }
@@ -124,6 +133,7 @@ impl Tally {
         self.latencies
             .add(&other.latencies)
             .expect("both have the same bounds");
+        record(&mut self.latencies, &other.recent);
         for (kind, error) in other.errors {
             let mine = self.errors.entry(kind).or_insert(ErrorCount {
                 count: 0,
@@ -138,7 +148,7 @@ impl Tally {
 
     /// Number of successful operations in the window.
     pub(crate) fn ops(&self) -> u64 {
-        self.latencies.len()
+        self.latencies.len() + self.recent.len() as u64
     }
 
     /// Number of failed operations in the window.
@@ -158,16 +168,24 @@ impl Tally {
 
     /// A summary of the latencies; `None` if no operation succeeded.
     pub(crate) fn latency(&self) -> Option<Latency> {
+        let mut latencies = self.latencies.clone();
+        record(&mut latencies, &self.recent);
         let us = |units: f64| units * UNIT_NANOS as f64 / 1000.0;
-        let at = |quantile: f64| us(self.latencies.value_at_quantile(quantile) as f64);
-        (!self.latencies.is_empty()).then(|| Latency {
+        let at = |quantile: f64| us(latencies.value_at_quantile(quantile) as f64);
+        (!latencies.is_empty()).then(|| Latency {
             p50_us: at(0.5),
             p90_us: at(0.9),
             p99_us: at(0.99),
             p999_us: at(0.999),
-            max_us: us(self.latencies.max() as f64),
-            mean_us: us(self.latencies.mean()),
+            max_us: us(latencies.max() as f64),
+            mean_us: us(latencies.mean()),
         })
+    }
+}
+
+fn record(histogram: &mut Histogram<u32>, latencies: &[u32]) {
+    for units in latencies {
+        histogram.saturating_record(u64::from(*units));
     }
 }
 

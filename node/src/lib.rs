@@ -29,6 +29,8 @@
 //! (`clinch-storage`) and on the wire (`clinch-transport`), the HTTP gateway (`clinch-gateway`).
 
 mod addresses;
+#[cfg(feature = "mimalloc")]
+mod allocator;
 mod auth;
 mod backend;
 mod builder;
@@ -73,6 +75,8 @@ mod sizes;
 mod splitting;
 mod tuning;
 
+#[cfg(feature = "mimalloc")]
+pub use allocator::Allocator;
 pub use builder::{NodeBuilder, RunNode};
 pub use clinch_actor::{
     Actor, ActorKey, ActorOptions, Any, Body, BodySender, Call, Conn, ConnId, ConnKind, ConnStatus,

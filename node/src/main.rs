@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: clinch::Allocator = clinch::Allocator;
 
 fn main() -> ExitCode {
     clinch::cli::main()

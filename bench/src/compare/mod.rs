@@ -62,7 +62,7 @@ pub(crate) struct Compare {
     /// How often everything is measured; the table has the medians
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=ROUNDS_MAX))]
     rounds: u32,
-    /// Number of actors, or keys of etcd; Rivet gets at most 1,000, because it takes long to create them
+    /// Number of actors, or keys of etcd; Rivet gets at most 100, because more of them overload a small machine
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     actors: u32,
     /// Measure reads of Clinch, too

@@ -14,8 +14,8 @@ use super::results::{Sample, thousands};
 use crate::caller::{Op, body, post, uri};
 use crate::http::Http;
 
-/// Maximum number of actors: each takes some milliseconds to create.
-const ACTORS_MAX: u32 = 1000;
+/// Maximum number of actors. With 1,000, the engine uses two cores without load, and preparing a run takes minutes.
+const ACTORS_MAX: u32 = 100;
 /// Timeout of the first call, which starts an actor.
 const FIRST_MAX: Duration = Duration::from_secs(10);
 /// When the state reaches the engine's disk, by argument of `counter.mjs`.
@@ -118,11 +118,12 @@ impl Rivet {
                 let Ok(mut http) = Http::new(&url, FIRST_MAX) else {
                     return false;
                 };
-                post(&mut http, first.clone(), body(Op::Get)).await.is_ok()
+                post(&mut http, &first, body(Op::Get)).await.is_ok()
             };
             answers("Rivet", &log, counts).await?;
             let actors = asked.actors.min(ACTORS_MAX);
             for callers in &asked.callers {
+                eprintln!("Rivet, {mode}, {callers} callers");
                 let mut command = this_program()?;
                 command.args(["endpoint", "--url", &url, "--callers", &callers.to_string()]);
                 command.args(["--seconds", &asked.seconds.as_secs_f64().to_string()]);
