@@ -84,7 +84,7 @@ pub struct OutgoingCall {
 
 impl OutgoingCall {
     /// A call with every option at its default.
-    pub(crate) fn new(target: Target, op: CallOp) -> Self {
+    pub fn new(target: Target, op: CallOp) -> Self {
         Self {
             target,
             op,

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::{
-    ActorId, CallOp, CallReply, ConnId, ConnItem, ConnKind, ConnReply, Consistency, Door, Epoch, Polled,
-    Reaction, Target, codec, group, planted,
+    ActorId, CallOp, CallReply, ConnId, ConnItem, ConnKind, ConnReply, Door, Epoch, Polled, Reaction, Target,
+    codec, group, planted,
 };
 use futures_util::stream::{Stream, StreamExt};
 use parking_lot::Mutex;
@@ -282,16 +282,8 @@ impl Shared {
         timeout: Option<Duration>,
     ) -> BoxFuture<'static, Result<CallReply, Error>> {
         self.caller.call(OutgoingCall {
-            target: Target::Id(self.actor),
-            op,
             timeout,
-            idempotency_key: None,
-            consistency: Consistency::default(),
-            if_active: false,
-            chain: Vec::new(),
-            params: None,
-            request: None,
-            door: None,
+            ..OutgoingCall::new(Target::Id(self.actor), op)
         })
     }
 

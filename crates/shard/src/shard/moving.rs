@@ -11,7 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use clinch_actor::{Error, OutgoingCall};
-use clinch_types::{ActorError, ActorId, CallError, CallOp, CallReply, Consistency, RegionId, Target, codec};
+use clinch_types::{ActorError, ActorId, CallError, CallOp, CallReply, RegionId, Target, codec};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -315,16 +315,8 @@ impl Shard {
         make: impl FnOnce(Result<CallReply, Error>) -> Reported + Send + 'static,
     ) {
         let sent = self.context.caller.call(OutgoingCall {
-            target,
-            op,
             timeout: Some(SEND_MAX),
-            idempotency_key: None,
-            consistency: Consistency::default(),
-            if_active: false,
-            chain: Vec::new(),
-            params: None,
-            request: None,
-            door: None,
+            ..OutgoingCall::new(target, op)
         });
         let (ended, ownership) = (self.context.ended.clone(), self.ownership);
         self.context.tasks.spawn_until_stop(async move {
