@@ -124,12 +124,7 @@ impl Shard {
                 key,
                 create,
             } => {
-                let hash = found.key.unwrap_or_else(|| KeyHash::of(&namespace, &name, &key));
-                debug_assert_eq!(
-                    hash,
-                    KeyHash::of(&namespace, &name, &key),
-                    "the hash of another call"
-                );
+                let hash = found.hash_of(&namespace, &name, &key);
                 if let Some(id) = self.find(hash, if_active)? {
                     if matches!(op, CallOp::Create) {
                         self.refuse_duplicate(id, &key, open);

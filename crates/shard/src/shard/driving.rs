@@ -8,7 +8,7 @@
 use std::fmt;
 
 use clinch_storage::Batch;
-use clinch_types::{ActorId, CallError, CallRequest, Epoch, Target};
+use clinch_types::{ActorId, CallError, CallRequest, Epoch, Key, Target};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -29,9 +29,21 @@ pub struct Held(Release);
 /// What [`Shard::prefetch`] has computed for the target of a call. The default is nothing.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Prefetched {
-    pub(super) key: Option<KeyHash>,
+    key: Option<KeyHash>,
     /// Only a hint: an earlier call may destroy the actor.
     id: Option<ActorId>,
+}
+
+impl Prefetched {
+    /// The hash of the key of the call.
+    pub(super) fn hash_of(&self, namespace: &str, name: &str, key: &Key) -> KeyHash {
+        let hash = || KeyHash::of(namespace, name, key);
+        debug_assert!(
+            self.key.is_none_or(|known| known == hash()),
+            "the hash of another call"
+        );
+        self.key.unwrap_or_else(hash)
+    }
 }
 
 /// The size of the batch being filled.
