@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use super::results::{Results, thousands};
 
-const WIDTH: f64 = 760.0;
+const WIDTH: f64 = 820.0;
 /// Where the bars begin.
-const LEFT: f64 = 390.0;
+const LEFT: f64 = 450.0;
 /// Room for the number behind the longest bar.
 const RIGHT: f64 = 80.0;
 const ROW: f64 = 24.0;
