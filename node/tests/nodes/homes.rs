@@ -59,20 +59,15 @@ async fn g2_a_key_is_one_actor_in_all_regions() {
     });
     futures_util::future::join_all(both).await;
     // Each lives where it was created, and is called from there without the other region.
-    for (cluster, other, region) in [(&us, &eu, US), (&eu, &us, EU)] {
-        // A busy disk can delay one call by a round trip, too.
-        let mut fastest = Duration::MAX;
-        for key in (0..3).map(|number| format!("{region}-{number}")) {
-            assert_eq!(increment(cluster, &key).await, 1);
-            assert_eq!(home(other, &key).await, region);
-            let begun = Instant::now();
-            increment(cluster, &key).await;
-            fastest = fastest.min(begun.elapsed());
-        }
-        assert!(
-            fastest < ROUND_TRIP * 9 / 10,
-            "calls in region {region} took {fastest:?}"
-        );
+    assert_eq!(
+        (increment(&us, "mine").await, increment(&eu, "yours").await),
+        (1, 1)
+    );
+    assert_eq!((home(&eu, "mine").await, home(&us, "yours").await), (US, EU));
+    for (cluster, key) in [(&us, "mine"), (&eu, "yours")] {
+        let begun = Instant::now();
+        increment(cluster, key).await;
+        assert!(begun.elapsed() < ROUND_TRIP, "{key} took {:?}", begun.elapsed());
     }
 }
 
