@@ -1,6 +1,6 @@
 //! The attempts of a call: straight to an owner that is known, or after a search for its shard and region.
 //!
-//! Invariant: a first attempt that fails continues in the retry loop, as if that had made it.
+//! Invariant: a first attempt that fails continues in the retry loop, under the same request id.
 //! Nearly all calls end with their first attempt. Everything else is boxed, so that their futures are small.
 //! Not here: the retry loop (`router`), the search in regions (`homes`).
 
@@ -35,8 +35,8 @@ impl Router {
         self.keep_fresh(now);
         request.homing = HomingSlot::default();
         let has_conn = request.door.as_ref().is_some_and(|door| door.conn.is_some());
-        let is_single = !has_conn && !matches!(request.op, CallOp::Poll { .. });
-        let Some((shard, node)) = self.known_way(request.target.slot()).filter(|_| is_single) else {
+        let may_be_direct = !has_conn && !matches!(request.op, CallOp::Poll { .. });
+        let Some((shard, node)) = self.known_way(request.target.slot()).filter(|_| may_be_direct) else {
             return Box::pin(self.search_and_send(request, (deadline, patience))).await;
         };
         let first = match self.local_at(node) {
@@ -64,7 +64,7 @@ impl Router {
         let Some((shard, node)) = self.known_way(call.slot()).filter(is_remote) else {
             return Box::pin(self.call(general(call))).await;
         };
-        let (now, limit) = (Instant::now(), timeout.unwrap_or(self.inner.config.call_timeout));
+        let (now, limit) = (Instant::now(), self.time_limit(timeout));
         self.keep_fresh(now);
         let (ticket, floor) = self.inner.session.open();
         let body = encode(&call.request(ticket.request(), floor));

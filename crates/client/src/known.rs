@@ -143,13 +143,8 @@ impl KnownOwners {
 
     /// The owner of the shard has answered.
     pub(crate) fn answered(&self, shard: ShardId, owner: NodeId) {
-        let now = self.now.load();
-        if now.owners.get(&shard) != Some(&owner) || now.unheard.contains_key(&shard) {
-            self.change(|new| {
-                new.owners.insert(shard, owner);
-                new.unheard.remove(&shard);
-            });
-        }
+        self.learn(shard, Some(owner));
+        self.heard(shard);
     }
 
     pub(crate) fn learn(&self, shard: ShardId, owner: Option<NodeId>) {

@@ -30,6 +30,9 @@ use crate::metric_names::CALL_RETRIES;
 use crate::request::{Prepared, To, encode};
 use crate::session::{Session, Ticket};
 
+/// Longer timeouts count as this one, so that a deadline cannot overflow.
+const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
 /// The shards of this process, when the router runs inside a node. Calls to them do not use the network.
 pub trait LocalShards: Send + Sync + 'static {
     /// This node's id.
@@ -271,9 +274,14 @@ impl Router {
             .await
     }
 
+    /// How long a call with this timeout may take.
+    pub(crate) fn time_limit(&self, timeout: Option<Duration>) -> Duration {
+        timeout.unwrap_or(self.inner.config.call_timeout).min(TIMEOUT_MAX)
+    }
+
     /// Gives a call its request id, and returns its deadline. The ticket must be held until the answer is there.
     pub(crate) fn begin(&self, call: &mut Prepared, now: Instant) -> (Instant, Option<Ticket<'_>>) {
-        let deadline = now + call.timeout.unwrap_or(self.inner.config.call_timeout);
+        let deadline = now + self.time_limit(call.timeout);
         let ticket = call.needs_id.then(|| {
             let (ticket, floor) = match self.is_far(&call.request.target) {
                 true => self.inner.far.open(),

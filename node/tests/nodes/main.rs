@@ -34,6 +34,7 @@ mod raw_http;
 mod regions;
 mod repeated;
 mod restored;
+mod retries;
 mod rules;
 mod schedules;
 mod shrinking;
