@@ -230,6 +230,18 @@ mod tests {
     }
 
     #[test]
+    fn each_latency_counts_once_whether_it_is_recent_or_in_the_histogram() {
+        let (mut tally, count) = (Tally::default(), 2 * RECENT_MAX as u64 + 7);
+        for us in 1..=count {
+            tally.sample(Ok(()), Duration::from_micros(us), Instant::now());
+        }
+        assert_eq!(tally.ops(), count);
+        let latency = tally.latency().unwrap();
+        assert!((latency.max_us - count as f64).abs() < 3.0, "{latency:?}");
+        assert!((latency.p50_us - count as f64 / 2.0).abs() < 2.0, "{latency:?}");
+    }
+
+    #[test]
     fn a_latency_beyond_the_range_is_kept_as_the_longest() {
         let mut tally = Tally::default();
         tally.sample(Ok(()), Duration::from_secs(100_000), Instant::now());

@@ -14,7 +14,7 @@ use super::results::{Sample, thousands};
 use crate::caller::{Op, body, post, uri};
 use crate::http::Http;
 
-/// Maximum number of actors. With 1,000, the engine uses two cores without load, and preparing a run takes minutes.
+/// Maximum number of actors. With 1,000, preparing one run takes minutes on two cores.
 const ACTORS_MAX: u32 = 100;
 /// Timeout of the first call, which starts an actor.
 const FIRST_MAX: Duration = Duration::from_secs(10);

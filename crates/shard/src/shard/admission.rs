@@ -308,7 +308,7 @@ impl Shard {
                 Some(index) => Work::Action {
                     open,
                     index,
-                    // The turn shares the arguments, which would cost another allocation.
+                    // The turn clones the arguments. Cloning `Bytes` allocates once, unless they are static.
                     args: if args == NO_ARGS {
                         Bytes::from_static(NO_ARGS)
                     } else {

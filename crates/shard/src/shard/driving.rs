@@ -101,7 +101,7 @@ impl Shard {
 
     /// Loads what calls to these targets will need into the caches of the processor. Adds one result for each target to `found`.
     ///
-    /// Among many actors, each call would wait for about ten reads of memory, one after the other. Here the reads of all calls overlap.
+    /// Among many actors, each call would wait for several reads of memory, one after the other. Here the reads of all calls overlap.
     pub fn prefetch<'a>(&self, targets: impl Iterator<Item = &'a Target>, found: &mut Vec<Prefetched>) {
         let first = found.len();
         found.extend(targets.map(|target| match target {

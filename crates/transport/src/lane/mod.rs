@@ -94,17 +94,17 @@ async fn gather(outbox: &Outbox) {
 
 /// Writes the frames of the outbox until it is closed. Calls `taken` with each batch before it is written.
 ///
-/// The first frame wakes this task before other tasks that are about to send. If `has_company`, they run first, for a larger batch.
+/// The first frame wakes this task before other tasks that are about to send. If `should_gather`, they run first, for a larger batch.
 /// Otherwise that would only wake another thread.
 async fn write_all(
     outbox: &Outbox,
     stream: &mut quinn::SendStream,
-    has_company: impl Fn() -> bool,
+    should_gather: impl Fn() -> bool,
     taken: impl Fn(&[Frame]),
 ) -> Result<(), quinn::WriteError> {
     let (mut frames, mut pieces, mut buffer) = (Vec::new(), Vec::<Bytes>::new(), BytesMut::new());
     while poll_fn(|cx| outbox.poll_any(cx)).await {
-        if has_company() {
+        if should_gather() {
             gather(outbox).await;
         }
         outbox.take(&mut frames, BATCH_BYTES);

@@ -97,7 +97,7 @@ impl ServeLane {
     pub(crate) async fn run_writer(&self, mut stream: quinn::SendStream) -> Result<(), quinn::WriteError> {
         // If the stream is already closed, the first write fails.
         let _ = stream.set_priority(self.class.priority());
-        // The task of a shard adds all its answers before the writer runs.
+        // Answers need no gathering: a shard adds those of a batch without a pause.
         write_all(&self.outbox, &mut stream, || false, |_| {}).await
     }
 

@@ -193,7 +193,7 @@ impl ShardTask {
         // The newest turn is first.
         let mut endings = Vec::with_capacity(TAKE_MAX);
         let (mut tick_at, mut cut_at) = (Instant::now(), None);
-        // Kept across the rounds of the loop: registering them costs more than a call.
+        // Kept across the rounds of the loop, so that they are not registered again in each one.
         let (mut stopped, mut alarm) = (pin!(stop.cancelled()), pin!(tokio::time::sleep_until(tick_at)));
         self.leadership().await;
         loop {
