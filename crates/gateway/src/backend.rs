@@ -292,6 +292,14 @@ pub trait Backend: Send + Sync + 'static {
     fn authorize(&self, token: Option<&str>, scope: Scope, namespace: Option<&str>)
     -> Result<(), ActorError>;
 
+    /// Checks whether this token may read the metrics.
+    ///
+    /// # Errors
+    /// As [`Backend::authorize`].
+    fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
+        self.authorize(token, Scope::Admin, None)
+    }
+
     /// The token that opens the inspector of this actor and nothing else. It is the same at every gateway while the
     /// actor exists. The actor need not exist.
     ///
@@ -302,11 +310,24 @@ pub trait Backend: Send + Sync + 'static {
     /// Whether this is that token. The comparison takes constant time.
     fn opens_inspector(&self, actor: ActorId, token: &[u8; 32]) -> bool;
 
-    /// Whether this node can serve calls now.
+    /// Whether this node can serve the calls of all shards now.
     ///
     /// # Errors
     /// The reason, for people.
     fn ready(&self) -> Result<(), String>;
+
+    /// Whether a load balancer should send requests to this node.
+    ///
+    /// # Errors
+    /// The reason, for people.
+    fn takes_traffic(&self) -> Result<(), String> {
+        self.ready()
+    }
+
+    /// What the node waits for, as long as it is not part of its cluster. Until then, requests are refused with this text.
+    fn waits_for(&self) -> Option<String> {
+        None
+    }
 
     /// The state of the cluster as this node sees it, for `/cluster`.
     fn status(&self) -> serde_json::Value;

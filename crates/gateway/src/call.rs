@@ -100,11 +100,6 @@ pub(crate) fn admit(
     }
 }
 
-/// Checks the token of a request that concerns the whole cluster.
-pub(crate) fn admit_admin(gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
-    Ok(gateway.backend.authorize(bearer(headers), Scope::Admin, None)?)
-}
-
 /// Refuses a namespace that does not exist.
 pub(crate) fn known_namespace(gateway: &Gateway, namespace: &str) -> Result<(), HttpError> {
     if gateway.backend.namespace_exists(namespace) {
@@ -307,18 +302,20 @@ pub(crate) fn trace(headers: &HeaderMap) -> [u8; 25] {
 }
 
 /// The token of a request to an actor, when the address has none: `x-rivet-token`, else `Authorization`.
-fn actor_token(headers: &HeaderMap) -> Option<&str> {
+pub(crate) fn actor_token(headers: &HeaderMap) -> Option<&str> {
     match headers.get(TOKEN) {
         Some(token) => token.to_str().ok(),
         None => bearer(headers),
     }
 }
 
-/// The token of a request to the manager API.
+/// The token of a request to the manager API: `Authorization`, else `x-rivet-token`. A login proxy may need the first for itself.
 pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
-    let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, token) = value.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+    let value = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
+    match value.and_then(|value| value.split_once(' ')) {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => Some(token.trim()),
+        _ => headers.get(TOKEN)?.to_str().ok(),
+    }
 }
 
 #[cfg(test)]

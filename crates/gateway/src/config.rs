@@ -13,20 +13,22 @@ pub struct GatewayConfig {
     /// Base URL to which clients send all requests after their first. Default: none, clients keep their endpoint.
     pub client_endpoint: Option<String>,
     /// Origins whose pages may use the gateway, such as `https://app.example`. Requests of pages from other origins are
-    /// refused. Default: empty, which allows all. A gateway without tokens then serves any page that is open in a
-    /// browser on its machine.
+    /// refused. Default: empty, which allows all. A gateway without tokens then lets any page that is open in a browser on its
+    /// machine call actors. Only listed origins may administer such a gateway.
     pub allowed_origins: Vec<String>,
     /// Timeout of a call, including all retries inside the cluster. Default: 75,000. That is above the 60 s that an
     /// action may run, so that the caller gets the reply of the actor and not a timeout of the gateway.
     pub call_timeout_ms: u64,
-    /// Timeout for the headers of a request, and how long an idle connection stays open. Default: 30,000.
+    /// Timeout for the headers of a request, and how long an idle connection stays open. Default: 75,000. Load balancers
+    /// usually keep idle connections for 60 s, and must be the first to close them.
     pub header_read_timeout_ms: u64,
     /// Timeout for the body of a request; for each piece of a streamed one. Default: 30,000.
     pub body_read_timeout_ms: u64,
     /// How long pending requests may take once the gateway stops. Default: 10,000.
     pub drain_timeout_ms: u64,
     /// Limit of open connections. Beyond it a new connection replaces the one that is idle for longest, and for at
-    /// least a second. If there is none, the new one is answered 503 and closed. Default: 10,000.
+    /// least a second. If there is none, the new one is answered 503 and closed, unless it asks for `/health` or
+    /// `/ready`. Default: 10,000.
     pub max_connections: usize,
     /// Limit of concurrent requests over all connections. Further requests are answered `actor.overloaded`. Default:
     /// 8,192 (times 64 KiB of body: at most 512 MiB).
@@ -47,7 +49,8 @@ pub struct GatewayConfig {
     /// Largest size of all headers of a request, in bytes. Default: 65,536.
     pub max_header_bytes: usize,
     /// Limit of open connections of one client address (an IPv6 address counts by its /64). Further ones are answered
-    /// 503 and closed. Default: 0, no limit, because all clients behind a proxy have the same address.
+    /// 503 and closed. Default: 0, no limit, because all clients behind a proxy have the same address, unless
+    /// `http.trusted-proxies` names it.
     pub max_connections_per_address: usize,
     /// Limit of requests and frames per second of one connection. Further requests are answered `guard.rate_limit`, and
     /// further frames wait. Default: 0, no limit.
@@ -73,7 +76,7 @@ impl Default for GatewayConfig {
             client_endpoint: None,
             allowed_origins: Vec::new(),
             call_timeout_ms: 75_000,
-            header_read_timeout_ms: 30_000,
+            header_read_timeout_ms: 75_000,
             body_read_timeout_ms: 30_000,
             drain_timeout_ms: 10_000,
             max_connections: 10_000,

@@ -7,6 +7,7 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
-use clinch_types::CallError;
+use clinch_types::{CallError, code};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use http::header::{CONNECTION, HeaderValue};
@@ -34,7 +35,10 @@ use crate::http::tls::{Accepted, Tls};
 use crate::http::write_timeout::WriteTimeout;
 use crate::limits::backlog::Backlog;
 use crate::limits::connection_limit::{ConnectionSlot, Requests};
+use crate::limits::per_address::{Addresses, Client};
+use crate::limits::proxies::{self, Network};
 use crate::router::Routes;
+use crate::routes::node::is_probe;
 use crate::state::ConnectionContext;
 
 /// How long an HTTP/1 connection stays open when the gateway stops, with `connection: close` in every response. Without
@@ -55,12 +59,32 @@ where
     }
 }
 
+/// Errors for connections beyond a limit. Clients show the message, and load balancers check the status.
+pub(crate) const TOO_MANY: &str = "Too many connections are open on this node (max-connections)";
+pub(crate) const TOO_MANY_OF_ADDRESS: &str =
+    "Too many connections of this address are open (max-connections-per-address)";
+
+/// Who has opened a connection.
+pub(crate) enum Peer {
+    /// A client, whose limits are in the context of the connection.
+    Client,
+    /// A trusted proxy. Each request counts as a connection of the client that the proxy names.
+    Proxy {
+        address: IpAddr,
+        trusted: Arc<[Network]>,
+        clients: Arc<Addresses>,
+    },
+    /// Anyone beyond a limit. A probe is answered, and any other request gets this error.
+    OverLimit(&'static str),
+}
+
 /// A connection that is admitted.
 pub(crate) struct Connection {
     pub(crate) builder: Builder<Tracked>,
     pub(crate) routes: Routes,
     pub(crate) tls: Option<Tls>,
     pub(crate) context: ConnectionContext,
+    pub(crate) peer: Peer,
     pub(crate) slot: ConnectionSlot,
     pub(crate) first_request_timeout: Duration,
 }
@@ -69,6 +93,7 @@ pub(crate) struct Connection {
 struct Shared {
     routes: Routes,
     context: ConnectionContext,
+    peer: Peer,
     backlog: Backlog,
     requests: Requests,
     /// Fires when the gateway stops. With its own token, a connection shares no lock with the others.
@@ -115,6 +140,7 @@ impl Connection {
             requests: self.slot.requests(),
             stop: self.context.stop.child_token(),
             context: self.context,
+            peer: self.peer,
             is_stopping: AtomicBool::new(false),
             has_requests: AtomicBool::new(false),
             is_h2: AtomicBool::new(false),
@@ -165,6 +191,26 @@ impl Shared {
         }
     }
 
+    /// The client that a proxy names. `None` if the client of the connection counts.
+    ///
+    /// # Errors
+    /// The message for a request beyond a limit of connections.
+    fn forwarded(&self, request: &Request<Incoming>) -> Result<Option<Client>, &'static str> {
+        match &self.peer {
+            Peer::Client => Ok(None),
+            _ if is_probe(request) => Ok(None),
+            Peer::OverLimit(message) => Err(message),
+            Peer::Proxy {
+                address,
+                trusted,
+                clients,
+            } => {
+                let client = clients.connect(proxies::client_of(trusted, *address, request.headers()));
+                client.map(Some).ok_or(TOO_MANY_OF_ADDRESS)
+            }
+        }
+    }
+
     fn answer(
         self: Arc<Self>,
         mut request: Request<Incoming>,
@@ -172,16 +218,25 @@ impl Shared {
         let is_h2 = request.version() == Version::HTTP_2;
         self.has_requests.store(true, Ordering::Relaxed);
         self.is_h2.store(is_h2, Ordering::Relaxed);
+        let forwarded = self.forwarded(&request);
+        let client = forwarded.iter().flatten().next().unwrap_or(&self.context.client);
         if ConnectionContext::is_needed_by(&request) {
-            request.extensions_mut().insert(self.context.clone());
+            let mut context = self.context.clone();
+            context.client = client.clone();
+            request.extensions_mut().insert(context);
             request.extensions_mut().insert(self.requests.clone());
         }
-        if self.context.client.is_limited() {
-            request.extensions_mut().insert(self.context.client.clone());
+        if client.is_limited() {
+            request.extensions_mut().insert(client.clone());
         }
         let request = drain_body::drained(request, &self.context.tracker);
         let pending = self.requests.begin();
         async move {
+            // It counts until its request is answered.
+            let _client = match forwarded {
+                Ok(client) => client,
+                Err(message) => return Ok(HttpError::guard(code::OVERLOADED, message).into_response()),
+            };
             let mut response = pin!(self.routes.answer(request));
             // Over HTTP/1 this runs in the task of the connection, which polls it after the stop. So it needs no wake-up of its own.
             let is_stopping = || self.is_stopping.load(Ordering::Relaxed);

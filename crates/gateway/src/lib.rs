@@ -9,13 +9,14 @@
 //! - `codec`: the encodings of the protocol, as pure functions;
 //! - `http`: what every request needs (address, body, errors, CORS, TLS);
 //! - `limits`: limits for each connection, client address and actor;
-//! - `state`, `call`: what all handlers share, and how they call the backend;
+//! - `state`, `call`, `access`: what all handlers share, how they call the backend, and who may send a request;
 //! - `routes`, `socket`: the handlers, for requests and for WebSockets;
 //! - `router`, `connection`, `server`: from a request to its handler, from a connection to its requests, and from a listener to its
 //!   connections.
 //!
 //! Not here: finding the owner of an actor and retrying while it moves (the backend), running actions (`clinch-shard`).
 
+mod access;
 mod backend;
 mod call;
 mod codec;
@@ -40,5 +41,6 @@ pub use backend::{
     NewRegion, Scope, StreamBody,
 };
 pub use config::{ConfigError, GatewayConfig};
+pub use limits::proxies::{Network, NetworkError};
 pub use router::{Embedded, Routes, embedded, router};
-pub use server::{serve, serve_one};
+pub use server::{serve, serve_behind, serve_one};

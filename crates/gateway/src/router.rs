@@ -4,7 +4,7 @@
 //! Invariant: every response has its CORS headers and the id of its request, errors included.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::extract::Request;
@@ -13,11 +13,12 @@ use clinch_types::{code, group};
 use futures_util::FutureExt;
 use futures_util::future::Either;
 use http::header::{COOKIE, HOST, HeaderName, ORIGIN};
-use http::{HeaderValue, Method, Version};
+use http::{HeaderMap, HeaderValue, Method, Version};
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::access;
 use crate::backend::{Backend, BoxFuture};
 use crate::config::GatewayConfig;
 use crate::http::address::{self, Address, shown};
@@ -50,6 +51,8 @@ pub struct Routes {
     router: Router,
     /// Answers POST requests without the layers of the router. These only matter for other methods, such as HEAD.
     gateway: Option<Arc<Gateway>>,
+    /// The routes that answer in place of these, once they are set.
+    later: Option<Arc<OnceLock<Routes>>>,
 }
 
 impl Routes {
@@ -65,15 +68,26 @@ impl Routes {
         Self {
             router,
             gateway: Some(gateway),
+            later: None,
+        }
+    }
+
+    /// These routes until `later` is set, and then those, also on connections that are open. So a node answers while it starts.
+    #[must_use]
+    pub fn until(self, later: Arc<OnceLock<Routes>>) -> Self {
+        Self {
+            later: Some(later),
+            ..self
         }
     }
 
     pub(crate) fn answer(&self, request: Request) -> impl Future<Output = Response> {
-        match &self.gateway {
+        let routes = self.later.as_ref().and_then(|later| later.get()).unwrap_or(self);
+        match &routes.gateway {
             Some(gateway) if request.method() == Method::POST => Either::Left(answer(gateway, request)),
             // A router is always ready.
             _ => Either::Right(
-                Box::pin(tower::Service::call(&mut self.router.clone(), request))
+                Box::pin(tower::Service::call(&mut routes.router.clone(), request))
                     .map(|Ok(response)| response),
             ),
         }
@@ -85,6 +99,7 @@ impl From<Router> for Routes {
         Self {
             router,
             gateway: None,
+            later: None,
         }
     }
 }
@@ -142,7 +157,10 @@ fn answer(gateway: &Arc<Gateway>, mut request: Request) -> impl Future<Output = 
     let ray = request.headers().get(RAY_ID).cloned();
     let is_preflight = request.method() == Method::OPTIONS;
     let client = request.extensions().get().filter(|_| !is_preflight);
-    let over_limit = client.and_then(|client: &Client| client.take_request().err());
+    let over_limit = client.and_then(|client: &Client| match node::is_probe(&request) {
+        true => client.take_probe().err(),
+        false => client.take_request().err(),
+    });
     let at_once = |result| -> Handled<'_> { Box::pin(std::future::ready(result)) };
     let handled = if is_preflight {
         at_once(Ok(cors::preflight(request.headers())))
@@ -174,10 +192,16 @@ fn answer(gateway: &Arc<Gateway>, mut request: Request) -> impl Future<Output = 
 /// The response of a handler. Each is boxed: otherwise the future of every request would be as large as that of the largest one.
 type Handled<'a> = BoxFuture<'a, Result<Response, HttpError>>;
 
-/// Chooses the handler of a request.
+/// Checks the token of a request, and chooses its handler.
 fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpError> {
-    if let Some(address) = address::parse(request.uri(), request.headers())? {
-        return to_actor(gateway, request, address);
+    let (uri, headers) = (request.uri(), request.headers());
+    match address::parse(uri, headers) {
+        Ok(Some(address)) => return to_actor(gateway, request, address),
+        Ok(None) => admit(gateway, uri.path(), headers)?,
+        Err(error) => {
+            access::caller(gateway, headers, address::token_in(uri).as_deref())?;
+            return Err(error);
+        }
     }
     Ok(match request.uri().path() {
         namespaces::PATH => Box::pin(namespaces::answer(gateway, request)),
@@ -188,7 +212,7 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
         path if path.starts_with(nodes::PREFIX) => Box::pin(nodes::answer(gateway, request)),
         path if path.starts_with(shards::PREFIX) => Box::pin(shards::answer(gateway, request)),
         _ => Box::pin(async move {
-            if node::shows_cluster(gateway, &request) {
+            if request.uri().path() == "/cluster" {
                 gateway.backend.prepare_status().await;
             }
             node::answer(gateway, &request)
@@ -196,11 +220,25 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
     })
 }
 
+/// Checks a request that is not for an actor, by the first segment of its path.
+fn admit(gateway: &Gateway, path: &str, headers: &HeaderMap) -> Result<(), HttpError> {
+    match path.split('/').nth(1).unwrap_or_default() {
+        "cluster" | "namespaces" => access::admin(gateway, headers)?,
+        "actors" => access::manager(gateway, headers)?,
+        "metrics" => return access::scraper(gateway, headers),
+        _ => return Ok(()),
+    }
+    access::started(gateway)
+}
+
 fn to_actor(gateway: &Gateway, mut request: Request, address: Address) -> Result<Handled<'_>, HttpError> {
-    // The inspector has no limits for an actor: it is needed most when clients have reached them.
-    if !address.path.starts_with("/inspector/")
-        && let Some(client) = request.extensions().get::<Client>()
-    {
+    // The inspector has tokens of its own, and no limits for an actor: it is needed most when clients have reached them.
+    let is_inspector = address.kind() == "inspector";
+    if !is_inspector {
+        access::caller(gateway, request.headers(), address.token.as_deref())?;
+        access::started(gateway)?;
+    }
+    if !is_inspector && let Some(client) = request.extensions().get::<Client>() {
         let permit = client.begin_request(&address.who);
         // Held as long as the request, and by the body of a streamed response.
         if let Some(permit) = permit.map_err(|over| gateway.over_limit(&over))? {

@@ -4,6 +4,7 @@
 //! Not here: what happens on a connection (`connection`), what is answered (`router`), the limits of a client address
 //! (`limits::per_address`).
 
+use std::io::Write as _;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,12 +18,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::config::GatewayConfig;
-use crate::connection::{Connection, Tracked};
+use crate::connection::{Connection, Peer, TOO_MANY, TOO_MANY_OF_ADDRESS, Tracked};
 use crate::http::error::HttpError;
 use crate::http::tls::Tls;
 use crate::limits::backlog::Backlogs;
 use crate::limits::connection_limit::{ConnectionLimit, ConnectionSlot};
 use crate::limits::per_address::{Addresses, Client};
+use crate::limits::proxies::{self, Network};
 use crate::metric_names::ConnectionMetrics;
 use crate::router::Routes;
 use crate::state::ConnectionContext;
@@ -34,10 +36,12 @@ const H2_PING: Duration = Duration::from_secs(20);
 /// Pause after a failed accept. The usual cause is a lack of file handles, and an immediate retry would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Errors for connections beyond a limit. Clients show the message, and load balancers check the status.
-const TOO_MANY: &str = "Too many connections are open on this node (max-connections)";
-const TOO_MANY_OF_ADDRESS: &str =
-    "Too many connections of this address are open (max-connections-per-address)";
+/// Connections beyond the limits that may be open at once, to find the probes among them. A new one replaces the oldest.
+const SPARE_CONNECTIONS: usize = 128;
+/// How long such a connection may be silent before it is refused.
+const SPARE_SILENCE: Duration = Duration::from_secs(1);
+/// How long it may be open.
+const SPARE_MAX: Duration = Duration::from_secs(5);
 
 /// Serves all listeners until `stop` fires, then accepts no new connection and returns. With `tls` they speak TLS.
 ///
@@ -51,8 +55,23 @@ pub async fn serve(
     stop: CancellationToken,
     tracker: TaskTracker,
 ) {
+    serve_behind(Vec::new(), listeners, routes, config, tls, stop, tracker).await;
+}
+
+/// As [`serve`], behind these trusted proxies. Their requests count for the limits of the client in `X-Forwarded-For`.
+pub async fn serve_behind(
+    proxies: Vec<Network>,
+    listeners: Vec<TcpListener>,
+    routes: impl Into<Routes>,
+    config: GatewayConfig,
+    tls: Option<Tls>,
+    stop: CancellationToken,
+    tracker: TaskTracker,
+) {
     let server = Server {
         routes: routes.into(),
+        proxies: proxies.into(),
+        spare: ConnectionLimit::evicting_after(Duration::ZERO, SPARE_CONNECTIONS),
         tls,
         addresses: Addresses::new(&config),
         backlogs: Backlogs::new(&config),
@@ -86,6 +105,7 @@ pub async fn serve_one<S>(
         routes: routes.into(),
         tls: None,
         context: ConnectionContext::new(config, stop, tracker, client, Backlogs::new(config)),
+        peer: Peer::Client,
         slot,
         first_request_timeout: config.header_read_timeout(),
     };
@@ -117,7 +137,9 @@ struct Server {
     addresses: Arc<Addresses>,
     backlogs: Arc<Backlogs>,
     builder: Builder<Tracked>,
+    proxies: Arc<[Network]>,
     limit: Arc<ConnectionLimit>,
+    spare: Arc<ConnectionLimit>,
     metrics: ConnectionMetrics,
     stop: CancellationToken,
     tracker: TaskTracker,
@@ -145,33 +167,74 @@ impl Server {
         }
     }
 
-    /// Begins to serve a connection, or closes it with an error when a limit is reached.
+    /// Begins to serve a connection.
     fn admit(&self, stream: TcpStream, from: IpAddr) {
-        match self.places_for(from) {
-            Ok((client, slot)) => self.spawn(stream, client, slot),
-            Err(message) => {
-                self.metrics.refused.increment(1);
-                // Without waiting. A client that begins with a TLS handshake could not read the response.
-                if self.tls.is_none() {
-                    let refusal = HttpError::guard(code::OVERLOADED, message).into_bytes();
-                    let _ = stream.try_write(&refusal);
-                }
-            }
-        }
+        // Responses are written whole, so waiting for more data would only delay them.
+        let _ = stream.set_nodelay(true);
+        let connection = match self.within_limits(from) {
+            Ok(connection) => connection,
+            Err(message) => return self.refuse(stream, message),
+        };
+        let open = self.metrics.open.clone();
+        self.tracker.spawn(async move {
+            open.increment(1.0);
+            connection.accept(stream).await;
+            open.decrement(1.0);
+        });
     }
 
     /// Checks the limit of the address before that of the node, so that an address with too many connections evicts
     /// none of another.
-    fn places_for(&self, from: IpAddr) -> Result<(Client, ConnectionSlot), &'static str> {
-        let client = self.addresses.connect(from).ok_or(TOO_MANY_OF_ADDRESS)?;
-        let slot = self.limit.admit().ok_or(TOO_MANY)?;
-        Ok((client, slot))
+    fn within_limits(&self, from: IpAddr) -> Result<Connection, &'static str> {
+        let (peer, client) = if self.addresses.have_limits() && proxies::is_trusted(&self.proxies, from) {
+            let proxy = Peer::Proxy {
+                address: from,
+                trusted: self.proxies.clone(),
+                clients: self.addresses.clone(),
+            };
+            (proxy, Client::unlimited())
+        } else {
+            (
+                Peer::Client,
+                self.addresses.connect(from).ok_or(TOO_MANY_OF_ADDRESS)?,
+            )
+        };
+        Ok(self.connection(peer, client, self.limit.admit().ok_or(TOO_MANY)?))
     }
 
-    fn spawn(&self, stream: TcpStream, client: Client, slot: ConnectionSlot) {
-        // Responses are written whole, so waiting for more data would only delay them.
-        let _ = stream.set_nodelay(true);
-        let connection = Connection {
+    /// Answers one request of a connection beyond a limit, with an error unless it is a probe, and closes the connection.
+    fn refuse(&self, stream: TcpStream, message: &'static str) {
+        self.metrics.refused.increment(1);
+        // A client that begins with a TLS handshake could not read the response.
+        let is_plain = self.tls.is_none();
+        let refuse_unasked = move |stream: TcpStream| {
+            if is_plain && let Ok(mut stream) = stream.into_std() {
+                // Without waiting.
+                let _ = stream.write(&HttpError::guard(code::OVERLOADED, message).into_bytes());
+            }
+        };
+        let Some(slot) = self.spare.admit() else {
+            return refuse_unasked(stream);
+        };
+        let mut connection = self.connection(Peer::OverLimit(message), Client::unlimited(), slot);
+        connection.builder.http1().keep_alive(false);
+        self.tracker.spawn(async move {
+            let mut first = [0];
+            let speaks = tokio::select! {
+                biased;
+                () = connection.slot.evicted().cancelled() => false,
+                peeked = tokio::time::timeout(SPARE_SILENCE, stream.peek(&mut first)) => peeked.is_ok(),
+            };
+            if speaks {
+                let _closed = tokio::time::timeout(SPARE_MAX, connection.accept(stream)).await;
+            } else {
+                refuse_unasked(stream);
+            }
+        });
+    }
+
+    fn connection(&self, peer: Peer, client: Client, slot: ConnectionSlot) -> Connection {
+        Connection {
             builder: self.builder.clone(),
             routes: self.routes.clone(),
             tls: self.tls.clone(),
@@ -182,14 +245,9 @@ impl Server {
                 client,
                 self.backlogs.clone(),
             ),
+            peer,
             slot,
             first_request_timeout: self.config.header_read_timeout(),
-        };
-        let open = self.metrics.open.clone();
-        self.tracker.spawn(async move {
-            open.increment(1.0);
-            connection.accept(stream).await;
-            open.decrement(1.0);
-        });
+        }
     }
 }

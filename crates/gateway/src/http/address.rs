@@ -88,10 +88,25 @@ pub(crate) fn parse(uri: &Uri, headers: &HeaderMap) -> Result<Option<Address>, H
     if let Some(address) = by_alias(uri) {
         return address.map(Some);
     }
-    if headers.get(TARGET).is_some_and(|target| target == "actor") {
+    if is_by_header(headers) {
         return by_header(path, uri.query().unwrap_or_default(), headers).map(Some);
     }
     Ok(None)
+}
+
+/// Whether the headers say that the request is for an actor, whatever its path.
+pub(crate) fn is_by_header(headers: &HeaderMap) -> bool {
+    headers.get(TARGET).is_some_and(|target| target == "actor")
+}
+
+/// The token in an address that [`parse`] refuses, if one can be found.
+pub(crate) fn token_in(uri: &Uri) -> Option<Cow<'_, str>> {
+    let mut query = uri.query().unwrap_or_default().split('&');
+    if let Some(token) = query.find_map(|part| part.strip_prefix("rvt-token=")) {
+        return percent::form(token).ok();
+    }
+    let segment = uri.path().strip_prefix(PREFIX)?.split('/').next()?;
+    percent::path(segment.split_once('@')?.1).ok()
 }
 
 fn has_parameters(query: &str) -> bool {

@@ -6,11 +6,13 @@
 //! The response repeats the origin of the request, never `*`, because clients send manager calls with credentials
 //! "include". The gateway uses no cookies, so this allows a page nothing beyond what its own token allows.
 //!
-//! A gateway without tokens is protected by `http.allowed-origins` alone. Requests from other origins are refused and
+//! A gateway without tokens is protected by the origin of a request alone (see `access`, too). Requests from other origins are refused and
 //! not just left without headers, because a browser sends many requests, and opens every WebSocket, without a
-//! pre-flight. The pages of the gateway itself are allowed only if their host is an IP address or `localhost`: an
+//! pre-flight. The pages of the gateway itself are allowed only over https, or if their host is an IP address or `localhost`: an
 //! attacker can make any other name resolve to this gateway (DNS rebinding), and a page of that name would seem to be
 //! one of ours.
+
+use std::net::{IpAddr, Ipv4Addr};
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -75,42 +77,69 @@ pub(crate) fn preflight(request: &HeaderMap) -> Response {
     response
 }
 
-/// Whether a request comes from a page whose origin is not allowed. Pages of the gateway itself are allowed if the
-/// request names the gateway by IP address or as `localhost`.
-pub(crate) fn is_foreign(request: &Request, allowed: &[String]) -> bool {
-    let headers = request.headers();
-    if allowed.is_empty() {
-        return false;
-    }
+/// The sender of a request, from near to far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Page {
+    /// A program, a page of the gateway itself, or a page whose origin is listed.
+    Allowed,
+    /// Another page that the machine of the browser serves, as during development.
+    Local,
+    /// A page of any other site.
+    Foreign,
+}
+
+/// Finds out from which page a request comes.
+pub(crate) fn page(headers: &HeaderMap, allowed: &[String]) -> Page {
+    let site = headers.get(SEC_FETCH_SITE).map(HeaderValue::as_bytes);
     let Some(origin) = headers.get(ORIGIN) else {
-        // Requests for images and links have no origin, but the browser says how the page relates to the gateway. Any
-        // site may link to the pages of the inspector.
-        let other_site = headers
-            .get(SEC_FETCH_SITE)
-            .is_some_and(|site| site == "cross-site" || site == "same-site");
+        // Requests for images and links have no origin, but the browser says how the page relates to the gateway.
+        let other_site = matches!(site, Some(b"cross-site" | b"same-site"));
         let referer_is_allowed = headers.get(REFERER).is_some_and(|page| {
             let of = |origin: &String| page.as_bytes().strip_prefix(origin.as_bytes());
             allowed.iter().filter_map(of).any(|rest| rest.starts_with(b"/"))
         });
-        return other_site && !referer_is_allowed && !request.uri().path().starts_with(PAGES);
+        return if other_site && !referer_is_allowed {
+            Page::Foreign
+        } else {
+            Page::Allowed
+        };
     };
-    let host = headers.get(HOST).map(HeaderValue::as_bytes);
-    let own = origin.as_bytes().splitn(3, |byte| *byte == b'/').nth(2);
-    let is_own_page = own.is_some_and(|own| host == Some(own) && is_fixed(own));
-    !is_listed(origin, allowed) && !is_own_page
+    let (scheme, host) = origin
+        .to_str()
+        .ok()
+        .and_then(|text| text.split_once("://"))
+        .unwrap_or_default();
+    let address = fixed_address(host);
+    // A proxy may change the header `Host`. A name cannot be redirected to the gateway if the browser has checked its certificate.
+    let is_own = match site {
+        Some(b"same-origin") => address.is_some() || scheme == "https",
+        _ => address.is_some() && headers.get(HOST).is_some_and(|own| own == host),
+    };
+    if is_own || is_listed(origin, allowed) {
+        Page::Allowed
+    } else if address.is_some_and(|address| address.is_loopback()) {
+        Page::Local
+    } else {
+        Page::Foreign
+    }
 }
 
-/// Whether this host is an IP address or `localhost`, which no DNS server can redirect.
-fn is_fixed(host: &[u8]) -> bool {
-    let Ok(host) = str::from_utf8(host) else {
-        return false;
-    };
+/// Whether a request comes from a page that the list of origins does not allow. Any site may link to the pages of the inspector.
+pub(crate) fn is_foreign(request: &Request, allowed: &[String]) -> bool {
+    let is_link = || !request.headers().contains_key(ORIGIN) && request.uri().path().starts_with(PAGES);
+    !allowed.is_empty() && page(request.headers(), allowed) != Page::Allowed && !is_link()
+}
+
+/// The address of a host that is an IP address or `localhost`, which no DNS server can redirect.
+fn fixed_address(host: &str) -> Option<IpAddr> {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
         _ => host,
     };
-    let ip = name.trim_start_matches('[').trim_end_matches(']');
-    name == "localhost" || ip.parse::<std::net::IpAddr>().is_ok()
+    match name {
+        "localhost" => Some(Ipv4Addr::LOCALHOST.into()),
+        _ => name.trim_matches(['[', ']']).parse().ok(),
+    }
 }
 
 fn is_listed(origin: &HeaderValue, allowed: &[String]) -> bool {

@@ -22,6 +22,8 @@ const IDLE_MIN: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct ConnectionLimit {
     free: Arc<Semaphore>,
+    /// A connection that is idle for a shorter time is not evicted.
+    idle_min: Duration,
     /// Idle times count from here.
     began: Instant,
     next: AtomicU64,
@@ -47,7 +49,12 @@ struct State {
 
 impl ConnectionLimit {
     pub(crate) fn new(count: usize) -> Arc<Self> {
+        Self::evicting_after(IDLE_MIN, count)
+    }
+
+    pub(crate) fn evicting_after(idle_min: Duration, count: usize) -> Arc<Self> {
         Arc::new(Self {
+            idle_min,
             free: Arc::new(Semaphore::new(count)),
             began: Instant::now(),
             next: AtomicU64::new(0),
@@ -84,7 +91,7 @@ impl ConnectionLimit {
 
     fn evict_idlest(&self) -> Option<OwnedSemaphorePermit> {
         let mut open = self.open();
-        let latest = ms_since(self.began).checked_sub(IDLE_MIN.as_millis() as u64)?;
+        let latest = ms_since(self.began).checked_sub(self.idle_min.as_millis() as u64)?;
         let idle = open.iter().filter_map(|(id, connection)| {
             let state = &connection.state;
             let since = state.idle_since.load(Ordering::Relaxed);

@@ -6,4 +6,5 @@ pub(crate) mod backlog;
 pub(crate) mod connection_limit;
 pub(crate) mod per_actor;
 pub(crate) mod per_address;
+pub(crate) mod proxies;
 pub(crate) mod rate;

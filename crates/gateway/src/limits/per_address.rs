@@ -73,6 +73,15 @@ impl Addresses {
             bucket: Mutex::new(bucket),
         })))
     }
+
+    /// Whether any limit holds for clients.
+    pub(crate) fn have_limits(&self) -> bool {
+        self.connections_max > 0 || self.limit_requests()
+    }
+
+    fn limit_requests(&self) -> bool {
+        self.connection_rate > 0 || self.address_rate > 0 || self.actor_limits.is_some()
+    }
 }
 
 /// The address as it counts.
@@ -109,8 +118,7 @@ impl Client {
 
     /// Whether any limit holds for requests. If not, requests need not be checked.
     pub(crate) fn is_limited(&self) -> bool {
-        let addresses = &self.0.addresses;
-        addresses.connection_rate > 0 || addresses.address_rate > 0 || addresses.actor_limits.is_some()
+        self.0.addresses.limit_requests()
     }
 
     /// Takes one request from the rates of the connection and of its address, or from neither.
@@ -118,6 +126,18 @@ impl Client {
     /// # Errors
     /// The limit that is reached.
     pub(crate) fn take_request(&self) -> Result<(), OverLimit> {
+        self.take(true)
+    }
+
+    /// Takes a probe from the rate of its connection only: a load balancer shares its address with all its clients.
+    ///
+    /// # Errors
+    /// The limit that is reached.
+    pub(crate) fn take_probe(&self) -> Result<(), OverLimit> {
+        self.take(false)
+    }
+
+    fn take(&self, counts_for_address: bool) -> Result<(), OverLimit> {
         let now = Instant::now();
         let addresses = &self.0.addresses;
         let mut bucket = self.0.bucket.lock();
@@ -128,7 +148,8 @@ impl Client {
                 after: Some(after),
             })?;
         }
-        if addresses.address_rate > 0
+        if counts_for_address
+            && addresses.address_rate > 0
             && let Some(usage) = addresses.table().entries.get_mut(&self.0.ip)
         {
             usage.bucket.take(now).map_err(|after| OverLimit {

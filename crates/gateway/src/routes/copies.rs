@@ -7,7 +7,6 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::backend::CopyChange;
-use crate::call::admit_admin;
 use crate::codec::cbor::from_json;
 use crate::http::address::{decoded, shown};
 use crate::http::body::MANAGER_MAX;
@@ -44,7 +43,6 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
     let name = name.filter(|name| !name.contains('/'));
     let name = name.ok_or_else(|| HttpError::no_api(&shown(&path)))?;
     let name = decoded(name, "namespace")?.into_owned();
-    admit_admin(gateway, request.headers())?;
     let invalid = |e: &dyn std::fmt::Display| HttpError::bad_request(format!("Request is invalid: {e}"));
     let method = request.method().clone();
     let change = match method {

@@ -22,6 +22,7 @@ use serde_json::json;
 
 use super::action::json_output;
 use super::status::{self, Crash, decoded};
+use crate::access;
 use crate::backend::{GatewayCall, Scope};
 use crate::call::{self, bearer, broken_output};
 use crate::codec::cbor::rewrite::inbound;
@@ -51,6 +52,7 @@ pub(crate) async fn answer(
         .to_owned();
     let query = address.query.clone();
     let (target, token) = admit(gateway, request.headers(), address)?;
+    access::by_hand(gateway, &request)?;
     let actor = Inspected {
         gateway,
         target,
@@ -97,6 +99,7 @@ fn admit(
         .backend
         .authorize(token, Scope::Secret, namespace)
         .map_err(|error| HttpError::new("inspector", "unauthorized", error.message))?;
+    access::started(gateway)?;
     // With the token that was checked here, not with that of the address.
     call::admit(gateway, headers, address.who, token.map(str::to_owned))
 }

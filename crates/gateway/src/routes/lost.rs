@@ -6,7 +6,6 @@ use http::Method;
 use serde_json::json;
 
 use crate::backend::{DiffActor, DiffPage, DiffQuery};
-use crate::call::admit_admin;
 use crate::codec::{cbor, percent};
 use crate::http::address::{decoded, shown};
 use crate::http::error::HttpError;
@@ -28,7 +27,6 @@ pub(crate) async fn answer(
 ) -> Result<Response, HttpError> {
     let namespace = decoded(namespace, "namespace")?.into_owned();
     let from = decoded(region, "region")?.into_owned();
-    admit_admin(gateway, request.headers())?;
     let (cursor, with_contents) = parameters(request.uri().query().unwrap_or_default())?;
     let _permit = gateway.admit()?;
     match *request.method() {

@@ -11,7 +11,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use clinch_types::{ActorId, ActorInfo, ActorStatus, CallOp, Key, Target, code, group, limits};
+use clinch_types::{ActorId, ActorInfo, ActorStatus, CallError, CallOp, Key, Target, code, group, limits};
 use http::Method;
 use http::header::{HeaderMap, USER_AGENT};
 use serde::{Deserialize, Serialize};
@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use super::inspector;
 use super::node::actor_names;
 use super::status::{self, Crash, status_of};
+use crate::access;
 use crate::backend::{GatewayCall, ListQuery, Listing, Scope};
 use crate::call::{self, bearer};
 use crate::codec::cbor::from_json;
@@ -54,6 +55,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
             _ => Err(HttpError::method("api", "GET, HEAD")),
         },
         _ => {
+            access::by_hand(gateway, &request)?;
             let rest = path.strip_prefix("/actors/").unwrap_or_default();
             match rest.split('/').collect::<Vec<_>>()[..] {
                 [id] if !id.is_empty() => match *request.method() {
@@ -380,6 +382,7 @@ async fn move_to(
     id: &str,
     query: Query,
 ) -> Result<Response, HttpError> {
+    admit(gateway, headers, Scope::Secret, &query.namespace)?;
     let region = call::region(gateway, query.region.as_deref())?;
     let region = region.ok_or_else(|| HttpError::invalid_input("the parameter region is missing"))?;
     let id = named(gateway, headers, id, query.namespace).await?.id;
@@ -388,8 +391,14 @@ async fn move_to(
     call.op = CallOp::Move { region };
     call::send(gateway, call).await?;
     // The new region learns from a call that the actor has left the old one.
-    status_of(gateway, Target::Id(id), token).await?;
     let region = gateway.backend.region_name(region);
+    status_of(gateway, Target::Id(id), token).await.map_err(|error| {
+        let reason = format!(
+            "actor {id} has left, but region {region} has not confirmed it: {}",
+            error.error()
+        );
+        CallError::Perhaps { reason }
+    })?;
     Ok(json_of(&json!({ "actor_id": id.to_string(), "region": region })))
 }
 

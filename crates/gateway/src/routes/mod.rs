@@ -1,6 +1,6 @@
 //! The handlers of HTTP requests, one file for each group of routes.
 //!
-//! Not here: which handler a request goes to (`router`), WebSockets (`socket`).
+//! Not here: which handler a request goes to (`router`), the admin token for all paths below `/cluster` and `/namespaces` (`access`), WebSockets (`socket`).
 
 pub(crate) mod action;
 pub(crate) mod copies;

@@ -7,7 +7,6 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::call::admit_admin;
 use crate::codec::cbor::from_json;
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
@@ -26,7 +25,6 @@ struct CreateBody {
 }
 
 pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
-    admit_admin(gateway, request.headers())?;
     match *request.method() {
         Method::GET | Method::HEAD => {
             let all = gateway.backend.namespaces();

@@ -6,8 +6,7 @@ use http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 
 use super::{openapi, pages};
-use crate::call::admit_admin;
-use crate::http::address::shown;
+use crate::http::address::{self, shown};
 use crate::http::error::HttpError;
 use crate::http::response::{JSON, TEXT, json_of, respond};
 use crate::state::{Gateway, RUNTIME, VERSION};
@@ -18,10 +17,10 @@ type Route = fn(&Gateway, &Request) -> Result<Response, HttpError>;
 pub(crate) const ROUTES: &[(&str, Route)] = &[
     ("/", |_, _| Ok(respond(TEXT, banner()))),
     ("/health", |_, _| Ok(json_of(&health()))),
-    ("/ready", |gateway, _| Ok(ready(gateway))),
+    ("/ready", ready),
     ("/metadata", |gateway, _| Ok(json_of(&metadata(gateway)))),
     ("/metrics", metrics),
-    ("/cluster", cluster),
+    ("/cluster", |gateway, _| Ok(json_of(&gateway.backend.status()))),
     ("/openapi.json", |_, _| Ok(respond(JSON, openapi::document()))),
     // Browser clients load this script on pages of localhost. An empty one avoids an error in the console.
     ("/devtools/mod.js", |_, _| Ok(respond("text/javascript", ""))),
@@ -30,6 +29,11 @@ pub(crate) const ROUTES: &[(&str, Route)] = &[
     ("/inspector/ui/app.js", |_, _| Ok(pages::script())),
     ("/inspector/ui/style.css", |_, _| Ok(pages::style())),
 ];
+
+/// Whether a request is a probe of a load balancer or a supervisor. The limits of the node and of addresses do not hold for probes.
+pub(crate) fn is_probe<B>(request: &http::Request<B>) -> bool {
+    matches!(request.uri().path(), "/health" | "/ready") && !address::is_by_header(request.headers())
+}
 
 /// Answers every path that addresses neither an actor nor the manager API.
 pub(crate) fn answer(gateway: &Gateway, request: &Request) -> Result<Response, HttpError> {
@@ -55,15 +59,25 @@ fn health() -> Value {
     json!({"status": "ok", "runtime": RUNTIME, "version": VERSION})
 }
 
-fn ready(gateway: &Gateway) -> Response {
-    match gateway.backend.ready() {
+/// With `shards=all`, the question is whether every shard can be served, and not whether this node should get traffic.
+fn ready(gateway: &Gateway, request: &Request) -> Result<Response, HttpError> {
+    let mut query = request.uri().query().unwrap_or_default().split('&');
+    let ready = match query.find_map(|part| part.strip_prefix("shards=")) {
+        None => gateway.backend.takes_traffic(),
+        Some("all") => gateway.backend.ready(),
+        Some(other) => {
+            let message = format!("shards is {}: write shards=all, or leave it out", shown(other));
+            return Err(HttpError::invalid_input(message));
+        }
+    };
+    Ok(match ready {
         Ok(()) => json_of(&json!({"status": "ready"})),
         Err(reason) => {
             let mut response = json_of(&json!({"status": "not-ready", "reason": reason}));
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             response
         }
-    }
+    })
 }
 
 /// A client asks for this once for each endpoint, and sends nothing else before the response. So it is answered
@@ -87,20 +101,9 @@ pub(crate) fn actor_names(gateway: &Gateway) -> Map<String, Value> {
     names.map(|name| (name, json!({"metadata": {}}))).collect()
 }
 
-fn metrics(gateway: &Gateway, request: &Request) -> Result<Response, HttpError> {
-    admit_admin(gateway, request.headers())?;
+fn metrics(gateway: &Gateway, _: &Request) -> Result<Response, HttpError> {
     Ok(respond(
         "text/plain; version=0.0.4; charset=utf-8",
         gateway.backend.metrics(),
     ))
-}
-
-/// Whether the response to a request has the state of the cluster.
-pub(crate) fn shows_cluster(gateway: &Gateway, request: &Request) -> bool {
-    request.uri().path() == "/cluster" && admit_admin(gateway, request.headers()).is_ok()
-}
-
-fn cluster(gateway: &Gateway, request: &Request) -> Result<Response, HttpError> {
-    admit_admin(gateway, request.headers())?;
-    Ok(json_of(&gateway.backend.status()))
 }

@@ -7,7 +7,6 @@ use clinch_types::NodeId;
 use http::Method;
 use serde_json::json;
 
-use crate::call::admit_admin;
 use crate::http::address::shown;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
@@ -32,7 +31,6 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
     let (Some((node, _)), Some((_, change))) = (parts, change) else {
         return Err(HttpError::no_api(&shown(path)));
     };
-    admit_admin(gateway, request.headers())?;
     if *request.method() != Method::POST {
         return Err(HttpError::method("api", "POST"));
     }

@@ -36,6 +36,8 @@ const NOT_FROM_ACTORS: [&str; 7] = [
     "upgrade",
     "trailer",
 ];
+/// Tells nginx whether it may collect a response. It would hold back server-sent events until its buffer is full.
+const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 /// How long a streamed response may pause once the gateway stops. One that does not pause has `drain-timeout-ms`.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -128,7 +130,8 @@ fn response(
             let context: Option<&ConnectionContext> = extensions.get();
             let stop = context.map_or_else(CancellationToken::new, |context| context.stop.clone());
             let request = extensions.get().map(Requests::begin);
-            let held = Box::new((permit, extensions.get::<ActorPermit>().cloned(), request));
+            let client = context.map(|context| context.client.clone());
+            let held = Box::new((permit, extensions.get::<ActorPermit>().cloned(), request, client));
             Body::new(Flow::new(
                 download,
                 length,
@@ -159,6 +162,10 @@ fn response(
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(&value)) {
             response.headers_mut().append(name, value);
         }
+    }
+    if streamed && response.body().size_hint().exact().is_none() {
+        let unbuffered = HeaderValue::from_static("no");
+        response.headers_mut().entry(BUFFERING).or_insert(unbuffered);
     }
     Ok(response)
 }

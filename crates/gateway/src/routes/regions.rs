@@ -6,7 +6,6 @@ use http::Method;
 use serde_json::json;
 
 use crate::backend::NewRegion;
-use crate::call::admit_admin;
 use crate::codec::cbor::from_json;
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
@@ -17,7 +16,6 @@ use crate::state::Gateway;
 pub(crate) const PATH: &str = "/cluster/regions";
 
 pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
-    admit_admin(gateway, request.headers())?;
     if *request.method() != Method::POST {
         return Err(HttpError::method("api", "POST"));
     }

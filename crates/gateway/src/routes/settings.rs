@@ -7,7 +7,6 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::call::admit_admin;
 use crate::codec::cbor::from_json;
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
@@ -24,7 +23,6 @@ struct Settings {
 }
 
 pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
-    admit_admin(gateway, request.headers())?;
     if *request.method() != Method::PUT {
         return Err(HttpError::method("api", "PUT"));
     }

@@ -6,7 +6,6 @@ use clinch_types::ShardId;
 use http::Method;
 use serde_json::json;
 
-use crate::call::admit_admin;
 use crate::http::address::shown;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
@@ -21,7 +20,6 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
         .strip_prefix(PREFIX)
         .and_then(|rest| rest.strip_suffix("/split"));
     let shard = shard.ok_or_else(|| HttpError::no_api(&shown(path)))?;
-    admit_admin(gateway, request.headers())?;
     if *request.method() != Method::POST {
         return Err(HttpError::method("api", "POST"));
     }

@@ -36,6 +36,7 @@ use self::handshake::{Ending, open, refuse, reject};
 #[cfg(feature = "fuzzing")]
 pub(crate) use self::sub_protocols::read_all as read_sub_protocols;
 use self::sub_protocols::{PROTOCOL, SubProtocols};
+use crate::access;
 use crate::http::address::shown;
 use crate::http::error::HttpError;
 use crate::limits::rate::OverLimit;
@@ -111,7 +112,7 @@ async fn serve(
     protocols: SubProtocols,
     context: &ConnectionContext,
 ) {
-    let error = match opening_of(request, protocols) {
+    let error = match access::started(gateway).and_then(|()| opening_of(request, protocols)) {
         Ok(mut opening) if matches!(opening.address.kind(), "connect" | "websocket") => {
             match context.client.begin_request(&opening.address.who) {
                 Ok(permit) => opening.permit = permit,

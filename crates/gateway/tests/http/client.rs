@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_gateway::{GatewayConfig, Routes, Tls, serve};
+use clinch_gateway::{GatewayConfig, Network, Routes, Tls, serve_behind};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -30,13 +30,18 @@ impl Server {
     }
 
     pub(crate) async fn with(memory: Memory, config: GatewayConfig) -> Self {
+        Self::behind(Vec::new(), memory, config).await
+    }
+
+    pub(crate) async fn behind(proxies: Vec<Network>, memory: Memory, config: GatewayConfig) -> Self {
         let memory = Arc::new(memory);
         let config = config.validate().expect("the test's settings are sound");
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let (stop, tracker) = (CancellationToken::new(), TaskTracker::new());
         let routes = Routes::new(memory.clone(), config.clone());
-        tracker.spawn(serve(
+        tracker.spawn(serve_behind(
+            proxies,
             vec![listener],
             routes,
             config.clone(),

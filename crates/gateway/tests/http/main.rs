@@ -3,8 +3,10 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod access;
 mod actions;
 mod addressing;
+mod balancers;
 mod client;
 mod hostile;
 mod inspector_token;

@@ -25,7 +25,11 @@ async fn served(server: &Server) {
     within(async {
         loop {
             let mut stream = server.connect().await;
-            if stream.write_all(&request("GET /health", &[], b"")).await.is_err() {
+            if stream
+                .write_all(&request("GET /metadata", &[], b""))
+                .await
+                .is_err()
+            {
                 continue;
             }
             if Answer::read(&mut stream).await.status == 200 {

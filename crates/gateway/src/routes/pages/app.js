@@ -12,11 +12,12 @@ const access = { token: "", namespace: "default" };
 /** Sends a request to the gateway. Throws an error with its message if the gateway refuses the request. */
 async function ask(path, method = "GET", body = undefined) {
 	const headers = {};
-	if (access.token) headers.authorization = `Bearer ${access.token}`;
+	// A login proxy in front of the gateway may need cookies and the header `authorization` for itself.
+	if (access.token) headers["x-rivet-token"] = access.token;
 	if (body !== undefined) headers["content-type"] = "application/json";
 	let response;
 	try {
-		response = await fetch(new URL(path, base), { method, body, headers, cache: "no-store", credentials: "omit" });
+		response = await fetch(new URL(path, base), { method, body, headers, cache: "no-store", credentials: "same-origin" });
 	} catch (error) {
 		throw new Error(`The gateway was not reached: ${error.message}`);
 	}

@@ -1,0 +1,66 @@
+//! Who may send a request: the first check of its token, and what web pages may do at a gateway without tokens.
+//!
+//! Invariant: the router calls one of these checks before a handler reads anything else of the request. Only the public
+//! routes of `routes::node` have none.
+//! Not here: the rights for one namespace or actor (the handlers, `call`), the list of allowed origins (`http::cors`).
+
+use axum::extract::Request;
+use clinch_types::{code, group};
+use http::HeaderMap;
+
+use crate::backend::Scope;
+use crate::call::{actor_token, bearer};
+use crate::http::cors::{self, Page};
+use crate::http::error::HttpError;
+use crate::state::Gateway;
+
+/// Checks a request that concerns the whole cluster.
+pub(crate) fn admin(gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
+    gateway.backend.authorize(bearer(headers), Scope::Admin, None)?;
+    refuse_pages_from(Page::Local, gateway, headers)
+}
+
+/// Checks a request for the metrics.
+pub(crate) fn scraper(gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
+    gateway.backend.authorize_metrics(bearer(headers))?;
+    refuse_pages_from(Page::Local, gateway, headers)
+}
+
+/// Checks that a request to the manager API has a token that may call actors.
+pub(crate) fn manager(gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
+    let token = bearer(headers);
+    Ok(gateway.backend.authorize(token, Scope::Publishable, None)?)
+}
+
+/// Checks that a request to an actor has a token that may call actors. `token` is that of its address.
+pub(crate) fn caller(gateway: &Gateway, headers: &HeaderMap, token: Option<&str>) -> Result<(), HttpError> {
+    let token = token.or_else(|| actor_token(headers));
+    Ok(gateway.backend.authorize(token, Scope::Publishable, None)?)
+}
+
+/// Checks the origin of a request that may change an actor by hand: destroy it, move it, or change it in the inspector.
+pub(crate) fn by_hand(gateway: &Gateway, request: &Request) -> Result<(), HttpError> {
+    if request.method().is_safe() {
+        return Ok(());
+    }
+    refuse_pages_from(Page::Foreign, gateway, request.headers())
+}
+
+/// Refuses pages that are at least so far away, if the gateway has no tokens. With tokens, a page can do only what its token allows.
+fn refuse_pages_from(nearest: Page, gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
+    let is_open = || gateway.backend.authorize(None, Scope::Admin, None).is_ok();
+    if cors::page(headers, &gateway.config.allowed_origins) < nearest || !is_open() {
+        return Ok(());
+    }
+    let message = "this gateway has no tokens, so a page of another origin may not administer it: add the origin of the page to \
+                   `http.allowed-origins`, or configure tokens";
+    Err(HttpError::new(group::AUTH, code::FORBIDDEN, message))
+}
+
+/// Refuses a request while the node is not part of its cluster. Its namespaces and actors would seem not to exist.
+pub(crate) fn started(gateway: &Gateway) -> Result<(), HttpError> {
+    match gateway.backend.waits_for() {
+        Some(reason) => Err(HttpError::guard(code::SERVICE_UNAVAILABLE, reason)),
+        None => Ok(()),
+    }
+}
