@@ -1,7 +1,10 @@
 //! A small HTTP client for a gateway, in JSON. The command line and the tests use it.
 //!
 //! It keeps one connection and never retries: the caller sees exactly what the gateway answers.
+//! Invariant: an error of its own says that nothing was done (`guard.service_unavailable`) only if that is certain.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +13,7 @@ use clinch_types::{ActorError, Key, Target, code, group};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
 use hyper_util::rt::TokioExecutor;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::Value;
@@ -32,6 +35,8 @@ pub struct HttpClient {
     token: Option<String>,
     timeout: Duration,
     client: Client<HttpConnector, Full<Bytes>>,
+    /// Whether a request has changed something, if all requests belong to one operation.
+    has_changed: Option<Arc<AtomicBool>>,
 }
 
 impl std::fmt::Debug for HttpClient {
@@ -59,6 +64,17 @@ impl HttpClient {
             token,
             timeout,
             client,
+            has_changed: None,
+        }
+    }
+
+    /// A client whose requests, and those of its clones, are steps of one operation. Once a step has changed something, no later
+    /// error says that nothing was done: it is `guard.request_timeout` instead.
+    #[must_use]
+    pub fn for_one_operation(self) -> Self {
+        Self {
+            has_changed: Some(Arc::default()),
+            ..self
         }
     }
 
@@ -74,7 +90,8 @@ impl HttpClient {
     /// Sends one request. Returns the JSON of a 2xx response; any other response is the gateway's error.
     ///
     /// # Errors
-    /// The gateway's error, or `guard.service_unavailable` naming the address if the gateway cannot be reached.
+    /// The gateway's error. Without an answer, `guard.service_unavailable` if the request was not sent or only reads, and otherwise
+    /// `guard.request_timeout`: it may have taken effect.
     pub async fn request(
         &self,
         method: Method,
@@ -86,8 +103,37 @@ impl HttpClient {
     }
 
     async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<Value, ActorError> {
-        let unreachable = |reason: &dyn std::fmt::Display| {
+        let changes = !method.is_safe();
+        let answer = self.exchange(method, path, body).await;
+        let Some(has_changed) = &self.has_changed else {
+            return answer;
+        };
+        let had_changed = has_changed.fetch_or(changes && answer.is_ok(), Ordering::Relaxed);
+        answer.map_err(|error| {
+            let says_not_done = matches!(
+                &*error.code,
+                code::SERVICE_UNAVAILABLE | code::OVERLOADED | "rate_limit"
+            );
+            if !(had_changed && says_not_done) {
+                return error;
+            }
+            let message = format!(
+                "the cluster has accepted the change, but it is not known whether it is complete: {}",
+                error.message
+            );
+            ActorError::new(group::GUARD, code::REQUEST_TIMEOUT, message)
+        })
+    }
+
+    async fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Value, ActorError> {
+        let changes = !method.is_safe();
+        let unanswered = |may_have_arrived: bool, reason: String| {
             let message = format!("no answer from {}: {reason}", self.base);
+            if changes && may_have_arrived {
+                let message =
+                    format!("perhaps done: {message}. Look at the state before you repeat the request");
+                return ActorError::new(group::GUARD, code::REQUEST_TIMEOUT, message);
+            }
             ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message)
         };
         let mut request = Request::builder()
@@ -98,24 +144,28 @@ impl HttpClient {
                 .header("authorization", format!("Bearer {token}"))
                 .header("x-rivet-token", token);
         }
-        let request = request
+        let mut request = request
             .header("content-type", "application/json")
             .body(Full::new(body))
-            .map_err(|e| unreachable(&e))?;
+            .map_err(|error| unanswered(false, error.to_string()))?;
+        let connection = capture_connection(&mut request);
         let exchange = async {
-            let response = self.client.request(request).await.map_err(|e| unreachable(&e))?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), ANSWER_MAX)
-                .collect()
+            let response = self
+                .client
+                .request(request)
                 .await
-                .map_err(|e| unreachable(&e))?;
-            Ok((status, body.to_bytes()))
+                .map_err(|error| with_cause(&error))?;
+            let status = response.status();
+            let body = Limited::new(response.into_body(), ANSWER_MAX).collect().await;
+            Ok((status, body.map_err(|error| with_cause(&*error))?.to_bytes()))
         };
         let answer = tokio::time::timeout(self.timeout, exchange).await;
-        let (status, body) =
-            answer.map_err(|_| unreachable(&format!("timeout after {:?}", self.timeout)))??;
-        parse(status, &body)
-            .map_err(|error| error.unwrap_or_else(|| unreachable(&format!("{status} without JSON"))))
+        let (status, body) = answer
+            .unwrap_or_else(|_| Err(format!("timeout after {:?}", self.timeout)))
+            .map_err(|reason| unanswered(connection.connection_metadata().is_some(), reason))?;
+        // A proxy may answer so after it has passed the request on.
+        let not_ours = || unanswered(!status.is_client_error(), format!("{status} without JSON"));
+        parse(status, &body).map_err(|error| error.unwrap_or_else(not_ours))
     }
 
     /// Calls an action of an actor by name and key. Creates the actor if it does not exist.
@@ -151,6 +201,14 @@ impl HttpClient {
         let body = Bytes::from(format!("{{\"args\":{args}}}"));
         let answer = self.send(Method::POST, &path, body).await?;
         Ok(answer.get("output").cloned().unwrap_or(Value::Null))
+    }
+}
+
+/// The text of an error of the HTTP library with its first cause, such as "Connection refused".
+fn with_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    match std::iter::successors(error.source(), |cause| cause.source()).last() {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
     }
 }
 
