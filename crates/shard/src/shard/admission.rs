@@ -20,6 +20,11 @@ use crate::{PendingCall, ReplyTo, Work};
 /// The CBOR of an empty array.
 const NO_ARGS: &[u8] = &[0x80];
 
+fn no_action(actor_type: &str, action: &str) -> ActorError {
+    let message = format!("actor type {actor_type} has no action {action:?}");
+    ActorError::new(group::ACTOR, code::ACTION_NOT_FOUND, message)
+}
+
 impl Shard {
     /// Admits one call.
     pub(super) fn admit(
@@ -240,6 +245,11 @@ impl Shard {
             let error = self.not_registered(&name);
             return self.answer(open, Err(error.into()));
         };
+        if let CallOp::Action { name: action, .. } = &op
+            && actor_type.action(action).is_none()
+        {
+            return self.answer(open, Err(no_action(&name, action).into()));
+        }
         let id = ActorId::new(self.context.region, slot, self.context.rng.u128());
         let meta = self.meta(id, &namespace, &name, key, self.context.clock.wall());
         open.created = true;
@@ -316,8 +326,7 @@ impl Shard {
                     },
                 },
                 None => {
-                    let message = format!("actor type {} has no action {name:?}", slot.meta.name);
-                    let error = ActorError::new(group::ACTOR, code::ACTION_NOT_FOUND, message);
+                    let error = no_action(&slot.meta.name, &name);
                     return self.answer(open, Err(error.into()));
                 }
             },
