@@ -152,7 +152,13 @@ extern "C" fn on_exit() {
 }
 
 extern "C" fn on_fault(signal: libc::c_int, info: *mut libc::siginfo_t, context: *mut libc::c_void) {
-    if signal == libc::SIGABRT {
+    // SAFETY: the system passes a valid `siginfo_t`. It has the id of the sender if its code is not positive.
+    let (is_sent, is_foreign) = unsafe {
+        let is_sent = (*info).si_code <= 0;
+        (is_sent, is_sent && (*info).si_pid() != libc::getpid())
+    };
+    // The code on this thread is not to blame for a signal of another process.
+    if signal == libc::SIGABRT && !is_foreign {
         tell();
     }
     let place = FAULTS.iter().position(|fault| *fault == signal);
@@ -171,20 +177,35 @@ extern "C" fn on_fault(signal: libc::c_int, info: *mut libc::siginfo_t, context:
             }
         }
     }
-    if signal == libc::SIGABRT {
-        // `abort` ends the process when its handler returns.
-        return;
-    }
     if before.is_some() && !is_default(signal) {
-        // The previous handler has repaired the fault.
+        // The previous handler has dealt with the signal. `abort` ends the process all the same.
         return;
     }
-    tell();
-    // The failed code runs again, fails again, and ends the process.
+    if signal != libc::SIGABRT && !is_foreign {
+        tell();
+    }
     // SAFETY: all zeroes is the default action, and nothing is written.
     unsafe {
         let default: libc::sigaction = std::mem::zeroed();
         libc::sigaction(signal, &raw const default, ptr::null_mut());
+    }
+    // Otherwise the failed code runs again, fails again, and ends the process.
+    if is_sent {
+        end_by(signal);
+    }
+}
+
+/// Ends the process by a signal that has its default action, from the handler of that signal.
+fn end_by(signal: libc::c_int) -> ! {
+    // SAFETY: these functions are safe in a signal handler, and `only` lives through their calls.
+    unsafe {
+        let mut only: libc::sigset_t = std::mem::zeroed();
+        libc::sigemptyset(&raw mut only);
+        libc::sigaddset(&raw mut only, signal);
+        libc::pthread_sigmask(libc::SIG_UNBLOCK, &raw const only, ptr::null_mut());
+        libc::raise(signal);
+        // The kernel drops the signal for process 1 of a container.
+        libc::_exit(128 + signal)
     }
 }
 
