@@ -22,6 +22,13 @@ pub(crate) fn may_replace(known: &NodeRecord, record: &NodeRecord) -> bool {
     known.storage_id == given_up(known.id) && record.state == NodeState::Joining
 }
 
+impl NodeRecord {
+    /// Whether an operator has given up the data directory of this node, and the node has not come back with another one yet.
+    pub fn is_disk_given_up(&self) -> bool {
+        self.storage_id == given_up(self.id)
+    }
+}
+
 impl ClusterState {
     /// What an operator has to decide before this node is admitted with an empty data directory. `None` if nothing.
     pub fn disk_question(&self, record: &NodeRecord) -> Option<String> {
@@ -79,7 +86,8 @@ impl ClusterState {
                 }
                 refuse(format!(
                     "the disk of node {node} cannot be given up: without it, these shards have no majority of replicas that are up \
-                     and have all data: {}. Start the other nodes first, and wait until `clinch status` shows them as up",
+                     and have all data: {}. Start the other nodes first, and wait until `clinch status` shows them as up. If the data \
+                     of most replicas are lost for good, run `clinch shard recover`",
                     stuck.join(", ")
                 ))
             }

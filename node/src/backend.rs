@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use clinch_actor::{Body, Registry};
 use clinch_client::{Recent, RoutedCall, Router};
 use clinch_gateway::{
@@ -11,7 +10,7 @@ use clinch_gateway::{
     StreamBody,
 };
 use clinch_membership::{ClusterState, Command, NodeChange, NodeState, Setting};
-use clinch_transport::{Class, Transport, TransportError};
+use clinch_transport::Transport;
 use clinch_types::{
     ActorError, ActorId, ActorLook, CallError, CallOp, CallReply, Clock, NodeId, RegionId, RequestId,
     ShardId, Target, code, codec, group,
@@ -22,11 +21,12 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::auth::Tokens;
+pub(crate) use crate::control::CHANGE_MAX;
 use crate::control::{Control, ControlError};
 use crate::health::Others;
 use crate::shard::Owners;
 use crate::shutdown::Leaving;
-use clinch_raft::{RaftDispatcher, kinds};
+use clinch_raft::RaftDispatcher;
 use clinch_seams::NodeRng;
 
 /// After the store of this node has failed, pending calls may still be answered by other nodes for this time. It is
@@ -35,12 +35,6 @@ const OTHERS_MAX: Duration = Duration::from_secs(3);
 
 /// Number of actors whose namespace is remembered.
 pub(crate) const NAMESPACES_MAX: usize = 10_000;
-
-/// Timeout of the question whether a node lives.
-const STATUS_MAX: Duration = Duration::from_secs(2);
-
-/// Timeout for a change of the cluster state.
-pub(crate) const CHANGE_MAX: Duration = Duration::from_secs(10);
 
 /// Serves the requests of the gateway from this node.
 pub(crate) struct NodeBackend {
@@ -122,54 +116,18 @@ impl NodeBackend {
         }
     }
 
-    async fn change(&self, node: NodeId, change: NodeChange) -> Result<(), ActorError> {
-        let invalid = |text: String| ActorError::new("validation", "invalid_input", text);
-        let Some(mut state) = self.control.state() else {
-            return Err(invalid("this node is not part of a cluster yet".into()));
-        };
-        if matches!(change, NodeChange::RemoveDead | NodeChange::ReplaceDisk)
-            && let Some(death) = self.death_in_drain(&state, node).await
-        {
-            let down = state.apply(death.clone()).map_err(|e| invalid(e.to_string()))?;
-            self.control.propose(death, CHANGE_MAX).await.map_err(refused)?;
-            state = Arc::new(down);
+    /// Adds to the nodes of `GET /cluster` what their states do not say.
+    fn with_absences(&self, state: &ClusterState, mut cluster: Value) -> Value {
+        let shown = cluster["nodes"].as_array_mut().into_iter().flatten();
+        for (shown, node) in shown.zip(state.nodes.values()) {
+            if matches!(node.state, NodeState::Draining | NodeState::Joining) {
+                shown["answers"] = json!(!self.control.is_absent(node.id));
+            }
+            if node.is_disk_given_up() {
+                shown["diskGivenUp"] = json!(true);
+            }
         }
-        match state
-            .change_node(node, change)
-            .map_err(|e| invalid(e.to_string()))?
-        {
-            Some(command) => self.control.propose(command, CHANGE_MAX).await.map_err(refused)?,
-            None => return Ok(()),
-        }
-        let record_in = |state: &ClusterState| state.nodes.get(&node).cloned();
-        // The caller may ask this node for the progress at once. If the change is late here, it is recorded all the same.
-        let mut states = self.control.watch();
-        let known = states.wait_for(|now| {
-            now.as_ref()
-                .is_some_and(|now| record_in(now) != record_in(&state))
-        });
-        let _late = tokio::time::timeout(CHANGE_MAX, known).await;
-        Ok(())
-    }
-
-    /// The command that records the death of a node that is being drained. Its drain stands until an operator gives the node up,
-    /// because it may only be restarting.
-    async fn death_in_drain(&self, state: &ClusterState, node: NodeId) -> Option<Command> {
-        let record = state.nodes.get(&node)?;
-        if record.state != NodeState::Draining || node == self.node {
-            return None;
-        }
-        let status = self
-            .transport
-            .call(node, Class::Control, kinds::STATUS, Bytes::new(), STATUS_MAX);
-        match status.await {
-            Ok(_) | Err(TransportError::Refused { .. }) => None,
-            Err(_) => Some(Command::SetNodeState {
-                node,
-                incarnation: Some(record.incarnation),
-                state: NodeState::Down,
-            }),
-        }
+        cluster
     }
 
     /// Checks a call by actor id with a token for one namespace: the actor must be in that namespace.
@@ -361,17 +319,19 @@ impl Backend for NodeBackend {
 
     fn status(&self) -> Value {
         match self.control.state() {
-            Some(state) => self.seen(&state),
+            Some(state) => self.with_absences(&state, self.seen(&state)),
             None => json!({ "node": self.node, "formed": false }),
         }
     }
 
     fn prepare_status(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.learn_owners())
+        Box::pin(async move {
+            tokio::join!(self.learn_owners(), self.control.glance());
+        })
     }
 
     fn change_node(&self, node: NodeId, change: NodeChange) -> BoxFuture<'_, Result<(), ActorError>> {
-        Box::pin(self.change(node, change))
+        Box::pin(async move { self.control.change_node(node, change).await.map_err(refused) })
     }
 
     fn split_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(), ActorError>> {

@@ -21,7 +21,7 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
-use crate::control::Control;
+use crate::control::{Control, Removed};
 use crate::exchange;
 use crate::feeds;
 pub(crate) use crate::homes::Here;
@@ -43,6 +43,7 @@ pub(crate) struct Dispatcher {
     incarnation: AtomicU64,
     leaving: Arc<Leaving>,
     here: Here,
+    removed: Removed,
     /// Requests read them without a lock.
     parts: ArcSwap<Parts>,
 }
@@ -76,6 +77,7 @@ impl Dispatcher {
             incarnation: AtomicU64::new(incarnation.unwrap_or_default().0),
             leaving: Arc::default(),
             here,
+            removed: Removed::read(&storage),
             parts: ArcSwap::from_pointee(Parts {
                 storage: Some(storage),
                 ..Parts::default()
@@ -126,6 +128,7 @@ impl Dispatcher {
 
     pub(crate) fn put_control(&self, control: Control) {
         self.change(|parts| parts.control = Some(control.clone()));
+        self.tasks.spawn_until_stop(self.removed.clone().follow(control));
     }
 
     pub(crate) fn put_router(&self, router: Router) {
@@ -252,6 +255,18 @@ impl Dispatcher {
         }
     }
 
+    /// Serves an exchange until it ends, or its sender is removed from the cluster.
+    fn serve(&self, from: PeerId, exchange: impl Future<Output = ()> + Send + 'static) {
+        let removed = self.removed.clone();
+        self.tasks.spawn_until_stop(async move {
+            tokio::select! {
+                biased;
+                () = exchange => {}
+                () = removed.until(&from) => {}
+            }
+        });
+    }
+
     pub(crate) fn moved(&self, shard: ShardId) -> CallError {
         CallError::Moved {
             shard,
@@ -264,6 +279,9 @@ impl Dispatcher {
 
 impl Handler for Dispatcher {
     fn request(&self, inbound: Inbound) {
+        if let Err(refusal) = self.removed.admit(&inbound.from, inbound.kind) {
+            return inbound.refuse(refusal);
+        }
         match inbound.kind {
             // Requests for a status have a kind of their own, so that earlier releases refuse them as unknown.
             kind::CALL | kind::LOOK => self.call_from_network(inbound, Way::Plain),
@@ -325,16 +343,14 @@ impl Handler for Dispatcher {
     }
 
     fn exchange(&self, inbound: InboundExchange) {
+        if let Err(refusal) = self.removed.admit(&inbound.from, inbound.kind) {
+            return tracing::debug!(reason = refusal.message, "an exchange is refused");
+        }
+        let from = inbound.from.clone();
         match (inbound.kind, self.me.upgrade()) {
-            (kind::HTTP, Some(dispatcher)) => {
-                self.tasks
-                    .spawn_until_stop(exchange::serve(dispatcher, inbound, Way::Plain))
-            }
-            (kind::AIMED_HTTP, Some(dispatcher)) => {
-                self.tasks
-                    .spawn_until_stop(exchange::serve(dispatcher, inbound, Way::Aimed))
-            }
-            (kind::FEED, Some(dispatcher)) => self.tasks.spawn_until_stop(feeds::serve(dispatcher, inbound)),
+            (kind::HTTP, Some(me)) => self.serve(from, exchange::serve(me, inbound, Way::Plain)),
+            (kind::AIMED_HTTP, Some(me)) => self.serve(from, exchange::serve(me, inbound, Way::Aimed)),
+            (kind::FEED, Some(me)) => self.serve(from, feeds::serve(me, inbound)),
             (kind, _) => {
                 tracing::warn!(kind, from = %inbound.from, "an exchange is refused: this node does not serve its kind")
             }
@@ -342,8 +358,11 @@ impl Handler for Dispatcher {
     }
 
     fn stream(&self, inbound: InboundStream) {
+        if let Err(refusal) = self.removed.admit(&inbound.from, inbound.kind) {
+            return tracing::debug!(reason = refusal.message, "a stream is refused");
+        }
         match (inbound.kind, self.parts.load().raft.as_ref(), &inbound.from) {
-            (kinds::SNAPSHOT, Some(raft), PeerId::Node(_)) => raft.stream(inbound),
+            (kinds::SNAPSHOT, Some(raft), _) => raft.stream(inbound),
             // Dropping the stream stops its sender.
             (kind, _, from) => {
                 tracing::warn!(kind, %from, "a stream is refused: this node does not serve its kind")

@@ -23,7 +23,8 @@ use tokio::time::Instant;
 use crate::addresses;
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::control::{
-    Control, EndsBy, JoinReply, JoinRequest, OTHERS_MAX, end_if_claimed, follow_span, join_by_seeds, span_of,
+    Control, EndsBy, JoinReply, JoinRequest, OTHERS_MAX, Rivals, ensure_unclaimed, follow_span,
+    join_by_seeds, span_of,
 };
 use crate::identity::Identity;
 use crate::recovery;
@@ -52,7 +53,7 @@ pub(crate) async fn enter_cluster(
     transport: &Transport,
     work: &Tasks,
     storage: &Storage,
-    clock: &dyn Clock,
+    clock: &Arc<dyn Clock>,
     refused: &watch::Sender<Option<String>>,
 ) -> anyhow::Result<Control> {
     let mut record = NodeRecord {
@@ -71,13 +72,9 @@ pub(crate) async fn enter_cluster(
     let mut known = None;
     let cluster = match identity.cluster {
         Some(cluster) => cluster,
-        None if config.cluster.bootstrap => {
-            let drawn = ClusterId(parts.rng.u128());
-            storage.node_meta_put("cluster", &codec::encode(&drawn)?)?;
-            drawn
-        }
+        None if config.cluster.bootstrap => draw_cluster(config, parts).await?,
         None => {
-            let reply = join_empty(config, identity, &mut record, parts, clock).await?;
+            let reply = join_empty(config, identity, &mut record, parts, &**clock).await?;
             storage.node_meta_put("cluster", &codec::encode(&reply.state.cluster)?)?;
             set_routes(transport, &reply.state);
             warn_of_unused(config, &reply.state.settings);
@@ -101,11 +98,15 @@ pub(crate) async fn enter_cluster(
         ));
     }
     control.start(tuning.cluster.clone());
-    // Nodes of the cluster that this one was recovered from may claim it.
-    if config.cluster.bootstrap && !recovery::is_recovered(storage) {
-        let claims = end_if_claimed(control.clone(), parts.dispatcher.clone(), refused.clone());
-        work.spawn_until_stop(claims);
-    }
+    let heartbeat = Duration::from_millis(config.raft.heartbeat_ms);
+    let rivals = Rivals::new(control.clone(), parts.dispatcher.clone());
+    let is_founder = config.cluster.bootstrap && identity.cluster.is_none();
+    work.spawn_until_stop(rivals.clone().keep_claiming(heartbeat));
+    work.spawn_until_stop(
+        rivals
+            .clone()
+            .end_if_claimed(is_founder, clock.clone(), refused.clone()),
+    );
     if config.cluster.bootstrap && control.state().is_none() {
         let settings = Settings {
             shards: config.cluster.shard_count(),
@@ -128,7 +129,9 @@ pub(crate) async fn enter_cluster(
         control: control.clone(),
         transport: transport.clone(),
         raft: parts.dispatcher.clone(),
-        heartbeat: Duration::from_millis(config.raft.heartbeat_ms),
+        heartbeat,
+        rivals,
+        is_recovered: recovery::is_recovered(storage),
         seeds: seeds_of(config, control.state().as_deref().or(given.as_ref())),
         cluster,
         record,
@@ -140,6 +143,14 @@ pub(crate) async fn enter_cluster(
         refused.send_replace(Some(format!("{error:#}")));
     });
     Ok(control)
+}
+
+/// Gives the first node of a new cluster the id of that cluster.
+async fn draw_cluster(config: &NodeConfig, parts: &GroupParts) -> anyhow::Result<ClusterId> {
+    ensure_unclaimed(config, &parts.dispatcher).await?;
+    let drawn = ClusterId(parts.rng.u128());
+    parts.storage.node_meta_put("cluster", &codec::encode(&drawn)?)?;
+    Ok(drawn)
 }
 
 /// Names the settings of a node that joins which only count where a cluster is made.
@@ -267,6 +278,9 @@ struct Presence {
     transport: Transport,
     raft: RaftDispatcher,
     heartbeat: Duration,
+    rivals: Rivals,
+    /// Whether the cluster was recovered from this node. Its seeds are then nodes of the past.
+    is_recovered: bool,
     seeds: Vec<String>,
     cluster: ClusterId,
     record: NodeRecord,
@@ -279,8 +293,12 @@ impl Presence {
     /// # Errors
     /// When the cluster refuses the node.
     async fn report(&self, is_new: bool) -> anyhow::Result<Infallible> {
-        if !is_new {
-            self.announce(EndsBy::AnyRefusal).await?;
+        if !is_new && let Err(refusal) = self.announce(EndsBy::AnyRefusal).await {
+            // Members that have lost their data and belong to another cluster now must not end the node that has the data.
+            if !self.is_recovered && !self.rivals.exist().await {
+                return Err(refusal);
+            }
+            self.announce(EndsBy::OwnCluster).await?;
         }
         loop {
             self.silence().await;

@@ -18,6 +18,9 @@ impl Identity {
     /// Reads the identity from the data directory, and creates it in a new one. Each call begins a new incarnation.
     pub(crate) fn load(storage: &Storage, node: NodeId, rng: &NodeRng) -> anyhow::Result<Self> {
         check_owner(storage, node)?;
+        if let Some(reason) = storage.superseded()? {
+            anyhow::bail!(reason);
+        }
         let read = |key: &str| storage.node_meta_get(key);
         let is_cut_off = read(RECOVERING).is_some_and(|bytes| codec::decode(&bytes).unwrap_or(true));
         anyhow::ensure!(

@@ -187,7 +187,7 @@ impl Node {
             &transport,
             &work,
             &storage,
-            &*clock,
+            &clock,
             &refused,
         )
         .await?;

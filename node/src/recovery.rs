@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use clinch_membership::ClusterState;
-use clinch_raft::{STATE_KEY, read_state};
+use clinch_raft::{Doubts, STATE_KEY, read_state};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_storage::raft::LogId;
 use clinch_storage::{BatchBuilder, GroupId, Storage};
@@ -82,6 +82,9 @@ impl Survivor {
         );
         let (storage, ..) = open_storage(config, tuning, None)?;
         identity::check_owner(&storage, config.node)?;
+        if let Some(reason) = storage.superseded()? {
+            anyhow::bail!("{dir} is not the data directory to recover: {reason}");
+        }
         storage
             .apply_log(GroupId::CONTROL)
             .context("the cluster state is lost here: recover another node")?;
@@ -93,6 +96,17 @@ impl Survivor {
             storage,
             state,
         })
+    }
+
+    /// Checks that this node can become the whole cluster.
+    ///
+    /// # Errors
+    /// When it was removed, or is not in the first region.
+    pub(crate) fn check(&self) -> anyhow::Result<()> {
+        self.state
+            .clone()
+            .refounded(self.node, self.state.cluster, |_| false)?;
+        Ok(())
     }
 
     /// The other nodes of the cluster that answer. While one does, the cluster may not be lost.
@@ -144,6 +158,17 @@ impl Survivor {
             .collect()
     }
 
+    /// The shards whose replica here is from a backup, or was still being filled after the disk was replaced.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub(crate) fn doubted(&self) -> anyhow::Result<Vec<ShardId>> {
+        let groups = Doubts::stored(&self.storage)?;
+        let shards = self.copies().into_iter();
+        let doubted = shards.filter(|(shard, copy)| copy.is_some() && groups.contains(&group_of(*shard)));
+        Ok(doubted.map(|(shard, _)| shard).collect())
+    }
+
     /// Makes this node the whole cluster, under a new cluster id. Shards without a complete replica begin anew.
     ///
     /// # Errors
@@ -175,6 +200,7 @@ impl Survivor {
             lost: copies.keys().copied().filter(|shard| is_lost(*shard)).collect(),
         };
         storage.node_meta_put(RECOVERED, &codec::encode(&record)?)?;
+        Doubts::delete(storage)?;
         identity::change_cluster(storage, cluster)?;
         storage.node_meta_put(RECOVERING, &codec::encode(&false)?)?;
         Ok(cluster)

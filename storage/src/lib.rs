@@ -26,6 +26,7 @@ pub mod raft;
 mod snapshot;
 mod storage;
 mod store;
+mod superseded;
 pub mod wire;
 
 pub use batch::{Batch, BatchBuilder, BatchError, Mutation, Mutations, Write};
@@ -48,3 +49,4 @@ pub use storage::Storage;
 #[cfg(any(test, feature = "test-util"))]
 pub use store::DiskStore;
 pub use store::{KeyWrite, MemStore, SledStore, StateStore};
+pub use superseded::SUPERSEDED;

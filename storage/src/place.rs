@@ -1,18 +1,27 @@
 //! Detects whether a data directory is a copy, or was restored from a backup.
 //!
 //! A small file contains its own number in the file system and its creation time. In a copy these are the values of the
-//! original.
+//! original. A backup that is written over the files leaves `place` as it is, or does not touch it. So two more such files are
+//! created anew while the log grows ([`Renewal`]): their content in a backup names files that no longer exist.
 //! Invariant: a directory that was not copied is never reported as a copy. A restore below the file system (a disk
 //! snapshot) is not detected here.
 
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use clinch_types::codec;
+use clinch_types::{codec, planted};
+use tokio::time::Instant;
 
+use crate::OpenError;
 use crate::disk::{self, Disk};
 
 const NAME: &str = "place";
+/// The files that are created anew. There are two, so that a backup of any moment has a complete one.
+const RECENT: [&str; 2] = ["place.a", "place.b"];
+/// Shortest time between two renewals. File systems tell creation times apart that differ by this much.
+const RENEWAL_GAP: Duration = Duration::from_millis(10);
 
 /// The properties that distinguish a file from a copy of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -35,23 +44,109 @@ impl FileIdentity {
 
 /// Whether the directory was copied since the last [`mark`].
 pub(crate) fn is_copy(disk: &dyn Disk) -> io::Result<bool> {
-    if !disk.list("")?.iter().any(|name| name == NAME) {
-        return Ok(false);
+    for name in disk.list("")? {
+        if name != NAME && !RECENT.contains(&name.as_str()) {
+            continue;
+        }
+        let file = disk.open(&name, false)?;
+        let bytes = disk::read_all(&*file)?;
+        let written = if name == NAME {
+            codec::decode::<FileIdentity>(&bytes).ok()
+        } else {
+            read_recent(&bytes)
+        };
+        // Otherwise there is nothing to compare: the file system does not distinguish files, or a power cut has emptied this one.
+        if let (Some(written), Some(found)) = (written, file.identity()?)
+            && !written.is_same(found)
+        {
+            return Ok(true);
+        }
     }
-    let file = disk.open(NAME, false)?;
-    let (written, found) = (disk::read_all(&*file)?, file.identity()?);
-    Ok(match (codec::decode::<FileIdentity>(&written), found) {
-        (Ok(written), Some(found)) => !written.is_same(found),
-        // Nothing to compare: the file system does not distinguish files, or not any longer.
-        _ => false,
-    })
+    Ok(false)
+}
+
+/// The content of a file of [`RECENT`]: a checksum, the identity, and padding. `rsync` skips a file whose length and second are those
+/// of the backup, so the length differs for all renewals of one second.
+fn recent(identity: FileIdentity, count: u8) -> io::Result<Vec<u8>> {
+    let body = codec::encode(&(identity, vec![0u8; count.into()])).map_err(io::Error::other)?;
+    Ok([&crc32c::crc32c(&body).to_le_bytes()[..], &body].concat())
+}
+
+fn read_recent(bytes: &[u8]) -> Option<FileIdentity> {
+    let (crc, body) = bytes.split_first_chunk::<4>()?;
+    let (identity, _padding): (FileIdentity, Vec<u8>) = codec::decode(body).ok()?;
+    (u32::from_le_bytes(*crc) == crc32c::crc32c(body)).then_some(identity)
+}
+
+/// Creates the files of [`RECENT`] anew while the log is written. Nothing is synced: after a power cut a file is an earlier one or
+/// unreadable, and neither looks like a copy.
+#[derive(Debug)]
+pub(crate) struct Renewal {
+    disk: Arc<dyn Disk>,
+    last: Option<Instant>,
+    count: u8,
+    has_warned: bool,
+}
+
+impl Renewal {
+    pub(crate) fn new(disk: Arc<dyn Disk>) -> Self {
+        Self {
+            disk,
+            last: None,
+            count: 0,
+            has_warned: false,
+        }
+    }
+
+    /// Called before a write of the log is acknowledged.
+    pub(crate) fn run(&mut self) {
+        if self.last.is_some_and(|last| last.elapsed() < RENEWAL_GAP) || planted!("backup-in-place") {
+            return;
+        }
+        self.count = self.count.wrapping_add(1);
+        let renewed = RECENT.iter().try_for_each(|name| self.renew(name));
+        self.last = Some(Instant::now());
+        if let Err(error) = renewed
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            tracing::warn!(%error, "a file cannot be created: a backup that is written over this data directory may not be recognised");
+        }
+    }
+
+    /// Not by a rename over the old file: ext4 would write the content to the disk at once.
+    fn renew(&self, name: &str) -> io::Result<()> {
+        match self.disk.remove(name) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+        let file = self.disk.open(name, true)?;
+        match file.identity()? {
+            Some(identity) => file.write_at(0, &recent(identity, self.count)?),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Adds the likely cause to the damage of a log in a copied directory.
+pub(crate) fn explain(disk: &dyn Disk, mut error: OpenError) -> OpenError {
+    if let OpenError::Damaged { reason, .. } = &mut error
+        && is_copy(disk).unwrap_or(false)
+    {
+        reason.push_str(
+            ". This directory is a copy. If a backup was written over it, newer files are left beside those of the backup: restore \
+             the backup into an empty folder",
+        );
+    }
+    error
 }
 
 /// Records the directory's current location.
 pub(crate) fn mark(disk: &dyn Disk) -> io::Result<()> {
     let new = format!("{NAME}.new");
-    if disk.list("")?.contains(&new) {
-        disk.remove(&new)?;
+    for name in disk.list("")? {
+        if name == new || RECENT.contains(&name.as_str()) {
+            disk.remove(&name)?;
+        }
     }
     let file = disk.open(&new, true)?;
     let Some(identity) = file.identity()? else {
@@ -102,6 +197,31 @@ mod tests {
         // As with `cp -r backup/. data/`: the file stays, its content changes.
         std::fs::write(dir.path().join(NAME), old).unwrap();
         assert!(is_copy(&disk).unwrap());
+    }
+
+    #[test]
+    fn a_backup_of_the_same_run_written_over_the_files_shows_itself() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Arc::new(FileDisk::open(dir.path()).unwrap());
+        mark(&*disk).unwrap();
+        let mut renewal = Renewal::new(disk.clone());
+        renewal.run();
+        let path = dir.path().join(RECENT[0]);
+        let old = std::fs::read(&path).unwrap();
+        while renewal.count < 3 {
+            renewal.run();
+        }
+        assert!(!is_copy(&*disk).unwrap());
+        assert_ne!(std::fs::read(&path).unwrap().len(), old.len());
+        // What a power cut may leave.
+        for left in [&[][..], &vec![0; old.len()], &old[..old.len() - 1]] {
+            std::fs::write(&path, left).unwrap();
+            assert!(!is_copy(&*disk).unwrap());
+        }
+        std::fs::write(&path, old).unwrap();
+        assert!(is_copy(&*disk).unwrap());
+        mark(&*disk).unwrap();
+        assert!(!is_copy(&*disk).unwrap());
     }
 
     #[test]

@@ -143,7 +143,8 @@ impl Storage {
         let (disk, released) = HeldDisk::hold(disk);
         let meta = NodeMeta::open(&*disk)?;
         let layout = Layout::read(&*disk).map_err(OpenError::io("read the layout"))?;
-        let log = Arc::new(Log::open(&options, &disk, poison.clone())?);
+        let log = Log::open(&options, &disk, poison.clone());
+        let log = Arc::new(log.map_err(|error| place::explain(&*disk, error))?);
         let core = Arc::new(Core {
             waiting: Arc::new(Waiting::new(options.waiting_bytes_max)),
             options,
@@ -403,7 +404,9 @@ impl Storage {
     /// # Errors
     /// When the disk fails.
     pub fn mark_place(&self) -> io::Result<()> {
-        place::mark(&*self.core.disk)
+        place::mark(&*self.core.disk)?;
+        self.core.log.renew_place();
+        Ok(())
     }
 
     /// The vote and the last entry of a group. They are durable after a subsequent call of [`Self::sync_log`] has

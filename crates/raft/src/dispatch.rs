@@ -22,7 +22,7 @@ use crate::fast_election::Heard;
 use crate::heartbeats::{SILENT_BEATS, Unheard};
 use crate::message::split;
 use crate::rebuild::{self, Pulls};
-use crate::{Pace, Raft, Span, any_leader, kinds, retire};
+use crate::{Belonging, Claim, Claimant, Pace, Raft, Span, any_leader, kinds, respond, retire};
 use clinch_seams::Tasks;
 
 type Append = openraft::raft::AppendEntriesRequest<TypeConfig>;
@@ -82,8 +82,8 @@ struct Inner {
     storage: Storage,
     tasks: Tasks,
     cluster: OnceLock<u64>,
-    /// The last node that led a group of another cluster and counted this node among its replicas.
-    claimed: watch::Sender<Option<NodeId>>,
+    /// The last node that counted this one as a member of another cluster.
+    claimed: watch::Sender<Option<Claimant>>,
     heard: Heard,
     doubts: Doubts,
     pace: Pace,
@@ -123,11 +123,27 @@ impl RaftDispatcher {
         self.inner.cluster.get().copied().unwrap_or_default()
     }
 
-    /// Waits for a node that leads a group of another cluster and counts this node among its replicas.
-    pub async fn claimed(&self) -> Option<NodeId> {
-        let mut claimed = self.inner.claimed.subscribe();
-        let by = claimed.wait_for(Option::is_some).await;
-        by.map_or(None, |by| *by)
+    /// The last node that counted this one as a member of another cluster, and all later ones.
+    pub fn claimants(&self) -> watch::Receiver<Option<Claimant>> {
+        self.inner.claimed.subscribe()
+    }
+
+    /// Answers a [`Claim`].
+    fn claim(&self, node: NodeId, inbound: Inbound) {
+        let claim: Claim = match codec::decode(&inbound.body) {
+            Ok(claim) => claim,
+            Err(error) => return inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
+        };
+        let belonging = match self.inner.cluster.get() {
+            None => Belonging::None,
+            Some(own) if *own == claim.cluster.0 as u64 => Belonging::Same,
+            Some(_) => Belonging::Other,
+        };
+        respond(inbound, &belonging);
+        if belonging != Belonging::Same {
+            let claim = Some(claim);
+            self.inner.claimed.send_replace(Some(Claimant { node, claim }));
+        }
     }
 
     pub(crate) fn open(&self, group: GroupId, raft: Raft, transport: Transport, span: Span) {
@@ -221,7 +237,8 @@ impl RaftDispatcher {
 
     /// Whether the dispatcher handles this kind of request.
     pub fn handles(kind: u8) -> bool {
-        (kinds::APPEND..=kinds::WRITE).contains(&kind) || [kinds::PULL, kinds::MEMBER].contains(&kind)
+        (kinds::APPEND..=kinds::WRITE).contains(&kind)
+            || [kinds::PULL, kinds::MEMBER, kinds::CLAIM].contains(&kind)
     }
 
     /// Passes a message to its group.
@@ -232,6 +249,9 @@ impl RaftDispatcher {
         };
         if inbound.kind == kinds::SNAPSHOT_DONE {
             return self.snapshot_done(inbound);
+        }
+        if inbound.kind == kinds::CLAIM {
+            return self.claim(node, inbound);
         }
         if inbound.kind == kinds::STANDINGS {
             return self
@@ -249,7 +269,12 @@ impl RaftDispatcher {
             // Only the winner of an election sends appends. So the other cluster has a leader without the help of this
             // node.
             if inbound.kind == kinds::APPEND && self.inner.cluster.get().is_some() {
-                self.inner.claimed.send_replace(Some(node));
+                // A claim says more, and must not be overwritten before it is read.
+                self.inner.claimed.send_if_modified(|last| {
+                    let is_first = last.is_none();
+                    last.get_or_insert(Claimant { node, claim: None });
+                    is_first
+                });
             }
             let text = format!("{} belongs to another cluster", inbound.from);
             return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));

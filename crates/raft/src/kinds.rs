@@ -1,5 +1,13 @@
 //! The kinds of requests between nodes. [`clinch_types::kind`] has the kinds that clients send, too.
 
+/// The lowest of these kinds. Clients may send none from this one on.
+pub const FIRST: u8 = 32;
+
+/// Whether a number lies among those that nodes use.
+pub fn is_used(kind: u8) -> bool {
+    (FIRST..=CLAIM).contains(&kind) && ![44, 46].contains(&kind)
+}
+
 /// Append entries to a log. Heartbeats are appends without entries.
 pub const APPEND: u8 = 32;
 /// Request a vote.
@@ -57,3 +65,5 @@ pub const DISCARD: u8 = 59;
 /// Ask whether the node knows regions. If it does, it first keeps earlier releases away from its data directory. Earlier releases
 /// refuse this kind.
 pub const CAN_REGIONS: u8 = 51;
+/// Tell the node that the cluster of the sender counts it as a member. Earlier releases refuse this kind.
+pub const CLAIM: u8 = 70;

@@ -4,6 +4,7 @@
 //! Not here: the files of the log and of the state (`clinch-storage`), what each group replicates (`clinch`).
 
 mod any_leader;
+mod claim;
 mod config;
 mod delayed_commits;
 mod dispatch;
@@ -25,6 +26,7 @@ mod stored;
 use clinch_transport::{Inbound, Responder};
 use clinch_types::codec;
 
+pub use claim::{Belonging, Claim, Claimant};
 pub use config::{RaftConfig, Span};
 pub use dispatch::RaftDispatcher;
 pub(crate) use dispatch::Replica;

@@ -102,6 +102,14 @@ fn verify(shared: &Shared, dest: &Dest, connection: &quinn::Connection) -> Resul
             shared.cluster
         ));
     }
+    if peer
+        .node()
+        .is_some_and(|node| shared.banned.read().contains(&node))
+    {
+        return Err(format!(
+            "{peer} answers there, which was removed from the cluster"
+        ));
+    }
     match dest {
         Dest::Node(id) if peer != PeerId::Node(*id) => Err(format!("{peer} answers there, not node {id}")),
         Dest::Address(_) if peer.node().is_none() => {

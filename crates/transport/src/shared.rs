@@ -39,6 +39,8 @@ pub(crate) struct Shared {
     pub(crate) nodes: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// The open links by node, so that a call needs only one look-up.
     pub(crate) links: RwLock<BTreeMap<NodeId, Arc<Link>>>,
+    /// The nodes that are never dialled again.
+    pub(crate) banned: RwLock<BTreeSet<NodeId>>,
     /// The nodes of other regions.
     pub(crate) far_nodes: RwLock<BTreeSet<NodeId>>,
     /// Peers of which only the address is known.

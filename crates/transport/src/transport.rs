@@ -111,6 +111,7 @@ impl Transport {
             meters: Meters::new(),
             nodes: RwLock::default(),
             links: RwLock::default(),
+            banned: RwLock::default(),
             far_nodes: RwLock::default(),
             seeds: Mutex::default(),
         });
@@ -143,6 +144,9 @@ impl Transport {
             tracing::debug!(%peer, "route to a client ignored");
             return;
         };
+        if self.shared.banned.read().contains(&id) {
+            return;
+        }
         let known = self.shared.nodes.read().get(&id).cloned();
         match known {
             Some(peer) => peer.set_address(address),
@@ -164,6 +168,12 @@ impl Transport {
             peer.forget();
             self.shared.links.write().remove(&node);
         }
+    }
+
+    /// As [`Transport::forget`], for good: no connection is opened to this node again, at whatever address. It may still connect.
+    pub fn ban(&self, node: NodeId) {
+        self.shared.banned.write().insert(node);
+        self.forget(node);
     }
 
     /// Whether an address of the node is known.

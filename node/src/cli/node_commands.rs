@@ -7,8 +7,10 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::cluster_commands::items;
 use super::exit::{Failure, Outcome};
 use super::remote::Common;
+use super::status_notes;
 use super::terminal::{print, say};
 
 /// How often the progress of a drain is checked.
@@ -111,18 +113,25 @@ pub(crate) async fn drain(args: &DrainArgs) -> Outcome {
                 "the drain of node {node} was ended by another command"
             )));
         }
+        if state == "left" || state == "replaced" {
+            return common.print(
+                *node,
+                "removed",
+                &format!("node {node} was removed by another command"),
+            );
+        }
         if left == 0 {
             let text = format!(
                 "node {node} has no replicas left; `clinch remove {node}` takes it out of the cluster"
             );
             return common.print(*node, "drained", &text);
         }
-        progress.show(left, &cluster);
+        progress.show(left, &cluster)?;
         tokio::time::sleep(LOOK).await;
     }
 }
 
-/// Shows on the terminal how far replicas have moved, and what they may be waiting for.
+/// Shows on the terminal how far a change has come, and what it may be waiting for.
 pub(super) struct Progress {
     subject: String,
     unit: &'static str,
@@ -144,32 +153,68 @@ impl Progress {
     }
 
     /// Prints a line if the number has changed, or has stood still for long.
-    pub(super) fn show(&mut self, left: u64, cluster: &Value) {
-        let (subject, unit) = (&self.subject, self.unit);
+    ///
+    /// # Errors
+    /// As [`Progress::watch`].
+    pub(super) fn show(&mut self, left: u64, cluster: &Value) -> Outcome {
         self.most = left.max(self.most);
-        if self.shown != Some(left) {
-            say(&format!("{subject}: {left} of {} {unit}", self.most));
-        } else if self.since.elapsed() > STILL {
-            let (seconds, why) = (STILL.as_secs(), waits_for(cluster));
-            say(&format!("{subject}: no replica has moved for {seconds} s{why}"));
-        } else {
-            return;
+        if self.shown == Some(left) {
+            return self.watch("no replica has moved", cluster);
         }
+        say(&format!(
+            "{}: {left} of {} {}",
+            self.subject, self.most, self.unit
+        ));
         (self.shown, self.since) = (Some(left), Instant::now());
+        Ok(())
+    }
+
+    /// Prints what has not happened, and why, if that has lasted for long.
+    ///
+    /// # Errors
+    /// When a majority is missing then: only an operator can help.
+    pub(super) fn watch(&mut self, missing: &str, cluster: &Value) -> Outcome {
+        if self.since.elapsed() <= STILL {
+            return Ok(());
+        }
+        let still = format!("{}: {missing} for {} s", self.subject, STILL.as_secs());
+        if let Some(note) = status_notes::no_majority(cluster) {
+            return Err(Failure::failed(format!(
+                "{still}. The change is recorded, and goes on with a majority. Now {note}"
+            )));
+        }
+        say(&format!("{still}{}", waits_for(cluster)));
+        self.since = Instant::now();
+        Ok(())
     }
 }
 
-/// What replicas may be waiting for.
+/// What a change may be waiting for.
 fn waits_for(cluster: &Value) -> String {
-    let nodes = cluster["nodes"].as_array().into_iter().flatten();
-    let down = nodes.filter(|record| record["state"] == "down" || record["state"] == "unreachable");
-    match down.map(|record| record["id"].to_string()).collect::<Vec<_>>() {
-        down if down.is_empty() => ". The logs of the nodes say more".to_owned(),
-        down => format!(
-            ", and these nodes are down: {}. Start them, or run `clinch remove NODE --dead` for those that will never return",
-            down.join(", ")
+    let nodes = || items(&cluster["nodes"]).iter();
+    let is_down = |node: &&Value| {
+        !status_notes::is_there(node) && node["state"] != "left" && node["state"] != "replaced"
+    };
+    let down: Vec<String> = nodes()
+        .filter(is_down)
+        .map(|node| node["id"].to_string())
+        .collect();
+    let mut drained = nodes().filter(|node| node["state"] == "draining");
+    let room = match drained.find(|node| status_notes::lacks_room(cluster, node)) {
+        Some(node) => format!(
+            ". Too few nodes are up for the replicas of node {0}: start another one, or run `clinch drain {0} --undo`",
+            node["id"]
         ),
+        None if down.is_empty() => ". The logs of the nodes say more".to_owned(),
+        None => String::new(),
+    };
+    if down.is_empty() {
+        return room;
     }
+    format!(
+        ", and these nodes are down: {}. Start them, or run `clinch remove NODE --dead` for those that will never return{room}",
+        down.join(", ")
+    )
 }
 
 pub(crate) async fn remove(args: &RemoveArgs) -> Outcome {
@@ -177,7 +222,8 @@ pub(crate) async fn remove(args: &RemoveArgs) -> Outcome {
     args.common.change(args.node, change).await?;
     let text = if args.dead {
         format!(
-            "node {} is removed; other nodes get its replicas, as far as there are nodes without them",
+            "node {} is removed; other nodes get its replicas, as far as there are nodes without them. Its data directory and its \
+             number can never be used again. The other replicas have everything that was acknowledged",
             args.node
         )
     } else {
@@ -194,7 +240,7 @@ pub(crate) async fn replace_disk(args: &ReplaceDiskArgs) -> Outcome {
     args.common.change(node, "replace-disk").await?;
     let text = format!(
         "the old disk of node {node} is given up; the node gets its data from the others as soon as it runs with an empty data \
-         directory. `clinch status` shows it as up when it has them"
+         directory. `clinch status` shows it as up when it has them. The other replicas have everything that was acknowledged"
     );
     args.common.print(node, "disk-given-up", &text)
 }

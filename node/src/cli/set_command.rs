@@ -63,7 +63,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         if left == 0 || *no_wait {
             break (left, later);
         }
-        progress.show(left as u64, &cluster);
+        progress.show(left as u64, &cluster)?;
         tokio::time::sleep(LOOK).await;
     };
     let replicas = counted(wanted, "replica");
@@ -79,7 +79,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 fn unfinished(cluster: &Value, wanted: usize) -> (usize, usize) {
     let can_hold = |id: &&Value| {
         let node = items(&cluster["nodes"]).iter().find(|node| node["id"] == **id);
-        node.is_some_and(|node| node["state"] != "draining" && node["capacity"] != 0)
+        node.is_some_and(|node| {
+            !matches!(node["state"].as_str(), Some("draining" | "left" | "replaced")) && node["capacity"] != 0
+        })
     };
     let (mut now, mut later) = (0, 0);
     for region in items(&cluster["regions"]) {

@@ -4,8 +4,9 @@ use std::io::{BufRead as _, stdin};
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use clinch_membership::ClusterState;
 use clinch_storage::raft::{LogId, term_of};
-use clinch_types::ShardId;
+use clinch_types::{NodeId, ShardId};
 use serde_json::json;
 
 use super::config_file::{self, Settings};
@@ -97,9 +98,11 @@ async fn recover(args: &RecoverArgs) -> Outcome {
         })
         .collect();
     let shown = table(&["SHARD", "LAST ENTRY", "TERM"], &rows);
+    let shown = with_doubts(shown, &survivor.doubted()?);
     if args.look {
         return print(&shown);
     }
+    survivor.check()?;
     say(&format!(
         "node {node} of the cluster {name:?} has these replicas:\n{shown}"
     ));
@@ -117,20 +120,7 @@ async fn recover(args: &RecoverArgs) -> Outcome {
             missing.join(", ")
         )));
     }
-    let removed = survivor.state.nodes.values();
-    let removed: Vec<String> = removed
-        .filter(|other| other.id != node && !other.state.is_gone())
-        .map(|other| other.id.to_string())
-        .collect();
-    say(&format!(
-        "Node {node} becomes the whole cluster. What the others had acknowledged and it has not received is lost."
-    ));
-    if !removed.is_empty() {
-        say(&format!(
-            "These nodes are removed for good, and must never start again with their old data: {}",
-            removed.join(", ")
-        ));
-    }
+    say_losses(&survivor.state, node, &missing);
     ask("the name of the cluster", &args.cluster, &name)?;
     ask(
         "the number of its shards",
@@ -145,6 +135,43 @@ async fn recover(args: &RecoverArgs) -> Outcome {
             "node {node} is the whole cluster now. Start it, and then new nodes with new numbers: they get replicas of every shard"
         )
     })
+}
+
+/// Says what is lost when this node becomes the whole cluster. `missing` are the shards without a replica on it.
+fn say_losses(state: &ClusterState, node: NodeId, missing: &[String]) {
+    let removed = state.nodes.values();
+    let removed: Vec<String> = removed
+        .filter(|other| other.id != node && !other.state.is_gone())
+        .map(|other| other.id.to_string())
+        .collect();
+    say(&format!(
+        "Node {node} becomes the whole cluster. What the others had acknowledged and it has not received is lost."
+    ));
+    if !missing.is_empty() {
+        say(&format!(
+            "All actors of these shards are lost: {}",
+            missing.join(", ")
+        ));
+    }
+    if !removed.is_empty() {
+        say(&format!(
+            "These nodes are removed for good, and must never start again with their old data: {}",
+            removed.join(", ")
+        ));
+    }
+}
+
+/// Adds to the table which replicas may be much older than the cluster's last writes.
+fn with_doubts(table: String, doubted: &[ShardId]) -> String {
+    if doubted.is_empty() {
+        return table;
+    }
+    let shards: Vec<String> = doubted.iter().map(ToString::to_string).collect();
+    format!(
+        "{table}\nThe data of these shards are from a copy, or were still arriving after the disk was replaced. Another node may have much \
+         newer data: {}",
+        shards.join(", ")
+    )
 }
 
 /// Asks the operator to type a text, unless it was given as an argument.

@@ -6,6 +6,7 @@ use http::Method;
 use serde_json::json;
 
 use super::exit::Outcome;
+use super::node_commands::Progress;
 use super::remote::Common;
 use super::terminal::print;
 
@@ -34,6 +35,7 @@ pub(crate) async fn run(args: &SplitArgs) -> Outcome {
     let path = format!("/cluster/shards/{shard}/split");
     client.request(Method::POST, &path, None).await?;
     let mut new = None;
+    let mut progress = Progress::new(format!("shard {shard}"), "splits");
     let is_done = loop {
         let cluster = client.request(Method::GET, "/cluster", None).await?;
         let split = cluster.get("split").filter(|split| split["from"] == *shard);
@@ -44,6 +46,7 @@ pub(crate) async fn run(args: &SplitArgs) -> Outcome {
         if args.no_wait {
             break false;
         }
+        progress.watch("the split has not ended", &cluster)?;
         tokio::time::sleep(LOOK).await;
     };
     print(&if common.json {

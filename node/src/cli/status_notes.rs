@@ -8,6 +8,7 @@ use std::fmt;
 use serde_json::Value;
 
 use super::cluster_commands::{cell, items};
+use crate::control::{majority_advice, nodes_that};
 
 /// Number of replicas from which a shard survives the loss of one.
 const REPLICAS_SAFE: u64 = 3;
@@ -33,7 +34,8 @@ impl fmt::Display for Note {
 
 /// All notes, one for each line.
 pub(super) fn all(cluster: &Value) -> Vec<String> {
-    let mut notes = of_regions(cluster);
+    let mut notes = Vec::from_iter(no_majority(cluster));
+    notes.extend(of_regions(cluster));
     if items(&cluster["regions"]).len() < 2 {
         notes.extend(no_loss(cluster, "the cluster", |_| true));
     }
@@ -99,17 +101,113 @@ fn no_loss(cluster: &Value, name: &str, has: impl Fn(&Value) -> bool) -> Option<
     })
 }
 
-/// The nodes that are being drained, and those that are down with replicas.
-fn of_nodes(cluster: &Value) -> Vec<Note> {
+/// Whether a node of `GET /cluster` answers.
+pub(super) fn is_there(node: &Value) -> bool {
+    matches!(node["state"].as_str(), Some("up" | "joining" | "draining")) && node["answers"] != false
+}
+
+/// The voters that do not answer, if the others are no majority.
+fn missing_of(cluster: &Value, voters: &Value) -> BTreeSet<u64> {
+    let nodes = items(&cluster["nodes"]).iter();
+    let missing = nodes.filter(|node| items(voters).contains(&node["id"]) && !is_there(node));
+    let missing: BTreeSet<u64> = missing.filter_map(|node| node["id"].as_u64()).collect();
+    if missing.len() * 2 >= items(voters).len() {
+        missing
+    } else {
+        BTreeSet::new()
+    }
+}
+
+/// The shards without a majority, each with its missing voters. Those of regions that do not answer are not known here.
+fn stuck_shards(cluster: &Value) -> Vec<(String, BTreeSet<u64>)> {
+    let silent = silent_regions(cluster);
+    let is_known = |shard: &&Value| {
+        !silent
+            .iter()
+            .any(|region| items(&region["shards"]).contains(&shard["id"]))
+    };
+    let shards = items(&cluster["shards"]).iter().filter(is_known);
+    let shards = shards.map(|shard| (cell(&shard["id"]), missing_of(cluster, &shard["voters"])));
+    shards.filter(|(_, missing)| !missing.is_empty()).collect()
+}
+
+/// Says that the control group or some shards have no majority.
+pub(super) fn no_majority(cluster: &Value) -> Option<Note> {
+    let control = missing_of(cluster, &cluster["control"]["voters"]);
+    let (shards, nodes): (Vec<String>, Vec<BTreeSet<u64>>) = stuck_shards(cluster).into_iter().unzip();
+    let what = match (control.is_empty(), &shards[..]) {
+        (false, _) => "the cluster has no majority and cannot be changed".to_owned(),
+        (true, []) => return None,
+        (true, [shard]) => format!("shard {shard} has no majority of its replicas"),
+        (true, _) => format!("shards {} have no majority of their replicas", shards.join(", ")),
+    };
+    let missing: BTreeSet<u64> = nodes.into_iter().flatten().chain(control).collect();
+    let mut advice = majority_advice(&cluster["node"], items(&cluster["regions"]).len() > 1);
+    advice[..1].make_ascii_lowercase();
+    let cause = nodes_that(missing, "does not answer", "do not answer");
+    Some(Note::new(format!("{what}, because {cause}"), advice))
+}
+
+/// Whether too few nodes are up to take the replicas of this one.
+pub(super) fn lacks_room(cluster: &Value, node: &Value) -> bool {
+    let can_hold = |other: &&Value| {
+        other["state"] == "up" && other["capacity"] != 0 && other["region"] == node["region"]
+    };
+    let room = items(&cluster["nodes"]).iter().filter(can_hold).count();
+    let shards = items(&cluster["shards"]).iter();
+    let mut held = shards.filter(|shard| items(&shard["voters"]).contains(&node["id"]));
+    held.next().is_some()
+        && cluster["replicas"]
+            .as_u64()
+            .is_some_and(|replicas| replicas > room as u64)
+}
+
+/// The nodes that join, are being drained, or are down with replicas.
+pub(super) fn of_nodes(cluster: &Value) -> Vec<Note> {
+    // No command helps then, and another note says what does.
+    if !missing_of(cluster, &cluster["control"]["voters"]).is_empty() {
+        return Vec::new();
+    }
+    let needed: BTreeSet<u64> = stuck_shards(cluster)
+        .into_iter()
+        .flat_map(|(_, nodes)| nodes)
+        .collect();
     let silent = silent_regions(cluster);
     let is_cut_off = |id: &Value| silent.iter().any(|region| items(&region["nodes"]).contains(id));
     let note = |node: &Value| {
         let (id, count) = (&node["id"], usize::try_from(node["replicas"].as_u64()?).ok()?);
         let replicas = counted(count, "replica");
+        if needed.contains(&id.as_u64()?) {
+            return None;
+        }
         Some(match (node["state"].as_str()?, count) {
             ("draining", 0) => Note::new(
                 format!("node {id} is drained"),
                 format!("`clinch remove {id}` takes it out of the cluster"),
+            ),
+            ("draining", _) if !is_there(node) => Note::new(
+                format!("node {id} is being drained and does not answer"),
+                format!(
+                    "{replicas} left. Start it, or run `clinch remove {id} --dead` if it will never return"
+                ),
+            ),
+            ("draining", _) if lacks_room(cluster, node) => Note::new(
+                format!("node {id} is being drained, but too few other nodes are up"),
+                format!("{replicas} left. Start another node, or run `clinch drain {id} --undo`"),
+            ),
+            ("down", _) if node["diskGivenUp"] == true => Note::new(
+                format!("node {id} is down, and its disk is given up"),
+                format!(
+                    "start it with an empty data directory, or run `clinch remove {id} --dead` if it will never return"
+                ),
+            ),
+            ("joining", _) if is_there(node) => Note::new(
+                format!("node {id} is getting its data"),
+                "stop no other node until it is up",
+            ),
+            ("down", 0) if !is_cut_off(id) => Note::new(
+                format!("node {id} is down without replicas"),
+                format!("start it, or run `clinch remove {id} --dead` if it will never return"),
             ),
             ("draining", _) => Note::new(format!("node {id} is being drained"), format!("{replicas} left")),
             ("down", 1..) if !is_cut_off(id) => Note::new(
@@ -134,7 +232,7 @@ fn lacking(cluster: &Value) -> Option<Note> {
     (lacking > 0).then(|| {
         Note::new(
             format!("{lacking} shards have a replica on a node that was removed"),
-            "start another node, and it gets them",
+            "a node without a replica of them gets it. Start another node if there is none",
         )
     })
 }
@@ -243,9 +341,36 @@ mod tests {
         ];
         let nodes = nodes.map(|(id, state, replicas)| node(id, state, replicas));
         let notes = all(&json!({ "nodes": nodes }));
-        assert_eq!(notes.len(), 3, "{notes:?}");
+        assert_eq!(notes.len(), 4, "{notes:?}");
         assert_eq!(notes[0], "node 1 is being drained: 2 replicas left");
         assert!(notes[1].contains("`clinch remove 2`"), "{notes:?}");
         assert!(notes[2].contains("`clinch remove 3 --dead`"), "{notes:?}");
+    }
+
+    #[test]
+    fn no_command_is_advised_that_needs_a_missing_majority() {
+        let mut cluster = json!({
+            "node": 1, "control": {"voters": [1, 2, 3, 4, 5]},
+            "nodes": [node(1, "up", 1), node(2, "up", 0), node(3, "up", 0), node(4, "down", 1), node(5, "draining", 1)],
+            "shards": [{"id": 7, "replicas": [1, 4, 5], "voters": [1, 4, 5]}],
+        });
+        assert!(all(&cluster)[0].contains("`clinch remove 4 --dead`"));
+        cluster["nodes"][4]["answers"] = json!(false);
+        let only_note = |cluster: &Value, begins: &str| {
+            let notes = all(cluster);
+            assert!(
+                matches!(&notes[..], [note] if note.starts_with(begins) && note.contains("shard recover")),
+                "{notes:?}"
+            );
+        };
+        only_note(
+            &cluster,
+            "shard 7 has no majority of its replicas, because nodes 4, 5 do not answer",
+        );
+        cluster["nodes"][2]["state"] = json!("unreachable");
+        only_note(
+            &cluster,
+            "the cluster has no majority and cannot be changed, because nodes 3, 4, 5",
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use clinch_membership::{ClusterState, Command, NodeRecord};
+use clinch_membership::{ClusterState, Command, NodeRecord, Rejected};
 use clinch_transport::{Class, Inbound, PeerId, Refusal, RefusalCode, Transport, TransportError};
 use clinch_types::codec::{self, CodecError};
 use clinch_types::{ClusterId, Incarnation};
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Control, ControlError};
-use clinch_raft::{RaftDispatcher, kinds};
+use clinch_raft::kinds;
 
 /// The request of a node to join the cluster, or to return after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -68,7 +68,9 @@ impl Control {
         };
         // Members may forward requests of other nodes. Every other node may only send its own request.
         let from_member = match (&inbound.from, self.state()) {
-            (PeerId::Node(node), Some(state)) => state.nodes.contains_key(node),
+            (PeerId::Node(node), Some(state)) => {
+                state.nodes.get(node).is_some_and(|node| !node.state.is_gone())
+            }
             _ => false,
         };
         if inbound.from != PeerId::Node(request.record.id) && !from_member {
@@ -106,6 +108,12 @@ impl Control {
             let reason = "this node is not part of a cluster yet";
             return Err(ControlError::Unavailable(reason.into()));
         }
+        // A removal is final, so no leader is needed to tell of it.
+        let node = request.record.id;
+        let known = self.state().and_then(|state| Some(state.nodes.get(&node)?.state));
+        if let Some(state) = known.filter(|state| state.is_gone()) {
+            return Err(ControlError::Rejected(Rejected::Gone { node, state }.to_string()));
+        }
         match self.leader() {
             Some(leader) if leader == self.inner.node => {
                 let question = self
@@ -141,37 +149,6 @@ impl Control {
             None => Err(ControlError::Unavailable("no leader is known".into())),
         }
     }
-}
-
-/// Stops a node that lost its data, was a member of another cluster before, and then created a new cluster. `refused`
-/// gets the reason.
-///
-/// Invariant: a node that a running cluster counts as a member does not serve a second cluster of which it is the only
-/// node. Otherwise its clients would find all actors without their state.
-pub(crate) async fn end_if_claimed(
-    control: Control,
-    dispatcher: RaftDispatcher,
-    refused: watch::Sender<Option<String>>,
-) {
-    let Some(by) = dispatcher.claimed().await else {
-        return;
-    };
-    let node = control.inner.node;
-    let mut states = control.watch();
-    let Ok(Some(state)) = states.wait_for(Option::is_some).await.map(|state| state.clone()) else {
-        return;
-    };
-    if state.nodes.keys().any(|other| *other != node) {
-        tracing::warn!(%by, "a node of another cluster counts this node as a member of that cluster: its requests are refused");
-        return;
-    }
-    refused.send_replace(Some(format!(
-        "the cluster of node {by} counts node {node} as its own, but the data directory of this node belongs to cluster {}, which \
-         this node has created and is the only member of. If node {node} has lost its data, start it with an empty data \
-         directory, and with cluster.join instead of cluster.bootstrap. It then says how it gets its data from the others. If you \
-         want the new cluster, stop the nodes of the old one first",
-        state.cluster
-    )));
 }
 
 /// Ends this node when the cluster has removed it, or has given up its disk.

@@ -8,12 +8,17 @@
 mod join;
 mod leader;
 mod load;
+mod node_changes;
 mod regions;
+mod removed;
+mod rivals;
+mod roll_call;
 mod seats;
 mod span;
 mod split;
 mod votes;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,12 +30,13 @@ use clinch_transport::{Class, Inbound, PeerId, Refusal, RefusalCode, Transport, 
 use clinch_types::{NodeId, codec};
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-pub(crate) use join::{
-    EndsBy, JoinReply, JoinRequest, OTHERS_MAX, end_if_claimed, end_if_removed, join_by_seeds,
-};
+pub(crate) use join::{EndsBy, JoinReply, JoinRequest, OTHERS_MAX, end_if_removed, join_by_seeds};
+pub(crate) use removed::Removed;
+pub(crate) use rivals::{Rivals, ensure_unclaimed};
+pub(crate) use roll_call::{majority_advice, nodes_that};
 pub(crate) use span::{follow_span, span_of};
 
 use clinch_raft::{Doubts, Group, GroupParts, STATE_KEY, kinds, read_state, respond};
@@ -42,6 +48,10 @@ use crate::tuning::ClusterTuning;
 
 /// Timeout of one request to the control leader.
 const ATTEMPT: Duration = Duration::from_secs(2);
+/// Pause between two such requests.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Timeout for an operator's change of the cluster state.
+pub(crate) const CHANGE_MAX: Duration = Duration::from_secs(10);
 
 /// The error of a command. The command may have taken effect, unless it was rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, bincode::Encode, bincode::Decode)]
@@ -74,7 +84,9 @@ struct Inner {
     tasks: Tasks,
     state: watch::Sender<Option<Arc<ClusterState>>>,
     /// Makes the leader apply commands one at a time.
-    judging: tokio::sync::Mutex<()>,
+    judging: Arc<tokio::sync::Mutex<()>>,
+    /// The nodes that join or are drained, and have not answered (`roll_call`).
+    absent: parking_lot::Mutex<BTreeSet<NodeId>>,
     meters: Meters,
     sizes: Sizes,
 }
@@ -82,7 +94,7 @@ struct Inner {
 impl Control {
     pub(crate) fn new(parts: &GroupParts, group: Group, tasks: Tasks) -> Self {
         let (state, _) = watch::channel(None);
-        let judging = tokio::sync::Mutex::default();
+        let judging = Arc::default();
         let control = Self {
             inner: Arc::new(Inner {
                 node: parts.node,
@@ -93,6 +105,7 @@ impl Control {
                 tasks,
                 state,
                 judging,
+                absent: parking_lot::Mutex::default(),
                 meters: Meters::default(),
                 sizes: Sizes::default(),
             }),
@@ -202,32 +215,58 @@ impl Control {
         members.all(|(id, _)| *id == self.inner.node.0)
     }
 
-    /// Changes the cluster state, on this node or through the leader.
+    /// Changes the cluster state, on this node or through the leader. Returns within the timeout.
     pub(crate) async fn propose(&self, command: Command, timeout: Duration) -> Result<(), ControlError> {
-        let deadline = Instant::now() + timeout;
         let body = codec::encode(&command).map_err(|e| ControlError::Rejected(e.to_string()))?;
-        let body = Bytes::from(body);
-        loop {
-            let problem = match self.leader() {
-                Some(leader) if leader == self.inner.node => match self.judge(command.clone()).await {
-                    Err(ControlError::Unavailable(problem)) => problem,
-                    decided => return decided,
-                },
-                Some(leader) => match self.forward(leader, kinds::COMMAND, body.clone()).await {
-                    Ok(answer) => match codec::decode::<Result<(), ControlError>>(&answer) {
-                        Ok(Err(ControlError::Unavailable(problem))) => problem,
-                        Ok(decided) => return decided,
-                        Err(error) => error.to_string(),
-                    },
-                    Err(error) => error.to_string(),
-                },
-                None => "no leader is known".to_owned(),
-            };
-            if Instant::now() >= deadline {
-                return Err(ControlError::Unavailable(problem));
+        let (mut problem, mut is_sent, mut missing) = ("it has not answered".to_owned(), false, None);
+        let attempts = async {
+            let body = Bytes::from(body);
+            loop {
+                match self.leader() {
+                    Some(leader) => {
+                        is_sent = true;
+                        match self.attempt(leader, &command, &body).await {
+                            Err(ControlError::Unavailable(reason)) => problem = reason,
+                            decided => return decided,
+                        }
+                    }
+                    None => "no leader is known".clone_into(&mut problem),
+                }
+                tokio::time::sleep(PAUSE).await;
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+        };
+        // Ends just before the timeout, so that the error can name the nodes that are missing.
+        let explanation = async {
+            if let Some(start) = timeout.checked_sub(roll_call::ANSWER_MAX + PAUSE * 4) {
+                tokio::time::sleep(start).await;
+                if let Some(state) = self.state() {
+                    missing = self.roll_call(&state).await.no_majority(&self.voters());
+                }
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            decided = attempts => return decided,
+            () = explanation => {}
+            () = tokio::time::sleep(timeout) => {}
         }
+        let why = missing
+            .or_else(|| self.inner.doubts.explanation())
+            .unwrap_or(problem);
+        Err(ControlError::Unavailable(if is_sent {
+            format!("{why}. The change may still take effect")
+        } else {
+            format!("{why}. Nothing was changed")
+        }))
+    }
+
+    async fn attempt(&self, leader: NodeId, command: &Command, body: &Bytes) -> Result<(), ControlError> {
+        if leader == self.inner.node {
+            return self.judge(command.clone()).await;
+        }
+        let answer = self.forward(leader, kinds::COMMAND, body.clone()).await;
+        codec::decode(&answer.map_err(unavailable)?).map_err(unavailable)?
     }
 
     /// Announces to the cluster that this node, which is already a member, has restarted. For a node without seeds.
@@ -265,9 +304,20 @@ impl Control {
             .await
     }
 
-    /// Applies a command to the latest state and commits the result. Only on the leader.
+    /// Applies a command to the latest state and commits the result. Only on the leader. Cancel-safe: the next command waits until
+    /// this one is decided, or it would be applied to the same state.
     async fn judge(&self, command: Command) -> Result<(), ControlError> {
-        let _judging = self.inner.judging.lock().await;
+        let judging = self.inner.judging.clone().lock_owned().await;
+        let (control, (done, outcome)) = (self.clone(), oneshot::channel());
+        self.inner.tasks.spawn_until_stop(async move {
+            // An error means that the caller has stopped waiting.
+            drop(done.send(control.commit(command).await));
+            drop(judging);
+        });
+        outcome.await.map_err(|_| unavailable("this node is stopping"))?
+    }
+
+    async fn commit(&self, command: Command) -> Result<(), ControlError> {
         self.update(|state| {
             let state = state.ok_or_else(|| unavailable("the cluster is not formed yet"))?;
             if let Command::SetNodeState {

@@ -12,7 +12,7 @@ use clinch_transport::{Class, Inbound, Refusal, RefusalCode};
 use clinch_types::{NodeId, ShardId, codec};
 
 use super::load::REQUESTS;
-use super::{ATTEMPT, Control, ControlError};
+use super::{ATTEMPT, CHANGE_MAX, Control, ControlError};
 use crate::tuning::ClusterTuning;
 
 impl Control {
@@ -32,13 +32,16 @@ impl Control {
             .filter(|node| *node != self.inner.node)
         {
             if let Err(problem) = self.can_split(node).await {
+                if let Some(why) = self.roll_call(&state).await.no_majority(&self.voters()) {
+                    return Err(ControlError::Unavailable(format!("{why}. Nothing was changed")));
+                }
                 return Err(rejected(format!(
                     "shard {shard} cannot be split: node {node} does not answer, or runs an earlier release ({problem}). Start it \
-                     with this release, or remove it"
+                     with this release, or run `clinch remove {node} --dead` if it will never return"
                 )));
             }
         }
-        self.propose(command, ATTEMPT).await
+        self.propose(command, CHANGE_MAX - ATTEMPT).await
     }
 
     /// Splits shards while this node leads the control group: when a node could not own one, and when one has too much data. Runs until

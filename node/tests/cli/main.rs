@@ -11,6 +11,7 @@ mod cli_doctor;
 mod cli_growth;
 mod cli_hosts;
 mod cli_http;
+mod cli_losses;
 mod cli_machines;
 #[cfg(feature = "otlp")]
 mod cli_otlp;

@@ -32,6 +32,7 @@ mod queues;
 mod raw_client;
 mod raw_http;
 mod regions;
+mod removed;
 mod repeated;
 mod restored;
 mod retries;

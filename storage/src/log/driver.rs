@@ -1,10 +1,12 @@
 //! The driver of the log writer: a thread in production, a task in simulation.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
 use super::Shared;
 use super::writer::LogWriter;
+use crate::place::Renewal;
 use crate::{Driver, OpenError};
 
 /// Stops the writer when dropped, after all queued operations are written.
@@ -61,8 +63,12 @@ impl Drop for PanicGuard {
 fn run_thread(mut writer: LogWriter) {
     let shared = Arc::clone(writer.shared());
     let _guard = PanicGuard(Arc::clone(&shared));
+    let mut renewal = Renewal::new(Arc::clone(writer.disk()));
     loop {
         while let Some(work) = writer.begin() {
+            if shared.is_placed.load(Ordering::Acquire) {
+                renewal.run();
+            }
             writer.finish(work);
         }
         let mut state = shared.state.lock();

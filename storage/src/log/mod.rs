@@ -16,6 +16,7 @@ use std::fmt::{self, Debug};
 use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clinch_types::fp;
 use futures_util::stream;
@@ -40,6 +41,8 @@ pub(crate) struct Shared {
     /// Wakes the writer task.
     pub(crate) notify: Notify,
     pub(crate) poison: Poison,
+    /// Whether the place of the directory is marked. Until then the writer leaves the signs of a copy as they are.
+    pub(crate) is_placed: AtomicBool,
 }
 
 impl Shared {
@@ -80,6 +83,7 @@ impl Log {
             work: Condvar::new(),
             notify: Notify::new(),
             poison,
+            is_placed: AtomicBool::new(false),
         });
         let writer = LogWriter::new(
             Arc::clone(&shared),
@@ -94,6 +98,11 @@ impl Log {
             segment_bytes: options.segment_bytes,
             _driver: driver,
         })
+    }
+
+    /// Lets the writer renew the mark of the directory's place from now on.
+    pub(crate) fn renew_place(&self) {
+        self.shared.is_placed.store(true, Ordering::Release);
     }
 
     /// The groups in the log.

@@ -171,6 +171,10 @@ impl LogWriter {
         &self.shared
     }
 
+    pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
+        &self.disk
+    }
+
     pub(crate) fn sync_latency(&self) -> Duration {
         self.disk.sync_latency()
     }

@@ -49,6 +49,10 @@ impl Lost {
         Ok(bytes.map_or_else(|| Ok(Self::default()), |bytes| codec::decode(&bytes))?)
     }
 
+    pub(super) fn delete(storage: &Storage) -> anyhow::Result<()> {
+        Ok(storage.node_meta_put(KEY, &codec::encode(&Self::default())?)?)
+    }
+
     pub(super) fn groups(&self) -> impl Iterator<Item = u32> {
         self.groups.iter().copied()
     }

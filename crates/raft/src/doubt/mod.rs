@@ -82,6 +82,13 @@ struct Kept {
     has_unseen: bool,
 }
 
+impl Kept {
+    fn read(storage: &Storage) -> anyhow::Result<Self> {
+        let bytes = storage.node_meta_get(KEY);
+        Ok(bytes.map_or_else(|| Ok(Self::default()), |bytes| codec::decode(&bytes))?)
+    }
+}
+
 /// The replicas of this node that are in doubt. Cheap to clone.
 #[derive(Clone)]
 pub struct Doubts {
@@ -112,8 +119,7 @@ impl Doubts {
     /// # Errors
     /// When the disk fails.
     pub fn open(storage: &Storage, node: NodeId, is_copy: bool) -> anyhow::Result<Self> {
-        let kept = storage.node_meta_get(KEY);
-        let kept: Kept = kept.map_or_else(|| Ok(Kept::default()), |bytes| codec::decode(&bytes))?;
+        let kept = Kept::read(storage)?;
         let lost = Lost::read(storage)?;
         let groups = kept.groups.keys().copied().chain(lost.groups());
         let gates = groups.map(|group| (group, Gate::Closed)).collect();
@@ -244,6 +250,40 @@ impl Doubts {
             let recent = others.values().filter(|(at, _)| at.elapsed() < SAID_MAX);
             recent.map(|(_, text)| text.clone()).next()
         })
+    }
+
+    /// The nodes with replicas in doubt, as far as they have said so recently.
+    pub fn nodes(&self) -> BTreeSet<NodeId> {
+        let own = self.inner.said.borrow().is_some().then_some(self.inner.node);
+        let others = self.inner.others.lock();
+        let recent = others.iter().filter(|(_, (at, _))| at.elapsed() < SAID_MAX);
+        recent.map(|(node, _)| *node).chain(own).collect()
+    }
+
+    /// The groups of a stopped node whose replicas may lack what they have acknowledged.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn stored(storage: &Storage) -> anyhow::Result<BTreeSet<GroupId>> {
+        if storage.is_copy()? {
+            return Ok(storage.groups().into_iter().collect());
+        }
+        let (kept, lost) = (Kept::read(storage)?, Lost::read(storage)?);
+        Ok(kept
+            .groups
+            .into_keys()
+            .chain(lost.groups())
+            .map(GroupId)
+            .collect())
+    }
+
+    /// Deletes the doubts of a stopped node that becomes the whole cluster: the nodes that it waits for never return.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn delete(storage: &Storage) -> anyhow::Result<()> {
+        storage.node_meta_put(KEY, &codec::encode(&Kept::default())?)?;
+        Lost::delete(storage)
     }
 
     fn note_other(&self, node: NodeId, said: Option<String>) {

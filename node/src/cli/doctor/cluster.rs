@@ -75,7 +75,13 @@ pub(super) async fn examine(
     });
     match get(gateway, "/cluster", token, timeout).await {
         Ok(answer) if answer.status == 200 => {
+            let majority = status_notes::no_majority(&answer.body);
+            findings.extend(majority.map(|note| Finding::bad("majority", note.found, note.advice)));
             findings.extend(members(&answer.body));
+            let problem = answer.body["problem"].as_str();
+            findings.extend(
+                problem.map(|problem| Finding::warn("data", problem, "stop no other node meanwhile")),
+            );
             findings.push(shards(&answer.body));
             let notes = status_notes::of_regions(&answer.body).into_iter();
             findings.extend(notes.map(|note| Finding::warn("regions", note.found, note.advice)));
@@ -152,6 +158,7 @@ fn members(cluster: &Value) -> Vec<Finding> {
     let present = |node: &&Value| !matches!(node["state"].as_str(), Some("left" | "replaced"));
     let nodes: Vec<&Value> = items(&cluster["nodes"]).iter().filter(present).collect();
     let mut findings = Vec::new();
+    let notes = status_notes::of_nodes(cluster);
     for node in &nodes {
         let found = format!(
             "node {} is {}: code version {}, start {}, owns {} of {} replicas",
@@ -162,8 +169,14 @@ fn members(cluster: &Value) -> Vec<Finding> {
             node["owned"],
             node["replicas"]
         );
-        let finding = match node["state"].as_str() {
-            Some("up") => Finding::ok(ABOUT, found),
+        let subject = format!("node {} ", node["id"]);
+        let note = notes.iter().find(|note| note.found.starts_with(&subject));
+        let finding = match (node["state"].as_str(), note) {
+            (Some("up"), _) => Finding::ok(ABOUT, found),
+            (_, Some(note)) => Finding::warn(ABOUT, found, note.to_string()),
+            _ if status_notes::is_there(node) => {
+                Finding::warn(ABOUT, found, "this goes on when the cluster has a majority")
+            }
             _ => Finding::warn(
                 ABOUT,
                 found,

@@ -238,6 +238,8 @@ impl TestCluster {
                         bootstrap: index == 0,
                         expect_nodes: count as u32,
                         shards: 4,
+                        // A single node with more replicas first listens for the nodes of an earlier cluster.
+                        replicas: if count == 1 { 1 } else { 3 },
                         join,
                         ..ClusterConfig::default()
                     },

@@ -1,0 +1,129 @@
+//! Asks the nodes directly whether they are there. The cluster state cannot say it while the control group has no majority, in the
+//! first seconds after a node has died, and for a node that is being drained.
+//!
+//! Not here: how the leader records that a node is down (`leader`).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clinch_membership::{ClusterState, NodeRecord, NodeState};
+use clinch_raft::kinds;
+use clinch_transport::{Class, TransportError};
+use clinch_types::{Incarnation, NodeId, codec};
+use openraft::async_runtime::WatchReceiver as _;
+
+use super::Control;
+
+/// How long a node may take to answer.
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The same for the status of the cluster, which people ask for again and again.
+const GLANCE_MAX: Duration = Duration::from_secs(1);
+
+/// `node 1`, or `nodes 1, 2`, with the verb that fits.
+pub(crate) fn nodes_that(nodes: impl IntoIterator<Item = impl ToString>, one: &str, several: &str) -> String {
+    let ids: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();
+    match &ids[..] {
+        [id] => format!("node {id} {one}"),
+        _ => format!("nodes {} {several}", ids.join(", ")),
+    }
+}
+
+/// What an operator can do about a group without a majority, as seen by node `me`.
+pub(crate) fn majority_advice(me: impl std::fmt::Display, has_regions: bool) -> String {
+    let regions = if has_regions {
+        ". That keeps only the first region"
+    } else {
+        ""
+    };
+    format!(
+        "Start the missing nodes. If they run, node {me} is cut off: ask another node. If their disks are lost for good, stop all \
+         nodes, and run `clinch shard recover --config FILE` on a node whose disk is left{regions}"
+    )
+}
+
+/// The result of a roll call.
+pub(super) struct Roll {
+    me: NodeId,
+    has_regions: bool,
+    /// The nodes that have not answered, or only a process without their data.
+    pub(super) silent: BTreeSet<NodeId>,
+}
+
+impl Roll {
+    /// Why these sets of voters cannot decide anything, and the remedy. `None` if a majority of each has answered.
+    pub(super) fn no_majority(&self, voters: &[BTreeSet<NodeId>]) -> Option<String> {
+        let lost = voters
+            .iter()
+            .find(|set| (*set - &self.silent).len() * 2 <= set.len())?;
+        Some(format!(
+            "the cluster has no majority, because {} node {}. {}",
+            nodes_that(lost & &self.silent, "does not answer", "do not answer"),
+            self.me,
+            majority_advice(self.me, self.has_regions)
+        ))
+    }
+}
+
+impl Control {
+    /// Asks all nodes.
+    pub(super) async fn roll_call(&self, state: &ClusterState) -> Roll {
+        Roll {
+            me: self.inner.node,
+            has_regions: state.has_regions(),
+            silent: self.silent_of(state.nodes.values(), ANSWER_MAX).await,
+        }
+    }
+
+    /// Finds out for [`Control::is_absent`] which of the nodes that join or are drained do not answer.
+    pub(crate) async fn glance(&self) {
+        let Some(state) = self.state() else { return };
+        let changing = |node: &&NodeRecord| matches!(node.state, NodeState::Draining | NodeState::Joining);
+        let absent = self
+            .silent_of(state.nodes.values().filter(changing), GLANCE_MAX)
+            .await;
+        *self.inner.absent.lock() = absent;
+    }
+
+    /// Whether a node has not answered at the last [`Control::glance`].
+    pub(crate) fn is_absent(&self, node: NodeId) -> bool {
+        self.inner.absent.lock().contains(&node)
+    }
+
+    /// The voters of the control group: one set, or two while they change.
+    pub(super) fn voters(&self) -> Vec<BTreeSet<NodeId>> {
+        let metrics = self.group().raft.metrics().borrow_watched().clone();
+        let sets = metrics.membership_config.membership().get_joint_config().iter();
+        sets.map(|set| set.iter().copied().map(NodeId).collect())
+            .collect()
+    }
+
+    async fn silent_of(
+        &self,
+        nodes: impl Iterator<Item = &NodeRecord>,
+        patience: Duration,
+    ) -> BTreeSet<NodeId> {
+        let asked = nodes
+            .filter(|node| node.id != self.inner.node)
+            .map(|node| async move {
+                let transport = &self.inner.transport;
+                let is_there = !node.state.is_gone()
+                    && match transport
+                        .call(node.id, Class::Control, kinds::STATUS, Bytes::new(), patience)
+                        .await
+                    {
+                        // A process with an empty data directory names no start that the cluster knows.
+                        Ok(answer) => {
+                            codec::decode(&answer).is_ok_and(|start: Incarnation| start >= node.incarnation)
+                        }
+                        Err(error) => matches!(error, TransportError::Refused { .. }),
+                    };
+                (!is_there).then_some(node.id)
+            });
+        futures_util::future::join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+}
