@@ -172,10 +172,15 @@ impl Gateway {
             .gateways()
             .remove(&node)
             .with_context(|| format!("there is no node {node}"))?;
+        Ok(Self::to(node, base))
+    }
+
+    /// A client of the gateway with this base URL.
+    pub fn to(node: NodeId, base: String) -> Self {
         let client = Client::builder(TokioExecutor::new())
             .retry_canceled_requests(false)
             .build_http();
-        Ok(Self { node, base, client })
+        Self { node, base, client }
     }
 
     async fn call(&self, key: &str, op: Op, timeout: Duration) -> Answer {

@@ -1,4 +1,4 @@
-//! Fault tests with histories and checkers, on clusters of real processes and on simulated clusters ([`sim`]).
+//! Fault tests with histories and checkers, on clusters of real processes ([`real`]) and on simulated clusters ([`sim`]).
 //!
 //! Clients call actors and record every operation with its result ([`history`]). Meanwhile nodes are killed and paused.
 //! Afterwards [`checkers`] decide whether a correct system could have returned these results.
@@ -13,6 +13,7 @@ pub mod checkers;
 pub mod doors;
 pub mod history;
 pub mod power;
+pub mod real;
 pub mod sim;
 pub mod stats;
 pub mod workload;

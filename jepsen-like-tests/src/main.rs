@@ -1,10 +1,12 @@
-//! The command line of the tests: simulations, planted bugs, power cuts and the report.
+//! The command line of the tests: real runs, simulations, planted bugs, power cuts and the report.
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use jepsen_like_tests::actors::Crasher;
+use clinch::cli::actors::Counter;
+use jepsen_like_tests::actors::{Account, Crasher, Subject};
 use jepsen_like_tests::power::PowerArgs;
+use jepsen_like_tests::real::{RealArgs, SERVE};
 use jepsen_like_tests::sim::check::CheckArgs;
 use jepsen_like_tests::sim::cli::{CorpusArgs, HistoryArgs, SimArgs};
 use jepsen_like_tests::sim::planted::PlantedArgs;
@@ -19,6 +21,8 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Inject faults into a cluster of real processes, and check what its clients saw
+    Real(RealArgs),
     /// Simulate whole clusters in virtual time, with faults
     Sim(SimArgs),
     /// Measure the tests: they must detect bugs that are planted in the product
@@ -35,15 +39,13 @@ enum Command {
     PowerCuts(PowerArgs),
 }
 
-/// The variable that makes this program a node with the arguments of `clinch`, for tests whose actors the `clinch`
-/// program does not have.
-const SERVE: &str = "SERVE_TEST_ACTORS";
-
 fn main() -> ExitCode {
     if std::env::var_os(SERVE).is_some() {
-        return clinch::cli::main_with(clinch::Registry::new().actor::<Crasher>());
+        let registry = clinch::Registry::new().actor::<Counter>().actor::<Crasher>();
+        return clinch::cli::main_with(registry.actor::<Subject>().actor::<Account>());
     }
     let result = match Cli::parse().command {
+        Command::Real(args) => args.run(),
         Command::Sim(args) => args.run(),
         Command::Planted(args) => args.run().map(|scores| {
             if scores.iter().all(|s| s.caught > 0) {

@@ -15,6 +15,7 @@ mod many_sockets;
 mod minority;
 mod paused_owner;
 mod planted;
+mod real_run;
 mod slow_disk;
 mod small_disk;
 

@@ -1,0 +1,62 @@
+// Preloaded into a node: makes its disk slow or full while a file exists.
+//
+// FAULTY_NODE is the folder of the node. Files below FAULTY_NODE/data are affected.
+//   FAULTY_NODE/slow  each sync takes as many more milliseconds as this file has bytes
+//   FAULTY_NODE/full  each write fails with ENOSPC
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <errno.h>
+#include <limits.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+// The length of the file with this name, or -1 if there is none or `fd` is no file of the data directory.
+static long fault(const char *name, int fd) {
+  const char *node = getenv("FAULTY_NODE");
+  char path[PATH_MAX], link[64];
+  struct stat found;
+  if (!node) return -1;
+  snprintf(path, sizeof path, "%s/%s", node, name);
+  if (stat(path, &found) != 0) return -1;
+  snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+  ssize_t len = readlink(link, path, sizeof path - 1);
+  if (len < 0) return -1;
+  path[len] = 0;
+  size_t head = strlen(node);
+  return strncmp(path, node, head) == 0 && strncmp(path + head, "/data/", 6) == 0 ? found.st_size : -1;
+}
+
+#define REAL(name) \
+  static __typeof__(name) *real; \
+  if (!real) real = (__typeof__(name) *)dlsym(RTLD_NEXT, #name)
+
+ssize_t pwrite64(int fd, const void *bytes, size_t size, off64_t at) {
+  REAL(pwrite64);
+  if (fault("full", fd) < 0) return real(fd, bytes, size, at);
+  errno = ENOSPC;
+  return -1;
+}
+
+ssize_t write(int fd, const void *bytes, size_t size) {
+  REAL(write);
+  if (fault("full", fd) < 0) return real(fd, bytes, size);
+  errno = ENOSPC;
+  return -1;
+}
+
+int fdatasync(int fd) {
+  REAL(fdatasync);
+  long ms = fault("slow", fd);
+  if (ms > 0) usleep(ms * 1000);
+  return real(fd);
+}
+
+int fsync(int fd) {
+  REAL(fsync);
+  long ms = fault("slow", fd);
+  if (ms > 0) usleep(ms * 1000);
+  return real(fd);
+}

@@ -1,0 +1,32 @@
+//! Builds the library that makes the disk of a node slow or full (`disk.c`). It needs no permission to mount file systems.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context as _, ensure};
+
+/// Compiles the library into a folder.
+///
+/// # Errors
+/// When this machine has no C compiler.
+pub(super) fn build(dir: &Path) -> anyhow::Result<PathBuf> {
+    let (source, library) = (dir.join("disk.c"), dir.join("disk.so"));
+    ensure!(
+        !library.to_string_lossy().contains([' ', ':']),
+        "faults of disks need a --dir without blanks and colons"
+    );
+    std::fs::write(&source, include_str!("disk.c"))?;
+    let mut cc = Command::new("cc");
+    cc.args(["-shared", "-fPIC", "-O1", "-o"])
+        .args([&library, &source])
+        .arg("-ldl");
+    let output = cc.output();
+    std::fs::remove_file(&source)?;
+    let output = output.context("faults of disks need the C compiler `cc`")?;
+    ensure!(
+        output.status.success(),
+        "`cc` fails: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    Ok(library)
+}
