@@ -16,16 +16,14 @@ use crate::state::{ClusterState, ShardPlacement};
 
 impl ClusterState {
     /// The shards whose desired replicas should change: the content of [`Command::SetDesired`](crate::Command::SetDesired).
-    /// `given_up` are nodes that have been down for so long that others get their replicas. Empty until the group of every shard
-    /// has formed.
+    /// `given_up` are nodes that have been down for so long that others get their replicas. A shard whose group has not formed, or
+    /// cannot change, stays as it is. It delays no repair of another shard.
     pub fn repairs(&self, given_up: &BTreeSet<NodeId>) -> BTreeMap<ShardId, Desired> {
-        self.plan_by_region(|region| region.repairs_alone(given_up))
+        self.plan_by_region(|region| region.possible(region.repairs_alone(given_up)))
     }
 
     fn repairs_alone(&self, given_up: &BTreeSet<NodeId>) -> BTreeMap<ShardId, Desired> {
-        if self.shards.values().any(|at| at.actual.is_empty()) {
-            return BTreeMap::new();
-        }
+        let formed = || self.shards.values().filter(|at| !at.actual.is_empty());
         let mut input = self.placement_input();
         input.nodes.retain(|node| !given_up.contains(&node.id));
         let up: BTreeSet<NodeId> = input
@@ -63,10 +61,12 @@ impl ClusterState {
         };
         // With a single replica, more nodes would only mean that more losses hit some shard.
         let may_move = wanted == usize::from(self.settings.replicas) || wanted > 1;
-        if may_move && self.shards.values().all(is_whole) {
+        if may_move && formed().all(is_whole) {
             // A node that is down may return, or its replicas are made elsewhere. Both come before a better balance.
             let is_down = |node: &NodeId| state_of(node) == NodeState::Down;
-            let waits = |at: &ShardPlacement| at.actual.iter().chain(&at.desired).any(is_down);
+            let waits = |at: &ShardPlacement| {
+                at.actual.is_empty() || at.actual.iter().chain(&at.desired).any(is_down)
+            };
             return if self.shards.values().any(waits) {
                 BTreeMap::new()
             } else {
@@ -80,7 +80,7 @@ impl ClusterState {
         };
         let is_settled =
             |at: &ShardPlacement| at.actual == at.desired && kept(at).len() >= wanted && !has_burden(at);
-        if self.shards.values().all(is_settled) {
+        if formed().all(is_settled) {
             return BTreeMap::new();
         }
         input.current = self
@@ -106,6 +106,8 @@ impl ClusterState {
             Some(replicas) if can_change(at) && (replicas.len() > kept(at).len() || has_burden(at)) => {
                 (*shard, replicas.clone())
             }
+            // Its founders must agree on the voters.
+            _ if at.actual.is_empty() => (*shard, at.desired.clone()),
             _ => (*shard, at.actual.clone()),
         });
         let next: BTreeMap<ShardId, Vec<NodeId>> = next.collect();
@@ -126,14 +128,34 @@ impl ClusterState {
             let leader = *leaders.get(&shard)?;
             Some((shard, Desired { replicas, leader }))
         });
-        let mut changed: BTreeMap<ShardId, Desired> = changed.collect();
+        changed.collect()
+    }
+
+    /// Leaves out the changes that the cluster state would refuse, because it would refuse all others with them. The new shard of a split
+    /// follows the old one: the owner of the old shard must be able to lead it.
+    fn possible(&self, mut changes: BTreeMap<ShardId, Desired>) -> BTreeMap<ShardId, Desired> {
+        let is_possible = |shard: &ShardId, next: &Desired| {
+            let at = &self.shards[shard];
+            let gains = |node: &NodeId| {
+                self.nodes
+                    .get(node)
+                    .is_some_and(|node| node.state.gains_replicas())
+            };
+            let mut added = next.replicas.iter().filter(|node| !at.desired.contains(node));
+            !at.actual.is_empty() && added.all(gains)
+        };
+        changes.retain(|shard, next| is_possible(shard, next));
         if let Some(split) = self.split() {
-            // The owner of the old shard must be able to lead the new one, so both stay on the same nodes.
-            match changed.get(&split.from).cloned() {
-                Some(desired) => drop(changed.insert(split.to, desired)),
-                None => drop(changed.remove(&split.to)),
+            let old = &self.shards[&split.from];
+            let next = changes.get(&split.from).cloned().unwrap_or_else(|| Desired {
+                replicas: old.desired.clone(),
+                leader: old.leader,
+            });
+            changes.remove(&split.to);
+            if next.replicas != self.shards[&split.to].desired && is_possible(&split.to, &next) {
+                changes.insert(split.to, next);
             }
         }
-        changed
+        changes
     }
 }

@@ -397,3 +397,33 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_new_shard_that_has_not_formed_delays_no_repair_and_follows_its_old_shard_afterwards() {
+    let (old, new) = (ShardId(0), ShardId(SHARDS));
+    let begun = with(&cluster(3, 3), Command::BeginSplit { shard: old });
+    let lost = set(&joined(&begun, 4), 3, NodeState::Down);
+    let (mut state, changed) = repaired(&lost, &[3]);
+    let nodes = |ids: [u64; 3]| ids.map(NodeId).to_vec();
+    assert_eq!((changed, &state.shards[&new].desired), (12, &nodes([1, 2, 3])));
+    state = settled(&state);
+    let (state, changed) = repaired(&state, &[3]);
+    assert_eq!((changed, &state.shards[&new].desired), (1, &nodes([1, 2, 4])));
+}
+
+#[test]
+fn a_shard_that_loses_its_majority_during_a_repair_delays_no_other_one() {
+    let first = set(&cluster(6, 3), 1, NodeState::Down);
+    let (begun, _) = repaired(&first, &[1]);
+    let stuck = begun
+        .shards
+        .values()
+        .find(|at| at.actual.contains(&NodeId(1)))
+        .unwrap();
+    let second = *stuck.actual.iter().find(|node| node.0 != 1).unwrap();
+    let (state, changed) = repaired(&set(&begun, second.0, NodeState::Down), &[1, second.0]);
+    assert!(changed > 0);
+    for at in state.shards.values().filter(|at| !at.actual.contains(&NodeId(1))) {
+        assert!(!at.desired.contains(&second), "{at:?}");
+    }
+}

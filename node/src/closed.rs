@@ -4,12 +4,12 @@
 //! Invariant: a replica is opened only when no task here works on it.
 //! Not here: both requests to other nodes (`clinch-raft`), the control group, without which the node does not start.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_membership::ShardPlacement;
-use clinch_raft::{GroupParts, rebuild, retire};
+use clinch_raft::{GroupParts, Span, found_closed, rebuild, retire};
 use clinch_seams::Tasks;
 use clinch_types::{NodeId, ShardId, planted};
 use parking_lot::Mutex;
@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::control::Control;
 use crate::dispatch::group_of;
+use crate::shard::Reopen;
 
 /// Pause before a group is asked again whether this node is a member.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
@@ -37,6 +38,8 @@ pub(crate) struct Closed {
     tasks: Tasks,
     /// The shards whose replica must not be opened now.
     busy: Arc<Mutex<BTreeSet<ShardId>>>,
+    /// The timings of replicas that were closed to get other ones.
+    spans: Arc<Mutex<BTreeMap<ShardId, Span>>>,
     /// Changes whenever a replica may be opened again.
     freed: watch::Sender<()>,
 }
@@ -48,6 +51,7 @@ impl Closed {
             control,
             tasks,
             busy: Arc::default(),
+            spans: Arc::default(),
             freed: watch::channel(()).0,
         }
     }
@@ -87,6 +91,26 @@ impl Closed {
     fn end(&self, id: ShardId) {
         self.busy.lock().remove(&id);
         self.freed.send_replace(());
+    }
+
+    /// Prepares a replica that was closed in order to be opened again.
+    pub(crate) async fn prepare(&self, id: ShardId, reason: Reopen) {
+        match reason {
+            Reopen::With(span) => drop(self.spans.lock().insert(id, span)),
+            Reopen::Found(voters) => {
+                tracing::info!(shard = %id, "the founder of a group has sent no entry, so this node creates the group");
+                if let Err(error) = found_closed(&self.parts.storage, group_of(id), &voters).await {
+                    tracing::error!(shard = %id, %error, "the group of a shard could not be made");
+                }
+            }
+        }
+        // The replica will have forgotten which lease it has granted.
+        tokio::time::sleep(self.parts.config.lease()).await;
+    }
+
+    /// The timings with which a replica is opened now.
+    pub(crate) fn take_span(&self, id: ShardId) -> Span {
+        self.spans.lock().remove(&id).unwrap_or(Span::Region)
     }
 
     /// Deletes the data of a replica that is closed, unless the cluster state places it here again.

@@ -250,7 +250,6 @@ impl Node {
             storage: storage.clone(),
             control: control.clone(),
             groups,
-            dispatcher: raft.clone(),
             given_up,
         };
         let checkpoints = crate::checkpoint::start(purges, driver, every, &work)?;

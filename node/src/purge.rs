@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::control::Control;
-use clinch_raft::{GivenUp, Group, RaftDispatcher};
+use clinch_raft::{GivenUp, Group};
 
-/// A replica that sent nothing for this time does not delay the purge. If it comes back late, it gets a snapshot.
+/// A replica that has not answered for this time does not delay the purge. If it comes back late, it gets a snapshot.
 const REACH: Duration = Duration::from_secs(3);
 
 /// The parts of a node that the purge of its logs needs.
@@ -27,7 +27,6 @@ pub(crate) struct Purges {
     pub(crate) storage: Storage,
     pub(crate) control: Control,
     pub(crate) groups: Arc<Mutex<BTreeMap<ShardId, Group>>>,
-    pub(crate) dispatcher: RaftDispatcher,
     pub(crate) given_up: GivenUp,
 }
 
@@ -63,7 +62,7 @@ impl Purges {
                     node: NodeId(*node),
                     has: matching.map(|id| id.index),
                 })
-                .filter(|follower| self.dispatcher.heard().within(follower.node, REACH))
+                .filter(|follower| group.has_answered(follower.node, REACH))
                 .collect();
             (metrics.purged, followers)
         };

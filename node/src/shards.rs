@@ -12,14 +12,14 @@ use std::time::Duration;
 use clinch_actor::{Caller, Registry};
 use clinch_client::Router;
 use clinch_membership::{ClusterState, Command, NodeRecord, NodeState};
-use clinch_raft::{Group, GroupParts, Span, open_group};
+use clinch_raft::{Group, GroupParts, open_group};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_shard::{Context, CrashNotes, EventHub, Replicas, Watchdog};
 use clinch_transport::Transport;
-use clinch_types::{Clock, NodeId, ShardId, fp, planted};
+use clinch_types::{Clock, NodeId, ShardId, fp};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::closed::{Closed, keeps};
 use crate::config::NodeConfig;
@@ -27,10 +27,8 @@ use crate::control::Control;
 use crate::copies::CopyTimes;
 use crate::dispatch::{Dispatcher, group_of};
 use crate::members;
-use crate::shard::{Awake, Owners, ShardContext, ShardEnds, ShardMsg, ShardTask};
+use crate::shard::{Awake, Owners, Reopen, Replica, ShardContext, ShardEnds, ShardMsg, ShardTask};
 
-/// How long the other replicas wait for the preferred leader to create the group. Then they create it themselves.
-const INITIALIZE_AFTER: Duration = Duration::from_secs(3);
 /// Interval at which a node checks whether its shards have their preferred leaders.
 const BALANCE: Duration = Duration::from_secs(1);
 /// Maximum number of shards handed over per interval. Each hand-over pauses the actors of the shard for a moment.
@@ -164,9 +162,9 @@ impl Shards {
         }
     }
 
-    async fn open(&self, id: ShardId, state: &ClusterState) -> anyhow::Result<()> {
+    async fn open(&self, id: ShardId, state: &Arc<ClusterState>) -> anyhow::Result<()> {
         fp!("shards.before_open");
-        let group = open_group(&self.parts, group_of(id), Span::Region).await?;
+        let group = open_group(&self.parts, group_of(id), self.closed.take_span(id)).await?;
         let (ended_tx, ended) = mpsc::channel(1024);
         let (asked_tx, asked) = mpsc::channel(1024);
         let noted = group.clone();
@@ -215,6 +213,7 @@ impl Shards {
         let (task, handle) = ShardTask::new(context, ends, group.raft.clone(), self.owners.clone(), is_empty);
         let (parts, owners, closed) = (self.parts.clone(), self.owners.clone(), self.closed.clone());
         let (tasks, meters) = (self.tasks.clone(), self.control.meters().clone());
+        let (reopen, mut reason) = oneshot::channel();
         self.tasks.spawn(async move {
             meters.run(id, owners.clone(), task.run()).await;
             if !tasks.stop().is_cancelled() {
@@ -222,32 +221,50 @@ impl Shards {
                 tasks.spawn_until_stop(async move {
                     owners.set(id, None);
                     parts.dispatcher.close(group_of(id)).await;
+                    reason.close();
+                    if let Ok(reason) = reason.try_recv() {
+                        closed.prepare(id, reason).await;
+                    }
                     closed.clear(id).await;
                 });
             }
         });
         self.dispatcher.put_shard(handle);
         self.groups.lock().insert(id, group.clone());
-        let Some(placement) = state.shards.get(&id).cloned() else {
-            return Ok(());
-        };
-        if placement.actual.is_empty() || planted!("founded-twice") {
-            // The preferred leader creates the group. If that node is gone, the other replicas create it. Creating it
-            // twice is harmless.
-            let first = placement.leader == self.config.node;
-            let doubts = self.parts.dispatcher.doubts().clone();
-            self.tasks.spawn_until_stop(async move {
-                // The group may exist, and a replica in doubt may have forgotten it.
-                doubts.over(group.id).await;
-                if !first {
-                    tokio::time::sleep(INITIALIZE_AFTER).await;
-                }
-                if let Err(error) = group.initialize(&placement.desired).await {
-                    tracing::warn!(shard = %id, %error, "the group of a shard could not be made");
-                }
-            });
-        }
+        self.watch(id, group, state.clone(), reopen);
         Ok(())
+    }
+
+    /// Creates the group of a replica if it is new, and closes the replica when it has to be opened again. `reopen` gets the reason.
+    fn watch(
+        &self,
+        id: ShardId,
+        group: Group,
+        state: Arc<ClusterState>,
+        mut reopen: oneshot::Sender<Reopen>,
+    ) {
+        let replica = Replica {
+            id,
+            group,
+            parts: self.parts.clone(),
+            control: self.control.clone(),
+            incarnation: self.dispatcher.incarnation(),
+        };
+        let (groups, closed, dispatcher) =
+            (self.groups.clone(), self.closed.clone(), self.dispatcher.clone());
+        self.tasks.spawn_until_stop(async move {
+            let reason = tokio::select! {
+                biased;
+                () = reopen.closed() => return,
+                reason = replica.watch(state) => reason,
+            };
+            // Under the lock, so that no later replica of the shard is closed.
+            let mut groups = groups.lock();
+            if reopen.send(reason).is_ok() && groups.remove(&id).is_some() {
+                closed.begin(id);
+                dispatcher.remove_shard(id);
+            }
+        });
     }
 
     /// Adds replicas to the groups that this node leads, as the cluster state asks.

@@ -19,7 +19,7 @@ use clinch_raft::{Pace, Raft};
 use clinch_shard::{Changes, SlotSet, first_record, given_slots, goes_along};
 use clinch_storage::raft::CommittedLeaderId;
 use clinch_storage::{Batch, BatchBuilder, GroupReader};
-use clinch_types::fp;
+use clinch_types::{fp, limit};
 use openraft::ReadPolicy;
 use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot;
@@ -117,13 +117,13 @@ impl Copy<'_> {
         self.write(Batch::empty()).await?;
         let mut after = Bytes::new();
         loop {
-            let rows = to.page(&after, PAGE, PAGE_BYTES)?;
+            let rows = to.page(&after, limit!(PAGE), PAGE_BYTES)?;
             let Some((last, _)) = rows.last() else { break };
             after = last.clone();
             for (key, _) in &rows {
                 self.entry.delete(key);
             }
-            self.flush(ENTRY_BYTES).await?;
+            self.flush(limit!(ENTRY_BYTES)).await?;
         }
         self.flush(0).await
     }
@@ -135,13 +135,13 @@ impl Copy<'_> {
         self.changes = Some(changes.await.context("the owner has changed")?);
         let mut after = Bytes::new();
         loop {
-            let rows = self.from.page(&after, PAGE, PAGE_BYTES)?;
+            let rows = self.from.page(&after, limit!(PAGE), PAGE_BYTES)?;
             let Some((last, _)) = rows.last() else { break };
             after = last.clone();
             for (key, value) in &rows {
                 self.put(key, Some(value));
             }
-            self.flush(ENTRY_BYTES).await?;
+            self.flush(limit!(ENTRY_BYTES)).await?;
             // Most pages may have nothing to copy, and other tasks must run.
             tokio::task::yield_now().await;
         }
@@ -190,7 +190,7 @@ impl Copy<'_> {
         for key in keys {
             let value = self.from.get(&key)?;
             self.put(&key, value.as_ref());
-            self.flush(ENTRY_BYTES).await?;
+            self.flush(limit!(ENTRY_BYTES)).await?;
         }
         self.flush(0).await?;
         Ok(count)

@@ -353,3 +353,52 @@ fn a_new_owner_does_not_search_long_logs_for_their_ends() -> anyhow::Result<()> 
     assert!(pause < round_trip * 9, "{pause:?}");
     Ok(())
 }
+
+#[test]
+fn elections_succeed_on_slow_disks_and_are_quick_again_afterwards() -> anyhow::Result<()> {
+    let mut sim = Registry::new()
+        .actor::<Tally>()
+        .simulate(11)
+        .nodes(3)
+        .shards(1)
+        .start()?;
+    let set_syncs = |sim: &Simulation, ms| {
+        let time = Duration::from_millis(ms);
+        for node in 0..3 {
+            sim.disk(node).set_faults(clinch_storage::SimFaults {
+                sync_latency: (time, time),
+                ..Default::default()
+            });
+        }
+    };
+    // Kills the owner. Returns how long the next call takes.
+    let fail_over = |sim: &mut Simulation| {
+        let owner = sim.node(0).and_then(|node| node.owner_of(ShardId(0)));
+        let (owner, begun) = (usize::try_from(owner.context("no owner")?.0)? - 1, sim.now());
+        sim.kill(owner);
+        sim.run(|cluster| async move {
+            cluster
+                .get::<Tally>("a")
+                .add(1)
+                .timeout(Duration::from_secs(40))
+                .await
+        })??;
+        let took = sim.now() - begun;
+        sim.restart(owner)?;
+        sim.settle(Duration::from_secs(60))?;
+        anyhow::Ok(took)
+    };
+    set_syncs(&sim, 500);
+    sim.run(|cluster| async move { cluster.get::<Tally>("a").add(1).await })??;
+    assert!(fail_over(&mut sim)? < Duration::from_secs(20));
+    set_syncs(&sim, 1);
+    for _ in 0..3 {
+        sim.advance(Duration::from_secs(60));
+    }
+    assert!(fail_over(&mut sim)? < Duration::from_secs(2));
+    assert_eq!(
+        sim.run(|cluster| async move { cluster.get::<Tally>("a").count().await })??,
+        3
+    );
+    Ok(())
+}

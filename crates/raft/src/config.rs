@@ -35,12 +35,17 @@ impl Default for RaftConfig {
 const FAR_HEARTBEAT: Duration = Duration::from_millis(300);
 /// Minimum election timeouts of such a group, in ms. The first one is also openraft's timeout for the answer to a vote request.
 const FAR_ELECTION_MS: (u64, u64) = (1500, 3000);
+/// Minimum election timeouts of a group whose votes are slow, in ms. The candidate and a voter each sync a vote, perhaps after waiting for
+/// another sync. This is enough for syncs of half a second.
+const SLOW_ELECTION_MS: (u64, u64) = (2000, 4000);
 
-/// Where the members of a group are.
+/// How long messages between the members of a group take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Span {
     /// All in one region.
     Region,
+    /// All in one region, but votes take so long that elections have failed (`slow_votes`).
+    SlowVotes,
     /// In several regions, so a message may take some hundred milliseconds.
     Regions,
 }
@@ -49,7 +54,7 @@ impl Span {
     /// How many heartbeat intervals of the node lie between two heartbeats of a group.
     pub(crate) fn beats_apart(self, heartbeat: Duration) -> u32 {
         match self {
-            Self::Region => 1,
+            Self::Region | Self::SlowVotes => 1,
             // At most 300, because the setting is in ms.
             Self::Regions => FAR_HEARTBEAT.div_duration_f64(heartbeat).max(1.0) as u32,
         }
@@ -71,6 +76,7 @@ impl RaftConfig {
         let (min, max) = (self.election_min_ms, self.election_max_ms);
         match span {
             Span::Region => (min, max),
+            Span::SlowVotes => (min.max(SLOW_ELECTION_MS.0), max.max(SLOW_ELECTION_MS.1)),
             Span::Regions => (min.max(FAR_ELECTION_MS.0), max.max(FAR_ELECTION_MS.1)),
         }
     }

@@ -4,10 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use clinch_storage::raft::{Entry, EntryPayload, Membership, log_id};
 use clinch_storage::{GroupId, GroupReader, Storage};
 use clinch_transport::Transport;
-use clinch_types::NodeId;
+use clinch_types::{NodeId, limit};
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use openraft::{BasicNode, SnapshotPolicy};
 
 use crate::GivenUp;
@@ -15,8 +18,11 @@ use crate::any_leader::Others;
 use crate::dispatch::RaftDispatcher;
 use crate::log_ends::LogEnds;
 use crate::network::Network;
-use crate::{RaftConfig, Span};
+use crate::{Heard, RaftConfig, Span};
 use clinch_seams::NodeRng;
+
+/// Most entries in one append. An entry is already a batch.
+const APPEND_ENTRIES: usize = 64;
 
 /// One Raft group of this node.
 pub type Raft = clinch_storage::raft::Raft;
@@ -49,7 +55,10 @@ pub struct Group {
     pub raft: Raft,
     /// Reads the state, as applied on this node.
     pub reader: GroupReader,
+    /// What its timings are for.
+    pub span: Span,
     pub(crate) others: Others,
+    answered: Arc<Heard>,
 }
 
 /// Opens a group, and registers it so that other nodes can reach it. Its timings depend on where its members are.
@@ -70,8 +79,7 @@ pub async fn open_group(parts: &GroupParts, id: GroupId, span: Span) -> anyhow::
         election_timeout_min: election_min_ms,
         // openraft uses this value also as the time for which a follower votes for no other node.
         election_timeout_max: lease_ms,
-        // An entry is already a batch.
-        max_payload_entries: 64,
+        max_payload_entries: limit!(APPEND_ENTRIES) as u64,
         // The node takes snapshots and purges the log after its checkpoints.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
@@ -85,7 +93,9 @@ pub async fn open_group(parts: &GroupParts, id: GroupId, span: Span) -> anyhow::
         ..openraft::Config::default()
     };
     let config = Arc::new(config.validate()?);
+    let answered = Arc::<Heard>::default();
     let network = Network {
+        answered: answered.clone(),
         group: id,
         transport: parts.transport.clone(),
         rng: parts.rng.clone(),
@@ -107,25 +117,68 @@ pub async fn open_group(parts: &GroupParts, id: GroupId, span: Span) -> anyhow::
         id,
         raft,
         reader,
+        span,
         others,
+        answered,
     })
 }
 
+/// The result of an attempt to create a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Founding {
+    /// This replica has the first entry, whichever replica has written it.
+    Done,
+    /// This replica has voted, and has no entry. openraft then refuses to write the first one, and without it the replica never stands
+    /// for election. [`found_closed`] writes it.
+    HasVoted,
+}
+
 impl Group {
-    /// Creates the group with these voters. Does nothing if the group exists, whichever replica created it.
+    /// Creates the group with these voters. Does nothing if the group exists.
     ///
     /// # Errors
     /// When openraft fails.
-    pub async fn initialize(&self, voters: &[NodeId]) -> anyhow::Result<()> {
-        if self.raft.is_initialized().await? {
-            return Ok(());
+    pub async fn initialize(&self, voters: &[NodeId]) -> anyhow::Result<Founding> {
+        if !self.raft.is_initialized().await? {
+            match self.raft.initialize(members(voters)).await {
+                Ok(()) => return Ok(Founding::Done),
+                // A message of another replica has arrived since the check above.
+                Err(_) if self.raft.is_initialized().await? => {}
+                Err(error) => return Err(error.into()),
+            }
         }
-        let members: BTreeMap<u64, BasicNode> = voters.iter().map(|n| (n.0, BasicNode::default())).collect();
-        match self.raft.initialize(members).await {
-            Ok(()) => Ok(()),
-            // Another replica was faster, and its first entry has arrived since the check above.
-            Err(_) if self.raft.is_initialized().await? => Ok(()),
-            Err(error) => Err(error.into()),
-        }
+        let has_members = self
+            .raft
+            .with_raft_state(|state| state.membership_state.effective().log_id().is_some());
+        Ok(if has_members.await? {
+            Founding::Done
+        } else {
+            Founding::HasVoted
+        })
     }
+
+    /// Whether another replica has answered a message of this one within this time.
+    pub fn has_answered(&self, node: NodeId, time: Duration) -> bool {
+        self.answered.within(node, time)
+    }
+}
+
+/// Writes the first entry of a group that is closed, as [`Group::initialize`] does. Does nothing if the log has begun.
+///
+/// # Errors
+/// When the storage fails.
+pub async fn found_closed(storage: &Storage, id: GroupId, voters: &[NodeId]) -> anyhow::Result<()> {
+    let (mut log, ..) = storage.group(id)?;
+    if log.get_log_state().await?.last_log_id.is_none() && !storage.has_state(id) {
+        let entry = Entry {
+            log_id: log_id(0, 0),
+            payload: EntryPayload::Membership(Membership::from(members(voters))),
+        };
+        log.blocking_append([entry]).await?;
+    }
+    Ok(())
+}
+
+fn members(voters: &[NodeId]) -> BTreeMap<u64, BasicNode> {
+    voters.iter().map(|node| (node.0, BasicNode::default())).collect()
 }

@@ -21,6 +21,7 @@ mod network;
 mod pace;
 mod rebuild;
 mod retire;
+mod slow_votes;
 mod stored;
 
 use clinch_transport::{Inbound, Responder};
@@ -33,7 +34,7 @@ pub(crate) use dispatch::Replica;
 pub use doubt::{Asked, Doubts, ask_all, recover};
 pub use fast_election::{Heard, keep as elect_fast};
 pub use given_up::GivenUp;
-pub use group::{Group, GroupParts, Raft, open_group};
+pub use group::{Founding, Group, GroupParts, Raft, found_closed, open_group};
 pub use heartbeats::beat as send_heartbeats;
 pub use pace::Pace;
 pub use rebuild::rebuild;

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use clinch_storage::raft::{Snapshot, Vote};
 use clinch_storage::{GroupId, SnapshotData, TypeConfig};
 use clinch_transport::{Class, OutStream, Transport, TransportError};
-use clinch_types::{NodeId, codec, planted};
+use clinch_types::{NodeId, codec, fp, planted};
 use futures_util::Stream;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -25,13 +25,13 @@ use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::GivenUp;
 use crate::delayed_commits::commits_aboard;
 use crate::dispatch::SnapshotHeader;
 use crate::kinds;
 use crate::log_ends::LogEnds;
 use crate::message::frame;
 use crate::pace::Pace;
+use crate::{GivenUp, Heard};
 use clinch_seams::NodeRng;
 
 /// How long one request for the outcome of a snapshot waits. After that the sender asks again, because the receiver writes all of the
@@ -55,6 +55,8 @@ pub(crate) struct Network {
     pub(crate) given_up: GivenUp,
     pub(crate) ends: LogEnds,
     pub(crate) pace: Pace,
+    /// When each replica has last answered.
+    pub(crate) answered: Arc<Heard>,
 }
 
 /// The client for one other replica of the group.
@@ -101,6 +103,7 @@ impl Peer {
             .call(self.target, class, kind, body, ttl)
             .await
             .map_err(failed)?;
+        self.network.answered.note(self.target);
         codec::decode_serde(&answer).map_err(|e| RPCError::Network(NetworkError::new(&e)))
     }
 
@@ -184,6 +187,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let previous = rpc.prev_log_id.map(|id| id.index);
+        if previous.is_none() {
+            fp!("group.first_append");
+        }
         if matches!(self.class, Class::Append)
             && self
                 .network

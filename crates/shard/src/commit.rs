@@ -268,6 +268,14 @@ impl Commit {
         !self.pending.writes.is_empty()
     }
 
+    /// The keys and values that the batch being filled puts.
+    pub(crate) fn puts(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.pending.writes.iter().filter_map(|(key, write)| match write {
+            Write::Put(value) | Write::PutFresh(value) => Some((&key[..], &value[..])),
+            Write::Delete => None,
+        })
+    }
+
     /// Size of the writes in the batch being filled.
     pub(crate) fn pending_bytes(&self) -> usize {
         self.pending.bytes

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::{ActorId, CallReply, RequestId, SessionId, WallMs, planted};
+use clinch_types::{ActorId, CallReply, RequestId, SessionId, WallMs, limit, planted};
 
 use crate::keys::DedupRecord;
 use crate::seeded_map::SeededMap;
@@ -298,7 +298,7 @@ impl Dedup {
         // The same batch has all floors, so the records may be deleted in any order.
         let mut records = self
             .garbage
-            .split_off(self.garbage.len().saturating_sub(CLEAR_MAX));
+            .split_off(self.garbage.len().saturating_sub(limit!(CLEAR_MAX)));
         // Does not delete records that were written again in the meantime: a new answer under the same idempotency key, or the
         // floor of a session.
         records.retain(|request| {

@@ -58,13 +58,6 @@ impl SlotSet {
         common
     }
 
-    /// Removes all slots of the other set.
-    pub(crate) fn remove(&mut self, other: &Self) {
-        for (mine, other) in self.0.iter_mut().zip(&other.0) {
-            *mine &= !other;
-        }
-    }
-
     /// Whether the set has no slot.
     pub fn is_empty(&self) -> bool {
         self.0.iter().all(|word| *word == 0)

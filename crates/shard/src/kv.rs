@@ -10,7 +10,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use clinch_actor::Error;
-use clinch_types::{ActorId, code, codec, group, planted};
+use clinch_types::{ActorId, code, codec, group, limit, planted};
 
 use crate::commit::Commit;
 use crate::keys;
@@ -70,12 +70,12 @@ impl Commit {
         let (mut total, mut from) = (0, Bound::Included(prefix));
         loop {
             let start = from.as_ref().map(Vec::as_slice);
-            let page = self.scan(start, Bound::Excluded(&end), PAGE)?;
+            let page = self.scan(start, Bound::Excluded(&end), limit!(PAGE))?;
             total += page
                 .iter()
                 .map(|(key, value)| entry(&key[keys::KV_PREFIX..], value))
                 .sum::<u64>();
-            match page.into_iter().nth(PAGE - 1) {
+            match page.into_iter().nth(limit!(PAGE) - 1) {
                 Some((last, _)) => from = Bound::Excluded(last.to_vec()),
                 None => return Ok(total),
             }

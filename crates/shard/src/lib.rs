@@ -37,6 +37,7 @@ mod metric_names;
 mod moves;
 mod outbox;
 mod provisional;
+mod purges;
 mod queues;
 mod records;
 mod rejections;

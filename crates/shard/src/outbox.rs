@@ -13,7 +13,7 @@ use std::time::Duration;
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::{
     ActorId, Consistency, Reaction, RequestId, SessionId, Target, Version, code, codec, group, hash_128,
-    limits, planted,
+    limit, limits, planted,
 };
 use tokio::time::Instant;
 
@@ -175,7 +175,7 @@ impl Outbox {
             self.paused.pop_first();
             self.ready.push_back((source, target));
         }
-        while self.in_flight < IN_FLIGHT_MAX
+        while self.in_flight < limit!(IN_FLIGHT_MAX)
             && let Some((source, target)) = self.ready.pop_front()
         {
             let lane = self.lanes.get(&(source, target));

@@ -8,7 +8,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use clinch_actor::{Effects, Error, RunOutcome, RunRecord, ScheduleEntry, ScheduleId, ScheduleOp};
-use clinch_types::{ActorId, WallMs, group, limits, planted};
+use clinch_types::{ActorId, WallMs, group, limit, limits, planted};
 
 use crate::commit::Commit;
 use crate::keys;
@@ -63,7 +63,7 @@ impl Schedules {
         let mut start = Bound::Included(&first[..]);
         let mut page;
         loop {
-            page = match commit.scan(start, Bound::Excluded(&end), LOAD_MAX) {
+            page = match commit.scan(start, Bound::Excluded(&end), limit!(LOAD_MAX)) {
                 Ok(rows) => rows,
                 Err(error) => return commit.unreadable(&error),
             };
@@ -75,9 +75,11 @@ impl Schedules {
             match page.last() {
                 // Many schedules have the same time, for example daily at nine. Continue with the next page, so that none is
                 // left out.
-                Some((key, _)) if page.len() == LOAD_MAX && last == from => start = Bound::Excluded(&key[..]),
+                Some((key, _)) if page.len() == limit!(LOAD_MAX) && last == from => {
+                    start = Bound::Excluded(&key[..])
+                }
                 // The page may end within a millisecond, so that millisecond is read again.
-                Some(_) if page.len() == LOAD_MAX => return self.timers.loaded(last),
+                Some(_) if page.len() == limit!(LOAD_MAX) => return self.timers.loaded(last),
                 _ => return self.timers.loaded(until),
             }
         }

@@ -1,8 +1,8 @@
-//! Named places in the product code where a simulation can intervene, and named bugs that it can enable.
+//! Named places in the product code where a simulation can intervene, limits that it can lower, and named bugs that it can enable.
 //!
 //! Invariant: without the features `failpoints` and `planted`, and in every build without debug assertions,
-//! [`fp!`](crate::fp) expands to nothing and [`planted!`](crate::planted) to `false`. A hook applies only to the thread
-//! that set it, so nodes on other threads are not affected.
+//! [`fp!`](crate::fp) expands to nothing, [`limit!`](crate::limit) to its constant, and [`planted!`](crate::planted) to `false`. A hook
+//! applies only to the thread that set it, so nodes on other threads are not affected.
 //! Not here: the action at a place (the simulation decides).
 
 /// Marks a place: `fp!("log.after_append")`. A simulation may stop the node exactly there.
@@ -19,6 +19,24 @@ macro_rules! fp {
 #[macro_export]
 macro_rules! fp {
     ($name:literal) => {};
+}
+
+/// The size of a page or of a step: `limit!(PAGE_MAX)`. A simulation may lower it, so that little data needs many rounds.
+#[cfg(all(feature = "failpoints", debug_assertions))]
+#[macro_export]
+macro_rules! limit {
+    ($usual:ident) => {
+        $crate::probe::limit(concat!(module_path!(), "::", stringify!($usual)), $usual)
+    };
+}
+
+/// The size of a page or of a step: `limit!(PAGE_MAX)`. A simulation may lower it, so that little data needs many rounds.
+#[cfg(not(all(feature = "failpoints", debug_assertions)))]
+#[macro_export]
+macro_rules! limit {
+    ($usual:ident) => {
+        $usual
+    };
 }
 
 /// Whether this bug is enabled: `if planted!("stale-read") { .. }`. Bugs are enabled only to measure the tests.
@@ -45,9 +63,21 @@ mod failpoints {
     use std::rc::Rc;
 
     type Hook = Rc<dyn Fn(&'static str)>;
+    type Lower = Box<dyn Fn(&'static str) -> usize>;
 
     thread_local! {
         static HOOK: RefCell<Option<Hook>> = const { RefCell::new(None) };
+        static LOWER: RefCell<Option<Lower>> = const { RefCell::new(None) };
+    }
+
+    /// Sets the function that gives the highest value of each limit in this thread, by the path of its constant. `None` removes it.
+    pub fn lower_limits(lower: Option<Lower>) {
+        LOWER.set(lower);
+    }
+
+    /// The value of a limit in this thread.
+    pub fn limit(name: &'static str, usual: usize) -> usize {
+        LOWER.with_borrow(|lower| lower.as_ref().map_or(usual, |lower| lower(name).min(usual)))
     }
 
     /// Sets the hook that is called with each place this thread reaches. `None` removes it.
@@ -66,7 +96,7 @@ mod failpoints {
 }
 
 #[cfg(feature = "failpoints")]
-pub use failpoints::{hit, watch};
+pub use failpoints::{hit, limit, lower_limits, watch};
 
 #[cfg(feature = "planted")]
 mod bugs {

@@ -159,7 +159,7 @@ pub fn plan(input: &MovesInput) -> Plan {
         .shards
         .iter()
         .partition(|(_, view)| lacks_replicas(input, view));
-    let paused = !repairs.is_empty();
+    let paused = repairs.iter().any(|(_, view)| can_be_repaired(input, view));
     let repairs = repairs.into_iter().map(|entry| (entry, false));
     let others = others.into_iter().map(|entry| (entry, paused));
     for ((&shard, view), paused) in repairs.chain(others) {
@@ -175,6 +175,12 @@ pub fn plan(input: &MovesInput) -> Plan {
 /// Whether a formed shard has fewer responding voters than desired replicas.
 fn lacks_replicas(input: &MovesInput, view: &ShardView) -> bool {
     !view.voters.is_empty() && live(input, &view.voters).count() < view.desired.len()
+}
+
+/// Whether a shard can get a further replica now. One that cannot must not keep the others waiting.
+fn can_be_repaired(input: &MovesInput, view: &ShardView) -> bool {
+    let mut missing = view.desired.difference(&view.voters);
+    has_quorum(input, &view.voters) && missing.any(|node| is_alive(input, *node))
 }
 
 fn live<'a>(input: &'a MovesInput, nodes: &'a BTreeSet<NodeId>) -> impl Iterator<Item = NodeId> + 'a {

@@ -1,7 +1,7 @@
 //! The timings of the control group follow its members: votes and heartbeats between regions take longer.
 //!
 //! openraft reads its timings when a group is opened. So each node opens the control group again when the first node of
-//! another region joins the cluster. Calls to actors do not need the control group meanwhile.
+//! another region joins the cluster, and when its elections fail on slow disks. Calls to actors do not need the control group meanwhile.
 //! Not here: the timings (`clinch-raft`).
 
 use clinch_membership::ClusterState;
@@ -19,26 +19,36 @@ pub(crate) fn span_of(state: Option<&ClusterState>) -> Span {
     }
 }
 
-/// Waits until the cluster has nodes in several regions, and then opens the control group again. Once long, the timings
-/// stay so until the next start of this node. `refused` gets the reason if the node cannot go on.
+/// Opens the control group again when it needs other timings. With nodes in several regions, they stay long until the next start of this
+/// node. `refused` gets the reason if the node cannot go on.
 pub(crate) async fn follow_span(control: Control, parts: GroupParts, refused: watch::Sender<Option<String>>) {
     let mut states = control.watch();
-    let is_long = states.wait_for(|state| span_of(state.as_deref()) == Span::Regions);
-    if is_long.await.map(drop).is_err() {
-        return;
-    }
-    parts.dispatcher.doubts().over(GroupId::CONTROL).await;
-    // Commands wait meanwhile.
-    let _judging = control.inner.judging.lock().await;
-    tracing::info!("the cluster has nodes in several regions: the control group gets longer timings");
-    parts.dispatcher.close(GroupId::CONTROL).await;
-    // The group will have forgotten which lease it has granted.
-    tokio::time::sleep(parts.config.lease()).await;
-    match open_group(&parts, GroupId::CONTROL, Span::Regions).await {
-        Ok(group) => drop(control.inner.group.send_replace(group)),
-        Err(error) => {
-            let reason = format!("the control group cannot be opened again: {error:#}");
-            refused.send_replace(Some(reason));
+    while control.group().span != Span::Regions {
+        let group = control.group();
+        let span = tokio::select! {
+            biased;
+            is_far = states.wait_for(|state| span_of(state.as_deref()) == Span::Regions) => {
+                if is_far.is_err() {
+                    return;
+                }
+                tracing::info!("the cluster has nodes in several regions: the control group gets longer timings");
+                Span::Regions
+            }
+            span = group.next_span() => span,
+        };
+        parts.dispatcher.doubts().over(GroupId::CONTROL).await;
+        // Commands wait meanwhile.
+        let _judging = control.inner.judging.lock().await;
+        parts.dispatcher.close(GroupId::CONTROL).await;
+        // The group will have forgotten which lease it has granted.
+        tokio::time::sleep(parts.config.lease()).await;
+        match open_group(&parts, GroupId::CONTROL, span).await {
+            Ok(group) => drop(control.inner.group.send_replace(group)),
+            Err(error) => {
+                let reason = format!("the control group cannot be opened again: {error:#}");
+                refused.send_replace(Some(reason));
+                return;
+            }
         }
     }
 }

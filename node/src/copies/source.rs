@@ -12,7 +12,7 @@ use clinch_raft::{Group, Pace, respond};
 use clinch_shard::{CopyFilter, Page, Row, Wanted};
 use clinch_storage::Storage;
 use clinch_transport::{Inbound, Refusal, RefusalCode};
-use clinch_types::{ShardId, codec};
+use clinch_types::{ShardId, codec, limit};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -81,6 +81,15 @@ impl Source {
     async fn read(&self, ask: &Ask) -> anyhow::Result<Answer> {
         let group = self.groups.lock().get(&ask.shard).cloned();
         let group = group.context("this node has no replica of the shard")?;
+        let answer = self.gather(&group, ask).await?;
+        ensure!(
+            ask.wanted.is_in(&group.reader)?,
+            "a split has given some of the slots to another shard"
+        );
+        Ok(answer)
+    }
+
+    async fn gather(&self, group: &Group, ask: &Ask) -> anyhow::Result<Answer> {
         let (mut data, begun) = (group.raft.data_metrics(), Instant::now());
         let mut answer = Answer {
             index: ask.after.unwrap_or_default(),
@@ -89,11 +98,11 @@ impl Source {
             page: None,
             is_gone: false,
         };
+        ensure!(group.raft.is_leader(), "this node does not own the shard");
+        // Everything that was acknowledged before the question is applied afterwards. Only once, because each round changes `data`.
+        group.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
         loop {
             data.borrow_watched();
-            ensure!(group.raft.is_leader(), "this node does not own the shard");
-            // Everything that was acknowledged before is applied afterwards.
-            group.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
             answer.upto = group.reader.applied().map_or(0, |id| id.index);
             if ask.after.is_none() {
                 answer.index = answer.upto;
@@ -104,7 +113,7 @@ impl Source {
                 answer.is_gone = true;
                 return Ok(answer);
             };
-            let mut filter = CopyFilter::new(&group.reader, &ask.wanted)?;
+            let mut filter = CopyFilter::new(&group.reader, &ask.wanted);
             for (index, batch) in entries {
                 answer.rows.extend(filter.writes(&batch)?);
                 answer.index = index;
@@ -115,7 +124,7 @@ impl Source {
             if let Some(after) = &ask.page
                 && answer.index >= answer.upto
             {
-                answer.page = Some(filter.page(after.clone(), PAGE_MAX, PAGE_BYTES)?);
+                answer.page = Some(filter.page(after.clone(), limit!(PAGE_MAX), PAGE_BYTES)?);
                 // The page may show later writes.
                 answer.upto = group.reader.applied().map_or(0, |id| id.index);
                 return Ok(answer);

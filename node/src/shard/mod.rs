@@ -8,6 +8,7 @@
 mod awake;
 mod batch_delay;
 mod owners;
+mod reopen;
 mod task;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 
 pub(crate) use awake::Awake;
 pub(crate) use owners::Owners;
+pub(crate) use reopen::{Reopen, Replica};
 pub(crate) use task::{GiveAway, ShardContext, ShardEnds, ShardTask};
 
 /// A call that arrived over the network.

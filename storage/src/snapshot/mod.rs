@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use clinch_types::{codec, fp};
+use clinch_types::{codec, fp, limit};
 
 pub use self::sink::{ReceivedSnapshot, SnapshotSink};
 pub use self::source::SnapshotSource;
@@ -230,7 +230,7 @@ impl Install {
             return Ok(None);
         }
         let (mut batch, mut bytes) = (Vec::<KeyWrite>::new(), 0);
-        while batch.len() < BATCH_KEYS && bytes < BATCH_BYTES {
+        while batch.len() < limit!(BATCH_KEYS) && bytes < BATCH_BYTES {
             match self.next_record()? {
                 Record::Head { .. } => {}
                 Record::Pair { key, value } => {
@@ -273,10 +273,13 @@ impl Install {
 /// Deletes some of a group's keys. Returns whether none is left.
 pub(crate) fn wipe_some(cell: &Cell) -> io::Result<bool> {
     let (low, high) = keys::data_range(cell.group, Bound::Unbounded, Bound::Unbounded);
-    let found = cell
-        .store
-        .scan(keys::as_slice(&low), keys::as_slice(&high), BATCH_KEYS, false)?;
-    let done = found.len() < BATCH_KEYS;
+    let found = cell.store.scan(
+        keys::as_slice(&low),
+        keys::as_slice(&high),
+        limit!(BATCH_KEYS),
+        false,
+    )?;
+    let done = found.len() < limit!(BATCH_KEYS);
     // This record goes first: without it, a partly replaced state cannot be taken for a complete one.
     let mut writes: Vec<KeyWrite> = vec![(keys::applied(cell.group), None)];
     writes.extend(found.into_iter().map(|(key, _)| (key, None)));

@@ -13,6 +13,7 @@ mod store;
 mod summary;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -27,9 +28,10 @@ use crate::given::{SlotSet, actor_of, given_slots};
 use crate::keys::{self, ActorRecord, DedupRecord};
 
 pub use self::lost::{LostActor, LostActors, LostQuery, Side, Which};
-pub(crate) use self::store::store_part;
+pub(crate) use self::store::{missing_key, store_part};
 pub use self::summary::Summary;
 pub(crate) use self::summary::{Taken, TakenNow};
+pub(crate) use self::upkeep::Upkeep;
 
 /// The letter before the key of a copied record.
 pub(crate) const COPIED: u8 = b'Y';
@@ -125,26 +127,32 @@ pub struct Wanted {
     pub slots: SlotSet,
 }
 
+impl Wanted {
+    /// Whether a shard still has all wanted slots. After a split, another shard has the newer records of some.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn is_in(&self, shard: &GroupReader) -> io::Result<bool> {
+        Ok(given_slots(shard)?.common(&self.slots).is_empty())
+    }
+}
+
 /// Chooses the records of copied namespaces in the owner of a source shard.
 pub struct CopyFilter<'a> {
     reader: &'a GroupReader,
     wanted: &'a Wanted,
-    /// The slots that have left the shard. Another shard has the records now.
-    given: SlotSet,
     /// Whether an actor is in a wanted namespace.
     known: HashMap<ActorId, bool>,
 }
 
 impl<'a> CopyFilter<'a> {
-    /// # Errors
-    /// When the store cannot be read.
-    pub fn new(reader: &'a GroupReader, wanted: &'a Wanted) -> io::Result<Self> {
-        Ok(Self {
+    /// A filter for one answer. The answer is valid only if [`Wanted::is_in`] is true afterwards.
+    pub fn new(reader: &'a GroupReader, wanted: &'a Wanted) -> Self {
+        Self {
             reader,
             wanted,
-            given: given_slots(reader)?,
             known: HashMap::new(),
-        })
+        }
     }
 
     /// The writes of an entry that the copy needs.
@@ -179,12 +187,10 @@ impl<'a> CopyFilter<'a> {
                 rows.push((key.to_vec(), value.to_vec()));
             }
         }
-        let mut slots = self.wanted.slots.clone();
-        slots.remove(&self.given);
         Ok(Page {
             after,
             upto,
-            slots,
+            slots: self.wanted.slots.clone(),
             rows,
         })
     }
@@ -200,9 +206,7 @@ impl<'a> CopyFilter<'a> {
             (b'D', None) => return Ok(false),
             (_, value) => owner_of(key, value.map_or(&[], |value| value)),
         };
-        let Some(id) =
-            id.filter(|id| self.wanted.slots.contains(id.slot()) && !self.given.contains(id.slot()))
-        else {
+        let Some(id) = id.filter(|id| self.wanted.slots.contains(id.slot())) else {
             return Ok(false);
         };
         if let (b'A', Some(value)) = (kind, value) {

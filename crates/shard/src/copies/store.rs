@@ -5,12 +5,12 @@ use std::io;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use clinch_types::{ActorId, ShardId, codec};
+use clinch_types::{ActorId, ShardId, codec, limit, planted};
 
 use super::{COPIED, CopyMark, CopyPart, Page, copied, owner_of};
 use crate::commit::Commit;
 use crate::given::slot_of;
-use crate::keys::{self, ActorRecord};
+use crate::keys::{self, ActorRecord, KeyHash};
 
 /// Copied records in the range of one page. With more, the page ends earlier.
 const PAGE_MAX: usize = 4096;
@@ -54,7 +54,7 @@ pub(crate) fn store_part(part: CopyPart, store: &mut impl CopyStore) -> io::Resu
         let copy = copied(&key);
         match value {
             Some(value) if is_copied(store, &key, &value, &mut new)? => store.put(copy, value.into()),
-            None if store.get(&copy)?.is_some() => store.delete(copy),
+            None if is_deleted(store, &key)? => store.delete(copy),
             Some(_) | None => {}
         }
     }
@@ -70,6 +70,29 @@ pub(crate) fn store_part(part: CopyPart, store: &mut impl CopyStore) -> io::Resu
         store.put(keys::copy_mark(source), mark.into());
     }
     Ok(())
+}
+
+/// Whether a deletion of the source applies to a copied record.
+///
+/// After a split, the source deletes the records of the slots that have left. The deletion of a key does not name its slot, so the source
+/// sends it. A key is free only after its actor is gone, and the deletion of the actor comes first.
+fn is_deleted(store: &impl CopyStore, key: &[u8]) -> io::Result<bool> {
+    let Some(value) = store.get(&copied(key))? else {
+        return Ok(false);
+    };
+    match owner_of(key, &value) {
+        Some(id) if key.first() == Some(&b'K') && !planted!("split-deletes-copied-keys") => {
+            Ok(store.get(&copied(&keys::record(id)))?.is_none())
+        }
+        _ => Ok(true),
+    }
+}
+
+/// The `K` record of a copied actor, if the copy has none for its key. Earlier releases deleted some after a split of the source.
+pub(crate) fn missing_key(store: &impl CopyStore, record: &ActorRecord) -> io::Result<Option<Vec<u8>>> {
+    let key = keys::directory(KeyHash::of(&record.namespace, &record.name, &record.key));
+    let is_missing = store.get(&copied(&key))?.is_none() && !planted!("split-deletes-copied-keys");
+    Ok(is_missing.then_some(key))
 }
 
 /// Whether a record belongs to a copied actor. The source does not know this of an actor that was destroyed since.
@@ -135,8 +158,8 @@ fn store_page(
     let end = last
         .as_ref()
         .map_or(Bound::Excluded(&behind[..]), |last| Bound::Included(&last[..]));
-    let own = store.scan(Bound::Excluded(&start), end, PAGE_MAX)?;
-    if own.len() == PAGE_MAX {
+    let own = store.scan(Bound::Excluded(&start), end, limit!(PAGE_MAX))?;
+    if own.len() == limit!(PAGE_MAX) {
         upto = own.last().map(|(key, _)| key[1..].to_vec());
     }
     let kept: BTreeSet<&[u8]> = rows.iter().map(|(key, _)| &key[..]).collect();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_seams::NodeRng;
@@ -10,7 +11,9 @@ use clinch_storage::{Batch, BatchBuilder, GroupId, MemoryGroup};
 use clinch_types::{ActorId, Key, RegionId, ShardId, Slot, WallMs, codec};
 
 use super::store::CopyStore;
-use super::{CopyFilter, CopyMark, CopyPart, Page, Wanted, copied, store_part};
+use super::{CopyFilter, CopyMark, CopyPart, Page, Row, Upkeep, Wanted, copied, store_part};
+use crate::Provisional;
+use crate::commit::Commit;
 use crate::keys::{self, ActorRecord, KeyHash};
 
 const SOURCE: ShardId = ShardId(7);
@@ -162,7 +165,7 @@ fn a_whole_copy_shows_its_source_after_one_entry() {
                 continue;
             };
             let reader = source.group.reader();
-            let mut filter = CopyFilter::new(&reader, &wanted).expect("a readable store");
+            let mut filter = CopyFilter::new(&reader, &wanted);
             let upto = (known.index + below(5) as u64).min(now);
             let entries = &source.log[known.index as usize..upto as usize];
             let rows = entries
@@ -244,5 +247,75 @@ fn the_first_copy_of_one_region_leaves_the_copies_of_others_alone() {
         for key in [keys::record(id), keys::state(id)] {
             assert_eq!(store.0.contains_key(&copied(&key)), is_there, "{id}");
         }
+    }
+}
+
+/// An actor of namespace `shop`: its id, its record and its key.
+fn shopper(number: u128) -> (ActorId, Row, Row) {
+    let id = ActorId::new(RegionId(1), Slot(1), number);
+    let record = ActorRecord {
+        namespace: "shop".to_owned(),
+        name: "counter".to_owned(),
+        key: Key::new([number.to_string()]).expect("a short key"),
+        created: WallMs(1),
+    };
+    let key = keys::directory(KeyHash::of("shop", "counter", &record.key));
+    let record = codec::encode(&record).expect("a record");
+    (
+        id,
+        (keys::record(id), Some(record)),
+        (key, Some(id.as_bytes().to_vec())),
+    )
+}
+
+#[test]
+fn a_copy_keeps_the_key_of_an_actor_that_a_split_has_moved() {
+    let mut copy = Memory::default();
+    let mut apply = |rows: Vec<Row>| {
+        let mark = CopyMark::new(["shop".to_owned()].into(), 5, WallMs(1));
+        let (source, page) = (SOURCE, None);
+        store_part(
+            CopyPart {
+                source,
+                rows,
+                page,
+                mark,
+            },
+            &mut copy,
+        )
+        .expect("a store in memory");
+    };
+    let ((_, moved, moved_key), (_, destroyed, destroyed_key)) = (shopper(1), shopper(2));
+    let deleted = [&moved_key, &destroyed, &destroyed_key].map(|(key, _)| (key.clone(), None));
+    apply(vec![moved.clone(), moved_key.clone(), destroyed, destroyed_key]);
+    apply(deleted.to_vec());
+    let left: Vec<Vec<u8>> = copy.0.into_keys().collect();
+    assert_eq!(
+        left,
+        [copied(&moved.0), copied(&moved_key.0), keys::copy_mark(SOURCE)]
+    );
+}
+
+#[test]
+fn a_copy_that_lacks_keys_gets_them_back() {
+    let (group, mut batch) = (MemoryGroup::new(GroupId(1)), BatchBuilder::new());
+    let actors: Vec<_> = (0..2500).map(shopper).collect();
+    for (_, (key, record), _) in &actors {
+        batch.put(&copied(key), record.as_ref().expect("a record"));
+    }
+    group.apply(batch.finish()).expect("a sound batch");
+    let reader = group.reader();
+    let mut commit = Commit::new(Arc::default(), Arc::new(Provisional::new(reader.clone())));
+    let mut upkeep = Upkeep::default();
+    for _ in 0..3 {
+        upkeep
+            .step(&reader, &mut commit, WallMs(1))
+            .expect("a readable store");
+        group.apply(commit.cut()).expect("a sound batch");
+        commit.applied();
+    }
+    for (id, _, (key, _)) in actors {
+        let found = reader.get(&copied(&key)).expect("a readable store");
+        assert_eq!(found.as_deref(), Some(&id.as_bytes()[..]));
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_actor::{Error, Life, Turn};
-use clinch_types::{ActorId, codec};
+use clinch_types::{ActorId, codec, limit};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ use super::{Finished, Shard};
 use crate::commit::Commit;
 use crate::crash_notes::with_last_words;
 use crate::keys;
-use crate::records::{self, Prefix};
+use crate::records;
 use crate::spawned::{beside_turn, run_beside};
 use crate::{Ended, Release, Work};
 
@@ -76,7 +76,7 @@ impl Background {
 impl Shard {
     /// Does the background work that is due: wakes marked actors, restarts `run` hooks, saves states, sends messages.
     pub(super) fn tick_beside(&mut self) {
-        for _ in 0..WAKE_MAX {
+        for _ in 0..limit!(WAKE_MAX) {
             let Some(id) = self.background.to_wake.pop_front() else {
                 break;
             };
@@ -320,21 +320,5 @@ impl Shard {
             return self.let_go(release);
         }
         self.commit.end_with(id, release);
-    }
-
-    /// Keys of the records that an actor may have in large numbers, for the purge after its destruction.
-    pub(super) fn rows_of(&self, id: ActorId, limit: usize) -> std::io::Result<Vec<Bytes>> {
-        // While connections remain, their events and marks stay; they are deleted with the last connection.
-        let kinds: &[u8] = if self.has_conns(id) { b"VQH" } else { b"VQHEL" };
-        let mut rows = Vec::new();
-        for &kind in kinds {
-            let range = Prefix::of(keys::with_id(kind, id, &[]));
-            let found = self.commit.scan(range.start(), range.end(), limit - rows.len())?;
-            rows.extend(found.into_iter().map(|(key, _)| key));
-            if rows.len() >= limit {
-                break;
-            }
-        }
-        Ok(rows)
     }
 }

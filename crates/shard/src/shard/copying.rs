@@ -15,16 +15,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_actor::Error;
-use clinch_types::{ActorId, CallError, Grant, Homes, Homing, RegionId, Version, codec};
+use clinch_types::{ActorId, CallError, Grant, Homes, Homing, RegionId, Version, codec, limit};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Shard;
 use crate::Release;
-use crate::commit::Write;
-use crate::copies::{COPIED, CopyMark, CopyPart, TakenNow, copied, owner_of, store_part};
-use crate::dedup::{WINDOW, WINDOW_LONG};
-use crate::keys::{self, ActorRecord, DedupRecord, KeyHash};
+use crate::copies::{
+    COPIED, CopyMark, CopyPart, TakenNow, Upkeep, copied, missing_key, owner_of, store_part,
+};
+use crate::keys::{self, ActorRecord, KeyHash};
 use crate::outbox::Outbox;
 
 /// A part is stored only if the batch being filled stays below this size: one entry has to fit into a frame.
@@ -36,8 +36,6 @@ const STEP_BYTES: usize = 512 << 10;
 const JUMP: u64 = 1 << 32;
 /// How long an ownership that must begin again waits for a moment without a batch.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Pause between two searches for copied answers that are too old for a retry.
-const EXPIRE_EVERY: Duration = Duration::from_secs(60);
 
 /// The copies of a shard in one epoch.
 #[derive(Default)]
@@ -48,8 +46,7 @@ pub(crate) struct Copying {
     homes: Arc<Homes>,
     /// The copies that are being taken over.
     adoption: Option<Adoption>,
-    /// The last answer that was checked for its age, and when to begin again.
-    checked: (Vec<u8>, Option<Instant>),
+    upkeep: Upkeep,
     /// Since when the ownership must begin again, because the actors of the shard have changed.
     must_begin_again: Option<Instant>,
 }
@@ -229,7 +226,7 @@ impl Shard {
             .cloned()
             .collect();
         let done = if ours.is_empty() {
-            self.expire_copied_answers()
+            self.tend_copies()
         } else {
             self.adopt_some(ours)
         };
@@ -260,7 +257,10 @@ impl Shard {
         if self.commit.committed() < adoption.after {
             return Ok(());
         }
-        let page = self.context.reader.page(&adoption.upto, STEP_MAX, STEP_BYTES)?;
+        let page = self
+            .context
+            .reader
+            .page(&adoption.upto, limit!(STEP_MAX), STEP_BYTES)?;
         let rows: Vec<(Bytes, Bytes)> = page
             .into_iter()
             .take_while(|(key, _)| key.first() == Some(&COPIED))
@@ -280,6 +280,11 @@ impl Shard {
                 Some(record) => {
                     taken.add(id, &record, (inner, value))?;
                     self.adopt(id, inner, value)?;
+                    if inner.first() == Some(&b'A')
+                        && let Some(key) = missing_key(&self.commit, &record)?
+                    {
+                        self.commit.put(key, Bytes::copy_from_slice(id.as_bytes()));
+                    }
                 }
                 // The actor has come to this region since it was copied, or its key has another actor here.
                 None => {}
@@ -349,40 +354,15 @@ impl Shard {
         Ok(())
     }
 
-    /// Deletes copied answers for which no retry can ask any more, some with each tick.
-    fn expire_copied_answers(&mut self) -> io::Result<()> {
-        let (after, again_at) = &mut self.copying.checked;
-        if self.copying.marks.is_empty() || again_at.is_some_and(|at| Instant::now() < at) {
+    /// Looks after the copied records, unless they are being taken over.
+    pub(super) fn tend_copies(&mut self) -> io::Result<()> {
+        if !self.keeps_copies() || self.copying.adoption.is_some() {
             return Ok(());
         }
-        let prefix = copied(b"D");
-        let after = if after.is_empty() {
-            prefix.clone()
-        } else {
-            std::mem::take(after)
-        };
-        let page = self.context.reader.page(&after, STEP_MAX, STEP_BYTES)?;
-        let rows: Vec<(Bytes, Bytes)> = page
-            .into_iter()
-            .take_while(|(key, _)| key.starts_with(&prefix))
-            .collect();
-        let Some((last, _)) = rows.last() else {
-            self.copying.checked = (Vec::new(), Some(Instant::now() + EXPIRE_EVERY));
-            return Ok(());
-        };
-        self.copying.checked = (last.to_vec(), None);
         let now = self.context.clock.wall();
-        for (key, value) in &rows {
-            let record: DedupRecord = codec::decode(value).map_err(io::Error::other)?;
-            let window = if record.long { WINDOW_LONG } else { WINDOW };
-            if record.at.after(window) < now {
-                self.commit.write(key.to_vec(), Write::Delete);
-            }
-        }
-        if self.commit.has_pending() {
-            self.commit.end(ActorId::default());
-        }
-        Ok(())
+        self.copying
+            .upkeep
+            .step(&self.context.reader, &mut self.commit, now)
     }
 
     fn begin_again(&mut self) {

@@ -9,7 +9,7 @@ use std::io;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use clinch_actor::Error;
-use clinch_types::{ActorId, codec};
+use clinch_types::{ActorId, codec, limit};
 use tokio::sync::oneshot;
 
 use super::Shard;
@@ -117,8 +117,11 @@ impl Shard {
         if step.after.is_empty() {
             step.after = vec![letter];
         }
-        let rows = self.context.reader.page(&step.after, STEP_MAX, STEP_BYTES)?;
-        let mut left = STEP_MAX;
+        let rows = self
+            .context
+            .reader
+            .page(&step.after, limit!(STEP_MAX), STEP_BYTES)?;
+        let mut left = limit!(STEP_MAX);
         for (key, value) in rows.iter().take_while(|(key, _)| key.first() == Some(&letter)) {
             let is_old = match step.part {
                 Discard::Taken => {

@@ -177,6 +177,7 @@ impl Shard {
     /// When the batch is too long to be sent to a follower. The ownership must end.
     pub fn next_batch(&mut self) -> Result<Batch, Fault> {
         self.calls.clear(&mut self.commit, self.context.clock.wall());
+        self.purges.weigh(&self.commit);
         if self.commit.is_too_long() {
             Err(Fault::new("a batch is too long to be sent"))
         } else {

@@ -5,7 +5,7 @@
 //! Not here: the schedules in the store and in memory (`crate::schedules`).
 
 use clinch_actor::{ActionKind, FireInfo, MissedTick, Origin, RunOutcome, ScheduleId};
-use clinch_types::{ActorId, RequestId, WallMs, planted};
+use clinch_types::{ActorId, RequestId, WallMs, limit, planted};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -19,7 +19,7 @@ impl Shard {
     /// Fires the schedules that are due.
     pub(super) fn fire_due(&mut self, now: WallMs) {
         self.schedules.load(&mut self.commit, now);
-        for _ in 0..FIRE_MAX {
+        for _ in 0..limit!(FIRE_MAX) {
             let Some((due, actor, schedule)) = self.schedules.pop(now) else {
                 break;
             };

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::{ActionKind, ActorMeta, ActorType, Durability, Error, Hook, Life, Origin, StateArc};
-use clinch_types::{ActorId, CallError, CallReply, RequestId, Version, codec, fp, planted};
+use clinch_types::{ActorId, CallError, CallReply, RequestId, Version, fp, planted};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -245,14 +245,14 @@ impl Shard {
         }
         self.commit.delete(keys::state(id));
         self.commit.delete(keys::kv_bytes(id));
-        // The actor may have many KV entries. The mark makes sure that later batches, or a later owner, delete all of them.
-        self.commit
-            .put(keys::purge_mark(id), Bytes::from_static(&[codec::FORMAT]));
-        self.purges.push_back(id);
         self.schedules.remove_all(&mut self.commit, id);
         let is_lossy = slot.actor_type.options().durability != Durability::Replicated;
         if let Some(told) = self.drop_conns_of(id, is_lossy) {
             self.commit.end_with(id, Release::Deliver(told));
+        }
+        let has_conns = self.has_conns(id);
+        if let Err(error) = self.purges.begin(&mut self.commit, id, has_conns) {
+            self.commit.unreadable(&error);
         }
         self.commit.delete(crate::records::awake_mark(id));
         let version = Version(slot.version.0 + 1);

@@ -3,7 +3,7 @@
 //! Not here: the status of one actor (`status`).
 
 use bytes::Bytes;
-use clinch_types::{ActorId, ActorView, CallError, ListRequest, ViewReply, codec};
+use clinch_types::{ActorId, ActorView, CallError, ListRequest, ViewReply, codec, limit};
 
 use super::Shard;
 use crate::keys::{self, ActorRecord};
@@ -38,7 +38,7 @@ impl Shard {
             let end = keys::end_of(b"A");
             let start = start.as_ref().map(|k| k.as_slice());
             self.commit
-                .scan(start, std::ops::Bound::Excluded(&end), LIST_LOOK_MAX)
+                .scan(start, std::ops::Bound::Excluded(&end), limit!(LIST_LOOK_MAX))
                 .map_err(|e| unreadable(&e))?
         } else {
             let mut rows = Vec::new();
@@ -50,7 +50,7 @@ impl Shard {
             }
             rows
         };
-        let looked_at_all = !request.ids.is_empty() || rows.len() < LIST_LOOK_MAX;
+        let looked_at_all = !request.ids.is_empty() || rows.len() < limit!(LIST_LOOK_MAX);
         for (key, value) in rows {
             let id: [u8; 16] = key[1..].try_into().map_err(|e| unreadable(&e))?;
             let id = ActorId::from_bytes(id).map_err(|e| unreadable(&e))?;

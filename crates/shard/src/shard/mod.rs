@@ -31,7 +31,6 @@ mod ticking;
 mod turns;
 mod write_back;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use clinch_actor::{ActorType, Error};
@@ -61,9 +60,10 @@ use crate::host::{Internal, ShardHost};
 use crate::lanes::LongActions;
 use crate::moves::Moves;
 use crate::outbox::Outbox;
+use crate::purges::Purges;
 use crate::schedules::Schedules;
 use crate::senders::Senders;
-use crate::{Context, Fault, PendingCall, Provisional, Release, Work, keys};
+use crate::{Context, Fault, PendingCall, Provisional, Release, Work};
 
 /// The shard of one epoch.
 pub struct Shard {
@@ -92,8 +92,7 @@ pub struct Shard {
     given: Given,
     /// The last key of which [`Shard::clear_given`] has looked at the record.
     cleared_upto: Vec<u8>,
-    /// Destroyed actors whose KV entries are not all deleted yet.
-    purges: VecDeque<ActorId>,
+    purges: Purges,
     diagnostics: Diagnostics,
     /// Cancelled when the epoch ends. Running turns see it.
     cancelled: CancellationToken,
@@ -130,7 +129,7 @@ impl Shard {
             background: Background::default(),
             given,
             cleared_upto: Vec::new(),
-            purges: VecDeque::new(),
+            purges: Purges::default(),
             diagnostics: Diagnostics::new(clock.born()),
             cancelled: context.tasks.stop().child_token(),
             clock,
@@ -142,9 +141,7 @@ impl Shard {
 
     fn load(&mut self) -> std::io::Result<()> {
         let records = self.calls.load(&self.commit, self.clock.steady())?;
-        for (key, _) in self.commit.scan_all(b"X")? {
-            self.purges.push_back(keys::parse_actor(&key)?);
-        }
+        self.purges.load(&self.commit)?;
         self.crashed_turns.load(&mut self.commit, &self.context)?;
         self.load_copies()?;
         self.load_sends()?;

@@ -264,8 +264,9 @@ impl Shard {
         };
         let (to, departure) = (leaving.to, leaving.departure);
         let mut rows = self.rows_to_move(id, KeyHash(departure.hash))?;
-        rows.extend(self.conn_rows(id)?);
+        // Events that wait for connections count only with their bytes: a busy actor always has many.
         let count = rows.len();
+        rows.extend(self.conn_rows(id)?);
         // The floors do not count towards the limits: the application cannot delete them.
         let floors = self.calls.floors_of(id, self.context.clock.wall())?;
         let bytes_max = BYTES_MAX + codec::encode(&floors).map_err(io::Error::other)?.len();

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use clinch_types::{ActorId, codec, planted};
+use clinch_types::{ActorId, codec, limit, planted};
 use tokio::sync::oneshot;
 
 use super::Shard;
@@ -58,7 +58,7 @@ impl Shard {
         let page = self
             .context
             .reader
-            .page(&self.cleared_upto, CLEAR_MAX, CLEAR_BYTES);
+            .page(&self.cleared_upto, limit!(CLEAR_MAX), CLEAR_BYTES);
         let rows = match page {
             Ok(rows) => rows,
             Err(error) => return self.commit.unreadable(&error),

@@ -5,10 +5,6 @@ use clinch_types::planted;
 use super::Shard;
 use crate::Work;
 use crate::actors::idle_second;
-use crate::keys;
-
-/// Entries of a destroyed actor that one batch deletes at most.
-const PURGE_MAX: usize = 1024;
 
 impl Shard {
     /// Does what is due by time: schedules, background work, connections, idle actors, expired deduplication records, purges.
@@ -57,24 +53,21 @@ impl Shard {
         }
     }
 
-    fn purge(&mut self) {
-        let Some(&id) = self.purges.front() else { return };
-        if self.commit.full() {
-            return;
+    /// Adds the next deletions of old records to the batch being filled. The driver calls it after each proposal, so that deleting keeps
+    /// up with writing, unless it waits for the shard to become quiet.
+    pub fn clean_up(&mut self) {
+        if !planted!("purge-too-slow") {
+            self.purge();
         }
-        match self.rows_of(id, PURGE_MAX) {
-            Ok(rows) => {
-                let last = rows.len() < PURGE_MAX;
-                for key in rows {
-                    self.commit.delete(key.to_vec());
-                }
-                if last {
-                    self.commit.delete(keys::purge_mark(id));
-                    self.purges.pop_front();
-                }
-                self.commit.end(id);
-            }
-            Err(error) => self.commit.unreadable(&error),
+        if let Err(error) = self.tend_copies() {
+            self.commit.unreadable(&error);
+        }
+    }
+
+    fn purge(&mut self) {
+        let connections = &self.connections;
+        if let Err(error) = self.purges.step(&mut self.commit, |id| connections.has(id)) {
+            self.commit.unreadable(&error);
         }
     }
 }

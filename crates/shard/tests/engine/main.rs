@@ -2,6 +2,7 @@
 
 mod background;
 mod connections;
+mod destroying;
 mod durability;
 mod exposed;
 mod guarantees;

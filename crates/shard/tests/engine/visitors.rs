@@ -320,6 +320,21 @@ async fn a_reader_that_is_too_slow_is_ended_and_told_so() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reader_gets_the_small_events_of_thousands_of_turns_between_two_polls() {
+    let engine = Engine::start(registry());
+    let room = target("room", "a");
+    let mut far = Socket::open(&engine, &room, "far").await.unwrap();
+    far.subscribe("said").await.unwrap();
+    far.next().await;
+    let near = Socket::open(&engine, &room, "near").await.unwrap();
+    for n in 0..3000 {
+        near.act("say", [n.to_string()]).await.unwrap();
+    }
+    let heard = far.take(3000).await;
+    assert_eq!(heard, Vec::from_iter((0..3000).map(|n| format!("said:{n}"))));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_actor_shows_its_state_connections_and_queues() {
     let engine = Engine::start(registry());
     let room = target("room", "a");

@@ -119,10 +119,12 @@ impl ShardTask {
     /// Whether this node leads, but has not heard from a majority for so long that another node may own the shard. Raft
     /// itself would continue to lead, and let its callers wait.
     pub(super) fn is_cut_off(&self) -> bool {
+        // The lease of this group, which is longer while its votes are slow.
+        let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let patience = if planted!("lease-too-long") {
-            self.context.config.raft.lease() * 10
+            lease * 10
         } else {
-            self.context.config.raft.lease() * 2
+            lease * 2
         };
         if matches!(self.role, Role::Follower) || self.led.1.elapsed() < patience {
             return false;

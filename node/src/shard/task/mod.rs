@@ -303,7 +303,8 @@ impl ShardTask {
         let is_mine = vote.committed && vote.leader_id.voted_for == self.context.shard.node.0;
         let leads = is_mine && metrics.state == ServerState::Leader;
         let epoch = Epoch(vote.leader_id.term);
-        let leader = metrics.current_leader.map(NodeId);
+        // openraft names the founder of a group as its leader in term 0, before any election.
+        let leader = metrics.current_leader.map(NodeId).filter(|_| epoch.0 > 0);
         if leader.is_some() {
             self.heir = None;
         }

@@ -88,6 +88,9 @@ impl ShardTask {
         if planted!("told-early") {
             owner.tell_early();
         }
+        if self.hand_over.is_none() && self.giving.is_none() {
+            owner.clean_up();
+        }
         if !is_frozen {
             owner.proposed();
         }

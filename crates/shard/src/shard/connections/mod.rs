@@ -34,8 +34,9 @@ use crate::shard::connections::subscribers::{Deliveries, Phase, Subscriber};
 /// Most bytes that may wait for a connection when another turn has something for it. With more, the client reads too slowly and
 /// is disconnected.
 pub(super) const WAITING_MAX: usize = 4 << 20;
-/// Most turns of an actor whose events are kept in the store, so that they can be delivered again.
-const TOLD_MAX: usize = 1024;
+/// Most turns of an actor whose events are kept in the store, so that they can be delivered again. As many small events as fit into
+/// [`WAITING_MAX`]: a busy actor has thousands of turns before a quick reader in another region can acknowledge the first.
+const TOLD_MAX: usize = 65_536;
 /// Number of stored turns from which it is worth checking which are still needed.
 const TOLD_MIN: usize = 16;
 /// Close code for a client that reads too slowly.
@@ -453,9 +454,9 @@ impl Shard {
         })
     }
 
-    /// Whether the actor has connections that are not settled, so that the store still needs its events.
+    /// Whether the actor has connections that are not settled.
     pub(in crate::shard) fn has_conns(&self, actor: ActorId) -> bool {
-        self.connections.rooms.contains_key(&actor)
+        self.connections.has(actor)
     }
 
     pub(super) fn remove_line(&mut self, conn: ConnId) {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use clinch_actor::{Audience, ConnSeat};
-use clinch_types::{ActorId, ConnId, ConnItem};
+use clinch_types::{ActorId, ConnId, ConnItem, limit};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -101,6 +101,13 @@ pub(super) enum Phase {
     Closing(u16, String),
     /// Ended. Kept until the gateway has acknowledged everything.
     Gone,
+}
+
+impl Connections {
+    /// Whether the actor has connections that are not settled, so that the store still needs its events.
+    pub(crate) fn has(&self, actor: ActorId) -> bool {
+        self.rooms.contains_key(&actor)
+    }
 }
 
 /// The connections of one actor.
@@ -240,7 +247,7 @@ impl Subscriber {
         let (mut page, mut bytes) = (Vec::new(), 0);
         let mut last = 0;
         for (version, item) in &self.waiting {
-            if *version != last && bytes > ANSWER_BYTES {
+            if *version != last && bytes > limit!(ANSWER_BYTES) {
                 break;
             }
             last = *version;

@@ -102,6 +102,7 @@ impl Driver {
             if let Some(waiting) = self.shard.waiting_batch() {
                 let batch = self.shard.next_batch().expect("a batch that fits into a frame");
                 self.in_flight = Some((batch, waiting.turns));
+                self.shard.clean_up();
                 self.shard.proposed();
             }
             for held in self.shard.take_held() {
