@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 64] = [
+pub const BUGS: [Bug; 67] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -307,6 +307,25 @@ pub const BUGS: [Bug; 64] = [
             "the floors of sessions do not move with an actor to another region",
         )
     },
+    Bug {
+        faults: &[Fault::RegionSlow, Fault::Split],
+        ..bug(
+            "split-deletes-copied-keys",
+            "a copy in another region deletes the keys that its source deletes after a split",
+        )
+    },
+    Bug {
+        faults: &[Fault::Split, Fault::Death],
+        place: Some("group.first_append"),
+        ..bug(
+            "founder-awaited",
+            "replicas that have voted for the founder of a group wait for ever for its first entry",
+        )
+    },
+    bug(
+        "purge-too-slow",
+        "a shard deletes the records of one destroyed actor with each tick",
+    ),
     Bug {
         faults: &[Fault::LyingSync, Fault::PowerLossAll, Fault::PowerLossSeveral],
         ..bug(

@@ -214,7 +214,8 @@ impl Caller {
 }
 
 /// Faults that need several replicas, or change their number. The second region may have one node.
-const NEED_OTHERS: [Fault; 8] = [
+const NEED_OTHERS: [Fault; 9] = [
+    Fault::Death,
     Fault::LyingSync,
     Fault::FullDisk,
     Fault::BitRot,

@@ -59,6 +59,11 @@ impl Copies {
         })
     }
 
+    /// The namespace that lives in the second region, if the run has copies.
+    pub(super) fn namespace(&self) -> Option<&'static str> {
+        self.is_on.then_some(NAMESPACES[0].0)
+    }
+
     /// Increments one of the counters, through one of the nodes.
     pub(super) fn tend(&self, sim: &mut Simulation) {
         let made = self.made.fetch_add(1, Ordering::Relaxed);

@@ -31,7 +31,7 @@ pub enum Fault {
     KillAll,
     /// A power loss at a named place in the code.
     Place,
-    /// Syncs take up to 30 ms.
+    /// Syncs take up to 30 ms, sometimes up to 500 ms.
     SlowSync,
     /// A sync fails, and what it should have written is lost.
     FailingSync,
@@ -89,6 +89,10 @@ pub enum Fault {
     Split,
     /// A node leaves for good, after a drain or because it is dead. Or it is off for so long that others get its replicas.
     Remove,
+    /// A node dies for good at a named place in the code, and is removed.
+    Death,
+    /// An operator gives a command twice, late, or with the wrong kind of id.
+    Repeat,
     /// A node loses its whole disk, and comes back with an empty one under its id.
     Wipe,
     /// Two regions are cut off from each other.
@@ -101,7 +105,7 @@ pub enum Fault {
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 38] = [
+    pub const ALL: [Self; 40] = [
         Self::PowerLoss,
         Self::PowerLossSeveral,
         Self::PowerLossAll,
@@ -136,6 +140,8 @@ impl Fault {
         Self::StateBack,
         Self::Remove,
         Self::Split,
+        Self::Death,
+        Self::Repeat,
         Self::Wipe,
         Self::RegionCut,
         Self::RegionOneWay,
@@ -182,6 +188,8 @@ impl Fault {
             Self::StateBack => "state-back",
             Self::Remove => "remove",
             Self::Split => "split",
+            Self::Death => "death",
+            Self::Repeat => "repeat",
             Self::Wipe => "wipe",
             Self::RegionCut => "region-cut",
             Self::RegionOneWay => "region-one-way",
@@ -214,9 +222,10 @@ impl Fault {
             | Self::Join
             | Self::Remove
             | Self::Split
+            | Self::Repeat
             | Self::Wipe => 4,
             // Most seeds have only a few dozen events, but every place must be tested.
-            Self::Place => 8,
+            Self::Place | Self::Death => 8,
             Self::SlowSync
             | Self::Isolate
             | Self::IsolateAll
@@ -233,7 +242,10 @@ impl Fault {
 
     /// Whether the plan of a seed draws this fault.
     fn is_drawn(self) -> bool {
-        let is_special = matches!(self, Self::LyingSync | Self::Remove | Self::Split | Self::Wipe);
+        let is_special = matches!(
+            self,
+            Self::LyingSync | Self::Remove | Self::Split | Self::Death | Self::Repeat | Self::Wipe
+        );
         !is_special && !Self::OF_REGIONS.contains(&self)
     }
 }
@@ -308,6 +320,13 @@ impl Plan {
                 faults.extend(Fault::OF_REGIONS);
             }
         }
+        // Operators have something to repeat, and nodes can be replaced.
+        if only.is_none() && faults.contains(&Fault::Split) && seed / 16 % 2 == 1 {
+            faults.insert(Fault::Repeat);
+        }
+        if only.is_none() && faults.contains(&Fault::Remove) && !(seed / 8).is_multiple_of(3) {
+            faults.extend([Fault::Death, Fault::Split, Fault::Repeat]);
+        }
         let shortest = rng.random_range(50..800);
         let gap = (
             Duration::from_millis(shortest),
@@ -332,9 +351,14 @@ impl Plan {
         Self { faults, gap, links }
     }
 
+    /// Whether the run has one of these faults.
+    pub(super) fn has_any(&self, faults: &[Fault]) -> bool {
+        faults.iter().any(|fault| self.faults.contains(fault))
+    }
+
     /// Whether the run has a second region.
     pub(super) fn has_regions(&self) -> bool {
-        Fault::OF_REGIONS.iter().any(|fault| self.faults.contains(fault))
+        self.has_any(&Fault::OF_REGIONS)
     }
 
     /// Whether only the links between the regions have faults.
@@ -369,7 +393,9 @@ mod tests {
             match fault {
                 Fault::LyingSync => assert_eq!(with, 0),
                 Fault::Remove => assert_eq!(with, 25),
-                Fault::Split => assert_eq!(with, 50),
+                Fault::Split => assert_eq!(with, 66),
+                Fault::Death => assert_eq!(with, 16),
+                Fault::Repeat => assert_eq!(with, 40),
                 Fault::Wipe => assert_eq!(with, 13),
                 Fault::RegionSlow => assert_eq!(with, 6),
                 Fault::RegionCut | Fault::RegionOneWay => assert_eq!(with, 12),

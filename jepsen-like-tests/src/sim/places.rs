@@ -52,8 +52,9 @@ const PATIENCE: Duration = Duration::from_secs(8);
 const LONG_PATIENCE: Duration = Duration::from_secs(20);
 
 /// Rare places, which are armed more often.
-pub(super) const SELDOM: [&str; 15] = [
+pub(super) const SELDOM: [&str; 16] = [
     "checkpoint.part_written",
+    "group.first_append",
     "log.before_truncate",
     "log.truncate",
     "log.segment_renamed",
@@ -71,13 +72,14 @@ pub(super) const SELDOM: [&str; 15] = [
 ];
 
 /// Every place in the product.
-pub(super) const ALL: [&str; 54] = [
+pub(super) const ALL: [&str; 55] = [
     "checkpoint.after_write",
     "checkpoint.before_flush",
     "checkpoint.before_write",
     "checkpoint.flushed",
     "checkpoint.keys_written",
     "checkpoint.part_written",
+    "group.first_append",
     "life.erase",
     "log.after_sync",
     "log.after_write",

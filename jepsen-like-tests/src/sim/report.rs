@@ -15,11 +15,11 @@ use clap::{Args, ValueEnum};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Summary;
 use super::bugs::BUGS;
 use super::cli::{SimArgs, Totals};
 use super::faults::CHANGING_SEEDS;
 use super::planted::{self, PlantedArgs, Score, Trial};
+use super::{Fault, Summary};
 use super::{places, rates};
 
 /// The fixed first part of the report.
@@ -132,8 +132,22 @@ fn commit(dir: &Path) -> anyhow::Result<String> {
     Ok(commit)
 }
 
+/// The faults that struck in no seed, and the places at which the power was never cut. Disks that lie are a planted bug.
+fn never_struck(totals: &Totals) -> Vec<&'static str> {
+    let seeds = || totals.summaries.iter();
+    let faults = Fault::ALL.into_iter().filter(|fault| *fault != Fault::LyingSync);
+    let faults = faults
+        .map(Fault::name)
+        .filter(|name| seeds().all(|seed| !seed.fired.contains_key(*name)));
+    let is_cut = |place: &str| seeds().any(|seed| seed.places.get(place).is_some_and(|(_, cut)| *cut > 0));
+    faults
+        .chain(places::ALL.into_iter().filter(|place| !is_cut(place)))
+        .collect()
+}
+
 impl ReportArgs {
-    /// Runs the report. It fails if a law was broken without a planted bug, or if a bug was not detected.
+    /// Runs the report. It fails if a law was broken without a planted bug, if a bug was not detected, or if a fault never
+    /// struck.
     ///
     /// # Errors
     /// When processes cannot be started or a file cannot be written.
@@ -202,7 +216,14 @@ impl ReportArgs {
                 .with_context(|| format!("writing {}", self.rates.display()))?;
         }
         let whole = totals.summaries.len() as u64 == self.seeds && scores.iter().all(|s| s.tried > 0);
-        let passed = whole && totals.is_sound() && scores.iter().all(|s| s.caught > 0);
+        let never = never_struck(&totals);
+        if !never.is_empty() {
+            println!(
+                "these faults never struck, so the report says nothing about them: {}",
+                never.join(", ")
+            );
+        }
+        let passed = whole && never.is_empty() && totals.is_sound() && scores.iter().all(|s| s.caught > 0);
         Ok(if passed {
             ExitCode::SUCCESS
         } else {
@@ -223,17 +244,13 @@ impl ReportArgs {
         for line in totals.text().lines() {
             writeln!(out, "- {line}")?;
         }
-        let cut = |place: &str| {
-            totals
-                .summaries
-                .iter()
-                .any(|s| s.places.get(place).is_some_and(|(_, cut)| *cut > 0))
-        };
-        let never: Vec<&str> = places::ALL.into_iter().filter(|place| !cut(place)).collect();
-        if never.is_empty() {
-            writeln!(out, "- every one of the {} places was cut at", places::ALL.len())?
-        } else {
-            writeln!(out, "- places that were never cut at: {}", never.join(", "))?
+        match never_struck(totals).join(", ").as_str() {
+            "" => writeln!(
+                out,
+                "- every fault struck, and the power was cut at each of the {} places",
+                places::ALL.len()
+            )?,
+            never => writeln!(out, "- **not tested, because they never struck:** {never}")?,
         }
         let (caught, tried) = (
             scores.iter().filter(|s| s.caught > 0).count(),
@@ -282,6 +299,20 @@ mod tests {
         );
         assert_eq!((score.tried, score.caught, score.first), (2, 2, Some(1)));
         Ok(())
+    }
+
+    #[test]
+    fn a_fault_that_struck_in_no_seed_is_named() {
+        let mut seed = Summary::of_death(1, "");
+        let struck = Fault::ALL.into_iter().filter(|fault| *fault != Fault::StateBack);
+        seed.fired = struck.map(|fault| (fault.name().to_owned(), 1)).collect();
+        seed.places = places::ALL
+            .map(|place| (place.to_owned(), (1, u64::from(place != "log.roll"))))
+            .into();
+        let totals = Totals {
+            summaries: vec![seed],
+        };
+        assert_eq!(never_struck(&totals), ["state-back", "log.roll"]);
     }
 
     #[test]

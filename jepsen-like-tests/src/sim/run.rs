@@ -18,6 +18,7 @@ use super::at_rest::{LOOK_EVERY, last_calls, no_call_is_forgotten, replicas_agre
 use super::callers::Callers;
 use super::changes::changes_end;
 use super::clients::{Crew, Manner};
+use super::crowd::Crowd;
 use super::faults::{Fault, Plan};
 use super::groups::Groups;
 use super::listeners::Listeners;
@@ -26,7 +27,7 @@ use super::nemesis::Nemesis;
 use super::places::{Places, node_of};
 use super::roles::Role;
 use super::visitors::Visitors;
-use super::{Broken, Summary, prefix};
+use super::{Broken, Summary, limits, prefix, records};
 use crate::actors::{Account, Buyer, Hall, ON_PURPOSE, Subject, Ticker, Worker};
 use crate::checkers::{self, Law};
 use crate::history::Recorder;
@@ -149,7 +150,7 @@ fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan) -> anyhow::Res
     let joins = plan.faults.contains(&Fault::Join);
     let founders = if grows(seed, plan) { 1 } else { nodes };
     let mut tuning = Tuning::default();
-    let nodes = if plan.faults.contains(&Fault::Remove) {
+    let nodes = if plan.has_any(&[Fault::Remove, Fault::Death]) {
         tuning.cluster.replace_after_s = REPLACE_AFTER_S;
         // Some can leave.
         5
@@ -172,6 +173,7 @@ fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan) -> anyhow::Res
         .round_trip(round_trip(seed))
         .shards(shards)
         .raft(RaftConfig::default())
+        .proposer(limits::lower(seed))
         .tuning(tuning)
         .storage(StorageConfig {
             checkpoint_ms: rng.random_range(100..1500),
@@ -267,7 +269,7 @@ fn live(
     }
     let mut callers = Callers::begin(sim, &plan)?;
     let grows = grows(options.seed, &plan);
-    let moves = plan.faults.contains(&Fault::Join) || plan.faults.contains(&Fault::Wipe);
+    let moves = plan.has_any(&[Fault::Join, Fault::Wipe, Fault::Death]);
     let nodes = sim.len();
     let machines: Vec<_> = (0..nodes).map(|node| sim.machine(node)).collect();
     let manners = manners(sim, crew, &plan, &mut rng);
@@ -287,7 +289,7 @@ fn live(
     let until = sim.now() + options.time;
     let mut look_at = sim.now();
     let mut listeners = Listeners::default();
-    let mut groups = Groups::default();
+    let (mut groups, mut crowd) = (Groups::default(), Crowd::default());
     while sim.now() < until {
         nemesis.tick(sim);
         step(sim);
@@ -301,6 +303,7 @@ fn live(
             }
             listeners.subscribe(sim, crew);
             visitors.tend(sim, crew);
+            crowd.tend(sim, callers.copies.namespace());
             if has_regions {
                 callers.tend(sim, crew, nemesis.cuts_ended);
             }
@@ -322,14 +325,7 @@ fn live(
             break;
         }
         if sim.now() > healed + RECOVERY_MAX {
-            let state = sim.settle(Duration::ZERO).err().map(|e| format!("{e:#}"));
-            broken.push(Broken {
-                law: "A13 healed means served (G10, G11)".into(),
-                text: format!(
-                    "{RECOVERY_MAX:?} after the end of all faults, {waiting} clients wait for a response; {}",
-                    state.unwrap_or_else(|| "every node is ready".into())
-                ),
-            });
+            broken.push(not_served(sim, waiting));
             return Ok((u64::try_from(RECOVERY_MAX.as_millis())?, nemesis.fired(sim)));
         }
     }
@@ -343,13 +339,44 @@ fn live(
     last_calls(sim, crew, broken)?;
     no_call_is_forgotten(sim, broken)?;
     callers.copies.catch_up(sim, broken)?;
-    replicas_catch_up(sim, &mut nemesis, broken);
+    at_rest(sim, &mut nemesis, &crowd, broken)?;
     if moves {
         groups.come_to_rest(sim, &mut nemesis, broken)?;
     }
     replicas_agree(sim, broken);
     broken.append(&mut nemesis.broken);
     Ok((recovery_ms, nemesis.fired(sim)))
+}
+
+/// A13, for a cluster that has not recovered in time.
+fn not_served(sim: &mut Simulation, waiting: usize) -> Broken {
+    let state = sim.settle(Duration::ZERO).err().map(|e| format!("{e:#}"));
+    Broken {
+        law: "A13 healed means served (G10, G11)".into(),
+        text: format!(
+            "{RECOVERY_MAX:?} after the end of all faults, {waiting} clients wait for a response; {}",
+            state.unwrap_or_else(|| "every node is ready".into())
+        ),
+    }
+}
+
+/// The laws that need a cluster without faults and without calls. Each would wait long after a failure of another one.
+fn at_rest(
+    sim: &mut Simulation,
+    nemesis: &mut Nemesis,
+    crowd: &Crowd,
+    broken: &mut Vec<Broken>,
+) -> anyhow::Result<()> {
+    replicas_catch_up(sim, nemesis, broken);
+    if broken.is_empty() {
+        crowd.is_deleted_soon(sim, nemesis, broken)?;
+        nemesis.changes_again(sim, broken);
+    }
+    if broken.is_empty() {
+        crowd.is_found(sim, broken)?;
+        records::belong_together(sim, nemesis, broken);
+    }
+    Ok(())
 }
 
 fn judge(

@@ -1,7 +1,9 @@
 //! What the simulator reads from a node, and what it makes a node do.
 
 use std::collections::BTreeSet;
+use std::ops::Bound;
 
+use bytes::Bytes;
 use clinch_gateway::Backend;
 use clinch_membership::NodeChange;
 use clinch_types::{NodeId, ShardId};
@@ -65,6 +67,22 @@ impl Node {
                 Some((group.0, applied.leader_id.term, applied.index, digest))
             })
             .collect()
+    }
+
+    /// All records of each open replica of a shard, as applied on this node.
+    pub fn records(&self) -> Vec<(ShardId, Vec<(Bytes, Bytes)>)> {
+        let storage = &self.parts.storage;
+        let open = storage
+            .groups()
+            .into_iter()
+            .filter(|group| self.parts.raft.is_open(*group));
+        open.filter_map(|group| {
+            let shard = ShardId(group.0.checked_sub(1)?);
+            let (_, _, reader) = storage.group(group).ok()?;
+            let rows = reader.scan(Bound::Unbounded, Bound::Unbounded, usize::MAX, false);
+            Some((shard, rows.ok()?))
+        })
+        .collect()
     }
 
     /// Whether the state of any group was lost and has to come from another replica.

@@ -12,7 +12,7 @@ use clinch_types::{Clock as _, NodeId, RegionId};
 
 use super::node::SimNode;
 use super::{PATIENCE, Simulation};
-use crate::{ClusterConfig, NodeConfig, RaftConfig, StorageConfig, Tuning};
+use crate::{ClusterConfig, NodeConfig, ProposerConfig, RaftConfig, StorageConfig, Tuning};
 
 /// The port of all nodes.
 const PORT: u16 = 7420;
@@ -38,6 +38,7 @@ impl Simulate for Registry {
             shards: 4,
             raft: RaftConfig::default(),
             storage: StorageConfig::default(),
+            proposer: ProposerConfig::default(),
             tuning: Tuning::default(),
             segment_bytes: 256 << 10,
             retain_bytes: None,
@@ -57,6 +58,7 @@ pub struct SimulationBuilder {
     round_trip: Duration,
     shards: u32,
     raft: RaftConfig,
+    proposer: ProposerConfig,
     storage: StorageConfig,
     tuning: Tuning,
     segment_bytes: u64,
@@ -105,6 +107,13 @@ impl SimulationBuilder {
     #[must_use]
     pub fn raft(mut self, raft: RaftConfig) -> Self {
         self.raft = raft;
+        self
+    }
+
+    /// Sets the limits of batches.
+    #[must_use]
+    pub fn proposer(mut self, proposer: ProposerConfig) -> Self {
+        self.proposer = proposer;
         self
     }
 
@@ -239,6 +248,7 @@ impl SimulationBuilder {
                 join,
             },
             raft: self.raft.clone(),
+            proposer: Arc::new(self.proposer.clone()),
             storage: self.storage.clone(),
             ..NodeConfig::new(
                 NodeId(index as u64 + 1),

@@ -17,7 +17,8 @@ impl Nemesis {
     pub(super) fn trouble_disk(&mut self, sim: &Simulation, fault: Fault, node: usize) {
         match fault {
             Fault::SlowSync => {
-                self.disks[node].sync_latency = (Duration::from_millis(1), Duration::from_millis(30));
+                let most = if self.rng.random_bool(0.25) { 500 } else { 30 };
+                self.disks[node].sync_latency = (Duration::from_millis(1), Duration::from_millis(most));
                 self.set_disk(sim, node);
                 self.later(sim, 200..5000, Undo::Disk(node, calm_sync));
             }
@@ -60,7 +61,8 @@ impl Nemesis {
     pub(super) fn rot(&mut self, sim: &mut Simulation, fault: Fault, node: usize) -> Option<String> {
         // While a cluster grows, a node may have the only replica of a shard.
         let is_state = matches!(fault, Fault::StateRot | Fault::StateBack);
-        if self.rot.is_some() || self.wiped.is_some() || is_state && self.plan.faults.contains(&Fault::Join) {
+        let may_be_only = is_state && self.plan.faults.contains(&Fault::Join) && !self.may_lose(sim, node);
+        if self.rot.is_some() || self.wiped.is_some() || self.has_dead() || may_be_only {
             return None;
         }
         // Before the kill, because a node without a suitable file must continue.

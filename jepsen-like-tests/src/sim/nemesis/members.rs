@@ -12,11 +12,11 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::Nemesis;
-use crate::sim::Broken;
 use crate::sim::groups::{newest_view, state_of};
+use crate::sim::{Broken, Fault};
 
 /// Number of nodes that are never removed: as many as a shard has replicas.
-const STAY_MIN: usize = 3;
+pub(super) const STAY_MIN: usize = 3;
 /// Interval between two requests to remove a node.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 /// Time after which a dead node is started again if its removal is still refused.
@@ -27,7 +27,8 @@ pub(super) struct Removal {
     node: usize,
     /// Whether the node is off, and is removed without a drain.
     is_dead: bool,
-    began: Duration,
+    /// When the node is started again if it is dead, and its removal is still refused. `None` if it is dead for good.
+    back_at: Option<Duration>,
     ask_at: Duration,
 }
 
@@ -51,9 +52,7 @@ impl Nemesis {
 
     /// Begins to remove a node, or cuts its power for longer than the cluster waits for it.
     pub(super) fn remove(&mut self, sim: &mut Simulation, node: usize) -> Option<String> {
-        // A removal that was given up may still take effect.
-        let is_small = Self::count_near(sim) <= self.asked.len() + STAY_MIN;
-        if self.removal.is_some() || self.wiped.is_some() || is_small || sim.is_far(node) {
+        if !self.may_remove(sim, node) {
             return None;
         }
         let (node, is_dead, what) = match self.rng.random_range(0..3) {
@@ -77,10 +76,42 @@ impl Nemesis {
         self.removal = Some(Removal {
             node,
             is_dead,
-            began: sim.now(),
+            back_at: Some(sim.now() + DEAD_MAX),
             ask_at: sim.now(),
         });
         Some(format!("node {} {what}", node + 1))
+    }
+
+    fn may_remove(&self, sim: &Simulation, node: usize) -> bool {
+        // A removal that was given up may still take effect.
+        let is_small = Self::count_near(sim) <= self.asked.len() + STAY_MIN;
+        self.removal.is_none() && self.wiped.is_none() && !is_small && !sim.is_far(node)
+    }
+
+    /// Decides whether a node whose power was cut at a place never comes back. Then it is removed.
+    pub(super) fn dies_for_good(&mut self, sim: &Simulation, node: usize) -> bool {
+        if !self.plan.faults.contains(&Fault::Death)
+            || !self.may_remove(sim, node)
+            || !self.may_lose(sim, node)
+        {
+            return false;
+        }
+        self.fired.count(Fault::Death);
+        self.recorder.mark(format!("node {} is dead for good", node + 1));
+        self.removal = Some(Removal {
+            node,
+            is_dead: true,
+            back_at: None,
+            ask_at: sim.now(),
+        });
+        true
+    }
+
+    /// Whether a node is dead for good, and is not removed yet.
+    pub(super) fn has_dead(&self) -> bool {
+        self.removal
+            .as_ref()
+            .is_some_and(|removal| removal.back_at.is_none())
     }
 
     /// Whether a node is being removed.
@@ -101,12 +132,15 @@ impl Nemesis {
         };
         removal.ask_at = now + ASK_EVERY;
         let Removal {
-            node, is_dead, began, ..
+            node,
+            is_dead,
+            back_at,
+            ..
         } = *removal;
         let view = newest_view(sim);
         let change = match state_of(&view, node) {
             Some("left" | "replaced") => return self.note_removal(sim, node),
-            _ if is_dead && now > began + DEAD_MAX => {
+            _ if is_dead && back_at.is_some_and(|at| now > at) => {
                 self.removal = None;
                 self.restart_within(sim, node, 1000);
                 return;
@@ -171,7 +205,10 @@ impl Nemesis {
 
     /// Starts a dead node again whose removal has not succeeded before the end of all faults.
     pub(super) fn give_up_removal(&mut self) {
-        if let Some(removal) = self.removal.take_if(|removal| removal.is_dead) {
+        if let Some(removal) = self
+            .removal
+            .take_if(|removal| removal.is_dead && removal.back_at.is_some())
+        {
             self.down.insert(removal.node, Duration::ZERO);
         }
     }

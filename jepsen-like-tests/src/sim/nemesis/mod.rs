@@ -6,6 +6,7 @@
 mod disks;
 mod links;
 mod members;
+mod operator;
 mod regions;
 mod splits;
 mod wipes;
@@ -98,6 +99,8 @@ pub(super) struct Nemesis {
     wiped: Option<Wipe>,
     /// Nodes whose removal was requested. A request may take effect later.
     asked: BTreeSet<usize>,
+    /// The paths of the commands that the operator has given.
+    commands: Vec<String>,
     /// The maximum by which any wall clock was ever ahead, in ms.
     furthest_ms: i64,
     /// Violations: nodes that ended by themselves although their disks were healthy.
@@ -162,6 +165,7 @@ impl Nemesis {
             wiped: None,
             cuts_ended: 0,
             asked: BTreeSet::new(),
+            commands: Vec::new(),
             furthest_ms: 0,
             broken: Vec::new(),
             fired,
@@ -211,8 +215,11 @@ impl Nemesis {
             self.fired.count(Fault::Place);
             self.recorder
                 .mark(format!("power loss of node {} at {place}", node + 1));
+            let is_dead = self.dies_for_good(sim, node);
             sim.power_loss(node);
-            self.restart_within(sim, node, 2000);
+            if !is_dead {
+                self.restart_within(sim, node, 2000);
+            }
         }
         self.look_at_rot(sim);
         for node in 0..sim.len() {
@@ -317,7 +324,7 @@ impl Nemesis {
                 }
                 Some(format!("{} nodes", running.len()))
             }
-            Fault::Place => {
+            Fault::Place | Fault::Death => {
                 self.arm(sim, node);
                 None
             }
@@ -336,6 +343,7 @@ impl Nemesis {
             },
             Fault::Remove => self.remove(sim, node),
             Fault::Split => self.split(sim, node),
+            Fault::Repeat => self.repeat(sim),
             Fault::Wipe => self.wipe(sim, node),
             Fault::RegionCut | Fault::RegionOneWay | Fault::RegionSlow => self.part_regions(sim, fault),
             Fault::Isolate

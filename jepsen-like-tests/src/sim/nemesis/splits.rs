@@ -3,26 +3,28 @@
 use std::time::Duration;
 
 use clinch::simulate::Simulation;
-use rand::Rng as _;
+use rand::seq::IndexedRandom as _;
 
 use super::Nemesis;
-use super::members::request;
+use super::operator::ids_of;
 use crate::sim::Broken;
 use crate::sim::groups::newest_view;
 
 /// Timeout for a split after the end of all faults, in simulated time.
 const SPLIT_MAX: Duration = Duration::from_secs(60);
+/// Number of shards from which none is split in a run with regions. Each pair of shards may have a copy, which makes a run slow.
+const SHARDS_OF_REGIONS: usize = 10;
 
 impl Nemesis {
     /// Requests to split a shard, through a gateway as `clinch shard split`.
     pub(super) fn split(&mut self, sim: &mut Simulation, through: usize) -> Option<String> {
         let view = newest_view(sim);
-        let shards = view["shards"].as_array().map_or(0, Vec::len);
-        if shards == 0 || !view["split"].is_null() {
+        let shards = ids_of(&view["shards"], |_| true);
+        if !view["split"].is_null() || self.plan.has_regions() && shards.len() >= SHARDS_OF_REGIONS {
             return None;
         }
-        let shard = self.rng.random_range(0..shards);
-        request(sim, through, format!("/cluster/shards/{shard}/split"));
+        let shard = *shards.choose(&mut self.rng)?;
+        self.ask(sim, through, format!("/cluster/shards/{shard}/split"));
         Some(format!("shard {shard}"))
     }
 }

@@ -30,18 +30,7 @@ pub(super) struct Wipe {
 impl Nemesis {
     /// Kills a node and empties its disk.
     pub(super) fn wipe(&mut self, sim: &mut Simulation, node: usize) -> Option<String> {
-        // The node itself may not know yet that it was removed.
-        let others = (0..sim.len()).filter(|other| *other != node);
-        let views = others.filter_map(|other| sim.status(other));
-        let view = views.max_by_key(|view| view["version"].as_u64())?;
-        let is_calm = self.removed_at.is_none_or(|at| sim.now() > at + AFTER_REMOVAL);
-        if self.wiped.is_some()
-            || self.removal.is_some()
-            || self.rot.is_some()
-            || !is_calm
-            || matches!(state_of(&view, node), Some("left" | "replaced"))
-            || !others_have_all(&view, node)
-        {
+        if !self.may_lose(sim, node) {
             return None;
         }
         sim.wipe(node);
@@ -51,6 +40,17 @@ impl Nemesis {
             ask_at: sim.now(),
         });
         Some(format!("node {} has an empty disk", node + 1))
+    }
+
+    /// Whether the cluster survives the loss of all data of a node now.
+    pub(super) fn may_lose(&self, sim: &Simulation, node: usize) -> bool {
+        // The node itself may not know yet that it was removed.
+        let others = (0..sim.len()).filter(|other| *other != node);
+        let views = others.filter_map(|other| sim.status(other));
+        let view = views.max_by_key(|view| view["version"].as_u64());
+        let is_calm = self.removed_at.is_none_or(|at| sim.now() > at + AFTER_REMOVAL);
+        let is_alone = self.wiped.is_none() && self.removal.is_none() && self.rot.is_none();
+        is_alone && is_calm && view.is_some_and(|view| others_have_all(&view, node))
     }
 
     /// The node that has lost its disk, until it has its data again.
@@ -81,12 +81,18 @@ impl Nemesis {
         }
     }
 
+    /// Sends the request of an operator to the gateway of a node.
+    pub(super) fn ask(&mut self, sim: &mut Simulation, through: usize, path: String) {
+        self.commands.push(path.clone());
+        request(sim, through, path);
+    }
+
     /// Sends the request of an operator to any running gateway.
     pub(super) fn ask_any(&mut self, sim: &mut Simulation, path: String) {
         let running = self.running(sim);
         if !running.is_empty() {
             let through = running[self.rng.random_range(0..running.len())];
-            request(sim, through, path);
+            self.ask(sim, through, path);
         }
     }
 }
@@ -95,6 +101,10 @@ impl Nemesis {
 fn others_have_all(view: &Value, node: usize) -> bool {
     let is_up = |id: &u64| state_of(view, *id as usize - 1) == Some("up");
     let shards = view["shards"].as_array().into_iter().flatten();
-    let mut voters = shards.map(|shard| ids(&shard["voters"]));
+    // The first voters of a new shard are its replicas.
+    let mut voters = shards.map(|shard| match ids(&shard["voters"]) {
+        voters if voters.is_empty() => ids(&shard["replicas"]),
+        voters => voters,
+    });
     is_up(&(node as u64 + 1)) && voters.all(|voters| voters.len() >= VOTERS_MIN && voters.iter().all(is_up))
 }

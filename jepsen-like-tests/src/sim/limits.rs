@@ -1,0 +1,44 @@
+//! Lowers the sizes of pages, steps and batches (`limit!` in the product), so that the little data of a run needs many rounds of each loop.
+
+use clinch::ProposerConfig;
+use clinch_types::{hash_128, probe};
+
+/// Limits of loops that pause after each page, for a tick or for the round trip to another region. They must end within a run.
+const PACED: [&str; 2] = ["splitting::CLEAR_MAX", "source::PAGE_MAX"];
+
+/// The value of a limit in a seed: from 2 to 64, and unchanged in a quarter of the seeds. Each limit has its own.
+fn highest(seed: u64, name: &str) -> usize {
+    let least = if PACED.iter().any(|paced| name.ends_with(paced)) {
+        16
+    } else {
+        2
+    };
+    match hash_128(&[&seed.to_le_bytes(), name.as_bytes()]) % 8 {
+        shift @ 0..6 => least << shift,
+        _ => usize::MAX,
+    }
+}
+
+/// Lowers the limits in this thread. Returns the limits of batches, which are settings.
+pub(super) fn lower(seed: u64) -> ProposerConfig {
+    probe::lower_limits(Some(Box::new(move |name| highest(seed, name))));
+    let usual = ProposerConfig::default();
+    ProposerConfig {
+        batch_turns_max: highest(seed, "batch-turns-max").min(usual.batch_turns_max),
+        batch_bytes_max: (highest(seed, "batch-bytes-max").saturating_mul(512)).min(usual.batch_bytes_max),
+        ..usual
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn a_limit_is_tiny_in_some_seeds_and_unchanged_in_others() {
+        let values: BTreeSet<usize> = (0..100).map(|seed| highest(seed, "PAGE")).collect();
+        assert_eq!(values, [2, 4, 8, 16, 32, 64, usize::MAX].into());
+    }
+}
