@@ -18,7 +18,7 @@ use crate::OpenError;
 use crate::disk::{self, Disk};
 
 const NAME: &str = "place";
-/// The files that are created anew. There are two, so that a backup of any moment has a complete one.
+/// The files that are created anew, in turn. There are two, so that a backup of any moment has a complete one.
 const RECENT: [&str; 2] = ["place.a", "place.b"];
 /// Shortest time between two renewals. File systems tell creation times apart that differ by this much.
 const RENEWAL_GAP: Duration = Duration::from_millis(10);
@@ -103,10 +103,18 @@ impl Renewal {
         if self.last.is_some_and(|last| last.elapsed() < RENEWAL_GAP) || planted!("backup-in-place") {
             return;
         }
-        self.count = self.count.wrapping_add(1);
-        let renewed = RECENT.iter().try_for_each(|name| self.renew(name));
+        self.next();
         self.last = Some(Instant::now());
-        if let Err(error) = renewed
+    }
+
+    /// Creates all files, so that each backup from now on has them.
+    pub(crate) fn begin(mut self) {
+        RECENT.iter().for_each(|_| self.next());
+    }
+
+    fn next(&mut self) {
+        self.count = self.count.wrapping_add(1);
+        if let Err(error) = self.renew(RECENT[usize::from(self.count) % RECENT.len()])
             && !std::mem::replace(&mut self.has_warned, true)
         {
             tracing::warn!(%error, "a file cannot be created: a backup that is written over this data directory may not be recognised");
@@ -204,11 +212,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let disk = Arc::new(FileDisk::open(dir.path()).unwrap());
         mark(&*disk).unwrap();
+        Renewal::new(disk.clone()).begin();
         let mut renewal = Renewal::new(disk.clone());
-        renewal.run();
         let path = dir.path().join(RECENT[0]);
         let old = std::fs::read(&path).unwrap();
-        while renewal.count < 3 {
+        while renewal.count < 4 {
             renewal.run();
         }
         assert!(!is_copy(&*disk).unwrap());

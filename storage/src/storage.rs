@@ -405,7 +405,11 @@ impl Storage {
     /// When the disk fails.
     pub fn mark_place(&self) -> io::Result<()> {
         place::mark(&*self.core.disk)?;
-        self.core.log.renew_place();
+        // A simulated disk is restored only as a whole.
+        if self.core.options.driver == crate::Driver::Thread {
+            place::Renewal::new(Arc::clone(&self.core.disk)).begin();
+            self.core.log.renew_place();
+        }
         Ok(())
     }
 

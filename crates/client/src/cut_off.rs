@@ -143,15 +143,24 @@ impl Router {
     /// Names the missing replicas, if the others are no majority. Only a router inside a node can tell, since a node
     /// keeps connections to all replicas.
     fn missing(&self, shard: ShardId) -> Option<String> {
-        let here = self.inner.local.as_ref()?.node();
-        let routes = self.inner.known.routes();
+        let local = self.inner.local.as_ref()?;
+        let (here, routes) = (local.node(), self.inner.known.routes());
         let mut replicas = routes.shards.get(&shard)?.replicas.clone();
         replicas.sort_unstable();
-        let is_gone = |node: &&NodeId| **node != here && !self.inner.transport.is_up(**node);
-        let gone: Vec<String> = replicas.iter().filter(is_gone).map(ToString::to_string).collect();
-        (gone.len() * 2 >= replicas.len() && !gone.is_empty()).then(|| {
-            let (all, gone) = (replicas.len(), gone.join(", "));
-            format!("node {here} cannot reach a majority of its {all} replicas: no connection to node {gone}")
+        let all = replicas.len();
+        let is_gone = |node: &NodeId| *node != here && !self.inner.transport.is_up(*node);
+        let (gone, mut empty): (Vec<NodeId>, Vec<NodeId>) = replicas.into_iter().partition(is_gone);
+        empty.retain(|node| local.lacks_data(*node));
+        (all > 0 && (gone.len() + empty.len()) * 2 >= all).then(|| {
+            let causes = [("no connection to", gone), ("data are missing on", empty)].into_iter();
+            let causes = causes
+                .filter(|(_, nodes)| !nodes.is_empty())
+                .map(|(cause, nodes)| {
+                    let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+                    format!("{cause} node {}", nodes.join(", "))
+                });
+            let causes = causes.collect::<Vec<_>>().join("; ");
+            format!("node {here} cannot reach a majority of its {all} replicas: {causes}")
         })
     }
 }

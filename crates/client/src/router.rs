@@ -41,6 +41,10 @@ pub trait LocalShards: Send + Sync + 'static {
     fn region(&self) -> Option<RegionId> {
         None
     }
+    /// Whether a node runs, but is known to lack its data, so that it does not count for a majority.
+    fn lacks_data(&self, _node: NodeId) -> bool {
+        false
+    }
     /// Runs a call on a shard of this node.
     fn call(
         &self,

@@ -12,7 +12,7 @@ use super::exit::Outcome;
 use super::node_commands::Progress;
 use super::remote::Common;
 use super::status_notes::counted;
-use super::terminal::print;
+use super::terminal::{print, say};
 
 /// How often the command asks whether the replicas are in place.
 const LOOK: Duration = Duration::from_millis(500);
@@ -55,6 +55,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     client
         .request(Method::PUT, "/cluster/settings", Some(&body))
         .await?;
+    if *number == 1 && !common.json {
+        say("the other replicas are deleted: from then on, a lost disk loses the actors of its shards");
+    }
     let wanted = usize::from(*number);
     let mut progress = Progress::new("shards".into(), "to change");
     let (left, later) = loop {

@@ -231,8 +231,11 @@ fn lacking(cluster: &Value) -> Option<Note> {
     let lacking = items(&cluster["shards"]).iter().filter(lacks).count();
     (lacking > 0).then(|| {
         Note::new(
-            format!("{lacking} shards have a replica on a node that was removed"),
-            "a node without a replica of them gets it. Start another node if there is none",
+            match lacking {
+                1 => "1 shard has a replica on a node that was removed".to_owned(),
+                _ => format!("{lacking} shards have a replica on a node that was removed"),
+            },
+            "another node gets it. Start one if all nodes have a replica already",
         )
     })
 }

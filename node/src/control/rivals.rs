@@ -57,6 +57,14 @@ fn remedy(node: NodeId) -> String {
     )
 }
 
+/// The explanation for operators while a member runs with another data directory.
+fn without_data(node: NodeId) -> String {
+    format!(
+        "node {node} runs without its data: if its disk is not mounted, stop it and mount the disk. If the disk is lost, `clinch \
+         replace-disk {node}` lets the node in with an empty one. If most disks are lost, only `clinch shard recover` helps"
+    )
+}
+
 /// When a cluster was created. A recovered cluster keeps that time.
 fn created(state: &ClusterState) -> WallMs {
     let namespace = state.namespaces.get(DEFAULT_NAMESPACE);
@@ -97,7 +105,7 @@ impl Rivals {
     pub(crate) async fn keep_claiming(self, heartbeat: Duration) {
         let (me, transport) = (self.control.inner.node, &self.control.inner.transport);
         let mut settled: BTreeMap<NodeId, Instant> = BTreeMap::new();
-        let mut warned = BTreeSet::new();
+        let mut strangers = BTreeSet::new();
         loop {
             tokio::time::sleep(ROUND).await;
             let is_silent = || self.raft.silent(me, heartbeat).contains(&GroupId::CONTROL.0);
@@ -109,13 +117,16 @@ impl Rivals {
                 _ => true,
             };
             for (node, belonging, at) in self.claim(is_due).await {
-                match belonging {
-                    Belonging::Same => drop(settled.insert(node, at)),
-                    Belonging::Other if warned.insert(node) => tracing::warn!(
-                        %node,
-                        "a member of this cluster runs in another cluster, probably because it started without its data: stop it, and read its log"
-                    ),
-                    Belonging::Other | Belonging::None => {}
+                if belonging == Belonging::Same {
+                    settled.insert(node, at);
+                    if strangers.remove(&node) {
+                        self.raft.doubts().note_other(node, None);
+                    }
+                } else if !strangers.insert(node) {
+                    // Not at the first answer: a new node is a member a moment before it knows that.
+                    self.raft.doubts().note_other(node, Some(without_data(node)));
+                } else if belonging == Belonging::Other {
+                    tracing::warn!(%node, "a member of this cluster runs in another cluster, probably because it started without its data");
                 }
             }
         }

@@ -252,7 +252,7 @@ impl Doubts {
         })
     }
 
-    /// The nodes with replicas in doubt, as far as they have said so recently.
+    /// The nodes with replicas in doubt or without their data, as far as that was noted recently.
     pub fn nodes(&self) -> BTreeSet<NodeId> {
         let own = self.inner.said.borrow().is_some().then_some(self.inner.node);
         let others = self.inner.others.lock();
@@ -286,7 +286,8 @@ impl Doubts {
         Lost::delete(storage)
     }
 
-    fn note_other(&self, node: NodeId, said: Option<String>) {
+    /// Notes why another node takes no part in its groups, or that it does again. The note expires unless it is repeated.
+    pub fn note_other(&self, node: NodeId, said: Option<String>) {
         let mut others = self.inner.others.lock();
         match said {
             Some(text) => drop(others.insert(node, (Instant::now(), text))),
