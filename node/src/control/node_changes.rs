@@ -105,15 +105,16 @@ fn decide(
     let command = seen
         .change_node(node, change)
         .map_err(|refused| refused.to_string())?;
+    // What cannot be undone must not rely on other nodes that are only recorded as up.
     let (mut absent, mut incomplete) = (Vec::new(), Vec::new());
     for other in seen
         .nodes
         .values_mut()
-        .filter(|other| other.id != node && other.state.is_reachable())
+        .filter(|other| gives_up && other.id != node && other.state.is_reachable())
     {
         if silent.contains(&other.id) {
             absent.push(other.id);
-        } else if gives_up && (other.state == NodeState::Joining || doubting.contains(&other.id)) {
+        } else if other.state == NodeState::Joining || doubting.contains(&other.id) {
             incomplete.push(other.id);
         } else {
             continue;

@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_membership::{ClusterState, NodeRecord, NodeState};
 use clinch_raft::kinds;
-use clinch_transport::{Class, TransportError};
+use clinch_transport::TransportError;
 use clinch_types::{Incarnation, NodeId, codec};
 use openraft::async_runtime::WatchReceiver as _;
 
-use super::Control;
+use super::{Control, PAUSE};
 
 /// How long a node may take to answer.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
@@ -106,18 +106,8 @@ impl Control {
         let asked = nodes
             .filter(|node| node.id != self.inner.node)
             .map(|node| async move {
-                let transport = &self.inner.transport;
                 let is_there = !node.state.is_gone()
-                    && match transport
-                        .call(node.id, Class::Control, kinds::STATUS, Bytes::new(), patience)
-                        .await
-                    {
-                        // A process with an empty data directory names no start that the cluster knows.
-                        Ok(answer) => {
-                            codec::decode(&answer).is_ok_and(|start: Incarnation| start >= node.incarnation)
-                        }
-                        Err(error) => matches!(error, TransportError::Refused { .. }),
-                    };
+                    && tokio::time::timeout(patience, self.answer_of(node)).await.is_ok();
                 (!is_there).then_some(node.id)
             });
         futures_util::future::join_all(asked)
@@ -125,5 +115,22 @@ impl Control {
             .into_iter()
             .flatten()
             .collect()
+    }
+
+    /// Asks until a node answers with its data. One that has just been admitted needs a moment for that.
+    async fn answer_of(&self, node: &NodeRecord) {
+        loop {
+            let is_there = match self.forward(node.id, kinds::STATUS, Bytes::new()).await {
+                // A process with an empty data directory names no start that the cluster knows.
+                Ok(answer) => {
+                    codec::decode(&answer).is_ok_and(|start: Incarnation| start >= node.incarnation)
+                }
+                Err(error) => matches!(error, TransportError::Refused { .. }),
+            };
+            if is_there {
+                return;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 }

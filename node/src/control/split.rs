@@ -18,13 +18,26 @@ use crate::tuning::ClusterTuning;
 impl Control {
     /// Begins to split a shard, if every node of the cluster can take part. Returns when the cluster has recorded it.
     pub(crate) async fn split(&self, shard: ShardId) -> Result<(), ControlError> {
+        if let Err(refusal) = self.check_split(shard).await {
+            // Without a majority, the reason may be out of date, and no other remedy works.
+            if let Some(state) = self.state()
+                && let Some(why) = self.roll_call(&state).await.no_majority(&self.voters())
+            {
+                return Err(ControlError::Unavailable(format!("{why}. Nothing was changed")));
+            }
+            return Err(refusal);
+        }
+        self.propose(Command::BeginSplit { shard }, CHANGE_MAX - ATTEMPT)
+            .await
+    }
+
+    async fn check_split(&self, shard: ShardId) -> Result<(), ControlError> {
         let rejected = |reason: String| ControlError::Rejected(reason);
         let state = self.state();
         let state = state.ok_or_else(|| rejected("this node is not part of a cluster yet".into()))?;
         // The answer of the cluster state comes first, because it may name a better reason.
-        let command = Command::BeginSplit { shard };
         state
-            .apply(command.clone())
+            .apply(Command::BeginSplit { shard })
             .map_err(|e| rejected(e.to_string()))?;
         let present = state.nodes.values().filter(|node| !node.state.is_gone());
         for node in present
@@ -32,16 +45,13 @@ impl Control {
             .filter(|node| *node != self.inner.node)
         {
             if let Err(problem) = self.can_split(node).await {
-                if let Some(why) = self.roll_call(&state).await.no_majority(&self.voters()) {
-                    return Err(ControlError::Unavailable(format!("{why}. Nothing was changed")));
-                }
                 return Err(rejected(format!(
                     "shard {shard} cannot be split: node {node} does not answer, or runs an earlier release ({problem}). Start it \
                      with this release, or run `clinch remove {node} --dead` if it will never return"
                 )));
             }
         }
-        self.propose(command, CHANGE_MAX - ATTEMPT).await
+        Ok(())
     }
 
     /// Splits shards while this node leads the control group: when a node could not own one, and when one has too much data. Runs until

@@ -118,7 +118,7 @@ async fn g1_g10_the_last_disk_wins_against_two_empty_ones_and_every_command_lead
         for command in commands {
             threads.spawn(move || {
                 let args: Vec<&str> = command.split(' ').chain(["--gateway", gateway]).collect();
-                let said = failure_of(&args, 1);
+                let said = failure_of(&args, 3);
                 let is_named = said.contains("nodes 1, 2 do not answer node 3");
                 assert!(is_named && said.contains("shard recover"), "{command}: {said}");
             });
