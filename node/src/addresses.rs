@@ -2,7 +2,7 @@
 //!
 //! Invariant: every error names the refused address and the correct form.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use clinch_types::text;
 use serde::{Deserialize as _, Deserializer, de::Error as _};
@@ -68,9 +68,22 @@ pub(crate) fn to_dial(address: &str) -> Result<(), &'static str> {
     if !is_host {
         return Err("write HOST:PORT, with IPv6 addresses in brackets, as in [::1]:7420");
     }
+    if let Ok(ip) = bracketed.unwrap_or(host).parse::<IpAddr>()
+        && (ip.is_unspecified() || ip.is_multicast() || ip == Ipv4Addr::BROADCAST)
+    {
+        return Err("nobody can dial this address, write the address or the name of one machine");
+    }
     match port.parse::<u16>() {
         Ok(1..) => Ok(()),
         Ok(0) | Err(_) => Err("the port must be a number from 1 to 65535"),
+    }
+}
+
+/// The URL at which other machines reach a gateway. One that listens on all addresses has the host of the advertised address.
+pub(crate) fn gateway_url(gateway: SocketAddr, advertised: &str) -> String {
+    match advertised.rsplit_once(':') {
+        Some((host, _)) if gateway.ip().is_unspecified() => format!("http://{host}:{}", gateway.port()),
+        _ => format!("http://{gateway}"),
     }
 }
 
@@ -130,6 +143,13 @@ mod tests {
     }
 
     #[test]
+    fn a_gateway_on_all_addresses_is_shown_with_the_advertised_host() {
+        let url = |gateway: &str| gateway_url(gateway.parse().unwrap(), "node-1:7420");
+        assert_eq!(url("[::]:6420"), "http://node-1:6420");
+        assert_eq!(url("10.0.0.1:6420"), "http://10.0.0.1:6420");
+    }
+
+    #[test]
     fn an_address_to_dial_has_a_host_and_a_port_and_nothing_else() {
         for sound in [
             "a.example:7420",
@@ -144,6 +164,8 @@ mod tests {
             "10.0.0.1",
             "http://a:1",
             "a:0",
+            "0.0.0.0:7420",
+            "[::]:7420",
             "a:70000",
             ":1",
             "a:",

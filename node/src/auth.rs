@@ -22,7 +22,7 @@ pub struct TokenConfig {
     pub sha256: Sha256,
 }
 
-/// The scope of a token. Each kind includes the permissions of the kinds before it.
+/// The scope of a token. Up to `Admin`, each kind includes the permissions of the kinds before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum TokenKind {
@@ -32,14 +32,17 @@ pub enum TokenKind {
     Secret,
     /// Also the administration of the cluster.
     Admin,
+    /// Reading `/metrics`, and nothing else.
+    Metrics,
 }
 
 impl TokenKind {
-    pub(crate) fn scope(self) -> Scope {
+    fn allows(self, scope: Scope) -> bool {
         match self {
-            Self::Publishable => Scope::Publishable,
-            Self::Secret => Scope::Secret,
-            Self::Admin => Scope::Admin,
+            Self::Publishable => scope <= Scope::Publishable,
+            Self::Secret => scope <= Scope::Secret,
+            Self::Admin => true,
+            Self::Metrics => false,
         }
     }
 }
@@ -106,31 +109,9 @@ impl Tokens {
         if self.0.is_empty() {
             return Ok(());
         }
-        let token = token.filter(|token| !token.is_empty()).ok_or_else(|| {
-            let message =
-                "this gateway requires a token: send it in the header `Authorization: Bearer TOKEN`";
-            ActorError::new("api", "unauthorized", message)
-        })?;
-        let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
-        let mut found = None;
-        for known in &self.0 {
-            // Always compares all tokens completely, so that the duration reveals nothing.
-            let same: bool = digest.as_ref().ct_eq(&known.sha256.0).into();
-            if same {
-                found = Some(known);
-            }
-        }
-        let known = found.ok_or_else(|| {
-            // On this error code clients request a new token from their application.
-            ActorError::new(group::AUTH, code::INVALID_TOKEN, "the token is not known here")
-        })?;
-        let allowed = known.kind.scope();
-        if scope > allowed {
-            let [required, given] = [scope, allowed].map(|kind| format!("{kind:?}").to_lowercase());
-            let message = format!(
-                "this request requires a token of kind `{required}`, but the token is of kind `{given}`: use another token"
-            );
-            return Err(ActorError::new("api", "forbidden", message));
+        let known = self.find(token)?;
+        if !known.kind.allows(scope) {
+            return Err(wrong_kind(&format!("`{scope:?}`"), known.kind));
         }
         match (&known.namespace, namespace) {
             (Some(mine), None) if scope == Scope::Admin => {
@@ -146,17 +127,50 @@ impl Tokens {
         }
     }
 
+    /// Checks a token for `/metrics`.
+    ///
+    /// # Errors
+    /// As [`Tokens::authorize`].
+    pub(crate) fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
+        match self.find(token).map(|known| known.kind) {
+            Ok(TokenKind::Metrics) => Ok(()),
+            Ok(kind @ (TokenKind::Publishable | TokenKind::Secret)) => {
+                Err(wrong_kind("`metrics` or `admin`", kind))
+            }
+            Ok(TokenKind::Admin) | Err(_) => self.authorize(token, Scope::Admin, None),
+        }
+    }
+
     /// The only namespace that a known token gives access to, if it is restricted to one.
     pub(crate) fn namespace_of(&self, token: Option<&str>) -> Option<&str> {
-        let digest = ring::digest::digest(&ring::digest::SHA256, token?.as_bytes());
+        self.find(Some(token?)).ok()?.namespace.as_deref()
+    }
+
+    fn find(&self, token: Option<&str>) -> Result<&TokenConfig, ActorError> {
+        let token = token.filter(|token| !token.is_empty()).ok_or_else(|| {
+            let message =
+                "this gateway requires a token: send it in the header `Authorization: Bearer TOKEN`";
+            ActorError::new("api", "unauthorized", message)
+        })?;
+        let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
         let mut found = None;
         for known in &self.0 {
-            if digest.as_ref().ct_eq(&known.sha256.0).into() {
-                found = known.namespace.as_deref();
+            // Always compares all tokens completely, so that the duration reveals nothing.
+            let same: bool = digest.as_ref().ct_eq(&known.sha256.0).into();
+            if same {
+                found = Some(known);
             }
         }
-        found
+        // On this error code clients request a new token from their application.
+        found.ok_or_else(|| ActorError::new(group::AUTH, code::INVALID_TOKEN, "the token is not known here"))
     }
+}
+
+fn wrong_kind(required: &str, given: TokenKind) -> ActorError {
+    let message = format!(
+        "this request requires a token of kind {required}, but the token is of kind `{given:?}`: use another token"
+    );
+    ActorError::new("api", "forbidden", message.to_lowercase())
 }
 
 #[cfg(test)]

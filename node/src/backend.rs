@@ -15,7 +15,6 @@ use clinch_types::{
     ActorError, ActorId, ActorLook, CallError, CallOp, CallReply, Clock, NodeId, RegionId, RequestId,
     ShardId, Target, code, codec, group,
 };
-use metrics_exporter_prometheus::PrometheusHandle;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -23,7 +22,8 @@ use tokio::sync::watch;
 use crate::auth::Tokens;
 pub(crate) use crate::control::CHANGE_MAX;
 use crate::control::{Control, ControlError};
-use crate::health::Others;
+use crate::health::{Advertised, Others, Traffic};
+use crate::scrape::Metrics;
 use crate::shard::Owners;
 use crate::shutdown::Leaving;
 use clinch_raft::RaftDispatcher;
@@ -48,7 +48,7 @@ pub(crate) struct NodeBackend {
     pub(crate) namespaces: Recent<ActorId, Arc<str>>,
     pub(crate) rng: Arc<NodeRng>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) metrics: PrometheusHandle,
+    pub(crate) metrics: Metrics,
     pub(crate) leaving: Arc<Leaving>,
     /// The error of the store, after it has failed.
     pub(crate) store_failed: watch::Receiver<Option<Arc<str>>>,
@@ -56,13 +56,18 @@ pub(crate) struct NodeBackend {
     pub(crate) transport: Transport,
     pub(crate) heartbeat: Duration,
     pub(crate) others: Mutex<Others>,
+    pub(crate) traffic: Traffic,
+    pub(crate) advertised: Advertised,
 }
 
-/// The error for a caller whose change of the cluster state was not made.
+/// The error for a caller whose change of the cluster state was not made, or perhaps not.
 pub(crate) fn refused(error: ControlError) -> ActorError {
     let (group, code) = match &error {
         ControlError::Rejected(_) => ("validation", "invalid_input"),
-        ControlError::Unavailable(_) => (group::GUARD, code::SERVICE_UNAVAILABLE),
+        ControlError::Unavailable(why) if why.ends_with("Nothing was changed") => {
+            (group::GUARD, code::SERVICE_UNAVAILABLE)
+        }
+        ControlError::Unavailable(_) => (group::GUARD, code::REQUEST_TIMEOUT),
     };
     ActorError::new(group, code, error.to_string())
 }
@@ -301,6 +306,10 @@ impl Backend for NodeBackend {
         self.tokens.authorize(token, scope, namespace)
     }
 
+    fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
+        self.tokens.authorize_metrics(token)
+    }
+
     fn inspector_token(&self, actor: ActorId) -> BoxFuture<'_, Result<[u8; 32], ActorError>> {
         Box::pin(self.token_of(actor))
     }
@@ -310,11 +319,19 @@ impl Backend for NodeBackend {
     }
 
     fn ready(&self) -> Result<(), String> {
-        self.check_ready()
-            .map_err(|problem| match self.raft.doubts().explanation() {
-                Some(why) => format!("{problem}; {why}"),
-                None => problem,
-            })
+        self.check_ready().map_err(|problem| self.with_causes(problem))
+    }
+
+    fn takes_traffic(&self) -> Result<(), String> {
+        self.traffic
+            .check(self)
+            .map_err(|problem| self.with_causes(problem))
+    }
+
+    fn waits_for(&self) -> Option<String> {
+        // Every request asks this, and the first look takes no lock.
+        let waits = !self.traffic.has_begun() && self.control.state().is_none();
+        waits.then(|| self.with_causes(self.lacks_state()))
     }
 
     fn status(&self) -> Value {
@@ -345,6 +362,6 @@ impl Backend for NodeBackend {
     }
 
     fn metrics(&self) -> String {
-        self.metrics.render()
+        self.metrics.render(&self.gauges())
     }
 }

@@ -4,13 +4,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use clinch_actor::Registry;
+use clinch_seams::Tasks;
 
+use crate::auth::Tokens;
 use crate::config::NodeConfig;
 use crate::embed::LocalNode;
+use crate::gateways::Gateways;
+use crate::gateways::starting::{Stage, Starting, note_stage};
 use crate::node::Node;
 use crate::region_name::Named;
+use crate::scrape::Metrics;
 use crate::seams::Platform;
-use crate::signals;
+use crate::shutdown::is_removal;
+use crate::signals::{AskedBy, Signals};
 use crate::tuning::Tuning;
 
 /// Turns a registry into a node.
@@ -75,36 +81,77 @@ impl NodeBuilder {
         self
     }
 
-    /// Starts the node. Returns when it is a member of its cluster; [`Node::ready`] waits until it can serve.
+    /// Starts the node. Returns when it is a member of its cluster; [`Node::ready`] waits until it can serve. Meanwhile its gateway
+    /// answers `/health`, and says what the node waits for. Dropping the future ends the start.
     ///
     /// # Errors
     /// When the configuration, the data directory, the certificates or the addresses are wrong, or when the cluster
     /// does not admit the node.
-    pub async fn start(self) -> anyhow::Result<Node> {
+    pub async fn start(mut self) -> anyhow::Result<Node> {
         self.registry.check()?;
-        let mut config = self.config.validate()?;
-        let tuning = self.tuning.validate()?;
-        let Some(name) = &tuning.region else {
-            return Node::start(Arc::new(config), &tuning, self.registry, self.platform).await;
+        self.config = self.config.validate()?;
+        self.tuning = self.tuning.validate()?;
+        let (stage, door) = (Stage::default(), Tasks::default());
+        let closes_gateways = door.stop().clone().drop_guard();
+        let starting = Starting {
+            stage: stage.clone(),
+            tokens: Tokens::new(self.config.tokens.clone()),
+            registry: self.registry.clone(),
+            metrics: Metrics::of_process()?,
         };
+        let clock = self.platform.clock.clone();
+        let gateways = Gateways::open(&self.config, &self.tuning, starting, clock, door.clone())?;
+        let started = stage.follow(Box::pin(self.start_behind(gateways))).await;
+        match started {
+            Ok(_) => drop(closes_gateways.disarm()),
+            // The caller may use the ports again at once.
+            Err(_) => door.end().await,
+        }
+        started
+    }
+
+    async fn start_behind(self, gateways: Gateways) -> anyhow::Result<Node> {
+        let (mut config, tuning) = (self.config, self.tuning);
+        let Some(name) = &tuning.region else {
+            return Node::start(Arc::new(config), &tuning, self.registry, self.platform, gateways).await;
+        };
+        note_stage(format!(
+            "it asks {} for the number of region {name:?}",
+            config.cluster.join.join(", ")
+        ));
         let region = Named::find(name, &config, &self.platform).await?;
         config.region = region.number;
-        let node = Node::start(Arc::new(config), &tuning, self.registry, self.platform).await?;
+        let node = Node::start(Arc::new(config), &tuning, self.registry, self.platform, gateways).await?;
         region.keep()?;
         Ok(node)
     }
 
     /// Starts the node and runs it until a signal stops the process (SIGINT, SIGTERM, or SIGHUP of a terminal that
-    /// closes) or the store fails.
+    /// closes) or the store fails. After SIGTERM it first waits as [`Node::announce_stop`] does, unless a second signal comes.
     ///
     /// # Errors
     /// As [`NodeBuilder::start`], and the fatal error of a running node.
     pub async fn run(self) -> anyhow::Result<()> {
-        let node = self.start().await?;
-        let result = tokio::select! {
-            asked = signals::asked_to_end() => asked.map_err(Into::into),
-            reason = node.failed() => Err(anyhow::anyhow!("this node ends because of a fatal error: {reason}")),
+        self.run_until(Signals::listen()?).await
+    }
+
+    pub(crate) async fn run_until(self, mut signals: Signals) -> anyhow::Result<()> {
+        let Some(node) = signals.unless_stopped(self.start()).await?.transpose()? else {
+            return Ok(());
         };
+        let (waits, result) = tokio::select! {
+            by = signals.next() => (by == AskedBy::Supervisor, Ok(())),
+            reason = node.failed() => {
+                let error = anyhow::anyhow!("this node ends because of a fatal error: {reason}");
+                (is_removal(node.id(), &reason), Err(error))
+            }
+        };
+        if waits {
+            tokio::select! {
+                () = node.announce_stop() => {}
+                _ = signals.next() => {}
+            }
+        }
         node.stop().await;
         result
     }

@@ -61,7 +61,10 @@ pub(crate) async fn enter_cluster(
         storage_id: identity.storage_id,
         incarnation: identity.incarnation,
         address: config.advertised(),
-        gateway: config.gateway.first().map(|a| format!("http://{a}")),
+        gateway: config
+            .gateway
+            .first()
+            .map(|own| addresses::gateway_url(*own, &config.advertised())),
         zone: config.zone.clone(),
         region: config.region,
         code_version: config.code_version,

@@ -2,7 +2,11 @@
 //!
 //! Not here: the routes (gateway), calls and listings (`backend`).
 
+mod advertised;
+mod traffic;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,14 +17,19 @@ use clinch_transport::{Class, TransportError};
 use clinch_types::{Epoch, NodeId, RouteMap, ShardId, codec, kind, planted};
 use serde_json::{Value, json};
 
+pub(crate) use self::advertised::Advertised;
+pub(crate) use self::traffic::Traffic;
 use crate::backend::{NodeBackend, gives_up};
 use crate::dispatch::group_of;
+use crate::scrape;
 
 /// How long the status of the cluster waits for the owners that other nodes know.
 const ROUTES_MAX: Duration = Duration::from_millis(500);
 
 /// Interval at which a node asks others what the cluster state does not say, and the timeout of the questions.
 const ASK_EVERY: Duration = Duration::from_secs(1);
+
+const STOPPING: &str = "this node is stopping";
 
 /// What other nodes have answered.
 #[derive(Default)]
@@ -44,6 +53,8 @@ impl NodeBackend {
                 None => None,
             };
             self.others.lock().answering = answering;
+            // The answer depends on earlier ones, also if nobody has asked for them.
+            let _noted = self.traffic.check(self);
         }
     }
 
@@ -106,16 +117,48 @@ impl NodeBackend {
         let hears_none = |shard: ShardId, at: &ShardPlacement| {
             at.votes_on(self.node) && silent.contains(&group_of(shard).0)
         };
-        let is_there = |node: &&NodeId| state.nodes.get(node).is_some_and(|node| self.lives(node));
-        let has_majority =
-            |at: &ShardPlacement| at.actual.iter().filter(is_there).count() * 2 > at.actual.len();
         let region = state.nodes.get(&self.node).map(|node| node.region);
         let is_lost = |shard: ShardId, at: &ShardPlacement| {
-            Some(state.region_of(shard)) == region && !at.actual.is_empty() && !has_majority(at)
+            Some(state.region_of(shard)) == region && self.lacks_majority(&state, at)
         };
         let shards = state.shards.iter().map(|(shard, at)| (*shard, at));
         let silent = shards.filter(|(shard, at)| hears_none(*shard, at) || is_lost(*shard, at));
         silent.map(|(shard, _)| shard).collect()
+    }
+
+    /// Whether most voters of a shard do not live.
+    fn lacks_majority(&self, state: &ClusterState, at: &ShardPlacement) -> bool {
+        let is_there = |node: &&NodeId| state.nodes.get(node).is_some_and(|node| self.lives(node));
+        // The voters of a new shard are recorded a moment after it has begun to serve.
+        let voters = if at.actual.is_empty() {
+            &at.desired
+        } else {
+            &at.actual
+        };
+        !voters.is_empty() && voters.iter().filter(is_there).count() * 2 <= voters.len()
+    }
+
+    /// The shards of all regions that this node cannot serve.
+    fn ownerless(&self, state: &ClusterState) -> BTreeSet<ShardId> {
+        let (silent, owners) = (self.silent(), self.owners.all());
+        let shards = state.shards.iter().filter(|(shard, at)| {
+            let is_unknown = at.votes_on(self.node) && !owners.contains_key(shard);
+            is_unknown || silent.contains(shard) || self.lacks_majority(state, at)
+        });
+        shards.map(|(shard, _)| *shard).collect()
+    }
+
+    /// The metrics that say how this node sees its cluster now, in the text format.
+    pub(crate) fn gauges(&self) -> String {
+        let mut text = scrape::gauge(scrape::READY, self.traffic.check(self).is_ok().into());
+        if let Some(state) = self.control.state() {
+            let nodes = state.nodes.values().filter(|node| !node.state.is_gone());
+            text += &scrape::gauge(scrape::NODES, nodes.clone().count());
+            text += &scrape::gauge(scrape::NODES_DOWN, nodes.filter(|node| !self.lives(node)).count());
+            text += &scrape::gauge(scrape::SHARDS, state.shards.len());
+            text += &scrape::gauge(scrape::SHARDS_WITHOUT_OWNER, self.ownerless(&state).len());
+        }
+        text
     }
 
     /// Learns who owns the shards without a local replica, from nodes that have one.
@@ -213,17 +256,38 @@ impl NodeBackend {
         })
     }
 
-    /// The reason why this node cannot serve every shard, as the error.
-    pub(crate) fn check_ready(&self) -> Result<(), String> {
+    /// What a node without the cluster state waits for.
+    pub(crate) fn lacks_state(&self) -> String {
+        format!(
+            "this node is not part of a cluster yet: it waits for the cluster state. If this lasts, check that most nodes run, and that \
+             they can reach this one at {} (UDP; the setting `advertise`)",
+            self.advertised.address
+        )
+    }
+
+    /// Adds the problems of this node that may be the cause of another one.
+    pub(crate) fn with_causes(&self, problem: String) -> String {
+        let causes = [self.raft.doubts().explanation(), self.advertised.problem()];
+        causes
+            .iter()
+            .flatten()
+            .fold(problem, |text, cause| format!("{text}; {cause}"))
+    }
+
+    /// The cluster state, or the reason why this node does not take part in its cluster.
+    fn check_running(&self) -> Result<Arc<ClusterState>, String> {
         if let Some(reason) = &*self.store_failed.borrow() {
             return Err(gives_up(reason));
         }
-        if self.leaving.is_me() {
-            return Err("this node is stopping".into());
+        if self.leaving.is_me() || self.traffic.is_stopping() {
+            return Err(STOPPING.into());
         }
-        let Some(state) = self.control.state() else {
-            return Err("this node is not part of a cluster yet".into());
-        };
+        self.control.state().ok_or_else(|| self.lacks_state())
+    }
+
+    /// The reason why this node cannot serve every shard, as the error.
+    pub(crate) fn check_ready(&self) -> Result<(), String> {
+        let state = self.check_running()?;
         if !state.is_placed() {
             let (have, want) = (state.placeable().count(), state.settings.expect_nodes);
             return Err(format!(

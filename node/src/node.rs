@@ -18,7 +18,6 @@ use clinch_gateway::GatewayConfig;
 use clinch_storage::{Driver, FileDisk, SledStore, Storage, StorageOptions};
 use clinch_transport::{Transport, TransportConfig};
 use clinch_types::{NodeId, SessionId};
-use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -33,11 +32,14 @@ use crate::control::{Control, end_if_removed};
 use crate::copies::CopyTimes;
 use crate::dispatch::{Dispatcher, Here};
 use crate::entering::enter_cluster;
-use crate::gateways;
+use crate::gateways::Gateways;
+use crate::gateways::starting::note_stage;
+use crate::health::{Advertised, Traffic};
 use crate::identity::Identity;
 use crate::local_shards::LocalDispatcher;
 use crate::purge::Purges;
 use crate::recovery;
+use crate::scrape::Metrics;
 use crate::seams::{Platform, PlatformStore};
 use crate::shard::{Awake, Owners};
 use crate::shards::Shards;
@@ -61,6 +63,7 @@ pub struct Node {
     parts: Parts,
     gateways: Vec<SocketAddr>,
     http: GatewayConfig,
+    stop_delay: Duration,
     address: SocketAddr,
     /// The tasks, in the order in which they are stopped: gateway, shards and control group, network.
     door: Tasks,
@@ -94,13 +97,15 @@ impl Node {
         tuning: &Tuning,
         registry: Registry,
         platform: Platform,
+        gateways: Gateways,
     ) -> anyhow::Result<Self> {
-        gateways::check(&config).await?;
         let stop = CancellationToken::new();
-        let (door, work, network) = (Tasks::under(&stop), Tasks::under(&stop), Tasks::under(&stop));
+        let (work, network) = (Tasks::under(&stop), Tasks::under(&stop));
+        let ends_failed_start = stop.drop_guard();
         let simulated = platform.seed.is_some();
         let (rng, clock) = (Arc::new(NodeRng::new(platform.seed)), platform.clock);
-        let metrics = metrics_handle()?;
+        let metrics = Metrics::of_process()?;
+        note_stage("it reads its data directory");
         let (storage, driver) = open_storage(&config, tuning, platform.store)?;
         let mut identity = Identity::load(&storage, config.node, &rng)?;
         recovery::remind(&storage);
@@ -158,6 +163,7 @@ impl Node {
         if restarted {
             // The node has forgotten which leases it granted before the restart. They must expire before it may vote.
             // Meanwhile the other nodes report what they know about this one.
+            note_stage("it asks the other nodes what they know about it");
             let (seeds, lease) = (&config.cluster.join, config.raft.lease());
             let asked = ask_all(&raft, &transport, seeds, identity.incarnation, lease).await?;
             if asked.is_outdated {
@@ -178,6 +184,7 @@ impl Node {
         work.spawn_until_stop(elect_fast(raft.clone(), config.node, config.raft.lease()));
         let heartbeat = Duration::from_millis(config.raft.heartbeat_ms);
         work.spawn_until_stop(send_heartbeats(raft.clone(), heartbeat));
+        note_stage("it enters its cluster");
         let control = enter_cluster(
             &config,
             tuning,
@@ -271,8 +278,15 @@ impl Node {
             transport,
             heartbeat,
             others: Mutex::default(),
+            traffic: Traffic::default(),
+            advertised: Advertised::new(config.advertised()),
         });
-        let gateways = gateways::open(&config, &backend, &door).await?;
+        let (gateways, door) = gateways.serve(&config, &backend);
+        ends_failed_start.disarm();
+        if config.advertise.is_some() {
+            let node = backend.clone();
+            work.spawn_until_stop(async move { node.advertised.watch(&node.transport).await });
+        }
         let upkeep = backend.clone();
         work.spawn_until_stop(async move { upkeep.keep_metrics().await });
         let watch = backend.clone();
@@ -297,6 +311,7 @@ impl Node {
             parts,
             gateways,
             http: config.http.clone(),
+            stop_delay: Duration::from_millis(tuning.http.stop_delay_ms),
             address,
             door,
             work,
@@ -394,6 +409,19 @@ impl Node {
         }
     }
 
+    /// Tells load balancers that this node is about to stop: `/ready` answers 503 from now on, and calls are still served. Returns
+    /// when it has done so for `http.stop-delay-ms`, or at once if the node has no gateway. Call [`Node::stop`] next.
+    pub async fn announce_stop(&self) {
+        let has_gateway = !self.gateways.is_empty() || !self.parts.embedded.lock().is_empty();
+        let delay = if has_gateway {
+            self.stop_delay
+        } else {
+            Duration::ZERO
+        };
+        let backend = &self.parts.backend;
+        backend.traffic.end(backend, delay).await;
+    }
+
     /// Stops the node from front to back. First it hands its shards to nodes that stay, while it still answers calls.
     /// Then it accepts no new requests, and stops the shards, the network and the disk. A node that is alone, or stops
     /// together with all others, has no node to hand its shards to, and does not wait. Each stage has a timeout of ten
@@ -485,19 +513,4 @@ pub(crate) fn open_storage(
     };
     let driver = options.driver;
     Ok((Storage::open(options, disk, state).with_context(what)?, driver))
-}
-
-/// Returns the metrics recorder of the process. Several nodes in one process (in tests) share it.
-fn metrics_handle() -> anyhow::Result<PrometheusHandle> {
-    static HANDLE: Mutex<Option<PrometheusHandle>> = Mutex::new(None);
-    let mut handle = HANDLE.lock();
-    if let Some(handle) = &*handle {
-        return Ok(handle.clone());
-    }
-    let recorder = PrometheusBuilder::new().build_recorder();
-    let made = recorder.handle();
-    metrics::set_global_recorder(recorder)
-        .context("another metrics recorder is installed in this process")?;
-    *handle = Some(made.clone());
-    Ok(made)
 }

@@ -81,7 +81,7 @@ async fn ask(name: &str, config: &NodeConfig, platform: &Platform) -> anyhow::Re
 async fn ask_seeds(name: &str, seeds: &[String], transport: &Transport) -> anyhow::Result<RegionId> {
     let mut logged = String::new();
     loop {
-        for seed in seeds {
+        for seed in &transport.each_address(seeds).await {
             let asked = transport.call_addr(seed, Class::Control, kind::REGIONS, Bytes::new(), ASK_MAX);
             let problem = match asked.await {
                 Ok((_, answer)) => {

@@ -52,7 +52,7 @@ impl NodeBackend {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) | Err(_) => Err(ActorError::new(
                 group::GUARD,
-                code::SERVICE_UNAVAILABLE,
+                code::REQUEST_TIMEOUT,
                 format!("the {what} {name:?} is created, but this node has not received it yet: try again"),
             )),
         }

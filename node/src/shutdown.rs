@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_membership::{ClusterState, NodeRecord};
+use clinch_membership::{ClusterState, NodeRecord, NodeState, Rejected};
 use clinch_transport::{Class, Inbound, PeerId, Refusal, RefusalCode, Transport, TransportError};
 use clinch_types::{Incarnation, NodeId, ShardId, codec};
 use openraft::ServerState;
@@ -40,6 +40,14 @@ const ROUNDS: usize = 3;
 const LOOK: Duration = Duration::from_millis(20);
 /// Maximum number of log entries that the next owner may lack. It receives them before it takes over.
 const LAG_MAX: u64 = 16;
+
+/// Whether a node has ended because it was removed from its cluster. Nodes send each other the reason of a refusal as text only.
+pub(crate) fn is_removal(node: NodeId, reason: &str) -> bool {
+    let refusals =
+        [NodeState::Left, NodeState::Replaced].map(|state| Rejected::Gone { node, state }.to_string());
+    reason.contains(&format!("node {node} was removed from the cluster"))
+        || refusals.iter().any(|refusal| reason.contains(refusal))
+}
 
 /// The stopping nodes that this node knows of, itself included.
 #[derive(Debug, Default)]

@@ -1,30 +1,88 @@
 //! The signals that stop the process.
 
 use std::io;
+use std::time::Duration;
 
-use tokio::signal::unix::{SignalKind, signal};
+use clinch_seams::Tasks;
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Waits for a signal to stop: Ctrl-C, SIGTERM, or SIGHUP when the terminal closes. SIGHUP is ignored if the process
-/// was started with `nohup`.
+/// How long a start may block its thread after a signal, as it does while it reads a long log.
+const BLOCKED_MAX: Duration = Duration::from_secs(2);
+
+/// Who has asked the process to stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AskedBy {
+    /// SIGTERM.
+    Supervisor,
+    /// Ctrl-C, or SIGHUP when the terminal closes.
+    Terminal,
+}
+
+/// The handlers of the signals. Without a handler, the kernel drops a signal to process 1 of a container.
+pub(crate) struct Signals {
+    terminate: Signal,
+    interrupt: Signal,
+    /// `None` if the process was started with `nohup`.
+    hang_up: Option<Signal>,
+}
+
+impl Signals {
+    /// Installs the handlers. No signal is lost from now on.
+    ///
+    /// # Errors
+    /// The error of the system.
+    pub(crate) fn listen() -> io::Result<Self> {
+        Ok(Self {
+            hang_up: (!is_ignored(libc::SIGHUP))
+                .then(|| signal(SignalKind::hangup()))
+                .transpose()?,
+            terminate: signal(SignalKind::terminate())?,
+            interrupt: signal(SignalKind::interrupt())?,
+        })
+    }
+
+    /// Waits for the next signal.
+    pub(crate) async fn next(&mut self) -> AskedBy {
+        let hang_up = async { self.hang_up.as_mut()?.recv().await };
+        tokio::select! {
+            _ = self.terminate.recv() => AskedBy::Supervisor,
+            _ = self.interrupt.recv() => AskedBy::Terminal,
+            Some(()) = hang_up => AskedBy::Terminal,
+        }
+    }
+
+    /// Runs a part of the start of a node; `None` if a signal comes first. If the part blocks its thread, the process ends
+    /// instead. A node recovers from an end at any moment.
+    ///
+    /// # Errors
+    /// As [`Signals::listen`].
+    pub(crate) async fn unless_stopped<T>(&mut self, part: impl Future<Output = T>) -> io::Result<Option<T>> {
+        let (watcher, mut same) = (Tasks::default(), Self::listen()?);
+        let _ends_watcher = watcher.stop().clone().drop_guard();
+        watcher.spawn_until_stop(async move {
+            same.next().await;
+            tokio::time::sleep(BLOCKED_MAX).await;
+            tracing::info!("{STOPPED_EARLY}");
+            std::process::exit(0);
+        });
+        tokio::select! {
+            biased;
+            _ = self.next() => tracing::info!("{STOPPED_EARLY}"),
+            done = part => return Ok(Some(done)),
+        }
+        Ok(None)
+    }
+}
+
+const STOPPED_EARLY: &str = "a signal has stopped this node during its start";
+
+/// Waits for a signal to stop.
 ///
 /// # Errors
-/// When the signal handlers cannot be installed.
+/// As [`Signals::listen`].
 pub(crate) async fn asked_to_end() -> io::Result<()> {
-    let outlives_terminal = is_ignored(libc::SIGHUP);
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    let hang_up = async {
-        if outlives_terminal {
-            std::future::pending().await
-        } else {
-            signal(SignalKind::hangup())?.recv().await
-        };
-        Ok(())
-    };
-    tokio::select! {
-        _ = interrupt.recv() => Ok(()),
-        _ = terminate.recv() => Ok(()),
-        ended = hang_up => ended,
-    }
+    Signals::listen()?.next().await;
+    Ok(())
 }
 
 /// Whether a signal was ignored at the start of this process, as `nohup` does with SIGHUP.

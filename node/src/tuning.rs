@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use clinch_gateway::Network;
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConfigError;
@@ -19,6 +20,8 @@ pub struct Tuning {
     pub region: Option<String>,
     /// Additional settings of the section `cluster`.
     pub cluster: ClusterTuning,
+    /// Additional settings of the section `http`.
+    pub http: HttpTuning,
     /// Settings of the section `moves`.
     pub moves: MovesTuning,
     /// Additional settings of the section `raft`.
@@ -42,6 +45,17 @@ pub struct ClusterTuning {
     #[doc(hidden)]
     #[serde(skip)]
     pub load_average: Duration,
+}
+
+/// Additional settings of the section `http`, for a gateway behind a load balancer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct HttpTuning {
+    /// Addresses and networks of proxies whose `X-Forwarded-For` names the client, for the limits of an address. Default: none.
+    pub trusted_proxies: Vec<Network>,
+    /// Time in ms for which a node answers `/ready` with 503 and still serves, before it stops on SIGTERM. Default: 5,000.
+    pub stop_delay_ms: u64,
 }
 
 /// Settings of the section `moves`: how replicas are copied to other nodes.
@@ -84,6 +98,15 @@ impl Default for ClusterTuning {
     }
 }
 
+impl Default for HttpTuning {
+    fn default() -> Self {
+        Self {
+            trusted_proxies: Vec::new(),
+            stop_delay_ms: 5000,
+        }
+    }
+}
+
 impl Default for MovesTuning {
     fn default() -> Self {
         Self { bandwidth_mib: 32 }
@@ -122,6 +145,7 @@ impl Tuning {
                 1,
                 1 << 20,
             ),
+            ("http.stop-delay-ms", self.http.stop_delay_ms, 0, 600_000),
             ("moves.bandwidth-mib", self.moves.bandwidth_mib, 1, 1 << 20),
         ] {
             if !(min..=max).contains(&value) {

@@ -244,6 +244,30 @@ impl Transport {
         result
     }
 
+    /// The seeds one by one: a name with several addresses is replaced by those. [`Transport::call_addr`] stays with the first
+    /// address that answers, but the node there may not be able to help.
+    pub async fn each_address(&self, seeds: &[String]) -> Vec<String> {
+        let reaches_ipv6 = self.local_addr().is_ok_and(|local| local.is_ipv6());
+        let mut all = Vec::new();
+        for seed in seeds {
+            let resolving =
+                tokio::time::timeout(self.shared.config.dial_timeout, self.shared.sockets.resolve(seed));
+            // The error of a name comes with its call.
+            let mut found = resolving.await.ok().and_then(Result::ok).unwrap_or_default();
+            found.retain(|address| reaches_ipv6 || address.is_ipv4());
+            let addresses = match found[..] {
+                [] | [_] => vec![seed.clone()],
+                _ => found.iter().map(ToString::to_string).collect(),
+            };
+            for address in addresses {
+                if !all.contains(&address) {
+                    all.push(address);
+                }
+            }
+        }
+        all
+    }
+
     /// Sends a request to the node at an address (a seed whose id is not known yet). Also returns the node's id.
     /// Cancel-safe.
     ///

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use clinch_client::percent_encode;
 use clinch_types::text::visible;
-use clinch_types::{ActorId, Clock as _, Key, limits};
+use clinch_types::{ActorId, Clock as _, Key, code, group, limits};
 use http::Method;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -229,7 +229,14 @@ async fn get(common: &Common, name: &str, key: &[String]) -> Outcome {
 async fn call(common: &Common, name: &str, rest: &[String]) -> Outcome {
     let (key, action, args) = split_call(rest)?;
     let client = common.remote.client()?.in_namespace(&common.namespace);
-    let output = client.call_with_text(name, key, action, args).await?;
+    let output = client.call_with_text(name, key, action, args).await;
+    let output = output.map_err(|mut error| {
+        let has_args = rest.len() > key.len() + 1;
+        if error.is(group::ACTOR, code::ACTION_NOT_FOUND) && !has_args {
+            error.message += ". The last word is read as the action. Arguments go in brackets behind it, as in: increment '[5]'";
+        }
+        error
+    })?;
     print(&output.to_string())
 }
 

@@ -15,6 +15,7 @@ use super::config_file;
 use super::exit::{Outcome, ResultExt as _};
 use super::local;
 use super::terminal::{announce, say};
+use crate::signals::Signals;
 use crate::{NodeConfig, RunNode as _};
 
 /// Timeout for the node to become ready. It does not wait for other nodes, but reads its data first.
@@ -44,6 +45,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, registry: Registry) -> Outcome {
+    let mut signals = Signals::listen()?;
     let dir = std::path::absolute(&args.dir)?;
     local::claim(&dir, local::Kind::Dev).usage()?;
     let certs = dir.join("certs");
@@ -52,17 +54,28 @@ pub(crate) async fn run(args: Args, registry: Registry) -> Outcome {
     local::ensure_client(&certs, &ca, local::CLIENT)?;
     let config = config(&dir, &args)?;
     let names: Vec<String> = registry.types().map(|t| t.name().to_owned()).collect();
-    let node = registry.node(config).start().await?;
-    let outcome = async {
+    let Some(node) = signals
+        .unless_stopped(registry.node(config).start())
+        .await?
+        .transpose()?
+    else {
+        return Ok(());
+    };
+    let serving = async {
         node.ready(READY_MAX).await.unavailable()?;
-        let text = if args.json { about_json(&node, &dir, &names) } else { about(&node, &dir, &names) };
+        let text = if args.json {
+            about_json(&node, &dir, &names)
+        } else {
+            about(&node, &dir, &names)
+        };
         announce(&text);
-        tokio::select! {
-            ended = super::asked_to_end() => Ok(ended?),
-            reason = node.failed() => Err(anyhow::anyhow!("this node ends because of a fatal error: {reason}").into()),
-        }
-    }
-    .await;
+        let reason = node.failed().await;
+        Err(anyhow::anyhow!("this node ends because of a fatal error: {reason}").into())
+    };
+    let outcome = tokio::select! {
+        failed = serving => failed,
+        _ = signals.next() => Ok(()),
+    };
     if !args.json {
         say("stopping");
     }

@@ -14,8 +14,10 @@ pub(crate) enum Kind {
     Failed,
     /// The arguments or the configuration are wrong.
     Usage,
-    /// The cluster did not answer, or cannot serve.
+    /// The cluster did not answer, or cannot serve, and the command has changed nothing.
     Unavailable,
+    /// The node was removed from its cluster, so starting it again is of no use.
+    Removed,
 }
 
 impl From<Kind> for ExitCode {
@@ -24,6 +26,7 @@ impl From<Kind> for ExitCode {
             Kind::Failed => 1,
             Kind::Usage => 2,
             Kind::Unavailable => 3,
+            Kind::Removed => 4,
         })
     }
 }

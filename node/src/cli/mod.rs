@@ -1,7 +1,7 @@
 //! The `clinch` program: arguments in, exit code out.
 //!
 //! Exit codes: 0 success, 1 failure (also of a verification), 2 wrong usage or configuration, 3 the cluster cannot be
-//! reached. Results go to stdout; progress, warnings and errors go to stderr.
+//! reached and nothing was changed, 4 the node was removed from its cluster. Results go to stdout; progress, warnings and errors go to stderr.
 //! Not here: the node (`node`), the client (`clinch-client`).
 
 // `println!` and `eprintln!` panic when the reader of the output has ended: use `terminal` instead.
@@ -54,7 +54,8 @@ use crate::signals::asked_to_end;
                   clinch demo              kill nodes under load, and verify that no write is lost\n  \
                   clinch dev               run one node with example actors on http://127.0.0.1:6420\n  \
                   clinch up --nodes 3      run a local cluster of three processes\n\n\
-                  Exit codes: 0 success, 1 failure, 2 wrong usage or configuration, 3 cluster not reachable.\n\
+                  Exit codes: 0 success, 1 failure, 2 wrong usage or configuration, 3 cluster not reachable (nothing was \
+                  changed), 4 this node was removed.\n\
                   CLINCH_LOG sets the log level: error, warn, info, debug or trace; also for a single part, as in \
                   info,openraft=debug."
 )]

@@ -1,5 +1,6 @@
 //! The client of the commands for a running cluster: it uses the gateway of any node.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clinch_client::HttpClient;
@@ -25,6 +26,9 @@ pub(crate) struct Remote {
     /// Seconds to wait for a response
     #[arg(long, value_name = "SECONDS", default_value_t = 70, value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: u64,
+    /// The client of all requests of the command.
+    #[arg(skip)]
+    client: OnceLock<Box<HttpClient>>,
 }
 
 /// The arguments of commands that ask the cluster and print its answer.
@@ -40,7 +44,8 @@ pub(crate) struct Common {
 impl Remote {
     pub(crate) fn client(&self) -> Outcome<HttpClient> {
         let (base, token) = (base(&self.gateway)?, token(self.token.as_deref())?);
-        Ok(HttpClient::new(&base, token, Duration::from_secs(self.timeout)))
+        let new = || HttpClient::new(&base, token, Duration::from_secs(self.timeout)).for_one_operation();
+        Ok(HttpClient::clone(self.client.get_or_init(|| Box::new(new()))))
     }
 }
 

@@ -12,9 +12,11 @@ use clinch_types::text;
 
 use super::actors;
 use super::config_file::{self, Settings};
-use super::exit::{Outcome, ResultExt as _};
+use super::exit::{Failure, Kind, Outcome, ResultExt as _};
 use crate::RunNode as _;
 use crate::seams::Platform;
+use crate::shutdown::is_removal;
+use crate::signals::Signals;
 
 /// The flag for nodes of `clinch demo`: the demo calls an example actor, not the actors of the program.
 pub(crate) const EXAMPLE_ACTORS: &str = "--example-actors";
@@ -47,10 +49,17 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
+    let mut signals = Signals::listen()?;
+    let Some(loaded) = signals
+        .unless_stopped(async { config_file::load_all(&args.config) })
+        .await?
+    else {
+        return Ok(());
+    };
     let Settings {
         node: mut config,
         tuning,
-    } = config_file::load_all(&args.config).usage()?;
+    } = loaded.usage()?;
     if !args.join.is_empty() {
         config.cluster.join = args
             .join
@@ -84,6 +93,11 @@ pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
             config.node.0,
         ));
     }
+    let id = config.node;
     let node = registry.node(config).tuning(tuning).platform(platform);
-    Ok(node.run().await?)
+    node.run_until(signals).await.map_err(|error| {
+        let is_removed = is_removal(id, &format!("{error:#}"));
+        let kind = if is_removed { Kind::Removed } else { Kind::Failed };
+        Failure { kind, error }
+    })
 }

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Control, ControlError};
+use crate::gateways::starting::note_stage;
 use clinch_raft::kinds;
 
 /// The request of a node to join the cluster, or to return after a restart.
@@ -227,9 +228,11 @@ pub(crate) async fn join_by_seeds(
     let mut pause = Duration::from_millis(50);
     let mut logged = BTreeMap::new();
     let mut first_refused = None;
+    note_stage(format!("it asks {} to admit it", seeds.join(", ")));
     loop {
         let (mut refusals, mut undecided) = (Refusals::default(), false);
-        for seed in seeds {
+        let seeds = transport.each_address(seeds).await;
+        for seed in &seeds {
             let problem = match transport
                 .call_addr(seed, Class::Control, kinds::JOIN, body.clone(), ATTEMPT)
                 .await
@@ -268,9 +271,14 @@ pub(crate) async fn join_by_seeds(
                     problem,
                     "the cluster has not admitted this node yet; retrying"
                 );
-                logged.insert(seed, problem);
+                logged.insert(seed.clone(), problem);
             }
+            let problems = logged.iter().map(|(seed, problem)| format!("{seed}: {problem}"));
+            let problems = problems.collect::<Vec<_>>().join("; ");
+            note_stage(format!("it waits until the cluster admits it ({problems})"));
         }
+        // The addresses of a name change.
+        logged.retain(|seed, _| seeds.contains(seed));
         if undecided && refusals.own.is_empty() {
             first_refused = None;
         }

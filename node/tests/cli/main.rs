@@ -3,18 +3,22 @@
 
 mod cli_support;
 
+mod cli_balancers;
 mod cli_cluster;
 mod cli_commands;
 mod cli_demo;
 mod cli_dev;
 mod cli_doctor;
 mod cli_growth;
+mod cli_guides;
 mod cli_hosts;
 mod cli_http;
 mod cli_losses;
 mod cli_machines;
 #[cfg(feature = "otlp")]
 mod cli_otlp;
+mod cli_outcomes;
+mod cli_probes;
 mod cli_refusals;
 mod cli_released;
 mod cli_rolling;

@@ -159,7 +159,8 @@ pub(crate) fn assemble(
 ) -> anyhow::Result<Settings> {
     let mut table: Table = parse(text)?;
     // Parsed once more from the text, so that errors name the line and column: a table does not have them.
-    let from_file = if take_tuning(&mut table.clone()).is_empty() {
+    let from_file = if take_tuning(&mut table.clone()).is_empty() && take_region(&mut table.clone()).is_none()
+    {
         parse::<NodeConfig>(text).map(drop)
     } else {
         Ok(())
@@ -209,7 +210,7 @@ pub(crate) fn assemble(
 }
 
 /// Sections that have settings of [`NodeConfig`], too.
-const SHARED: [&str; 3] = ["cluster", "raft", "storage"];
+const SHARED: [&str; 4] = ["cluster", "http", "raft", "storage"];
 
 /// Removes the region from the table if it is a name, and returns it.
 fn take_region(table: &mut Table) -> Option<String> {
@@ -290,6 +291,7 @@ mod tests {
             let (text, seen) = match (*path, kind) {
                 ("listen", _) => ("127.0.0.1:9", "127.0.0.1:9"),
                 ("gateway", _) => ("127.0.0.1:8, 127.0.0.1:9", "127.0.0.1:9"),
+                ("http.trusted-proxies", _) => ("::1, 10.0.0.0/8", "10.0.0.0/8"),
                 (_, Kind::Flag) => ("false", "false"),
                 (_, Kind::Number) => ("77", "77"),
                 _ => ("some", "some"),

@@ -3,7 +3,7 @@
 //! Not here: rules between settings (`NodeConfig::validate`), and the resources of the machine (`doctor`).
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
 use clinch_gateway::Tls;
@@ -31,6 +31,7 @@ pub(crate) fn doubts(config: &NodeConfig) -> Vec<String> {
             ))
         })
         .collect();
+    doubts.extend(only_for_this_machine(config));
     let origins = config
         .http
         .allowed_origins
@@ -40,6 +41,29 @@ pub(crate) fn doubts(config: &NodeConfig) -> Vec<String> {
         format!("http.allowed-origins contains {origin:?}, which is not an origin: write it like https://app.example")
     }));
     doubts
+}
+
+/// A warning if the node tells a cluster on other machines to dial a loopback address.
+fn only_for_this_machine(config: &NodeConfig) -> Option<String> {
+    let is_loopback = |address: &str| match address.parse::<SocketAddr>() {
+        Ok(address) => Some(address.ip().to_canonical().is_loopback()),
+        Err(_) => address.starts_with("localhost:").then_some(true),
+    };
+    let own = Some(config.advertised()).filter(|own| is_loopback(own) == Some(true))?;
+    let seed = config
+        .cluster
+        .join
+        .iter()
+        .find(|seed| is_loopback(seed) == Some(false))?;
+    let setting = if config.advertise.is_some() {
+        "advertise"
+    } else {
+        "listen"
+    };
+    Some(format!(
+        "{setting} is {own}, which only this machine can dial, but cluster.join contains {seed}: write an address of this machine \
+         that the other nodes can reach"
+    ))
 }
 
 /// Whether the text is an origin as browsers send it. A trailing slash, `*` and `null` are accepted, too.
@@ -77,7 +101,9 @@ pub(crate) fn problems(config: &NodeConfig, now: WallMs) -> Vec<String> {
     ));
     for address in &config.gateway {
         // All sockets stay open until the end of the check, as in the node.
-        let failure = TcpListener::bind(address).map(|bound| gateways.push(bound)).err();
+        let failure = crate::gateways::listen(*address, &config.gateway)
+            .map(|bound| gateways.push(bound))
+            .err();
         problems.extend(of_address("gateway", *address, is_running, failure));
     }
     problems
@@ -146,6 +172,11 @@ mod tests {
                      allowed-origins = [\"a.example\", \"https://a/b\", \"https://*.a\"]";
         let said = doubts(&config(wrong));
         assert_eq!(said.len(), 5, "{said:?}");
+        let local = doubts(&config("[cluster]\njoin = [\"10.0.0.1:1\"]"));
+        assert!(
+            local[0].starts_with("listen is 127.0.0.1:7420, which only"),
+            "{local:?}"
+        );
         assert!(
             said[0].contains("cluster.join contains \"10.0.0.1\": the port is missing"),
             "{said:?}"

@@ -13,7 +13,7 @@ pub(super) enum Kind {
     Text,
     /// A path of a file or folder.
     Path,
-    /// An IP address and port to listen on.
+    /// An address to listen on, or a URL.
     Address,
     Number,
     NumberOrName,
@@ -57,6 +57,29 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("cluster.replace-after-s", Kind::Number),
     ("cluster.split-above-mib", Kind::Number),
     ("moves.bandwidth-mib", Kind::Number),
+    ("http.client-endpoint", Kind::Address),
+    ("http.allowed-origins", Kind::List),
+    ("http.trusted-proxies", Kind::List),
+    ("http.cert", Kind::Path),
+    ("http.key", Kind::Path),
+    ("http.stop-delay-ms", Kind::Number),
+    ("http.call-timeout-ms", Kind::Number),
+    ("http.header-read-timeout-ms", Kind::Number),
+    ("http.body-read-timeout-ms", Kind::Number),
+    ("http.drain-timeout-ms", Kind::Number),
+    ("http.max-connections", Kind::Number),
+    ("http.max-in-flight", Kind::Number),
+    ("http.max-sockets", Kind::Number),
+    ("http.socket-ping-ms", Kind::Number),
+    ("http.socket-silence-ms", Kind::Number),
+    ("http.max-large-bodies", Kind::Number),
+    ("http.max-unread-bytes", Kind::Number),
+    ("http.max-header-bytes", Kind::Number),
+    ("http.max-connections-per-address", Kind::Number),
+    ("http.max-requests-per-second-per-connection", Kind::Number),
+    ("http.max-requests-per-second-per-address", Kind::Number),
+    ("http.max-requests-per-second-per-actor", Kind::Number),
+    ("http.max-in-flight-per-actor", Kind::Number),
 ];
 
 /// Variables that other parts of the program read.
@@ -85,7 +108,7 @@ pub(crate) fn variables_help() -> String {
     for row in OVERRIDES.chunks(2) {
         let cells: Vec<String> = row
             .iter()
-            .map(|(path, _)| format!("{:<34}", variable(path)))
+            .map(|(path, _)| format!("{:<52}", variable(path)))
             .collect();
         lines.push(format!("  {}", cells.concat().trim_end()));
     }

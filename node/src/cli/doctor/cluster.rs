@@ -64,7 +64,7 @@ pub(super) async fn examine(
         }
     };
     let mut findings = vec![version(gateway, &health), clock("clock", gateway, &health)];
-    findings.push(match get(gateway, "/ready", None, timeout).await {
+    findings.push(match get(gateway, "/ready?shards=all", None, timeout).await {
         Ok(answer) if answer.status == 200 => Finding::ok("ready", "the node serves every shard"),
         Ok(answer) => Finding::bad(
             "ready",

@@ -312,12 +312,25 @@ impl LocalCluster {
         }
         let config = files::config(&self.options.dir, node);
         let log = self.log(node);
+        let mut environment = self.options.environment.clone();
+        if self
+            .options
+            .settings
+            .get("http")
+            .and_then(|http| http.get("stop-delay-ms"))
+            .is_none()
+        {
+            // No load balancer waits here. It is a variable, because the program may be an earlier release without this setting.
+            environment
+                .entry("CLINCH_HTTP_STOP_DELAY_MS".into())
+                .or_insert_with(|| "0".into());
+        }
         let started = Process::start(
             &self.options.program,
             &self.node(node)?.arguments,
             &config,
             &log,
-            &self.options.environment,
+            &environment,
         );
         *process = Some(Arc::new(
             started.with_context(|| format!("starting node {node}"))?,

@@ -61,13 +61,13 @@ pub(super) async fn wait(cluster: &LocalCluster, nodes: &[NodeId], timeout: Dura
     }
 }
 
-/// Requests `/ready` of one gateway. The error is the reason that the gateway gives.
+/// Asks one gateway whether it can serve all shards. The error is the reason that the gateway gives.
 async fn ask(gateway: SocketAddr) -> Result<(), String> {
     let exchange = async {
         let mut stream = TcpStream::connect(gateway).await?;
         // HTTP/1.0: the end of the connection ends the response.
         stream
-            .write_all(b"GET /ready HTTP/1.0\r\nhost: clinch\r\n\r\n")
+            .write_all(b"GET /ready?shards=all HTTP/1.0\r\nhost: clinch\r\n\r\n")
             .await?;
         let mut answer = Vec::new();
         stream.take(ANSWER_MAX).read_to_end(&mut answer).await?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod hosts;
 pub(crate) mod machines;
+pub(crate) mod nodes;
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, UdpSocket};
@@ -122,8 +123,11 @@ pub(crate) struct Running {
 }
 
 impl Running {
+    /// Starts the program. A node stops without waiting for load balancers.
     pub(crate) fn start(args: &[&str], stderr: PathBuf) -> Self {
-        Self::start_command(clinch(args), stderr)
+        let mut command = clinch(args);
+        command.env("CLINCH_HTTP_STOP_DELAY_MS", "0");
+        Self::start_command(command, stderr)
     }
 
     pub(crate) fn start_command(mut command: Command, stderr: PathBuf) -> Self {
