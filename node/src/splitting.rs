@@ -57,6 +57,11 @@ impl Shards {
             if let Err(error) = self.continue_split(split, slots).await {
                 tracing::debug!(shard = %split.from, %error, "a split cannot go on yet");
                 tokio::time::sleep(AGAIN).await;
+                continue;
+            }
+            // A node in another region gets the state with the end of the split some time after the answer.
+            if states.changed().await.is_err() {
+                return;
             }
         }
     }

@@ -41,6 +41,9 @@ const OUTCOME_MAX: Duration = Duration::from_secs(120);
 /// Timeout of an append. openraft would use one heartbeat interval, which is too short for a follower with a busy disk:
 /// the answer would come too late, and the leader would send the same entries again.
 const APPEND_MAX: Duration = Duration::from_secs(1);
+/// The same for a node in another region. An append that is sent again waits behind its first copy, so on a thin link a short timeout would
+/// never let one arrive in time.
+const FAR_APPEND_MAX: Duration = Duration::from_secs(30);
 /// Timeout for opening a snapshot stream.
 const OPEN_MAX: Duration = Duration::from_secs(5);
 
@@ -207,6 +210,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             }
         }
         let ttl = match self.class {
+            Class::Append if self.network.transport.is_far(self.target) => FAR_APPEND_MAX,
             Class::Append => APPEND_MAX.max(option.soft_ttl()),
             Class::Vote | Class::Action | Class::Control => option.soft_ttl(),
         };

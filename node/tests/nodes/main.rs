@@ -5,6 +5,7 @@ mod common;
 mod background;
 mod bad_input;
 mod balanced;
+mod churn;
 mod cluster;
 mod connections;
 mod copies;
