@@ -273,7 +273,16 @@ impl Backend for NodeBackend {
         from: String,
         cursor: Option<String>,
     ) -> BoxFuture<'_, Result<Value, ActorError>> {
-        Box::pin(async move { self.discard_some(&namespace, &from, cursor.as_deref()).await })
+        Box::pin(async move {
+            let discarded = self.discard_some(&namespace, &from, cursor.as_deref()).await;
+            discarded.map_err(|error| match error.is(group::GUARD, code::SERVICE_UNAVAILABLE) {
+                true => {
+                    let message = format!("{}. Some records may be deleted already", error.message);
+                    ActorError::new(group::GUARD, code::REQUEST_TIMEOUT, message)
+                }
+                false => error,
+            })
+        })
     }
 
     fn add_region(&self, region: NewRegion) -> BoxFuture<'_, Result<RegionId, ActorError>> {

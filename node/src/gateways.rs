@@ -6,13 +6,14 @@ pub(crate) mod starting;
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use clinch_gateway::Routes;
 use clinch_seams::Tasks;
 use clinch_types::Clock;
 use socket2::{Domain, Socket, Type};
+use tokio::sync::SetOnce;
 
 use self::starting::Starting;
 use crate::backend::NodeBackend;
@@ -28,7 +29,7 @@ pub(crate) struct Gateways {
     addresses: Vec<SocketAddr>,
     tasks: Tasks,
     /// The routes of the running node.
-    routes: Arc<OnceLock<Routes>>,
+    routes: Arc<SetOnce<Routes>>,
 }
 
 impl Gateways {
@@ -48,7 +49,7 @@ impl Gateways {
             addresses.push(listener.local_addr()?);
             listeners.push(listener);
         }
-        let routes = Arc::new(OnceLock::new());
+        let routes = Arc::new(SetOnce::new());
         if !listeners.is_empty() {
             let http = config.http.clone();
             crate::handles::make_room_for((http.max_connections + http.max_sockets) as u64);
@@ -72,8 +73,8 @@ impl Gateways {
 
     /// Answers with the running node from now on. Returns the addresses and the tasks of the gateways.
     pub(crate) fn serve(self, config: &NodeConfig, backend: &Arc<NodeBackend>) -> (Vec<SocketAddr>, Tasks) {
-        self.routes
-            .get_or_init(|| Routes::new(backend.clone(), config.http.clone()));
+        // This is the only place that sets them.
+        let _first = self.routes.set(Routes::new(backend.clone(), config.http.clone()));
         (self.addresses, self.tasks)
     }
 }

@@ -112,17 +112,29 @@ impl Router {
         let mut known: Vec<NodeId> = self.routes().nodes.keys().copied().collect();
         // A caller may wait for these routes: nodes that did not answer lately come last.
         known.sort_by_cached_key(|node| self.inner.known.is_suspect(*node));
-        let asked = known.into_iter().map(Peer::Node);
-        for peer in asked.chain(self.inner.seeds.iter().map(Peer::Seed)) {
-            match self.ask_for_routes(&peer, left).await {
-                Ok(()) => {
-                    *self.inner.renewed.write() = Some(Instant::now());
-                    return Ok(());
-                }
-                Err(error) => problem = format!("{peer}: {error}"),
+        for node in known {
+            match self.renew_from(&Peer::Node(node), left).await {
+                Ok(()) => return Ok(()),
+                Err(error) => problem = error,
+            }
+        }
+        // The first address of a name may be that of a node that has not joined yet.
+        let seeds =
+            tokio::time::timeout_at(deadline, self.inner.transport.each_address(&self.inner.seeds)).await;
+        for seed in seeds.as_deref().unwrap_or(&self.inner.seeds) {
+            match self.renew_from(&Peer::Seed(seed), left).await {
+                Ok(()) => return Ok(()),
+                Err(error) => problem = error,
             }
         }
         Err(problem)
+    }
+
+    async fn renew_from(&self, peer: &Peer<'_>, left: impl Fn() -> Duration) -> Result<(), String> {
+        let asked = self.ask_for_routes(peer, left).await;
+        asked.map_err(|error| format!("{peer}: {error}"))?;
+        *self.inner.renewed.write() = Some(Instant::now());
+        Ok(())
     }
 
     /// Requests the routes again after a failure that newer ones may explain: nodes have joined, moved or left. One caller does it

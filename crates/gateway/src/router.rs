@@ -4,7 +4,8 @@
 //! Invariant: every response has its CORS headers and the id of its request, errors included.
 
 use std::convert::Infallible;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::Request;
@@ -15,6 +16,7 @@ use futures_util::future::Either;
 use http::header::{COOKIE, HOST, HeaderName, ORIGIN};
 use http::{HeaderMap, HeaderValue, Method, Version};
 use parking_lot::RwLock;
+use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -37,6 +39,9 @@ use crate::state::{ConnectionContext, Gateway};
 /// sides.
 const RAY_ID: HeaderName = HeaderName::from_static("x-rivet-ray-id");
 
+/// How long a request waits for a node that starts. Most restarts are shorter, so a proxy that does not ask `/ready` sees no error.
+const START_WAIT: Duration = Duration::from_secs(2);
+
 /// The gateway as a router: one handler for every path.
 ///
 /// Metrics go to the recorder that is installed when this is called. `config` must have passed
@@ -52,7 +57,7 @@ pub struct Routes {
     /// Answers POST requests without the layers of the router. These only matter for other methods, such as HEAD.
     gateway: Option<Arc<Gateway>>,
     /// The routes that answer in place of these, once they are set.
-    later: Option<Arc<OnceLock<Routes>>>,
+    later: Option<Arc<SetOnce<Routes>>>,
 }
 
 impl Routes {
@@ -73,8 +78,9 @@ impl Routes {
     }
 
     /// These routes until `later` is set, and then those, also on connections that are open. So a node answers while it starts.
+    /// Each request except a probe first waits two seconds for `later`.
     #[must_use]
-    pub fn until(self, later: Arc<OnceLock<Routes>>) -> Self {
+    pub fn until(self, later: Arc<SetOnce<Routes>>) -> Self {
         Self {
             later: Some(later),
             ..self
@@ -82,12 +88,25 @@ impl Routes {
     }
 
     pub(crate) fn answer(&self, request: Request) -> impl Future<Output = Response> {
-        let routes = self.later.as_ref().and_then(|later| later.get()).unwrap_or(self);
-        match &routes.gateway {
+        let routes = match self.later.as_deref().map(|later| later.get().ok_or(later)) {
+            Some(Ok(routes)) => routes,
+            Some(Err(later)) if !node::is_probe(&request) => {
+                return Either::Right(Box::pin(async move {
+                    let routes = tokio::time::timeout(START_WAIT, later.wait()).await;
+                    routes.unwrap_or(self).answer_now(request).await
+                }));
+            }
+            _ => self,
+        };
+        Either::Left(routes.answer_now(request))
+    }
+
+    fn answer_now(&self, request: Request) -> impl Future<Output = Response> {
+        match &self.gateway {
             Some(gateway) if request.method() == Method::POST => Either::Left(answer(gateway, request)),
             // A router is always ready.
             _ => Either::Right(
-                Box::pin(tower::Service::call(&mut routes.router.clone(), request))
+                Box::pin(tower::Service::call(&mut self.router.clone(), request))
                     .map(|Ok(response)| response),
             ),
         }

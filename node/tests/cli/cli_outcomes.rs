@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
 use crate::cli_support::nodes::Nodes;
-use crate::cli_support::{Running, failure_of, stdout_of, wait_until};
+use crate::cli_support::{Running, failure_of, run, stdout_of, text, wait_until};
 
 const ID: &str = "000003ff0123456789abcdef00112233";
 
@@ -97,8 +97,19 @@ fn a_change_of_the_cluster_that_a_leader_has_got_is_perhaps_done() {
     (1..=3).for_each(|node| nodes.wait_for(node, "/ready", 200, ""));
     let gateway = nodes.gateway(1);
     all[1..].iter().for_each(|node| node.signal(libc::SIGSTOP));
-    let said = failure_of(&["namespaces", "create", "shop", "--gateway", &gateway], 1);
-    assert!(said.contains("guard.request_timeout"), "{said}");
+    let output = run(&["namespaces", "create", "shop", "--gateway", &gateway]);
+    let said = text(&output.stderr);
+    // On a slow machine, the node may know no leader any more when the command arrives.
+    let expected = match said.contains("Nothing was changed") {
+        true => (Some(3), "guard.service_unavailable"),
+        false => (Some(1), "guard.request_timeout"),
+    };
+    assert!(
+        output.status.code() == expected.0 && said.contains(expected.1),
+        "{said}"
+    );
+    // A node that can serve no shard should get no traffic.
+    nodes.wait_for(1, "/ready", 503, "");
 }
 
 #[test]

@@ -1,7 +1,11 @@
 //! A gateway behind a load balancer: its probes, and the addresses of its clients.
 
-use clinch_gateway::GatewayConfig;
-use tokio::io::AsyncWriteExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clinch_gateway::{GatewayConfig, Router, Routes, serve_one};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::SetOnce;
 
 use crate::client::{Answer, Server, request, within};
 use crate::support::memory::{Memory, lock};
@@ -88,14 +92,13 @@ async fn the_client_that_a_trusted_proxy_names_counts_for_the_limits() {
 
 #[tokio::test(start_paused = true)]
 async fn an_idle_connection_outlasts_that_of_a_load_balancer() {
-    use tokio::io::AsyncReadExt as _;
     let (mut client, stream) = tokio::io::duplex(4096);
     let config = GatewayConfig::default();
-    let routes = clinch_gateway::Routes::new(std::sync::Arc::new(Memory::default()), config.clone());
-    let served = clinch_gateway::serve_one(stream, routes, &config, Default::default(), Default::default());
+    let routes = Routes::new(Arc::new(Memory::default()), config.clone());
+    let served = serve_one(stream, routes, &config, Default::default(), Default::default());
     let asking = async {
         for _ in 0..2 {
-            tokio::time::sleep(std::time::Duration::from_secs(65)).await;
+            tokio::time::sleep(Duration::from_secs(65)).await;
             client
                 .write_all(&request("HEAD /health", &[], b""))
                 .await
@@ -112,4 +115,38 @@ async fn an_idle_connection_outlasts_that_of_a_load_balancer() {
         () = served => panic!("the gateway has closed the connection"),
         () = asking => {}
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_waits_a_moment_for_a_node_that_starts_and_a_probe_does_not() {
+    let saying = |text: &'static str| Routes::from(Router::new().fallback(move || async move { text }));
+    let later = Arc::new(SetOnce::new());
+    let routes = saying("starting").until(later.clone());
+    let ask = async |path: &str| {
+        let (mut client, stream) = tokio::io::duplex(4096);
+        let bytes = request(&format!("GET {path}"), &[("connection", "close")], b"");
+        client.write_all(&bytes).await.unwrap();
+        let config = GatewayConfig::default();
+        serve_one(
+            stream,
+            routes.clone(),
+            &config,
+            Default::default(),
+            Default::default(),
+        )
+        .await;
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        answer
+    };
+    assert!(ask("/actors").await.ends_with("starting"));
+    let start = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(later.set(saying("running")).is_ok());
+    };
+    let (probe, other, ()) = tokio::join!(ask("/ready"), ask("/actors"), start);
+    assert!(
+        probe.ends_with("starting") && other.ends_with("running"),
+        "{probe} {other}"
+    );
 }
