@@ -338,6 +338,11 @@ impl NodeConfig {
     pub fn advertised(&self) -> String {
         self.advertise.clone().unwrap_or_else(|| self.listen.to_string())
     }
+
+    /// The URL at which other machines reach the first gateway.
+    pub(crate) fn gateway_url(&self) -> Option<String> {
+        Some(addresses::gateway_url(*self.gateway.first()?, &self.advertised()))
+    }
 }
 
 #[cfg(test)]

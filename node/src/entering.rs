@@ -61,10 +61,7 @@ pub(crate) async fn enter_cluster(
         storage_id: identity.storage_id,
         incarnation: identity.incarnation,
         address: config.advertised(),
-        gateway: config
-            .gateway
-            .first()
-            .map(|own| addresses::gateway_url(*own, &config.advertised())),
+        gateway: config.gateway_url(),
         zone: config.zone.clone(),
         region: config.region,
         code_version: config.code_version,
