@@ -102,11 +102,7 @@ pub(crate) async fn enter_cluster(
     let rivals = Rivals::new(control.clone(), parts.dispatcher.clone());
     let is_founder = config.cluster.bootstrap && identity.cluster.is_none();
     work.spawn_until_stop(rivals.clone().keep_claiming(heartbeat));
-    work.spawn_until_stop(
-        rivals
-            .clone()
-            .end_if_claimed(is_founder, clock.clone(), refused.clone()),
-    );
+    work.spawn_until_stop(rivals.clone().end_if_claimed(is_founder, clock.clone()));
     if config.cluster.bootstrap && control.state().is_none() {
         let settings = Settings {
             shards: config.cluster.shard_count(),

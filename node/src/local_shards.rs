@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use clinch_actor::Body;
 use clinch_client::{Answered, BoxFuture, LocalShards};
+use clinch_raft::{Doubts, WeakDoubts};
 use clinch_shard::{HttpSeat, ReplyTo};
 use clinch_types::{CallError, CallReply, CallRequest, ListRequest, NodeId, RegionId, ShardId, ViewReply};
 use tokio::sync::oneshot;
@@ -23,14 +24,16 @@ pub(crate) struct LocalDispatcher {
     node: NodeId,
     region: RegionId,
     dispatcher: Weak<Dispatcher>,
+    doubts: WeakDoubts,
 }
 
 impl LocalDispatcher {
-    pub(crate) fn new(dispatcher: &Arc<Dispatcher>) -> Self {
+    pub(crate) fn new(dispatcher: &Arc<Dispatcher>, doubts: &Doubts) -> Self {
         Self {
             node: dispatcher.here().node,
             region: dispatcher.here().region,
             dispatcher: Arc::downgrade(dispatcher),
+            doubts: doubts.downgrade(),
         }
     }
 }
@@ -49,6 +52,12 @@ impl LocalShards for LocalDispatcher {
 
     fn region(&self) -> Option<RegionId> {
         Some(self.region)
+    }
+
+    fn lacks_data(&self, node: NodeId) -> bool {
+        self.doubts
+            .upgrade()
+            .is_some_and(|doubts| doubts.nodes().contains(&node))
     }
 
     fn call(

@@ -203,7 +203,7 @@ impl Node {
         let (disk, start) = (identity.storage_id, identity.incarnation);
         work.spawn_until_stop(end_if_removed(control.clone(), disk, start, refused.clone()));
 
-        let local = Arc::new(LocalDispatcher::new(&dispatcher));
+        let local = Arc::new(LocalDispatcher::new(&dispatcher, raft.doubts()));
         let session = SessionId(rng.u128());
         let router = Router::new(
             RouterConfig::default(),

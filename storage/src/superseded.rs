@@ -11,12 +11,15 @@ use crate::storage::Storage;
 pub const SUPERSEDED: &str = "superseded";
 
 impl Storage {
-    /// Notes why no node may start on this directory. Durable on return. Blocks.
+    /// Notes why no node may start on this directory. Durable on return. Blocks. The storage is then poisoned, so that nothing more is
+    /// acknowledged.
     ///
     /// # Errors
     /// When the disk fails.
     pub fn supersede(&self, reason: &str) -> io::Result<()> {
-        disk::replace(&*self.core.disk, SUPERSEDED, reason.as_bytes())
+        let noted = disk::replace(&*self.core.disk, SUPERSEDED, reason.as_bytes());
+        self.core.poison.set(reason.to_owned());
+        noted
     }
 
     /// The reason that was given to [`Self::supersede`], if any. Blocks.

@@ -31,7 +31,7 @@ pub use claim::{Belonging, Claim, Claimant};
 pub use config::{RaftConfig, Span};
 pub use dispatch::RaftDispatcher;
 pub(crate) use dispatch::Replica;
-pub use doubt::{Asked, Doubts, ask_all, recover};
+pub use doubt::{Asked, Doubts, WeakDoubts, ask_all, recover};
 pub use fast_election::{Heard, keep as elect_fast};
 pub use given_up::GivenUp;
 pub use group::{Founding, Group, GroupParts, Raft, found_closed, open_group};

@@ -22,7 +22,11 @@ const NOTICE: Duration = Duration::from_secs(1);
 
 /// Decides who may send what. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Removed(Arc<ArcSwap<BTreeSet<NodeId>>>);
+pub(crate) struct Removed {
+    gone: Arc<ArcSwap<BTreeSet<NodeId>>>,
+    /// All nodes of the cluster state.
+    known: Arc<ArcSwap<BTreeSet<NodeId>>>,
+}
 
 impl Removed {
     /// The nodes whose removal this node has seen.
@@ -30,7 +34,10 @@ impl Removed {
         let ids = storage
             .node_meta_get(KEY)
             .and_then(|bytes| codec::decode(&bytes).ok());
-        Self(Arc::new(ArcSwap::from_pointee(ids.unwrap_or_default())))
+        Self {
+            gone: Arc::new(ArcSwap::from_pointee(ids.unwrap_or_default())),
+            known: Arc::default(),
+        }
     }
 
     /// Whether a peer may send a request, an exchange or a stream of this kind.
@@ -48,8 +55,12 @@ impl Removed {
                     format!("no service for kind {kind}"),
                 ));
             }
-            PeerId::Node(node) if kind != kinds::JOIN && self.0.load().contains(node) => {
+            PeerId::Node(node) if kind != kinds::JOIN && self.gone.load().contains(node) => {
                 format!("node {node} was removed from the cluster")
+            }
+            // A command does not name its cluster. A node of another one may take this node for its leader.
+            PeerId::Node(node) if kind == kinds::COMMAND && !self.known.load().contains(node) => {
+                format!("node {node} is not a member of this cluster")
             }
             PeerId::Client(_) | PeerId::Node(_) => return Ok(()),
         };
@@ -61,7 +72,7 @@ impl Removed {
         let PeerId::Node(node) = peer else {
             return std::future::pending().await;
         };
-        while !self.0.load().contains(node) {
+        while !self.gone.load().contains(node) {
             tokio::time::sleep(NOTICE).await;
         }
     }
@@ -69,15 +80,20 @@ impl Removed {
     /// Follows the cluster state until the node stops.
     pub(crate) async fn follow(self, control: Control) {
         let (mut states, inner) = (control.watch(), &control.inner);
-        self.0.load().iter().for_each(|node| inner.transport.ban(*node));
+        self.gone
+            .load()
+            .iter()
+            .for_each(|node| inner.transport.ban(*node));
         loop {
-            let (state, known) = (states.borrow_and_update().clone(), self.0.load_full());
+            let (state, known) = (states.borrow_and_update().clone(), self.gone.load_full());
             let nodes = state.iter().flat_map(|state| state.nodes.values());
+            self.known
+                .store(Arc::new(nodes.clone().map(|node| node.id).collect()));
             let gone = nodes.filter(|node| node.state.is_gone() && !known.contains(&node.id));
             let news: BTreeSet<NodeId> = gone.map(|node| node.id).collect();
             if !news.is_empty() {
                 let all = Arc::new(&*known | &news);
-                self.0.store(all.clone());
+                self.gone.store(all.clone());
                 let bytes = codec::encode(&*all).expect("the number of nodes is limited");
                 if let Err(error) = inner.storage.node_meta_put(KEY, &bytes) {
                     // The failure also poisons the store, which ends the node.

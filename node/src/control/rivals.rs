@@ -11,10 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_membership::{ClusterState, DEFAULT_NAMESPACE};
 use clinch_raft::{Belonging, Claim, Claimant, RaftDispatcher, kinds};
-use clinch_storage::{GroupId, SUPERSEDED};
+use clinch_storage::SUPERSEDED;
 use clinch_transport::{RefusalCode, TransportError};
 use clinch_types::{Clock, NodeId, WallMs, codec, planted};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Control;
@@ -22,6 +21,8 @@ use crate::config::NodeConfig;
 
 /// Pause between two rounds of claims.
 const ROUND: Duration = Duration::from_millis(250);
+/// For this time after its start, a node claims the others whatever its groups hear.
+const STARTING: Duration = Duration::from_secs(10);
 /// How long a first node listens for claims before it creates a cluster. Nodes dial a member that is away every second.
 const LISTEN: Duration = Duration::from_secs(2);
 /// Age up to which a cluster gives way to an older one. Later it has data of its own, and one forgotten machine must not stop it.
@@ -100,16 +101,17 @@ impl Rivals {
         self.is_seen.load(Ordering::Relaxed)
     }
 
-    /// Claims each member once for each connection to it, while this node leads the control group or hears no leader. Runs until the
+    /// Claims each member once for each connection to it, while this node starts, leads the control group, or misses a leader. Runs until the
     /// node stops.
     pub(crate) async fn keep_claiming(self, heartbeat: Duration) {
         let (me, transport) = (self.control.inner.node, &self.control.inner.transport);
         let mut settled: BTreeMap<NodeId, Instant> = BTreeMap::new();
-        let mut strangers = BTreeSet::new();
+        let (mut strangers, begun) = (BTreeSet::new(), Instant::now());
         loop {
             tokio::time::sleep(ROUND).await;
-            let is_silent = || self.raft.silent(me, heartbeat).contains(&GroupId::CONTROL.0);
-            if !self.control.group().raft.is_leader() && !is_silent() {
+            // Not only the control group counts: with several regions, its silence is noticed late.
+            let is_silent = || !self.raft.silent(me, heartbeat).is_empty();
+            if !self.control.group().raft.is_leader() && begun.elapsed() > STARTING && !is_silent() {
                 continue;
             }
             let is_due = |node| match (settled.get(&node), transport.up_for(node)) {
@@ -164,14 +166,9 @@ impl Rivals {
         answers.into_iter().flatten().collect()
     }
 
-    /// Ends this node when an older cluster claims it, and keeps it from starting again. `refused` gets the reason. `is_founder`: this
+    /// Ends this node when an older cluster claims it, and keeps it from starting again. `is_founder`: this
     /// start of the node has created its cluster.
-    pub(crate) async fn end_if_claimed(
-        self,
-        is_founder: bool,
-        clock: Arc<dyn Clock>,
-        refused: watch::Sender<Option<String>>,
-    ) {
+    pub(crate) async fn end_if_claimed(self, is_founder: bool, clock: Arc<dyn Clock>) {
         let (mut states, mut claimants) = (self.control.watch(), self.raft.claimants());
         let (node, mut has_warned) = (self.control.inner.node, false);
         if states.wait_for(Option::is_some).await.is_err() {
@@ -207,7 +204,6 @@ impl Rivals {
         if let Err(error) = self.control.inner.storage.supersede(&reason) {
             tracing::error!(%error, "the data directory cannot be marked as superseded");
         }
-        refused.send_replace(Some(reason));
     }
 }
 

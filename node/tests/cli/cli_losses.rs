@@ -57,6 +57,12 @@ async fn g1_a_backup_that_is_written_over_the_files_loses_nothing() {
     cluster.restart(restored).unwrap();
     cluster.restart(behind).unwrap();
     wait_for_status(&cluster, restored, "was restored from one: start node 1");
+    let call = ["actors", "call", "counter", "a", "getCount", "--timeout", "30"];
+    let said = failure_of(
+        &[&call[..], &["--gateway", &cluster.gateways()[&behind]]].concat(),
+        3,
+    );
+    assert!(said.contains("data are missing on node 2"), "{said}");
     cluster.restart(first).unwrap();
     cluster.wait_ready(PATIENCE).await.unwrap();
     assert_eq!(add(&cluster, 1).await, 102);
@@ -125,6 +131,14 @@ async fn g1_g10_the_last_disk_wins_against_two_empty_ones_and_every_command_lead
         }
     });
 
+    // A process that waits for its admission is no replica.
+    std::fs::remove_dir_all(cluster.data_dir(emptied[1])).unwrap();
+    cluster.restart(emptied[1]).unwrap();
+    wait_for_status(&cluster, last, "node 2 runs without its data");
+    let said = failure_of(&["replace-disk", "2", "--gateway", gateway], 3);
+    assert!(said.contains("nodes 1, 2 do not answer node 3"), "{said}");
+
+    cluster.kill(emptied[1]).await.unwrap();
     cluster.stop(last).await.unwrap();
     let config = dir.path().join("node-3/clinch.toml");
     let answers = ["--cluster", "local", "--shards", "3"];

@@ -8,6 +8,7 @@ use clinch_types::{NodeId, kind};
 use crate::common::{Counter, PATIENCE, RawClient, TestCluster, eventually};
 
 const JOIN: u8 = 40;
+const COMMAND: u8 = 41;
 const STATUS: u8 = 42;
 
 fn is_refused(answer: &Result<Bytes, TransportError>, why: &str) -> bool {
@@ -22,6 +23,15 @@ async fn a_client_gets_no_answer_to_a_request_of_nodes() {
         let answer = client.ask(cluster.node(0).address(), kind, "").await;
         assert!(is_refused(&answer, "is not a node"), "kind {kind}: {answer:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_is_no_member_gives_no_command() {
+    let mut cluster = TestCluster::prepare(2, Registry::new().actor::<Counter>());
+    cluster.start_node(0).await;
+    let stranger = RawClient::with(CertBundle::load(&cluster.certs(), &PeerId::Node(NodeId(2))).unwrap());
+    let answer = stranger.ask(cluster.node(0).address(), COMMAND, "").await;
+    assert!(is_refused(&answer, "not a member"), "{answer:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,8 +16,8 @@ mod lost;
 mod proof;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use clinch_storage::raft::LogId;
@@ -95,6 +95,16 @@ pub struct Doubts {
     inner: Arc<Inner>,
 }
 
+/// [`Doubts`] that do not keep the store open.
+pub struct WeakDoubts(Weak<Inner>);
+
+impl WeakDoubts {
+    /// The doubts, unless the node has stopped.
+    pub fn upgrade(&self) -> Option<Doubts> {
+        self.0.upgrade().map(|inner| Doubts { inner })
+    }
+}
+
 struct Inner {
     node: NodeId,
     storage: Storage,
@@ -142,6 +152,11 @@ impl Doubts {
         // Only after the doubts are on disk. Otherwise the next start would not detect the copy.
         storage.mark_place()?;
         Ok(doubts)
+    }
+
+    /// A handle for parts that may outlive the node.
+    pub fn downgrade(&self) -> WeakDoubts {
+        WeakDoubts(Arc::downgrade(&self.inner))
     }
 
     /// Puts all replicas of this node in doubt. Either they are not open yet, or the node ends after this call.
