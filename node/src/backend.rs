@@ -123,10 +123,15 @@ impl NodeBackend {
 
     /// Adds to the nodes of `GET /cluster` what their states do not say.
     fn with_absences(&self, state: &ClusterState, mut cluster: Value) -> Value {
+        let lacking = self.raft.doubts().nodes();
         let shown = cluster["nodes"].as_array_mut().into_iter().flatten();
         for (shown, node) in shown.zip(state.nodes.values()) {
             if matches!(node.state, NodeState::Draining | NodeState::Joining) {
                 shown["answers"] = json!(!self.control.is_absent(node.id));
+            } else if shown["state"] == "up" && self.control.is_absent(node.id) && lacking.contains(&node.id)
+            {
+                // A process without the node's data has its address.
+                shown["state"] = json!("unreachable");
             }
             if node.is_disk_given_up() {
                 shown["diskGivenUp"] = json!(true);

@@ -63,3 +63,13 @@ async fn an_empty_cluster_that_wins_is_found() -> anyhow::Result<()> {
     );
     Ok(())
 }
+
+#[tokio::test]
+async fn actors_move_to_a_region_that_was_lost_and_is_back() -> anyhow::Result<()> {
+    let (status, page) = run("", "promote", "1").await?;
+    assert!(
+        status == Some(0) && page.contains("move between the regions"),
+        "{status:?}"
+    );
+    Ok(())
+}

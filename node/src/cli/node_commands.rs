@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::cluster_commands::items;
-use super::exit::{Failure, Kind, Outcome};
+use super::exit::{Failure, Outcome};
 use super::remote::Common;
 use super::status_notes;
 use super::terminal::{print, say};
@@ -179,12 +179,9 @@ impl Progress {
         }
         let still = format!("{}: {missing} for {} s", self.subject, STILL.as_secs());
         if let Some(note) = status_notes::no_majority(cluster) {
-            let error =
-                anyhow::anyhow!("{still}. The change is recorded, and goes on with a majority. Now {note}");
-            return Err(Failure {
-                kind: Kind::Unavailable,
-                error,
-            });
+            return Err(Failure::failed(format!(
+                "{still}. The change is recorded, and goes on with a majority. Now {note}"
+            )));
         }
         say(&format!("{still}{}", waits_for(cluster)));
         self.since = Instant::now();

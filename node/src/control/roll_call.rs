@@ -75,10 +75,14 @@ impl Control {
         }
     }
 
-    /// Finds out for [`Control::is_absent`] which of the nodes that join or are drained do not answer.
+    /// Finds out for [`Control::is_absent`] which of the nodes that join, are drained or lack data do not answer.
     pub(crate) async fn glance(&self) {
         let Some(state) = self.state() else { return };
-        let changing = |node: &&NodeRecord| matches!(node.state, NodeState::Draining | NodeState::Joining);
+        let lacking = self.inner.doubts.nodes();
+        let changing = |node: &&NodeRecord| match node.state {
+            NodeState::Draining | NodeState::Joining => true,
+            state => state == NodeState::Up && lacking.contains(&node.id),
+        };
         let absent = self
             .silent_of(state.nodes.values().filter(changing), GLANCE_MAX)
             .await;

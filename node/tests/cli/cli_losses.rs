@@ -124,7 +124,14 @@ async fn g1_g10_the_last_disk_wins_against_two_empty_ones_and_every_command_lead
         for command in commands {
             threads.spawn(move || {
                 let args: Vec<&str> = command.split(' ').chain(["--gateway", gateway]).collect();
-                let said = failure_of(&args, 3);
+                let output = run(&args);
+                let said = text(&output.stderr);
+                let code = if said.contains("Nothing was changed") {
+                    3
+                } else {
+                    1
+                };
+                assert_eq!(output.status.code(), Some(code), "{command}: {said}");
                 let is_named = said.contains("nodes 1, 2 do not answer node 3");
                 assert!(is_named && said.contains("shard recover"), "{command}: {said}");
             });
@@ -137,6 +144,8 @@ async fn g1_g10_the_last_disk_wins_against_two_empty_ones_and_every_command_lead
     wait_for_status(&cluster, last, "node 2 runs without its data");
     let said = failure_of(&["replace-disk", "2", "--gateway", gateway], 3);
     assert!(said.contains("nodes 1, 2 do not answer node 3"), "{said}");
+
+    wait_for_status(&cluster, last, "because nodes 1, 2 do not answer");
 
     cluster.kill(emptied[1]).await.unwrap();
     cluster.stop(last).await.unwrap();

@@ -100,6 +100,9 @@ impl Shard {
             );
             return Ok(());
         }
+        // The id in a call with records only leads to this shard. No region that has taken over from this one knows it.
+        let is_arrival = matches!((&op, &target), (CallOp::Receive { .. }, Target::Id(id)) if id.region() == self.context.region);
+        let homing = homing.filter(|_| !is_arrival);
         let Some(open) = self.keep(&target, (&op, if_active), homing, open)? else {
             return Ok(());
         };

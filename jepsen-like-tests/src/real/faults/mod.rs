@@ -179,7 +179,11 @@ impl<'a> Nemesis<'a> {
             Fault::Split => members::split(self, None).await?,
             Fault::Move => regions::move_actors(self).await?,
             Fault::Copy => regions::copy(self).await.map(drop)?,
-            Fault::Promote => regions::promote(self).await?,
+            Fault::Promote => {
+                regions::promote(self).await?;
+                // The region that was lost must take actors again.
+                regions::move_actors(self).await?;
+            }
         }
         self.recover().await
     }
