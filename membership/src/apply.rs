@@ -26,6 +26,7 @@ impl ClusterState {
     /// # Errors
     /// The reason for refusing the command. This state stays valid.
     pub fn apply(&self, command: Command) -> Result<Self, Rejected> {
+        self.check_not_given_up(&command)?;
         let mut next = self.clone();
         match command {
             Command::Join { record } => next.join(record)?,
@@ -65,6 +66,7 @@ impl ClusterState {
             Command::TakeOver { namespace, from } => next.take_over(namespace, from)?,
             Command::ForgetLost(namespace, from) => next.copies.forget_lost(&namespace, from),
         }
+        next.release_given_up();
         if next != *self {
             next.version += 1;
         }

@@ -103,6 +103,9 @@ impl ClusterState {
             name: namespace.clone(),
             reason,
         };
+        if let Some(reason) = home.and_then(|home| self.given_up_text(home)) {
+            return Err(refused(reason));
+        }
         if home == Some(region) {
             let name = self.name_of(region);
             return Err(refused(format!("it lives in region {name}, choose another one")));
@@ -134,22 +137,30 @@ impl ClusterState {
         if !self.has_shards_in(from) {
             return Err(Rejected::UnknownRegion { region: from });
         }
-        let Some(&copy) = self.copies.to.get(&namespace) else {
+        if !self.copies.to.contains_key(&namespace) {
             return Err(refused("it has no copy".to_owned()));
-        };
-        let other = self
-            .each_region()
-            .map(|region| region.id)
-            .find(|region| *region != from);
-        let to = if home.is_none() {
-            other.unwrap_or(copy)
-        } else {
-            copy
-        };
+        }
+        if let Some(reason) = self.given_up_text(from).filter(|_| home.is_none()) {
+            return Err(refused(reason));
+        }
+        let to = self.successor(&namespace, from);
         self.copies.to.remove(&namespace);
         self.regions.homes.insert(namespace.clone(), to);
         self.copies.add_lost(namespace, from);
         Ok(())
+    }
+
+    /// The region with the copy of what a region has of a copied namespace.
+    pub(crate) fn successor(&self, namespace: &str, from: RegionId) -> RegionId {
+        let copy = self
+            .pinned_to(namespace)
+            .and(self.copies.to.get(namespace).copied());
+        let other = || {
+            self.living_regions()
+                .map(|region| region.id)
+                .find(|region| *region != from)
+        };
+        copy.or_else(other).unwrap_or(from)
     }
 
     fn check_namespace(&self, name: &str) -> Result<(), Rejected> {
@@ -164,7 +175,7 @@ impl ClusterState {
     /// The region of a namespace that can have a copy. `None` if its actors may live in both regions.
     fn home_for_copies(&self, namespace: &str) -> Result<Option<RegionId>, Rejected> {
         self.check_namespace(namespace)?;
-        let (home, regions) = (self.pinned_to(namespace), self.each_region().count());
+        let (home, regions) = (self.pinned_to(namespace), self.living_regions().count());
         if home.is_some() || regions == 2 {
             return Ok(home);
         }
@@ -188,7 +199,7 @@ impl ClusterState {
     pub(crate) fn check_copies(&self) -> Result<(), String> {
         for (name, region) in &self.copies.to {
             let home = self.pinned_to(name);
-            let is_whole = home.is_some() || self.each_region().count() == 2;
+            let is_whole = home.is_some() || self.living_regions().count() == 2;
             if !is_whole || home == Some(*region) || !self.has_shards_in(*region) {
                 return Err(format!(
                     "namespace {name:?} cannot have a copy in region {region}"

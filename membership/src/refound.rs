@@ -2,7 +2,7 @@
 //!
 //! Not here: the data of the shards (`clinch-storage`, `refound`).
 
-use clinch_types::{ClusterId, NodeId, ShardId};
+use clinch_types::{ClusterId, NodeId, RegionId, ShardId};
 
 use crate::copies::Copies;
 use crate::node::NodeState;
@@ -28,8 +28,9 @@ impl ClusterState {
             Some(state) if !state.is_gone() => {}
             _ => return Err(Refused::new(format!("node {node} is no member of its cluster"))),
         }
+        let region = self.nodes.get(&node).map_or(self.region, |node| node.region);
         if self.has_regions() {
-            self = self.first_region_alone(node)?;
+            self.leave_others_out(node, region)?;
         }
         for (id, record) in &mut self.nodes {
             record.state = match record.state {
@@ -38,26 +39,47 @@ impl ClusterState {
                 _ => NodeState::Replaced,
             };
         }
-        for (shard, placement) in &mut self.shards {
-            *placement = ShardPlacement {
+        let own = self
+            .shards
+            .keys()
+            .copied()
+            .filter(|shard| !self.is_shard_given_up(*shard));
+        for shard in own.collect::<Vec<_>>() {
+            let placement = ShardPlacement {
                 desired: vec![node],
-                actual: if lost(*shard) { Vec::new() } else { vec![node] },
+                actual: if lost(shard) { Vec::new() } else { vec![node] },
                 leader: node,
             };
+            self.shards.insert(shard, placement);
         }
+        self.release_given_up();
         self.cluster = cluster;
         self.version += 1;
         Ok(self)
     }
 
-    /// Leaves the other regions out. The node has no data of theirs.
-    fn first_region_alone(mut self, node: NodeId) -> Result<Self, Refused> {
-        let region = self.nodes.get(&node).map_or(self.region, |node| node.region);
-        if region != self.region {
-            let (here, first) = (self.name_of(region), self.name_of(self.region));
+    /// Leaves the other regions out. The node has no data of theirs but copies, which wait until an operator lets them take over.
+    fn leave_others_out(&mut self, node: NodeId, region: RegionId) -> Result<(), Refused> {
+        if !self.has_shards_in(region) {
             return Err(Refused::new(format!(
-                "node {node} is in region {here}. Recover a node of region {first}, the first one of the cluster"
+                "node {node} is in region {region}, which has no shards. Recover a node of one of these regions: {}",
+                self.region_names().join(", ")
             )));
+        }
+        let homes = self.homes();
+        let sources = self
+            .copies
+            .to
+            .keys()
+            .filter_map(|name| Some((name.clone(), homes.copied_from(name, region)?)));
+        let sources: Vec<(String, RegionId)> = sources.collect();
+        if region != self.region || !sources.is_empty() {
+            // The others are given up with their nodes. No key of a copy may get a new actor before the copy has taken over.
+            for (name, source) in sources {
+                self.regions.homes.insert(name.clone(), source);
+                self.copies.to.insert(name, region);
+            }
+            return Ok(());
         }
         let first = self.part(region);
         self.shards.retain(|shard, _| first.shards.contains_key(shard));
@@ -65,6 +87,6 @@ impl ClusterState {
             self.tokens.remove(SPLIT_NOTE);
         }
         (self.regions, self.copies) = (Regions::default(), Copies::default());
-        Ok(self)
+        Ok(())
     }
 }

@@ -92,9 +92,11 @@ impl ClusterState {
         name.map_or_else(|| region.to_string(), str::to_owned)
     }
 
-    /// The names of all regions with shards.
+    /// The names of the regions in which actors can live.
     pub fn region_names(&self) -> Vec<String> {
-        self.each_region().map(|region| self.name_of(region.id)).collect()
+        self.living_regions()
+            .map(|region| self.name_of(region.id))
+            .collect()
     }
 
     /// Whether shards may be on the nodes of a region.
@@ -169,7 +171,7 @@ impl ClusterState {
         if !self.has_regions() {
             return plan(self);
         }
-        let regions = self.each_region().map(|region| (region.block, region.id));
+        let regions = self.living_regions().map(|region| (region.block, region.id));
         let plans = regions.flat_map(|(block, region)| {
             let planned = plan(&self.part(region)).into_iter();
             planned.map(move |(shard, desired)| (in_block(block, shard), desired))
@@ -202,6 +204,7 @@ impl ClusterState {
                 });
             }
         }
+        self.free_name(&name);
         let first = if self.has_regions() {
             self.regions.first.clone()
         } else {
@@ -254,7 +257,7 @@ impl ClusterState {
             ));
         }
         part.place_initial()?;
-        // Regions are never removed, so this block is free.
+        // A region that is given up keeps its record, so this block is free.
         let block = u16::try_from(count).unwrap_or(u16::MAX);
         let shards = part.shards.into_iter();
         self.shards

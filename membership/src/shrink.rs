@@ -90,7 +90,8 @@ impl ClusterState {
                 NodeState::Left
             }
             (NodeChange::RemoveDead, NodeState::Down) => {
-                self.check_majorities_without(node)?;
+                self.check_majorities_without(node)
+                    .or_else(|stuck| self.check_lost_with_region(node).unwrap_or(Err(stuck)))?;
                 NodeState::Replaced
             }
             (NodeChange::RemoveDead, _) => {
@@ -150,9 +151,20 @@ impl ClusterState {
         if stuck.is_empty() {
             Ok(())
         } else {
+            let remedy = match self
+                .nodes
+                .get(&node)
+                .filter(|_| self.living_regions().count() > 1)
+            {
+                Some(record) => format!(
+                    "stop the rest of the region, let its copies take over, and run `clinch regions remove {}`",
+                    self.name_of(record.region)
+                ),
+                None => "run `clinch shard recover`".to_owned(),
+            };
             Err(Refused(format!(
                 "node {node} cannot be removed: without it, these shards have no majority of their replicas: {}. Start the other \
-             nodes first. If their disks are lost, run `clinch shard recover`",
+             nodes first. If their disks are lost, {remedy}",
                 stuck.join(", ")
             )))
         }

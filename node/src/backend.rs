@@ -6,8 +6,8 @@ use std::time::Duration;
 use clinch_actor::{Body, Registry};
 use clinch_client::{Recent, RoutedCall, Router};
 use clinch_gateway::{
-    Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, ListQuery, Listing, NewRegion, Scope,
-    StreamBody,
+    Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, ListQuery, Listing, NewRegion,
+    Promotion, Scope, StreamBody,
 };
 use clinch_membership::{ClusterState, Command, NodeChange, NodeState, Setting};
 use clinch_transport::Transport;
@@ -262,6 +262,23 @@ impl Backend for NodeBackend {
 
     fn change_copy(&self, namespace: String, change: CopyChange) -> BoxFuture<'_, Result<(), ActorError>> {
         Box::pin(self.change_the_copy(namespace, change))
+    }
+
+    fn promote(&self, promotion: Promotion) -> BoxFuture<'_, Result<Value, ActorError>> {
+        Box::pin(self.promote_copy(promotion))
+    }
+
+    fn force_no_copy(&self, namespace: String) -> BoxFuture<'_, Result<(), ActorError>> {
+        Box::pin(self.set_copy(namespace, None))
+    }
+
+    fn remove_region(&self, name: String, is_dry_run: bool) -> BoxFuture<'_, Result<Value, ActorError>> {
+        Box::pin(self.give_up_region(name, is_dry_run))
+    }
+
+    fn far_window(&self, shard: ShardId) -> Option<usize> {
+        let is_far = self.control.region()? != self.control.state()?.region_of(shard);
+        is_far.then_some(clinch_transport::FAR_STREAM as usize)
     }
 
     fn copy_of(&self, namespace: String) -> BoxFuture<'_, Result<Value, ActorError>> {

@@ -122,7 +122,7 @@ impl NodeBuilder {
         let region = Named::find(name, &config, &self.platform).await?;
         config.region = region.number;
         let node = Node::start(Arc::new(config), &tuning, self.registry, self.platform, gateways).await?;
-        region.keep()?;
+        region.keep(node.storage())?;
         Ok(node)
     }
 

@@ -351,6 +351,12 @@ impl Handler for Dispatcher {
             (kind::HTTP, Some(me)) => self.serve(from, exchange::serve(me, inbound, Way::Plain)),
             (kind::AIMED_HTTP, Some(me)) => self.serve(from, exchange::serve(me, inbound, Way::Aimed)),
             (kind::FEED, Some(me)) => self.serve(from, feeds::serve(me, inbound)),
+            (kinds::COPY | kinds::LOST, _) => {
+                // A node that is starting drops the exchange.
+                if let Some(shards) = self.parts.load().shards.as_ref().and_then(Weak::upgrade) {
+                    shards.answer_with_records(inbound);
+                }
+            }
             (kind, _) => {
                 tracing::warn!(kind, from = %inbound.from, "an exchange is refused: this node does not serve its kind")
             }

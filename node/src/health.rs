@@ -143,7 +143,8 @@ impl NodeBackend {
         let (silent, owners) = (self.silent(), self.owners.all());
         let shards = state.shards.iter().filter(|(shard, at)| {
             let is_unknown = at.votes_on(self.node) && !owners.contains_key(shard);
-            is_unknown || silent.contains(shard) || self.lacks_majority(state, at)
+            let is_ownerless = is_unknown || silent.contains(shard) || self.lacks_majority(state, at);
+            is_ownerless && !state.is_shard_given_up(**shard)
         });
         shards.map(|(shard, _)| *shard).collect()
     }
@@ -155,7 +156,11 @@ impl NodeBackend {
             let nodes = state.nodes.values().filter(|node| !node.state.is_gone());
             text += &scrape::gauge(scrape::NODES, nodes.clone().count());
             text += &scrape::gauge(scrape::NODES_DOWN, nodes.filter(|node| !self.lives(node)).count());
-            text += &scrape::gauge(scrape::SHARDS, state.shards.len());
+            let shards = state
+                .shards
+                .keys()
+                .filter(|shard| !state.is_shard_given_up(**shard));
+            text += &scrape::gauge(scrape::SHARDS, shards.count());
             text += &scrape::gauge(scrape::SHARDS_WITHOUT_OWNER, self.ownerless(&state).len());
         }
         text
@@ -239,6 +244,7 @@ impl NodeBackend {
         let shards: Vec<Value> = state
             .shards
             .iter()
+            .filter(|(id, _)| !state.is_shard_given_up(**id))
             .map(|(id, placement)| {
                 let owner = owned.get(id);
                 json!({

@@ -67,7 +67,10 @@ impl Here {
     /// was never asked for a second region.
     pub(crate) fn must_ask(&self, request: &CallRequest, shard: ShardId, way: Way) -> bool {
         let is_asked = creates(request) || matches!(request.homing.0, Some(Homing::Spread { .. }));
-        is_asked && way != Way::Checked && shard.is_in_first_region() && self.may_have_regions()
+        // After the first region is given up, a call brings the grant for a new key to the region that decides in its place.
+        let has_grant = matches!(request.homing.0, Some(Homing::Spread { grant: Some(_), .. }));
+        let may_decide = shard.is_in_first_region() || (has_grant && creates(request));
+        is_asked && way != Way::Checked && may_decide && self.may_have_regions()
     }
 
     /// Whether the cluster may have several regions.
@@ -160,19 +163,22 @@ fn has_copy(control: &Control, target: &Target) -> bool {
     let (Target::Key { namespace, .. }, Some(state)) = (target, control.state()) else {
         return false;
     };
-    state.copies.to.get(namespace) == Some(&state.region)
+    state.copies.to.get(namespace) == Some(&state.directory())
 }
 
 fn home(control: &Control, target: &Target) -> Home {
     let (Target::Key { namespace, .. }, Some(state)) = (target, control.state()) else {
         return Home::Here;
     };
+    if control.region() != Some(state.directory()) {
+        return Home::Here;
+    }
     if !state.namespaces.contains_key(namespace) {
         return Home::Unknown(namespace.clone());
     }
     let pinned = state
         .pinned_to(namespace)
-        .filter(|region| *region != state.region);
+        .filter(|region| *region != state.directory());
     pinned.map_or(Home::Here, Home::Elsewhere)
 }
 

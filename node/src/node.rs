@@ -324,6 +324,10 @@ impl Node {
         self.id
     }
 
+    pub(crate) fn storage(&self) -> &Storage {
+        &self.parts.storage
+    }
+
     /// A client of the cluster, to call actors.
     pub fn cluster(&self) -> &Cluster {
         &self.parts.cluster

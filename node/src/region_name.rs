@@ -3,13 +3,13 @@
 //! Invariant: the number of a name never changes. So a node keeps it beside its data, and starts again without the others.
 //! Not here: giving a region its name (`control::regions`).
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use clinch_seams::Tasks;
+use clinch_storage::Storage;
 use clinch_transport::{Class, RefusalCode, RefuseAll, Transport, TransportConfig, TransportError};
 use clinch_types::{Homes, RegionId, RouteMap, codec, kind};
 
@@ -26,7 +26,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// A region that was found by its name.
 pub(crate) struct Named {
     pub(crate) number: RegionId,
-    file: PathBuf,
+    /// Whether the file has it already.
+    is_kept: bool,
     text: String,
 }
 
@@ -36,9 +37,8 @@ impl Named {
     /// # Errors
     /// When the cluster has no region with this name, or there is no cluster to ask.
     pub(crate) async fn find(name: &str, config: &NodeConfig, platform: &Platform) -> anyhow::Result<Self> {
-        let file = config.data_dir.join(FILE);
-        let kept = std::fs::read_to_string(&file).unwrap_or_default();
-        let kept = kept
+        let file = std::fs::read_to_string(config.data_dir.join(FILE)).unwrap_or_default();
+        let kept = file
             .trim_end()
             .rsplit_once(' ')
             .filter(|(known, _)| *known == name);
@@ -47,12 +47,21 @@ impl Named {
             None => ask(name, config, platform).await?,
         };
         let text = format!("{name} {number}\n");
-        Ok(Self { number, file, text })
+        let is_kept = file == text;
+        Ok(Self {
+            number,
+            is_kept,
+            text,
+        })
     }
 
-    /// Keeps the number for the next start.
-    pub(crate) fn keep(&self) -> anyhow::Result<()> {
-        std::fs::write(&self.file, &self.text).with_context(|| format!("writing {}", self.file.display()))
+    /// Keeps the number for the next start. After a power cut, the file has the old or the new content.
+    pub(crate) fn keep(&self, storage: &Storage) -> anyhow::Result<()> {
+        if self.is_kept {
+            return Ok(());
+        }
+        let written = storage.replace_file(FILE, self.text.as_bytes());
+        written.with_context(|| format!("writing the file {FILE} in the data directory"))
     }
 }
 

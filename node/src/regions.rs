@@ -2,6 +2,7 @@
 //!
 //! Not here: the rules (`clinch-membership`), asking all nodes (`control::regions`).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clinch_gateway::{Backend as _, NewRegion};
@@ -11,6 +12,7 @@ use openraft::async_runtime::WatchReceiver;
 use serde_json::{Value, json};
 
 use crate::backend::{CHANGE_MAX, NodeBackend, refused};
+use crate::copies::region_in;
 
 /// Timeout of the question whether a shard has actors of a namespace.
 const LOOK_MAX: Duration = Duration::from_secs(10);
@@ -72,17 +74,15 @@ impl NodeBackend {
     pub(crate) async fn make_namespace_in(&self, name: String, region: String) -> Result<bool, ActorError> {
         let state = self.control.state();
         let state = state.ok_or_else(|| invalid("this node is not part of a cluster yet".into()))?;
-        let home = state
-            .region_named(&region)
-            .filter(|region| state.has_shards_in(*region));
-        let home = home.ok_or_else(|| {
-            invalid(format!(
-                "no region {region:?} has shards: the regions of this cluster are {}",
-                state.region_names().join(", ")
-            ))
-        })?;
+        let home = region_in(&state, &region)?;
+        if state.is_given_up(home) {
+            let names = state.region_names().join(", ");
+            return Err(invalid(format!(
+                "region {region:?} was given up: the regions of this cluster are {names}"
+            )));
+        }
         let is_new = !state.namespaces.contains_key(&name);
-        if is_new && home != state.region {
+        if is_new && home != state.directory() {
             self.check_unused(&state, &name).await?;
         }
         let command = Command::CreateNamespaceIn {
@@ -96,9 +96,13 @@ impl NodeBackend {
         Ok(is_new)
     }
 
-    /// Programs may use a namespace without creating it. Its actors are in the first region, and must stay reachable.
+    /// Programs may use a namespace without creating it. Its actors are in the region that decides about keys, and must stay
+    /// reachable.
     async fn check_unused(&self, state: &ClusterState, namespace: &str) -> Result<(), ActorError> {
-        let first = state.shards.keys().filter(|shard| shard.is_in_first_region());
+        let first = state
+            .shards
+            .keys()
+            .filter(|shard| state.region_of(**shard) == state.directory());
         for &shard in first.filter(|shard| state.has_slots(**shard)) {
             let request = ListRequest {
                 shard,
@@ -114,7 +118,7 @@ impl NodeBackend {
                 ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, text)
             })?;
             if !listed.actors.is_empty() {
-                let home = state.name_of(state.region);
+                let home = state.name_of(state.directory());
                 return Err(invalid(format!(
                     "namespace {namespace:?} has actors in region {home} already: create it there, or choose another name"
                 )));
@@ -125,16 +129,13 @@ impl NodeBackend {
 
     /// The regions with shards, and those whose nodes are gateways.
     pub(crate) fn regions_seen(&self, state: &ClusterState) -> Value {
-        let nodes_in = |region: RegionId| -> Vec<NodeId> {
-            let nodes = state.nodes.values();
-            let there = nodes.filter(|node| node.region == region && !node.state.is_gone());
-            there.map(|node| node.id).collect()
-        };
+        let nodes_in =
+            |region: RegionId| -> Vec<NodeId> { state.nodes_in(region).map(|node| node.id).collect() };
         let shards_in = |region: RegionId| -> Vec<ShardId> {
             let shards = state.shards.keys().copied();
             shards.filter(|shard| state.region_of(*shard) == region).collect()
         };
-        let with_shards = state.each_region().map(|region| {
+        let with_shards = state.living_regions().map(|region| {
             json!({
                 "id": region.id, "name": state.name_of(region.id), "nodes": nodes_in(region.id), "shards": shards_in(region.id),
             })
@@ -143,18 +144,25 @@ impl NodeBackend {
             .regions_without_shards()
             .into_iter()
             .map(|(region, nodes)| json!({ "id": region, "name": region.to_string(), "nodes": nodes, "shards": [] }));
-        with_shards.chain(gateways).collect()
+        let given_up = state.each_region().filter(|region| state.is_given_up(region.id));
+        let given_up = given_up.map(|region| json!({ "id": region.id, "name": state.name_of(region.id), "nodes": [], "shards": [], "givenUp": true }));
+        with_shards.chain(gateways).chain(given_up).collect()
     }
 
-    /// The voters of the control group, and the regions without which it has no majority.
-    pub(crate) fn votes_seen(&self, state: &ClusterState) -> Value {
+    /// The voters of the control group.
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         let metrics = self.control.group().raft.metrics().borrow_watched().clone();
-        let voters = metrics
+        metrics
             .membership_config
             .membership()
             .voter_ids()
             .map(NodeId)
-            .collect();
+            .collect()
+    }
+
+    /// The voters of the control group, and the regions without which it has no majority.
+    pub(crate) fn votes_seen(&self, state: &ClusterState) -> Value {
+        let voters = self.voters();
         let needed: Vec<String> = if state.has_regions() {
             let needed = cannot_lose(state, &voters).into_iter();
             needed.map(|region| state.name_of(region)).collect()

@@ -115,6 +115,14 @@ impl Storage {
         self.core.regions_mark.clone()
     }
 
+    /// Replaces a small file in the data directory. After a crash, it has the old or the new content. Durable on return. Blocks.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn replace_file(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
+        disk::replace(&*self.core.disk, name, bytes)
+    }
+
     fn mark(&self, layout: Layout) -> io::Result<()> {
         let mut marked = self.core.layout.lock();
         if *marked < layout {

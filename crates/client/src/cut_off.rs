@@ -105,7 +105,14 @@ impl Router {
         let shard = self.inner.known.shard_in(target, Some(region));
         let routes = self.inner.known.routes();
         let route = shard.and_then(|shard| routes.shards.get(&shard));
-        route.is_some_and(|route| route.replicas.iter().all(|node| self.is_cut_off(*node)))
+        // A client outside of the cluster connects only when it calls, so it knows of a cut by its failures.
+        let has_failed = |node: NodeId| {
+            self.inner.local.is_none()
+                && self.inner.known.is_suspect(node)
+                && !self.inner.transport.is_up(node)
+        };
+        let is_silent = |node: &NodeId| self.is_cut_off(*node) || has_failed(*node);
+        route.is_some_and(|route| route.replicas.iter().all(is_silent))
     }
 
     /// The failure of a call to such a node.

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use crate::cut_off::Patience;
 use crate::failure::Failure;
+use crate::homes::Search;
 use crate::lanes::Place;
 use crate::request::{Prepared, To, encode, encode_for, kind_for};
 use crate::router::{LocalShards, RoutedCall, Router};
@@ -134,7 +135,7 @@ impl Router {
         let conn = request.door.as_ref().and_then(|door| door.conn);
         let mut place = conn.map(|conn| self.inner.lanes.enter(conn));
         let shard = self.shard_of(&request.target, deadline).await?;
-        let Some(mut search) = self.search(request)? else {
+        let Some(search) = self.search(request)? else {
             let to = To::actor(shard, request);
             let reply = self
                 .send_to(to, request, (deadline, patience), &mut place, None)
@@ -144,17 +145,26 @@ impl Router {
             }
             return Ok(reply);
         };
-        Box::pin(async {
-            loop {
-                let to = self.stop_of(&search, shard, request);
-                let patience = (deadline, search.patience(patience));
-                let called = self.send_to(to, request, patience, &mut place, None).await;
-                if let Some(result) = self.follow(&mut search, request, called, deadline).await {
-                    return result;
-                }
+        Box::pin(self.send_along(search, shard, request, (deadline, patience), &mut place)).await
+    }
+
+    /// Sends a call from region to region, until one has the answer. `shard` is that of the first region.
+    pub(crate) async fn send_along(
+        &self,
+        mut search: Search,
+        shard: ShardId,
+        request: &mut CallRequest,
+        (deadline, patience): (Instant, Patience),
+        place: &mut Option<Place<'_>>,
+    ) -> Result<CallReply, CallError> {
+        loop {
+            let to = self.stop_of(&search, shard, request);
+            let patience = (deadline, search.patience(patience));
+            let called = self.send_to(to, request, patience, place, None).await;
+            if let Some(result) = self.follow(&mut search, request, called, deadline).await {
+                return result;
             }
-        })
-        .await
+        }
     }
 
     /// Sends a call to the owner of a shard, with retries. `failed` is the first attempt, if it is over.

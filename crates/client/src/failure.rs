@@ -96,3 +96,43 @@ pub(crate) fn of_shard(error: CallError, shard: ShardId, may_be_known: bool) -> 
     };
     CallError::Unavailable { shard, reason }
 }
+
+/// The error of a call. `perhaps` is why an earlier attempt may have been executed. Only the owner of the actor knows whether it was, so
+/// no other answer may say that nothing was done.
+pub(crate) fn after(perhaps: Option<String>, error: CallError) -> CallError {
+    let is_of_owner = match &error {
+        CallError::Failed(error) => ![
+            (group::GUARD, code::SERVICE_UNAVAILABLE),
+            (group::GUARD, code::NOT_SUPPORTED),
+            (group::ACTOR, code::OVERLOADED),
+        ]
+        .iter()
+        .any(|(group, code)| error.is(group, code)),
+        CallError::Deadlock { .. } => true,
+        _ => false,
+    };
+    match perhaps {
+        Some(before) if !is_of_owner => CallError::Perhaps {
+            reason: format!("{before}; {error}"),
+        },
+        _ => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_an_attempt_that_may_have_run_only_the_owner_can_say_that_nothing_was_done() {
+        let perhaps = || Some("node 1 is silent".to_owned());
+        let (shard, reason) = (ShardId(1), "no connection".to_owned());
+        let unavailable = CallError::Unavailable { shard, reason };
+        for error in [unavailable.clone(), unavailable.into_actor_error().into()] {
+            assert_eq!(after(None, error.clone()), error);
+            assert!(matches!(after(perhaps(), error), CallError::Perhaps { .. }));
+        }
+        let refused: CallError = ActorError::new("user", "sold_out", "nothing is left").into();
+        assert_eq!(after(perhaps(), refused.clone()), refused);
+    }
+}

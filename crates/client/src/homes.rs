@@ -2,21 +2,24 @@
 //!
 //! Invariant: a region that answers with a grant has not executed the call. So the call goes on to the next region, under the same
 //! request id.
-//! Not here: the decision of each region (`clinch-shard`), finding the owner inside a region (`router`).
+//! Not here: the decision of each region (`clinch-shard`), finding the owner inside a region (`router`), the way around a lost region
+//! (`sweep`).
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use clinch_types::{
     ActorError, ActorId, CallError, CallOp, CallRequest, Consistency, Grant, Homes, Homing, HomingSlot, Key,
-    NodeId, Reaction, RegionId, ShardId, Target, hash_128,
+    NodeId, RegionId, ShardId, Target, code, group, hash_128,
 };
 use tokio::time::Instant;
 
 use crate::cut_off::Patience;
+use crate::failure::after;
 use crate::recent::Recent;
 use crate::request::To;
 use crate::router::Router;
 use crate::shared_homes::is_third;
+use crate::sweep::{Next, Sweep};
 
 /// Number of keys whose region is remembered. There may be twice as many for some time.
 const KEYS_MAX: usize = 50_000;
@@ -37,6 +40,11 @@ impl Default for KnownHomes {
 impl KnownHomes {
     pub(crate) fn get(&self, key: u128) -> Option<Grant> {
         self.0.get(&key)
+    }
+
+    /// The actor has just answered in this region.
+    fn found(&self, key: u128, grant: Grant) {
+        self.0.insert(key, grant);
     }
 
     pub(crate) fn learn(&self, key: u128, grant: Grant) {
@@ -60,13 +68,27 @@ pub(crate) struct Search {
     /// Whether the actor was in that region when it was last called from here. It may have come to the region of the caller since.
     is_guess: bool,
     /// Why an earlier region may have executed the call.
-    perhaps: Option<String>,
+    perhaps: OnceLock<String>,
+    /// The regions that are asked in turn, because the one that would know the way is lost.
+    sweep: Option<Sweep>,
 }
 
 impl Search {
     /// How long the call waits for the region that is asked now.
     pub(crate) fn patience(&self, of_call: Patience) -> Patience {
         if self.is_guess { Patience::Short } else { of_call }
+    }
+
+    /// Goes on to the next region of a sweep.
+    fn ask_next(&mut self, region: RegionId, request: &mut CallRequest) {
+        (self.region, self.grant) = (region, None);
+        if let Some(Homing::Spread { directory, grant, .. }) = &mut request.homing.0 {
+            *grant = None;
+            // So no region takes a key for its own only because it has no record of it.
+            if matches!(request.target, Target::Key { .. }) {
+                *directory = self.sweep.as_ref().and_then(Sweep::lost).unwrap_or(*directory);
+            }
+        }
     }
 
     fn first(key: u128, region: RegionId, grant: Option<Grant>) -> Self {
@@ -77,7 +99,8 @@ impl Search {
             grant,
             stops: 0,
             is_guess: false,
-            perhaps: None,
+            perhaps: OnceLock::new(),
+            sweep: None,
         }
     }
 }
@@ -149,7 +172,7 @@ impl Router {
             return Ok(self.search_id(&homes, request));
         };
         if let Some(region) = create.as_ref().and_then(|create| create.region)
-            && !homes.has_shards_in(region)
+            && (!homes.has_shards_in(region) || homes.is_given_up(region))
         {
             return Err(no_shards(&homes, region));
         }
@@ -157,6 +180,9 @@ impl Router {
         let has_copy = |caller: &RegionId| homes.copied_from(namespace, *caller).is_some();
         let near = caller.filter(|caller| accepts_copy(request) && has_copy(caller));
         if let Some(home) = homes.pinned.get(namespace) {
+            if near.is_none() && homes.is_given_up(*home) {
+                return Err(awaits_promotion(&homes, namespace, *home));
+            }
             request.homing = HomingSlot(Some(Homing::Pinned));
             return Ok(Some(Search {
                 pinned: Some(*home),
@@ -166,21 +192,18 @@ impl Router {
         // The actor may have come to the region of the caller since, which then serves it without the other one.
         let known = self.inner.homes.get(hash).filter(|_| near.is_none());
         let known = known.filter(|grant| {
-            Some(grant.region) == caller || !self.is_region_cut_off(grant.region, &request.target)
+            Some(grant.region) == caller || !self.is_out_of_reach(&homes, grant.region, &request.target)
         });
         request.homing = HomingSlot(Some(Homing::Spread {
             directory: homes.first,
             caller,
-            grant: known.map(|grant| grant.generation),
+            // Generation 0 is no right to create the key.
+            grant: known.map(|grant| grant.generation).filter(|known| *known > 0),
         }));
+        let region = known.map(|grant| grant.region).or(caller);
         Ok(Some(Search {
-            key: hash,
-            region: known.map(|grant| grant.region).or(caller).unwrap_or(homes.first),
-            pinned: None,
-            grant: known,
-            stops: 0,
-            perhaps: None,
             is_guess: known.is_some_and(|grant| caller.is_some_and(|caller| caller != grant.region)),
+            ..Search::first(hash, region.unwrap_or_else(|| homes.directory()), known)
         }))
     }
 
@@ -195,32 +218,80 @@ impl Router {
         // After the loss of the region to which the actor has moved, another one may have taken it over.
         let known = self.inner.homes.get(key);
         let known =
-            known.filter(|grant| !reads_copy && !self.is_region_cut_off(grant.region, &request.target));
+            known.filter(|grant| !reads_copy && !self.is_out_of_reach(homes, grant.region, &request.target));
         let born = Some(id.region()).filter(|region| homes.has_shards_in(*region));
         let directory = born.unwrap_or(homes.first);
-        // The region of the caller may have a copy, or may have taken over from one that is lost.
-        let near = here.filter(|here| {
-            known.is_none()
-                && *here != directory
-                && (reads_copy || self.is_region_cut_off(directory, &request.target))
-        });
         request.homing = HomingSlot(Some(Homing::Spread {
             directory,
             caller: None,
             grant: known.map(|grant| grant.generation),
         }));
-        let region = known.map(|grant| grant.region).or(near).unwrap_or(directory);
-        Some(Search::first(key, region, known))
+        if let Some(known) = known {
+            return Some(Search::first(key, known.region, Some(known)));
+        }
+        // The actor may have come here, and this region may have a copy of it.
+        let near = here.filter(|_| reads_copy || request.op == CallOp::Look);
+        let mut search = Search::first(key, near.unwrap_or(directory), None);
+        if near.is_none() && self.is_out_of_reach(homes, directory, &request.target) {
+            let mut sweep = self.sweep_without(homes, directory, &request.target);
+            if let Some(region) = sweep.take() {
+                (search.region, search.sweep) = (region, Some(sweep));
+            }
+        }
+        Some(search)
+    }
+
+    /// As [`Router::search`], for a call by id that only this region is to answer.
+    pub(crate) fn search_in(&self, region: RegionId, id: ActorId, request: &mut CallRequest) -> Search {
+        request.homing = HomingSlot(Some(Homing::Pinned));
+        let generation = 0;
+        // The next call with this id finds the actor at once.
+        Search::first(name_of(id), region, Some(Grant { region, generation }))
+    }
+
+    /// Whether a region is given up, or none of its replicas for an actor can be reached.
+    fn is_out_of_reach(&self, homes: &Homes, region: RegionId, target: &Target) -> bool {
+        homes.is_given_up(region) || self.is_region_cut_off(region, target)
+    }
+
+    /// The regions to ask instead of a lost one, that of the caller first. If it is only cut off, so may others be: they are left out.
+    fn sweep_without(&self, homes: &Homes, lost: RegionId, target: &Target) -> Sweep {
+        let cut_off = (!homes.is_given_up(lost)).then_some(Grant {
+            region: lost,
+            generation: 0,
+        });
+        let is_asked = |region: &RegionId| cut_off.is_none() || !self.is_region_cut_off(*region, target);
+        Sweep::new(homes.living().filter(is_asked), self.region(homes), cut_off)
+    }
+
+    /// Decides about an answer that names a lost region, or that comes while the regions are asked in turn. `None` for other answers.
+    fn around_lost(&self, search: &mut Search, request: &CallRequest, grant: Grant) -> Option<Next> {
+        let homes = self.inner.known.several_homes()?;
+        let target = &request.target;
+        let is_by_id = matches!(target, Target::Id(_));
+        // An id may have a new home as soon as its region is lost. A key has one only if its namespace has.
+        let is_lost = homes.is_given_up(grant.region)
+            || (is_by_id
+                && grant.generation != Grant::PINNED
+                && self.is_region_cut_off(grant.region, target));
+        if !is_lost && search.sweep.is_none() {
+            return None;
+        }
+        let sweep = search
+            .sweep
+            .get_or_insert_with(|| self.sweep_without(&homes, grant.region, target));
+        Some(sweep.answered(&homes, search.region, (grant, is_lost), is_by_id))
     }
 
     /// The shard to ask now. `any` is the one of the first region.
-    pub(crate) fn stop_of<'a>(&self, search: &Search, any: ShardId, request: &'a CallRequest) -> To<'a> {
+    pub(crate) fn stop_of<'a>(&self, search: &'a Search, any: ShardId, request: &'a CallRequest) -> To<'a> {
         let region = Some(search.region);
         To {
             shard: self.inner.known.shard_in(&request.target, region).unwrap_or(any),
             target: Some(&request.target),
             region,
             pinned: search.pinned,
+            perhaps: Some(&search.perhaps),
         }
     }
 
@@ -234,22 +305,14 @@ impl Router {
     ) -> Option<Result<T, CallError>> {
         let error = match result {
             Ok(value) => {
-                if let Some(grant) = search.grant {
-                    self.inner.homes.learn(search.key, grant);
-                    if let Some((homes, here)) = self.caller_of(request).filter(|_| search.stops > 1)
-                        && is_third(&homes, here, grant.region)
-                    {
-                        Box::pin(self.share_home(here, (&request.target, search.key), Some(grant), deadline))
-                            .await;
-                    }
-                }
+                self.remember(search, request, deadline).await;
                 return Some(Ok(value));
             }
             Err(error) => error,
         };
         let is_guess = std::mem::take(&mut search.is_guess);
         // A call that may have run in the lost region is not repeated.
-        if let (CallError::Unavailable { shard, .. }, None) = (&error, &search.perhaps)
+        if let (CallError::Unavailable { shard, .. }, None) = (&error, search.perhaps.get())
             && let Some(home) = self.stop_of(search, *shard, request).successor(&self.inner.known)
         {
             (search.region, search.pinned, search.grant) = (home, Some(home), None);
@@ -266,21 +329,27 @@ impl Router {
             {
                 // If the other region has executed the call, it still has the actor, and the next answer leads back to it.
                 if let CallError::Perhaps { reason } = error {
-                    search.perhaps = Some(reason);
+                    search.perhaps.get_or_init(|| reason);
                 }
                 (search.region, search.grant, search.stops) = (*home, None, 1);
                 *grant = None;
                 return None;
             }
             let error = self.explained(search, error);
-            return Some(Err(match search.perhaps.take() {
-                Some(before) if error.reaction() != Reaction::Final => CallError::Perhaps {
-                    reason: format!("{before}; {error}"),
-                },
-                _ => error,
-            }));
+            return Some(Err(after(search.perhaps.take(), error)));
         };
-        if let Some(shared) = Box::pin(self.shared_home(search, request, grant, deadline)).await {
+        match self.around_lost(search, request, grant) {
+            Some(Next::Follow(next)) => grant = next,
+            Some(Next::Ask(region)) => {
+                search.ask_next(region, request);
+                return None;
+            }
+            Some(Next::Fail(error)) => return Some(Err(after(search.perhaps.take(), error))),
+            None => {}
+        }
+        if search.sweep.is_none()
+            && let Some(shared) = Box::pin(self.shared_home(search, request, grant, deadline)).await
+        {
             (grant, search.is_guess) = (shared, true);
         }
         search.stops += 1;
@@ -291,12 +360,10 @@ impl Router {
                 grant.region
             );
             let shard = ShardId(0);
-            return Some(Err(match search.perhaps.take() {
-                Some(before) => CallError::Perhaps {
-                    reason: format!("{before}; {reason}"),
-                },
-                None => CallError::Unavailable { shard, reason },
-            }));
+            return Some(Err(after(
+                search.perhaps.take(),
+                CallError::Unavailable { shard, reason },
+            )));
         }
         if matches!(request.op, CallOp::Poll { .. }) && (1..Grant::PINNED).contains(&grant.generation) {
             // The answer to a poll may take long, and the calls of its connection should follow the actor now.
@@ -311,6 +378,25 @@ impl Router {
             }
         }
         None
+    }
+
+    /// Keeps the region that has answered a call.
+    async fn remember(&self, search: &Search, request: &CallRequest, deadline: Instant) {
+        let is_look_by_id = matches!(request.target, Target::Id(_)) && request.op == CallOp::Look;
+        // What was known before may lead to a region that is lost or cut off.
+        if search.sweep.is_some() || (is_look_by_id && search.stops == 0) {
+            let (region, generation) = (search.region, 0);
+            self.inner
+                .homes
+                .found(search.key, search.grant.unwrap_or(Grant { region, generation }));
+        } else if let Some(grant) = search.grant {
+            self.inner.homes.learn(search.key, grant);
+            if let Some((homes, here)) = self.caller_of(request).filter(|_| search.stops > 1)
+                && is_third(&homes, here, grant.region)
+            {
+                Box::pin(self.share_home(here, (&request.target, search.key), Some(grant), deadline)).await;
+            }
+        }
     }
 
     /// The regions, and that of the caller, for a call by key in a namespace that spans regions.
@@ -397,8 +483,17 @@ fn hash_of(namespace: &str, name: &str, key: &Key) -> u128 {
     hash_128(&parts.map(str::as_bytes).collect::<Vec<_>>())
 }
 
+/// The error for a namespace whose region is given up, and whose copy has not taken over.
+fn awaits_promotion(homes: &Homes, namespace: &str, home: RegionId) -> CallError {
+    let reason = format!(
+        "region {} was given up, and the copy of namespace {namespace:?} has not taken over: `clinch regions promote` does that",
+        homes.name_of(home)
+    );
+    ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, reason).into()
+}
+
 fn no_shards(homes: &Homes, region: RegionId) -> CallError {
-    let names: Vec<&str> = homes.names.keys().map(String::as_str).collect();
+    let names: Vec<String> = homes.living().map(|region| homes.name_of(region)).collect();
     let text = format!(
         "region {region} has no shards, so no actor can live there: the regions of this cluster are {}",
         names.join(", ")

@@ -14,6 +14,7 @@ mod homes;
 mod http;
 mod known;
 mod lanes;
+mod lookup;
 mod metric_names;
 mod raw;
 mod recent;
@@ -22,6 +23,7 @@ mod router;
 mod routes;
 mod session;
 mod shared_homes;
+mod sweep;
 
 pub use client::{Client, ClientConfig, ClientError, Cluster};
 pub use clinch_actor::Answered;

@@ -1,14 +1,16 @@
 //! A request of the router: where it goes, its id, and its bytes.
 
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::{
-    CallOp, CallRequest, HomingSlot, NodeId, RegionId, RequestId, SessionId, ShardId, Target, codec,
-    hash_128, kind, planted,
+    CallError, CallOp, CallRequest, Grant, HomingSlot, NodeId, RegionId, RequestId, SessionId, ShardId,
+    Target, codec, hash_128, kind, planted,
 };
 
 use crate::cut_off::Patience;
+use crate::failure::after;
 use crate::known::KnownOwners;
 use crate::router::RoutedCall;
 
@@ -69,6 +71,8 @@ pub(crate) struct To<'a> {
     pub(crate) region: Option<RegionId>,
     /// The region that the namespace was pinned to when `region` was chosen.
     pub(crate) pinned: Option<RegionId>,
+    /// Gets the reason why an attempt may have been executed, if a later one is answered with another region.
+    pub(crate) perhaps: Option<&'a OnceLock<String>>,
 }
 
 impl<'a> To<'a> {
@@ -78,6 +82,7 @@ impl<'a> To<'a> {
             target: Some(&request.target),
             region: None,
             pinned: None,
+            perhaps: None,
         }
     }
 
@@ -88,6 +93,14 @@ impl<'a> To<'a> {
         };
         let home = *known.several_homes()?.pinned.get(namespace)?;
         (home != asked && Some(home) != self.pinned).then_some(home)
+    }
+
+    /// The error of a call whose last attempt has a final answer. `perhaps` is why an earlier one may have been executed.
+    pub(crate) fn final_error(&self, perhaps: Option<String>, error: CallError) -> CallError {
+        if let (Some(reason), Some(note), Some(_)) = (&perhaps, self.perhaps, Grant::of(&error)) {
+            note.get_or_init(|| reason.clone());
+        }
+        after(perhaps, error)
     }
 
     /// Whether a node may have the shard: it responds, and is in the region that is asked.

@@ -309,6 +309,7 @@ impl Router {
             target: None,
             region: None,
             pinned: None,
+            perhaps: None,
         };
         self.route(to, (deadline, Patience::Short), &mut None, None, |node, _| {
             let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
@@ -427,7 +428,7 @@ impl Router {
             let silent = node.filter(|_| failure.may_be_silence());
             let error = of_shard(failure.error, shard, may_be_known);
             if error.reaction() == Reaction::Final {
-                return Err(error);
+                return Err(to.final_error(perhaps, error));
             }
             metrics::counter!(CALL_RETRIES, "reason" => failure.reason).increment(1);
             tracing::debug!(%shard, asked = ?node, ?error, tried, "retrying a call");

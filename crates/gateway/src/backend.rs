@@ -136,6 +136,32 @@ pub enum CopyChange {
     TakeOver(String),
 }
 
+/// A request to let the copy of a namespace take over.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Promotion {
+    /// The namespace.
+    pub namespace: String,
+    /// The name of the region that is lost.
+    pub lost: String,
+    /// Whether a copy that is not complete may take over.
+    pub accepts_incomplete: bool,
+    /// Whether the request is only checked.
+    pub is_dry_run: bool,
+}
+
+impl Promotion {
+    /// The promotion of a complete copy.
+    pub fn new(namespace: String, lost: String) -> Self {
+        Self {
+            namespace,
+            lost,
+            accepts_incomplete: false,
+            is_dry_run: false,
+        }
+    }
+}
+
 /// A request for what only a lost region has of a namespace that a copy has taken over.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DiffQuery {
@@ -237,6 +263,53 @@ pub trait Backend: Send + Sync + 'static {
     fn change_copy(&self, namespace: String, _change: CopyChange) -> BoxFuture<'_, Result<(), ActorError>> {
         let text = format!("namespace {namespace:?} cannot have a copy: there is one region here");
         Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+    }
+
+    /// As [`CopyChange::TakeOver`]. The answer names the region of the copy, and the time until which it has everything.
+    ///
+    /// # Errors
+    /// As [`Backend::change_copy`].
+    fn promote(&self, promotion: Promotion) -> BoxFuture<'_, Result<serde_json::Value, ActorError>> {
+        let Promotion {
+            namespace,
+            lost,
+            is_dry_run,
+            ..
+        } = promotion;
+        Box::pin(async move {
+            if is_dry_run {
+                return self.copy_of(namespace).await;
+            }
+            self.change_copy(namespace.clone(), CopyChange::TakeOver(lost))
+                .await?;
+            Ok(serde_json::json!({ "namespace": namespace }))
+        })
+    }
+
+    /// As [`CopyChange::None`], also if the copy may be all that is left of its actors.
+    ///
+    /// # Errors
+    /// As [`Backend::change_copy`].
+    fn force_no_copy(&self, namespace: String) -> BoxFuture<'_, Result<(), ActorError>> {
+        self.change_copy(namespace, CopyChange::None)
+    }
+
+    /// Gives up a region that is lost for good, unless `is_dry_run` is set. The answer says what is lost.
+    ///
+    /// # Errors
+    /// As [`Backend::change_copy`].
+    fn remove_region(
+        &self,
+        name: String,
+        _is_dry_run: bool,
+    ) -> BoxFuture<'_, Result<serde_json::Value, ActorError>> {
+        let text = format!("removing region {name:?} is not supported here");
+        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+    }
+
+    /// How many bytes of a streamed response from this shard may wait in this process, if the shard is in another region.
+    fn far_window(&self, _shard: ShardId) -> Option<usize> {
+        None
     }
 
     /// The copy of a namespace: its region, and how old its parts are.

@@ -35,6 +35,7 @@ use crate::http::tls::{Accepted, Tls};
 use crate::http::write_timeout::WriteTimeout;
 use crate::limits::backlog::Backlog;
 use crate::limits::connection_limit::{ConnectionSlot, Requests};
+use crate::limits::in_transit::InTransit;
 use crate::limits::per_address::{Addresses, Client};
 use crate::limits::proxies::{self, Network};
 use crate::router::Routes;
@@ -253,6 +254,9 @@ impl Shared {
                 },
             };
             let mut response = self.backlog.count(response, pending);
+            if let Some(far) = response.extensions_mut().remove::<InTransit>() {
+                response = response.map(|body| far.watch(body, self.backlog.clone(), &self.context.tracker));
+            }
             if !is_h2 && is_stopping() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(CONNECTION, close);

@@ -38,7 +38,7 @@ pub use self::http::tls::{Tls, TlsError};
 pub use axum::Router;
 pub use backend::{
     Backend, BoxFuture, CopyChange, DiffActor, DiffPage, DiffQuery, GatewayCall, ListQuery, Listing,
-    NewRegion, Scope, StreamBody,
+    NewRegion, Promotion, Scope, StreamBody,
 };
 pub use config::{ConfigError, GatewayConfig};
 pub use limits::proxies::{Network, NetworkError};

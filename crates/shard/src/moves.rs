@@ -4,7 +4,8 @@
 //! The new region serves it only for a call that brings this grant, or for an answer of the old region.
 //! Not here: the steps of a move (`shard::moving`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_actor::Error;
@@ -18,6 +19,8 @@ use crate::keys::{DedupRecord, KeyHash};
 pub(crate) const BYTES_MAX: usize = 8 << 20;
 /// Maximum number of its records.
 pub(crate) const ROWS_MAX: usize = 20_000;
+/// How long the old region lists an actor that has left: longer than a list takes to ask all regions.
+const LISTED_FOR: Duration = Duration::from_secs(3);
 
 /// The note of a region that an actor is about to leave. After a crash, the next owner ends the move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -92,9 +95,34 @@ pub(crate) struct Moves {
     pub(crate) expected: BTreeMap<ActorId, Expected>,
     /// What the epochs of actors from other regions are ahead of those of the shard.
     pub(crate) ahead: BTreeMap<ActorId, u64>,
+    /// The actors that have just left, oldest first. A list may have asked their new region before they came.
+    departed: VecDeque<Departed>,
+}
+
+/// An actor that has just left.
+pub(crate) struct Departed {
+    pub(crate) id: ActorId,
+    pub(crate) to: RegionId,
+    pub(crate) record: Vec<u8>,
+    at: Instant,
 }
 
 impl Moves {
+    /// Notes that an actor has left with this record.
+    pub(crate) fn note_departed(&mut self, id: ActorId, to: RegionId, record: Vec<u8>) {
+        let at = Instant::now();
+        self.departed
+            .retain(|old| old.id != id && at < old.at + LISTED_FOR);
+        self.departed.push_back(Departed { id, to, record, at });
+    }
+
+    /// The actors that have left so lately that lists still have them.
+    pub(crate) fn departed(&self) -> impl Iterator<Item = &Departed> {
+        self.departed
+            .iter()
+            .filter(|departed| departed.at.elapsed() < LISTED_FOR)
+    }
+
     pub(crate) fn ahead_of(&self, id: ActorId) -> u64 {
         self.ahead.get(&id).copied().unwrap_or(0)
     }

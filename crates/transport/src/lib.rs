@@ -39,6 +39,7 @@ pub use exchange::{EXCHANGE_HEADER_MAX, Exchange, InboundExchange};
 pub use identity::{CertBundle, ClusterCa, IdentityError, PeerId};
 pub use inbound::{Handler, Inbound, InboundStream, LocalAnswer, RefuseAll, Responder, Side, Trace};
 pub use lane::Class;
+pub use profile::FAR_STREAM;
 pub use sockets::{Resolving, Sockets, UdpSockets};
 pub use stream::{InStream, OutStream, STREAM_HEADER_MAX};
 pub use tls::check_identity;

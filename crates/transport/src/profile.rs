@@ -13,7 +13,7 @@ use rand::Rng;
 use crate::config::TransportConfig;
 
 /// Minimum window of a stream to another region, in bytes: 100 MB/s at a round trip of 80 ms.
-const FAR_STREAM: u32 = 8 << 20;
+pub const FAR_STREAM: u32 = 8 << 20;
 /// Minimum unacknowledged bytes that a sender may have on a connection to another region.
 const FAR_CONNECTION: u64 = 64 << 20;
 /// Added to three round trips: an acknowledgement may be late, and so may the check.

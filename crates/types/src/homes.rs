@@ -77,6 +77,24 @@ impl Homes {
         self.are_several() && (region == self.first || self.slots.contains_key(&region))
     }
 
+    /// Whether a region had shards, and all its nodes were removed. Its actors are lost, unless a copy has taken over.
+    pub fn is_given_up(&self, region: RegionId) -> bool {
+        self.has_shards_in(region) && !self.nodes.is_empty() && self.nodes.values().all(|at| *at != region)
+    }
+
+    /// The regions with shards that are not given up, the first one first.
+    pub fn living(&self) -> impl Iterator<Item = RegionId> {
+        let all = std::iter::once(self.first).chain(self.slots.keys().copied());
+        all.filter(|region| !self.is_given_up(*region))
+    }
+
+    /// The region that decides about new keys: the first one, or the oldest one that is left.
+    pub fn directory(&self) -> RegionId {
+        // The ids of the shards of a later region are higher.
+        let first_shard = |region: &RegionId| self.slots.get(region).and_then(|slots| slots.first());
+        self.living().min_by_key(first_shard).unwrap_or(self.first)
+    }
+
     /// The region to ask for an actor: its own one, or the one that knows where its key is. `None` for the first one.
     pub fn region_of(&self, target: &Target) -> Option<RegionId> {
         match target {
@@ -108,9 +126,7 @@ impl Homes {
     pub fn regions_of(&self, namespace: &str) -> Vec<RegionId> {
         match self.pinned.get(namespace) {
             Some(region) => vec![*region],
-            None => std::iter::once(self.first)
-                .chain(self.slots.keys().copied())
-                .collect(),
+            None => self.living().collect(),
         }
     }
 
@@ -121,7 +137,12 @@ impl Homes {
         };
         match self.pinned.get(namespace) {
             Some(home) => (*home, *copy) == (from, to),
-            None => from != to && self.has_shards_in(from) && self.has_shards_in(to),
+            None => {
+                from != to
+                    && [from, to]
+                        .iter()
+                        .all(|at| self.has_shards_in(*at) && !self.is_given_up(*at))
+            }
         }
     }
 

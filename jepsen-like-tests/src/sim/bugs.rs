@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 67] = [
+pub const BUGS: [Bug; 70] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -326,6 +326,27 @@ pub const BUGS: [Bug; 67] = [
         "purge-too-slow",
         "a shard deletes the records of one destroyed actor with each tick",
     ),
+    Bug {
+        faults: &[Fault::RegionCut],
+        ..bug(
+            "promote-answering",
+            "a copy takes over from a region that answers",
+        )
+    },
+    Bug {
+        faults: &[Fault::RegionCut],
+        ..bug(
+            "promote-swapped",
+            "a copy takes over in a region that does not answer, from one that does",
+        )
+    },
+    Bug {
+        faults: &[Fault::RegionCut],
+        ..bug(
+            "promote-half-copy",
+            "a copy takes over although it is not complete",
+        )
+    },
     Bug {
         faults: &[Fault::LyingSync, Fault::PowerLossAll, Fault::PowerLossSeveral],
         ..bug(

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::Broken;
 use super::callers::request;
+use super::promotions::Operator;
 use super::run::RECOVERY_MAX;
 
 /// The namespaces, each with its region if it has only one.
@@ -78,6 +79,14 @@ impl Copies {
             // The call may fail during a fault. Only what the copy shows in the end counts.
             let _failed = counter.action::<i64>("increment", (1,)).timeout(CALL_MAX).await;
         });
+    }
+
+    /// A30: lets an operator promote the copies, at wrong moments and at the right one. It changes the homes, so it comes last.
+    pub(super) fn promote(&self, sim: &mut Simulation, broken: &mut Vec<Broken>) -> anyhow::Result<()> {
+        match self.is_on && broken.is_empty() {
+            true => Operator::new(sim, broken).run(),
+            false => Ok(()),
+        }
     }
 
     /// A25: compares the copy with the actors until they are equal.

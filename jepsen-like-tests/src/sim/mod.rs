@@ -28,6 +28,7 @@ mod places;
 pub mod planted;
 mod prefix;
 mod programs;
+mod promotions;
 mod rates;
 mod records;
 pub mod report;

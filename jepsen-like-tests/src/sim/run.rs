@@ -345,6 +345,7 @@ fn live(
     }
     replicas_agree(sim, broken);
     broken.append(&mut nemesis.broken);
+    callers.copies.promote(sim, broken)?;
     Ok((recovery_ms, nemesis.fired(sim)))
 }
 

@@ -1,5 +1,7 @@
 //! Namespaces with a copy in another region, and regions that are lost.
 
+use clinch_membership::NodeChange;
+
 use super::*;
 
 /// `shop` lives in `us`, and has a copy in `eu`.
@@ -156,4 +158,101 @@ fn the_encoded_copies_never_change() {
     );
     let hex: String = bytes[before.len()..].iter().map(|b| format!("{b:02x}")).collect();
     assert_eq!(hex, "010473686f700001036f6c6401");
+}
+
+fn set_state(state: &ClusterState, nodes: impl IntoIterator<Item = u64>, to: NodeState) -> ClusterState {
+    nodes.into_iter().fold(state.clone(), |state, node| {
+        let (node, incarnation) = (NodeId(node), None);
+        apply(
+            &state,
+            Command::SetNodeState {
+                node,
+                incarnation,
+                state: to,
+            },
+        )
+    })
+}
+
+#[test]
+fn the_dead_nodes_of_a_lost_region_are_removed_after_its_copy_has_taken_over() {
+    let (shard, voters) = (ShardId(1 << 16), [4, 5, 6].map(NodeId).to_vec());
+    let formed = apply(&copied(), Command::SetActual { shard, voters });
+    let splitting = apply(&formed, Command::BeginSplit { shard });
+    let take_over = Command::TakeOver {
+        namespace: "shop".to_owned(),
+        from: US,
+    };
+    let late = splitting.check_loss(&take_over).unwrap_err().to_string();
+    assert!(late.contains("region us is not lost"), "{late}");
+    let down = set_state(&splitting, 4..=6, NodeState::Down);
+    let remove = |state: &ClusterState, node| state.change_node(NodeId(node), NodeChange::RemoveDead);
+    let early = remove(&down, 4).unwrap_err().to_string();
+    assert!(
+        early.contains("promote --from us --to eu --namespace shop"),
+        "{early}"
+    );
+    let mut state = apply(&down, take_over);
+    for node in 4..=6 {
+        assert!(!state.is_given_up(US));
+        state = apply(&state, remove(&state, node).unwrap().unwrap());
+    }
+    assert!(state.is_given_up(US) && state.homes().is_given_up(US));
+    assert_eq!(state.split(), None, "its split would block all others");
+    assert!(state.repairs(&BTreeSet::new()).is_empty());
+    let old_number = state
+        .apply(Command::Join {
+            record: record(7, US),
+        })
+        .unwrap_err();
+    assert!(old_number.to_string().contains("was given up"), "{old_number}");
+    let record = record(7, RegionId(2));
+    let state = apply(&apply(&state, Command::Join { record }), add(RegionId(2), "us"));
+    assert_eq!(state.region_named("us"), Some(RegionId(2)));
+}
+
+#[test]
+fn a_namespace_goes_back_to_old_data_when_its_second_home_is_given_up() {
+    let (namespace, from) = ("shop".to_owned(), US);
+    let state = apply(&copied(), Command::TakeOver { namespace, from });
+    assert_eq!(
+        state.losses_without(EU).unwrap().set_back,
+        [("shop".to_owned(), US)]
+    );
+    let state = set_state(
+        &set_state(&state, 1..=3, NodeState::Down),
+        1..=3,
+        NodeState::Replaced,
+    );
+    assert_eq!((state.pinned_to("shop"), state.directory()), (Some(US), US));
+    assert_eq!(
+        state.copies.lost_with("shop").count(),
+        0,
+        "they cannot be discarded any more"
+    );
+}
+
+#[test]
+fn a_recovery_in_the_second_region_keeps_its_copies_for_their_promotion() {
+    let default = || "default".to_owned();
+    let copy = Command::SetCopy {
+        namespace: default(),
+        region: Some(EU),
+    };
+    let state = apply(&copied(), copy)
+        .refounded(NodeId(4), ClusterId(8), |_| false)
+        .unwrap();
+    assert_eq!(state.check_invariants(), Ok(()));
+    assert!(state.is_given_up(EU));
+    assert_eq!(state.copies.to, [(default(), US)].into());
+    assert_eq!(
+        state.pinned_to("default"),
+        Some(EU),
+        "no key gets a new actor meanwhile"
+    );
+    let (namespace, from) = (default(), EU);
+    assert_eq!(
+        apply(&state, Command::TakeOver { namespace, from }).pinned_to("default"),
+        Some(US)
+    );
 }

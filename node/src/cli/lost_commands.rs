@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::exit::{Failure, Outcome};
 use super::region_commands::Lost;
-use super::terminal::{Progress, grouped, print};
+use super::terminal::{Progress, grouped, print, say};
 
 /// Members of an actor in the list that `--states` adds.
 const CONTENTS: [&str; 4] = ["state", "kv", "queue", "schedules"];
@@ -72,25 +72,39 @@ pub(super) async fn discard(lost: &Lost, data_is_not_needed: bool) -> Outcome {
         namespace,
         common,
     } = lost;
+    let mut count = 0;
+    let counted = lost.each_page(&client, (Method::GET, ""), |page| {
+        count += actors(page).len() as u64;
+        Ok(())
+    });
+    let counted = counted.await;
     if !data_is_not_needed {
-        let mut count = 0;
-        lost.each_page(&client, (Method::GET, ""), |page| {
-            count += actors(page).len() as u64;
-            Ok(())
-        })
-        .await?;
+        counted?;
         return Err(Failure::usage(format!(
             "{}. `clinch regions diff --from {from} --namespace {namespace} --states` shows them. If you do not need the old data, repeat the \
              command with --data-is-not-needed",
             summary(count, lost)
         )));
     }
+    // Nothing can be counted after a deletion that was interrupted, or in a region that was given up.
+    if counted.is_ok() {
+        say(&summary(count, lost));
+    }
     let mut progress = Progress::new();
     progress.update(&format!("deleting the old data of {namespace} in region {from}"));
-    lost.each_page(&client, (Method::DELETE, ""), |_| Ok(())).await?;
+    let mut is_given_up = false;
+    lost.each_page(&client, (Method::DELETE, ""), |page| {
+        is_given_up = page["givenUp"] == true;
+        Ok(())
+    })
+    .await?;
     drop(progress);
     print(&if common.json {
         json!({ "namespace": namespace, "region": from }).to_string()
+    } else if is_given_up {
+        format!(
+            "region {from} was given up, and the cluster keeps nothing about its old data of {namespace} any more"
+        )
     } else {
         format!(
             "region {from} has no old data of {namespace} any more: `clinch namespaces set {namespace} --copy {from}` makes a copy there"

@@ -9,6 +9,7 @@ use clinch_types::{Clock as _, WallMs};
 use http::Method;
 use serde_json::{Value, json};
 
+use super::cluster_commands::cell;
 use super::exit::Outcome;
 use super::remote::Common;
 use super::terminal::print;
@@ -55,6 +56,9 @@ enum NamespacesCommand {
         /// Keep no copy
         #[arg(long, conflicts_with = "copy")]
         no_copy: bool,
+        /// Drop the copy although the region of its actors does not answer
+        #[arg(long, conflicts_with = "copy")]
+        data_is_not_needed: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -67,20 +71,68 @@ enum NamespacesCommand {
     },
 }
 
+/// Sets or drops the copy of a namespace.
+async fn set(name: &str, region: Option<&str>, data_is_not_needed: bool, common: &Common) -> Outcome {
+    let (client, path) = (common.remote.client()?, copy_path(name));
+    let answer = match region {
+        Some(region) => {
+            client
+                .request(Method::PUT, &path, Some(&json!({ "region": region })))
+                .await?
+        }
+        None => {
+            client
+                .request(
+                    Method::DELETE,
+                    &format!("{path}?force={data_is_not_needed}"),
+                    None,
+                )
+                .await?
+        }
+    };
+    let Some(region) = region.filter(|_| !common.json) else {
+        return print(&if common.json {
+            answer.to_string()
+        } else {
+            format!("{name} has no copy")
+        });
+    };
+    let copy = client.request(Method::GET, &path, None).await?;
+    let done = match regions_of(&copy)[..] {
+        [_] => format!("{name} is copied to region {region}"),
+        _ => format!("each region gets a copy of what the other one has of {name}"),
+    };
+    print(&warnings_of(&copy).fold(done, |text, warning| format!("{text}\n{warning}")))
+}
+
+/// Names the copies that could not take over, because the region of their actors has the majority of the votes.
+fn warnings_of(answer: &Value) -> impl Iterator<Item = String> {
+    let helpless = copies_in(answer)
+        .iter()
+        .filter(|copy| copy["sourceHasMajority"] == true);
+    helpless.map(|copy| {
+        let (region, source) = (cell(&copy["region"]), cell(&copy["source"]));
+        format!(
+            "region {region} cannot take over while the cluster runs, because region {source} has the majority of the votes: start a \
+             node in a third region, `capacity = 0` is enough"
+        )
+    })
+}
+
 /// The path of the copy of a namespace.
 pub(super) fn copy_path(name: &str) -> String {
     format!("/namespaces/{}/copy", percent_encode(name))
 }
 
 /// The copies of a namespace. If its actors may live in both regions, each region has a copy of what is in the other one.
-pub(super) fn copies_in(answer: &Value) -> &[Value] {
+fn copies_in(answer: &Value) -> &[Value] {
     // An earlier release names only one.
     let copies = answer["copies"].as_array();
     copies.map_or(std::slice::from_ref(answer), Vec::as_slice)
 }
 
 /// The regions that have these copies.
-pub(super) fn regions_of(answer: &Value) -> Vec<String> {
+fn regions_of(answer: &Value) -> Vec<String> {
     let copies = copies_in(answer).iter();
     let regions = copies.filter_map(|copy| copy["region"].as_str());
     regions.map(|region| visible(region).into_owned()).collect()
@@ -122,29 +174,12 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             })
         }
         NamespacesCommand::Set {
-            name, copy, common, ..
-        } => {
-            let client = common.remote.client()?;
-            let answer = match copy {
-                Some(region) => {
-                    let body = json!({ "region": region });
-                    client.request(Method::PUT, &copy_path(name), Some(&body)).await?
-                }
-                None => client.request(Method::DELETE, &copy_path(name), None).await?,
-            };
-            let text = match copy {
-                _ if common.json => answer.to_string(),
-                None => format!("{name} has no copy"),
-                Some(region) => {
-                    let copy = client.request(Method::GET, &copy_path(name), None).await?;
-                    match regions_of(&copy)[..] {
-                        [_] => format!("{name} is copied to region {region}"),
-                        _ => format!("each region gets a copy of what the other one has of {name}"),
-                    }
-                }
-            };
-            print(&text)
-        }
+            name,
+            copy,
+            data_is_not_needed,
+            common,
+            ..
+        } => set(name, copy.as_deref(), *data_is_not_needed, common).await,
         NamespacesCommand::Copy { name, common } => {
             let client = common.remote.client()?;
             let copy = client.request(Method::GET, &copy_path(name), None).await?;
@@ -154,7 +189,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 let lines = copies_in(&copy)
                     .iter()
                     .map(|copy| copy_text(copy, SystemClock.wall()));
-                lines.collect::<Vec<_>>().join("\n")
+                lines.chain(warnings_of(&copy)).collect::<Vec<_>>().join("\n")
             })
         }
         NamespacesCommand::Create { name, region, common } => {

@@ -220,7 +220,17 @@ fn waits_for(cluster: &Value) -> String {
 pub(crate) async fn remove(args: &RemoveArgs) -> Outcome {
     let change = if args.dead { "remove-dead" } else { "remove" };
     args.common.change(args.node, change).await?;
-    let text = if args.dead {
+    let given_up = if args.dead {
+        given_up_with(args.node, &args.common).await
+    } else {
+        None
+    };
+    let text = if let Some(region) = given_up {
+        format!(
+            "node {} is removed, and region {region} is given up with its last node: its actors are lost, unless a copy has taken over",
+            args.node
+        )
+    } else if args.dead {
         format!(
             "node {} is removed; other nodes get its replicas, as far as there are nodes without them. Its data directory and its \
              number can never be used again. The other replicas have everything that was acknowledged",
@@ -233,6 +243,23 @@ pub(crate) async fn remove(args: &RemoveArgs) -> Outcome {
         )
     };
     args.common.print(args.node, "removed", &text)
+}
+
+/// The region of a removed node, if it has no nodes any more. `None` also if the cluster does not say.
+async fn given_up_with(node: u64, common: &Common) -> Option<String> {
+    let cluster = common
+        .remote
+        .client()
+        .ok()?
+        .request(Method::GET, "/cluster", None)
+        .await
+        .ok()?;
+    let id = &node_in(&cluster, node)?["region"];
+    let region = cluster["regions"]
+        .as_array()?
+        .iter()
+        .find(|region| region["id"] == *id && region["givenUp"] == true)?;
+    Some(super::cluster_commands::cell(&region["name"]))
 }
 
 pub(crate) async fn replace_disk(args: &ReplaceDiskArgs) -> Outcome {

@@ -1,14 +1,16 @@
-//! `clinch regions`: the regions of a cluster, and giving one shards of its own.
+//! `clinch regions`: the regions of a cluster, and giving one shards of its own, and replacing or giving up a lost one.
 
 use clap::Subcommand;
+use clinch_client::percent_encode;
 use clinch_types::Clock as _;
 use clinch_types::text::visible;
 use http::Method;
 use serde_json::{Value, json};
 
+use super::cluster_commands::{cell, items};
 use super::exit::{Failure, Outcome};
 use super::lost_commands::{diff, discard};
-use super::namespace_commands::{copies_in, copy_path, copy_text, regions_of};
+use super::namespace_commands::{copy_path, copy_text};
 use super::remote::Common;
 use super::status_notes;
 use super::terminal::{print, table};
@@ -48,7 +50,7 @@ enum RegionsCommand {
     },
     /// Let the copy of a namespace take over, because its region is lost
     #[command(
-        after_help = "The command says what may be missing, and changes nothing without --region-is-off. Give that only if no node of the lost region runs any more: nothing can stop nodes that are cut off, and they would serve the same actors. Nodes that come back later do not serve the namespace.\n\nExample:\n  clinch regions promote --from eu --to us --namespace shop"
+        after_help = "The command says what may be missing, and changes nothing without --region-is-off. It is refused while a node of the lost region answers, and while the copy is not complete or its region does not answer. Give the flag only if no node of the lost region runs any more: nothing can stop nodes that are cut off, and they would serve the same actors. Nodes that come back later do not serve the namespace.\n\nExample:\n  clinch regions promote --from eu --to us --namespace shop"
     )]
     Promote {
         /// The lost region
@@ -63,6 +65,22 @@ enum RegionsCommand {
         /// No node of the lost region runs any more
         #[arg(long)]
         region_is_off: bool,
+        /// Take the copy although it is not complete: actors may be missing, or have only a part of their data
+        #[arg(long)]
+        incomplete_copy: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Give up a region that is lost for good, and remove all its nodes
+    #[command(
+        after_help = "Let the copies of its namespaces take over first. The command says what is lost, and changes nothing without --data-is-not-needed. It is refused while a node of the region answers. The number of the region is never used again, its name can be.\n\nExample:\n  clinch regions remove eu"
+    )]
+    Remove {
+        /// The lost region
+        name: String,
+        /// No node of the region will ever run again: its actors are lost, unless a copy has taken over
+        #[arg(long)]
+        data_is_not_needed: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -125,8 +143,14 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             to,
             namespace,
             region_is_off,
+            incomplete_copy,
             common,
-        } => promote((from, to, namespace), *region_is_off, common).await,
+        } => promote((from, to, namespace), (*region_is_off, *incomplete_copy), common).await,
+        RegionsCommand::Remove {
+            name,
+            data_is_not_needed,
+            common,
+        } => remove(name, *data_is_not_needed, common).await,
         RegionsCommand::Diff { lost, states } => diff(lost, *states).await,
         RegionsCommand::Discard {
             lost,
@@ -157,36 +181,102 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     }
 }
 
-async fn promote((from, to, namespace): (&str, &str, &str), region_is_off: bool, common: &Common) -> Outcome {
+async fn promote(
+    (from, to, namespace): (&str, &str, &str),
+    (region_is_off, incomplete): (bool, bool),
+    common: &Common,
+) -> Outcome {
     if from == to {
         return Err(Failure::usage(format!(
             "region {from} cannot take over from itself: --to is the region with the copy"
         )));
     }
-    let client = common.remote.client()?;
-    let copy = client.request(Method::GET, &copy_path(namespace), None).await?;
-    let Some(there) = copies_in(&copy).iter().find(|copy| copy["region"] == to) else {
-        return Err(Failure::usage(format!(
-            "region {to} has no copy of {namespace}: the copy is in {}",
-            regions_of(&copy).join(" and ")
-        )));
+    let (client, path) = (common.remote.client()?, copy_path(namespace));
+    let query = format!("{path}?lost={}&incomplete={incomplete}", percent_encode(from));
+    let copy = client.request(Method::GET, &query, None).await?;
+    if copy["repeated"].is_null() {
+        return Err(Failure::failed(
+            "this gateway runs an earlier release, which does not check a promotion: use --gateway with a node of this release, or the program of that node",
+        ));
+    }
+    let (home, is_repeated) = (cell(&copy["region"]), copy["repeated"] == true);
+    let said = match (home == to, is_repeated) {
+        (_, true) => format!(
+            "{namespace} was taken over from region {from} already, and lives in region {home}: nothing was changed"
+        ),
+        (false, false) => {
+            format!("region {to} has no copy of what region {from} has of {namespace}: the copy is in {home}")
+        }
+        (true, false) => copy_text(&copy, SystemClock.wall()),
     };
-    let missing = copy_text(there, SystemClock.wall());
+    if home != to {
+        return Err(Failure::usage(said));
+    }
+    if is_repeated {
+        return print(&if common.json { copy.to_string() } else { said });
+    }
+    let lost = match copy["complete"].is_null() {
+        true => "Actors may be missing, or have only a part of their data".to_owned(),
+        false => format!("What region {from} has acknowledged since then is not in it"),
+    };
     if !region_is_off {
         return Err(Failure::usage(format!(
-            "{missing}. What region {from} has acknowledged since then would be lost. If no node of region {from} runs any more, repeat \
-             the command with --region-is-off"
+            "{said}. {lost}. If no node of region {from} runs any more, repeat the command with --region-is-off"
         )));
     }
-    let body = json!({ "lost": from });
-    client
-        .request(Method::POST, &copy_path(namespace), Some(&body))
-        .await?;
+    let body = json!({ "lost": from, "incomplete": incomplete });
+    let copy = client.request(Method::POST, &path, Some(&body)).await?;
     print(&if common.json {
         copy.to_string()
     } else {
-        format!("{missing}. Region {to} takes {namespace} over with that")
+        format!("{said}. Region {to} takes {namespace} over with that. {lost}")
     })
+}
+
+async fn remove(name: &str, data_is_not_needed: bool, common: &Common) -> Outcome {
+    let path = format!(
+        "/cluster/regions?name={}&dry-run={}",
+        percent_encode(name),
+        !data_is_not_needed
+    );
+    let answer = common
+        .remote
+        .client()?
+        .request(Method::DELETE, &path, None)
+        .await?;
+    let text = match (items(&answer["nodes"]), data_is_not_needed) {
+        ([], _) => format!("region {name} was given up already"),
+        (_, true) => format!("region {name} is given up:\n{}", losses_text(&answer)),
+        (_, false) => {
+            return Err(Failure::usage(format!(
+                "nothing was changed. If region {name} is given up:\n{}\nIf it is lost for good, repeat the command with --data-is-not-needed",
+                losses_text(&answer)
+            )));
+        }
+    };
+    print(&if common.json { answer.to_string() } else { text })
+}
+
+/// What is lost with a region, a line for each kind.
+fn losses_text(answer: &Value) -> String {
+    let kinds = [
+        ("nodes", "these nodes are removed, and must never start again"),
+        ("emptied", "these namespaces lose all their actors"),
+        (
+            "spread",
+            "these namespaces lose the actors that live in the region",
+        ),
+        ("uncopied", "these namespaces lose their copy"),
+    ];
+    let kinds = kinds
+        .into_iter()
+        .filter(|(kind, _)| !items(&answer[kind]).is_empty());
+    let lines = kinds.map(|(kind, text)| format!("  {text}: {}", cell(&answer[kind])));
+    let set_back = items(&answer["setBack"]).iter().map(|back| {
+        let (namespace, region) = (cell(&back["namespace"]), cell(&back["region"]));
+        format!("  namespace {namespace} goes back to the old data that region {region} has")
+    });
+    lines.chain(set_back).collect::<Vec<_>>().join("\n")
 }
 
 fn regions_text(regions: &Value) -> String {
@@ -201,6 +291,7 @@ fn regions_text(regions: &Value) -> String {
             visible(region["name"].as_str().unwrap_or_default()).into_owned(),
             region["id"].to_string(),
             match shards {
+                0 if region["givenUp"] == true => "none: given up".to_owned(),
                 0 => "none: gateways".to_owned(),
                 count => count.to_string(),
             },

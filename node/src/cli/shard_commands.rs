@@ -153,6 +153,11 @@ fn say_losses(state: &ClusterState, node: NodeId, missing: &[String]) {
             missing.join(", ")
         ));
     }
+    if !state.copies.to.is_empty() {
+        say(
+            "Copies that this region has of other regions are kept: `clinch regions promote` lets them take over afterwards.",
+        );
+    }
     if !removed.is_empty() {
         say(&format!(
             "These nodes are removed for good, and must never start again with their old data: {}",

@@ -58,10 +58,17 @@ pub(super) fn of_regions(cluster: &Value) -> Vec<Note> {
     }
     let name = |region: &Value| format!("region {}", cell(&region["name"]));
     let silent = silent_regions(cluster).into_iter().map(|region| {
+        if items(&cluster["control"]["cannotLose"]).contains(&region["name"]) {
+            return Note::new(
+                format!("{} does not answer", name(region)),
+                "it is cut off and serves its own actors, or it is lost. It has most votes, so no copy can take over while the cluster \
+                 runs. If it is lost for good, stop all nodes, and run `clinch shard recover` on a node of another region",
+            );
+        }
         Note::new(
             format!("{} does not answer", name(region)),
             "it is cut off and serves its own actors, or it is lost. If it is lost for good, `clinch regions promote` lets the copies \
-             of its namespaces take over, if there are any",
+             of its namespaces take over, if there are any, and `clinch regions remove` gives it up",
         )
     });
     let small = regions.iter().filter_map(|region| {

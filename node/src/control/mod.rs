@@ -330,6 +330,8 @@ impl Control {
                 let checked = state.change_node(*node, NodeChange::Drain);
                 checked.map_err(|e| ControlError::Rejected(e.to_string()))?;
             }
+            let checked = state.check_loss(&command);
+            checked.map_err(|e| ControlError::Rejected(e.to_string()))?;
             let next = state
                 .apply(command)
                 .map_err(|e| ControlError::Rejected(e.to_string()))?;

@@ -4,13 +4,14 @@
 //! releases away from its data directory, and a new node is asked before it may join.
 //! Not here: where the shards go (`membership`), where an actor lives (`crate::homes`).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_membership::{ClusterState, Command, NodeRecord};
 use clinch_raft::kinds;
 use clinch_transport::{Class, RefusalCode, TransportError};
-use clinch_types::{RegionId, kind};
+use clinch_types::{NodeId, RegionId, kind};
 
 use super::{ATTEMPT, Control, ControlError};
 
@@ -21,6 +22,18 @@ const CHANGE_MAX: Duration = Duration::from_secs(20);
 const FIRST: &str = "first";
 
 impl Control {
+    /// The nodes that do not answer now, and why the others have no majority of the votes, if they have none.
+    pub(crate) async fn silent_nodes(&self, state: &ClusterState) -> (BTreeSet<NodeId>, Option<String>) {
+        let roll = self.roll_call(state).await;
+        let no_majority = roll.no_majority(&self.voters());
+        (roll.silent, no_majority)
+    }
+
+    /// The region of this node, if the cluster state has it.
+    pub(crate) fn region(&self) -> Option<RegionId> {
+        Some(self.state()?.nodes.get(&self.inner.node)?.region)
+    }
+
     /// Adds a region with shards on the nodes that are in it. `number` may be left out if only one region has nodes without
     /// shards. Returns its number when the cluster has recorded it.
     pub(crate) async fn add_region(
@@ -32,7 +45,7 @@ impl Control {
         let rejected = ControlError::Rejected;
         let state = self.state();
         let state = state.ok_or_else(|| rejected("this node is not part of a cluster yet".into()))?;
-        if state.each_region().any(|region| region.name == Some(name)) {
+        if state.living_regions().any(|region| region.name == Some(name)) {
             return Err(rejected(format!(
                 "there is a region {name:?} already: `clinch regions ls` shows it"
             )));

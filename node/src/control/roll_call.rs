@@ -32,7 +32,7 @@ pub(crate) fn nodes_that(nodes: impl IntoIterator<Item = impl ToString>, one: &s
 /// What an operator can do about a group without a majority, as seen by node `me`.
 pub(crate) fn majority_advice(me: impl std::fmt::Display, has_regions: bool) -> String {
     let regions = if has_regions {
-        ". That keeps only the first region"
+        ". That keeps only the region of that node, with its copies of others"
     } else {
         ""
     };

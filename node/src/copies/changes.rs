@@ -1,16 +1,15 @@
-//! What operators do with the copy of a namespace: ask for one, see how old it is, and let it take over.
+//! What operators do with the copy of a namespace: ask for one, see how old it is, and drop it.
 //!
-//! Not here: the rules (`clinch-membership`), keeping the copy (`super`).
+//! Not here: the rules (`clinch-membership`), keeping the copy (`super`), letting it take over (`loss`).
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_gateway::CopyChange;
-use clinch_membership::{ClusterState, Command};
+use clinch_gateway::{CopyChange, Promotion};
+use clinch_membership::{ClusterState, Command, cannot_lose};
 use clinch_raft::kinds;
 use clinch_transport::Class;
-use clinch_types::{ActorError, NodeId, RegionId, ShardId, codec};
+use clinch_types::{ActorError, NodeId, RegionId, codec};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -27,23 +26,24 @@ pub(super) fn invalid(text: String) -> ActorError {
 impl NodeBackend {
     /// Changes the copy of a namespace. Returns when this node knows it.
     pub(crate) async fn change_the_copy(&self, name: String, change: CopyChange) -> Result<(), ActorError> {
-        let state = self.control.state();
-        let state = state.ok_or_else(|| invalid("this node is not part of a cluster yet".into()))?;
-        let command = match change {
-            CopyChange::To(region) => Command::SetCopy {
-                namespace: name,
-                region: Some(region_in(&state, &region)?),
-            },
-            CopyChange::None => Command::SetCopy {
-                namespace: name,
-                region: None,
-            },
-            CopyChange::TakeOver(lost) => Command::TakeOver {
-                namespace: name,
-                from: region_in(&state, &lost)?,
-            },
-        };
-        self.record(command).await
+        let state = self.known_state()?;
+        match change {
+            CopyChange::To(region) => self.set_copy(name, Some(region_in(&state, &region)?)).await,
+            CopyChange::None => {
+                self.check_sources(&state, &name).await?;
+                self.set_copy(name, None).await
+            }
+            CopyChange::TakeOver(lost) => self.promote_copy(Promotion::new(name, lost)).await.map(drop),
+        }
+    }
+
+    /// Sets or drops the copy of a namespace, without asking whether its actors are elsewhere, too.
+    pub(crate) async fn set_copy(
+        &self,
+        namespace: String,
+        region: Option<RegionId>,
+    ) -> Result<(), ActorError> {
+        self.record(Command::SetCopy { namespace, region }).await
     }
 
     /// Lets the cluster record a change of copies. Returns when this node knows it.
@@ -70,26 +70,23 @@ impl NodeBackend {
             )));
         };
         let homes = state.homes();
-        let regions: Vec<RegionId> = state
-            .each_region()
-            .map(|region| region.id)
-            .filter(|region| homes.copied_from(&name, *region).is_some())
+        let regions = state.living_regions().map(|region| region.id);
+        let pairs: Vec<(RegionId, RegionId)> = regions
+            .filter_map(|to| Some((homes.copied_from(&name, to)?, to)))
             .collect();
-        let nodes = state.nodes.values();
-        let nodes = nodes.filter(|node| regions.contains(&node.region) && !node.state.is_gone());
-        let asked = join_all(nodes.map(|node| self.ages_of(node.id))).await;
-        // If a node does not answer, others own its shards, or the copy is reported as incomplete.
-        let ages: Vec<CopyAge> = asked.into_iter().flatten().flatten().collect();
+        let regions: Vec<RegionId> = pairs.iter().map(|(_, to)| *to).collect();
+        let ages = self.ages_in(&state, &regions).await;
         let complete = |region: RegionId| {
-            let shards = state.shards.keys().copied();
-            let shards: BTreeSet<ShardId> = shards
-                .filter(|shard| state.region_of(*shard) == region && state.has_slots(*shard))
-                .collect();
-            complete_until(&ages, &shards, &name)
+            let pair = pairs.iter().find(|(_, to)| *to == region)?;
+            complete_until(&ages, &state, &name, *pair)
         };
-        let copies = regions
-            .iter()
-            .map(|region| json!({ "region": state.name_of(*region), "complete": complete(*region) }));
+        let needed = cannot_lose(&state, &self.voters());
+        let copies = pairs.iter().map(|(from, to)| {
+            json!({
+                "region": state.name_of(*to), "complete": complete(*to), "source": state.name_of(*from),
+                "sourceHasMajority": needed.contains(from),
+            })
+        });
         let copies: Vec<Value> = copies.collect();
         let parts = ages.iter().filter(|age| age.mark.namespaces.contains(&name));
         let parts = parts.map(|CopyAge { shard, source, mark }| {
@@ -101,6 +98,13 @@ impl NodeBackend {
         )
     }
 
+    /// The copies that the nodes of these regions keep. If a node does not answer, others own its shards, or a copy seems incomplete.
+    pub(super) async fn ages_in(&self, state: &ClusterState, regions: &[RegionId]) -> Vec<CopyAge> {
+        let nodes = regions.iter().flat_map(|region| state.nodes_in(*region));
+        let asked: Vec<_> = nodes.map(|node| self.ages_of(node.id)).collect();
+        join_all(asked).await.into_iter().flatten().flatten().collect()
+    }
+
     async fn ages_of(&self, node: NodeId) -> anyhow::Result<Vec<CopyAge>> {
         let asked = self
             .transport
@@ -109,7 +113,8 @@ impl NodeBackend {
     }
 }
 
-pub(super) fn region_in(state: &ClusterState, name: &str) -> Result<RegionId, ActorError> {
+/// The region with this name or number, if it has or had shards.
+pub(crate) fn region_in(state: &ClusterState, name: &str) -> Result<RegionId, ActorError> {
     let region = state
         .region_named(name)
         .filter(|region| state.has_shards_in(*region));

@@ -54,6 +54,7 @@ impl NodeBackend {
     /// The next page of the actors that differ.
     pub(crate) async fn diff_page(&self, query: DiffQuery) -> Result<DiffPage, ActorError> {
         let over = self.taken_over(&query.namespace, &query.from)?;
+        over.check_kept()?;
         if !over.is_latest() {
             return Err(invalid(format!(
                 "namespace {} was taken over again since region {} was lost, and the list was lost with the region in between. `clinch regions discard` with --data-is-not-needed deletes the old data",

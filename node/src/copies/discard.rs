@@ -14,6 +14,7 @@ use clinch_types::{ActorError, ShardId};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use super::answering::Answering;
 use super::changes::invalid;
 use super::lost::Delete;
 use super::taken_over::{Place, TakenOver};
@@ -44,8 +45,12 @@ impl TakenOver {
         if let Some(shard) = next {
             return Some(place.at(place.walk, *shard));
         }
-        let shards = self.shards_with(*PARTS.get(place.walk + 1)?);
-        Some(place.at(place.walk + 1, *shards.first()?))
+        self.first_to_discard(place, place.walk + 1)
+    }
+
+    /// The beginning of this walk, or of the next one that has shards.
+    fn first_to_discard(&self, place: &Place, walk: usize) -> Option<Place> {
+        (walk..PARTS.len()).find_map(|walk| Some(place.at(walk, *self.shards_with(PARTS[walk]).first()?)))
     }
 }
 
@@ -58,7 +63,16 @@ impl NodeBackend {
         cursor: Option<&str>,
     ) -> Result<Value, ActorError> {
         let over = self.taken_over(namespace, from)?;
-        let first = Place::first(&over, over.from);
+        let answering = Answering::ask(&self.control, &over.state).await;
+        if let Some(problem) = answering.problem_of(over.home) {
+            return Err(invalid(format!(
+                "the old data of {namespace} in region {from} are kept: {problem}, where the namespace lives now. They may be all that is \
+                 left of it. Start those nodes first"
+            )));
+        }
+        let Some(first) = over.first_to_discard(&Place::first(&over, over.from), 0) else {
+            return self.end_discard(&over, from).await;
+        };
         let known = cursor.map(str::parse::<Place>).transpose()?;
         // After a split, all shards are looked at again.
         let mut place = known
@@ -95,12 +109,18 @@ impl NodeBackend {
                 if !is_same {
                     break;
                 }
-                self.record(Command::ForgetLost(namespace.to_owned(), over.from))
-                    .await?;
-                return Ok(json!({ "namespace": namespace, "region": from, "cursor": null }));
+                return self.end_discard(&over, from).await;
             };
             place = next;
         }
         Ok(json!({ "namespace": namespace, "region": from, "cursor": place.to_string() }))
+    }
+
+    /// Lets the cluster forget the loss, when nothing is left.
+    async fn end_discard(&self, over: &TakenOver, from: &str) -> Result<Value, ActorError> {
+        self.record(Command::ForgetLost(over.namespace.clone(), over.from))
+            .await?;
+        let is_given_up = over.state.is_given_up(over.from);
+        Ok(json!({ "namespace": over.namespace, "region": from, "cursor": null, "givenUp": is_given_up }))
     }
 }

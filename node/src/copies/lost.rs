@@ -44,17 +44,12 @@ pub(super) struct Delete {
 }
 
 impl Source {
-    /// Shows actors of a shard.
-    pub(super) async fn show(self, inbound: Inbound) {
-        let shown = async {
-            let Show { shard, query } = codec::decode(&inbound.body)?;
-            let group = self.owned(shard).await?;
-            anyhow::Ok::<Reply<LostActors>>(query.read(&group.reader)?)
-        };
-        match shown.await {
-            Ok(reply) => respond(inbound, &reply),
-            Err(error) => inbound.refuse(Refusal::new(RefusalCode::Stopping, format!("{error:#}"))),
-        }
+    /// The answer to a request to show actors of a shard.
+    pub(super) async fn show(&self, request: &[u8]) -> anyhow::Result<Vec<u8>> {
+        let Show { shard, query } = codec::decode(request)?;
+        let group = self.owned(shard).await?;
+        let reply: Reply<LostActors> = query.read(&group.reader)?;
+        Ok(codec::encode(&reply)?)
     }
 
     /// Deletes records of a shard for about [`REPORT`].

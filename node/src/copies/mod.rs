@@ -4,9 +4,13 @@
 //! continues from there.
 //! Not here: which records are copied, how they are stored, and what happens when a copy takes over (`clinch-shard`).
 
+mod ages;
+mod answering;
+mod bulk;
 mod changes;
 mod diff;
 mod discard;
+mod loss;
 mod lost;
 mod source;
 mod taken_over;
@@ -17,16 +21,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use bincode::{Decode, Encode};
+use clinch_membership::ClusterState;
 use clinch_raft::{kinds, respond};
-use clinch_shard::{CopyMark, CopyPart, SlotSet, Wanted};
-use clinch_transport::{Class, Inbound, Refusal, RefusalCode, TransportError};
-use clinch_types::{Homes, RegionId, RouteMap, ShardId, WallMs, codec, planted};
+use clinch_shard::{CopyMark, CopyPart, Page, SlotSet, Wanted};
+use clinch_transport::{Inbound, InboundExchange, Refusal, RefusalCode};
+use clinch_types::{Homes, RegionId, RouteMap, ShardId, Slot, WallMs, codec, planted};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use self::ages::AgeGauges;
+pub(crate) use self::changes::region_in;
 use self::source::{Answer, Ask, Source};
-use crate::metric_names::COPY_AGE;
 use crate::shard::ShardMsg;
 use crate::shards::Shards;
 
@@ -34,7 +40,7 @@ use crate::shards::Shards;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Pause after a failed request.
 const AGAIN: Duration = Duration::from_millis(500);
-/// Timeout of one request.
+/// Longest pause in the answer to a request.
 const ASK_MAX: Duration = Duration::from_secs(15);
 /// Time after which a position without new records is stored, too.
 const MARK_EVERY: Duration = Duration::from_secs(5);
@@ -74,6 +80,7 @@ impl Shards {
     /// Keeps the copies of all shards that this node owns.
     pub(crate) async fn copy(self: Arc<Self>) {
         let running: Arc<Mutex<BTreeSet<Pair>>> = Arc::default();
+        let mut gauges = AgeGauges::default();
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             let pairs = match self.pairs() {
@@ -84,10 +91,7 @@ impl Shards {
                 }
             };
             self.copy_times.0.lock().retain(|pair, _| pairs.contains(pair));
-            for (pair, at) in &*self.copy_times.0.lock() {
-                let labels = [("shard", pair.0.to_string()), ("source", pair.1.to_string())];
-                metrics::gauge!(COPY_AGE, &labels).set(at.elapsed().as_secs_f64());
-            }
+            gauges.show(&self.ages_of(&pairs));
             for pair in pairs {
                 if !running.lock().insert(pair) {
                     continue;
@@ -102,6 +106,23 @@ impl Shards {
                 });
             }
         }
+    }
+
+    /// The age of each copy that is wanted, in seconds. It is infinite while a copy is not complete.
+    fn ages_of(&self, pairs: &BTreeSet<Pair>) -> BTreeMap<Pair, f64> {
+        if pairs.is_empty() {
+            return BTreeMap::new();
+        }
+        let ((routes, homes), now) = (self.router.maps(), self.clock.wall());
+        let whole = self.ages().into_iter().filter(|age| age.mark.is_whole());
+        let whole: BTreeMap<Pair, WallMs> = whole.map(|age| ((age.shard, age.source), age.mark.at)).collect();
+        let is_wanted = |(to, from): &&Pair| {
+            let names = wanted(&homes, homes.region_of_shard(*to), homes.region_of_shard(*from));
+            !names.is_empty() && !common_slots(&routes, &homes, (*to, *from)).is_empty()
+        };
+        let seconds = |at: &WallMs| Duration::from_millis(now.0.saturating_sub(at.0)).as_secs_f64();
+        let age = |pair: &Pair| (*pair, whole.get(pair).map_or(f64::INFINITY, seconds));
+        pairs.iter().filter(is_wanted).map(age).collect()
     }
 
     /// The copies that this node has to keep, or to delete.
@@ -156,7 +177,11 @@ impl Shards {
                 wanted,
             };
             let (asked, at) = (Instant::now(), self.clock.wall());
-            let answer = self.ask_for_copy(&ask).await?;
+            let answer = match ask.wanted.namespaces.is_empty() && !homes.copies.may_be_old {
+                // The source may be lost, and a copy that is dropped needs nothing from it.
+                true => nothing_for(&ask),
+                false => self.ask_for_copy(&ask).await?,
+            };
             let (routes, homes) = self.router.maps();
             if common_slots(&routes, &homes, (to, from)) != ask.wanted.slots {
                 // A split has changed the slots of a shard, and the answer may lack some of them.
@@ -249,20 +274,17 @@ impl Shards {
             .get(&ask.shard)
             .map_or(&[][..], |route| &route.replicas);
         let known = self.router.owner(ask.shard);
-        let mut problem: Option<TransportError> = None;
+        let mut problem: Option<anyhow::Error> = None;
         let others = replicas.iter().copied().filter(|node| Some(*node) != known);
         for node in known.into_iter().chain(others) {
-            let asked = self
-                .parts
-                .transport
-                .call(node, Class::Control, kinds::COPY, body.clone(), ASK_MAX);
+            let asked = bulk::ask(&self.parts.transport, node, (kinds::COPY, body.clone()), ASK_MAX);
             match asked.await {
                 Ok(answer) => return Ok(codec::decode(&answer)?),
                 Err(error) => problem = Some(error),
             }
         }
         match problem {
-            Some(error) => Err(error.into()),
+            Some(error) => Err(error),
             None => bail!("no node has the shard"),
         }
     }
@@ -274,33 +296,77 @@ impl Shards {
             return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
         }
         match inbound.kind {
-            kinds::COPY => self.tasks.spawn_until_stop(self.source().answer(inbound)),
-            kinds::LOST => self.tasks.spawn_until_stop(self.source().show(inbound)),
+            // Nodes of earlier releases send these as requests.
+            kinds::COPY | kinds::LOST => {
+                let source = self.source();
+                self.tasks.spawn_until_stop(async move {
+                    match source.bulk_answer(inbound.kind, &inbound.body).await {
+                        Ok(answer) => inbound.respond(answer.into()),
+                        Err(error) => {
+                            inbound.refuse(Refusal::new(RefusalCode::Stopping, format!("{error:#}")))
+                        }
+                    }
+                });
+            }
             kinds::DISCARD => {
                 let (source, dispatcher) = (self.source(), self.dispatcher.clone());
                 self.tasks.spawn_until_stop(source.discard(dispatcher, inbound));
             }
-            _ => self.report_copies(inbound),
+            _ => respond(inbound, &self.ages()),
         }
     }
 
-    /// Reports the copies that this node keeps.
-    fn report_copies(&self, inbound: Inbound) {
+    /// Answers another node that asks for records.
+    pub(crate) fn answer_with_records(&self, inbound: InboundExchange) {
+        let source = self.source();
+        self.tasks.spawn_until_stop(async move {
+            let answer = source.bulk_answer(inbound.kind, &inbound.header).await;
+            bulk::answer(inbound, answer).await;
+        });
+    }
+
+    /// The copies that this node keeps.
+    fn ages(&self) -> Vec<CopyAge> {
         let mine = self.open_groups().into_iter();
         let mine = mine.filter(|(shard, _)| self.owners.of(*shard) == Some(self.config.node));
-        let ages: Vec<CopyAge> = mine
-            .flat_map(|(shard, group)| {
-                let marks = CopyMark::all(&group.reader).unwrap_or_default().into_iter();
-                marks.map(move |(source, mut mark)| {
-                    // While nothing changes, the time in the store is renewed only now and then.
-                    if let Some(age) = self.copy_times.age(shard, source) {
-                        mark.at = mark.at.max(self.clock.wall().before(age));
-                    }
-                    CopyAge { shard, source, mark }
-                })
+        mine.flat_map(|(shard, group)| {
+            let marks = CopyMark::all(&group.reader).unwrap_or_default().into_iter();
+            marks.map(move |(source, mut mark)| {
+                // While nothing changes, the time in the store is renewed only now and then.
+                if let Some(age) = self.copy_times.age(shard, source) {
+                    mark.at = mark.at.max(self.clock.wall().before(age));
+                }
+                CopyAge { shard, source, mark }
             })
-            .collect();
-        respond(inbound, &ages);
+        })
+        .collect()
+    }
+}
+
+impl Source {
+    async fn bulk_answer(&self, kind: u8, request: &[u8]) -> anyhow::Result<Vec<u8>> {
+        match kind {
+            kinds::COPY => self.answer(request).await,
+            _ => self.show(request).await,
+        }
+    }
+}
+
+/// What a source answers if no namespace is wanted: its pages are empty.
+fn nothing_for(ask: &Ask) -> Answer {
+    let index = ask.after.unwrap_or_default();
+    let page = ask.page.clone().map(|after| Page {
+        after,
+        upto: None,
+        slots: ask.wanted.slots.clone(),
+        rows: Vec::new(),
+    });
+    Answer {
+        index,
+        upto: index,
+        rows: Vec::new(),
+        page,
+        is_gone: false,
     }
 }
 
@@ -321,16 +387,29 @@ fn slots_of(routes: &RouteMap, homes: &Homes, shard: ShardId) -> SlotSet {
     homes.slots_of_shard(routes, shard).collect()
 }
 
-/// The time until which the copy of a namespace in one region has everything. `None` if a part of it is not complete. `shards` are those that
-/// keep the copy.
-fn complete_until(ages: &[CopyAge], shards: &BTreeSet<ShardId>, namespace: &str) -> Option<WallMs> {
-    let of_it: Vec<&CopyAge> = ages
-        .iter()
-        .filter(|age| shards.contains(&age.shard) && age.mark.namespaces.contains(namespace))
-        .collect();
-    let found: BTreeSet<ShardId> = of_it.iter().map(|age| age.shard).collect();
-    if found != *shards || !of_it.iter().all(|age| age.mark.is_whole()) {
-        return None;
-    }
-    of_it.iter().map(|age| age.mark.at).min()
+/// The time until which region `to` has everything that region `from` has acknowledged of a namespace. `None` if a part of the copy is not
+/// complete, or has not begun.
+fn complete_until(
+    ages: &[CopyAge],
+    state: &ClusterState,
+    namespace: &str,
+    (from, to): (RegionId, RegionId),
+) -> Option<WallMs> {
+    let (routes, homes) = (state.route_map(&BTreeMap::new()), state.homes());
+    let pair = |slot| {
+        homes
+            .shard_in(&routes, to, slot)
+            .zip(homes.shard_in(&routes, from, slot))
+    };
+    let pairs: BTreeSet<Pair> = (0..Slot::COUNT).map(Slot).filter_map(pair).collect();
+    let time_of = |pair: Pair| {
+        // A former owner may report an older mark.
+        let marks = ages
+            .iter()
+            .filter(|age| (age.shard, age.source) == pair)
+            .map(|age| &age.mark);
+        let newest = marks.max_by_key(|mark| (mark.index, mark.at))?;
+        (newest.is_whole() && newest.namespaces.contains(namespace)).then_some(newest.at)
+    };
+    pairs.into_iter().map(time_of).min()?
 }

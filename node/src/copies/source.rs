@@ -8,18 +8,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bincode::{Decode, Encode};
-use clinch_raft::{Group, Pace, respond};
+use clinch_raft::{Group, Pace};
 use clinch_shard::{CopyFilter, Page, Row, Wanted};
 use clinch_storage::Storage;
-use clinch_transport::{Inbound, Refusal, RefusalCode};
 use clinch_types::{ShardId, codec, limit};
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// How long an answer waits for the first write.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long an answer waits for the first write. The age of an idle copy is up to twice this time.
+const WAIT_MAX: Duration = Duration::from_millis(400);
 /// How long an answer with writes waits for more, so that a busy shard needs few answers.
 const GATHER: Duration = Duration::from_millis(50);
 /// Bytes with which an answer leaves at once.
@@ -60,22 +59,12 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Handles a request for the next records.
-    pub(crate) async fn answer(self, inbound: Inbound) {
-        let ask: Ask = match codec::decode(&inbound.body) {
-            Ok(ask) => ask,
-            Err(error) => {
-                let text = format!("a request for a copy that cannot be read: {error}");
-                return inbound.refuse(Refusal::new(RefusalCode::Invalid, text));
-            }
-        };
-        match self.read(&ask).await {
-            Ok(answer) => {
-                self.pace.sent(answer.bytes()).await;
-                respond(inbound, &answer);
-            }
-            Err(error) => inbound.refuse(Refusal::new(RefusalCode::Stopping, format!("{error:#}"))),
-        }
+    /// The answer to a request for the next records.
+    pub(super) async fn answer(&self, request: &[u8]) -> anyhow::Result<Vec<u8>> {
+        let ask: Ask = codec::decode(request).context("a request for a copy that cannot be read")?;
+        let answer = self.read(&ask).await?;
+        self.pace.sent(answer.bytes()).await;
+        Ok(codec::encode(&answer)?)
     }
 
     async fn read(&self, ask: &Ask) -> anyhow::Result<Answer> {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_membership::ClusterState;
+use clinch_raft::kinds;
 use clinch_shard::SlotSet;
 use clinch_transport::Class;
 use clinch_types::{
@@ -17,6 +18,7 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
+use super::bulk;
 use super::changes::{invalid, region_in};
 use super::lost::Reply;
 use crate::backend::NodeBackend;
@@ -35,7 +37,7 @@ pub(super) struct TakenOver {
     pub(super) from: RegionId,
     /// The region in which the namespace lives.
     pub(super) home: RegionId,
-    state: Arc<ClusterState>,
+    pub(super) state: Arc<ClusterState>,
     routes: Arc<RouteMap>,
     homes: Arc<Homes>,
 }
@@ -46,8 +48,23 @@ impl TakenOver {
         self.state.copies.lost.get(&self.namespace) == Some(&self.from)
     }
 
-    /// The shards of a region.
+    /// Refuses to read a region that was given up.
+    pub(super) fn check_kept(&self) -> Result<(), ActorError> {
+        if !self.state.is_given_up(self.from) {
+            return Ok(());
+        }
+        let (name, namespace) = (self.state.name_of(self.from), &self.namespace);
+        Err(invalid(format!(
+            "region {name} was given up, so its old data cannot be read. `clinch regions discard --from {name} --namespace {namespace} \
+             --data-is-not-needed` deletes what was kept for the comparison"
+        )))
+    }
+
+    /// The shards of a region. One that was given up has none.
     pub(super) fn shards_of(&self, region: RegionId) -> BTreeSet<ShardId> {
+        if self.state.is_given_up(region) {
+            return BTreeSet::new();
+        }
         let shards = (0..Slot::COUNT).filter_map(|slot| self.shard_in(region, Slot(slot)));
         shards.collect()
     }
@@ -73,9 +90,11 @@ impl TakenOver {
     fn silent(&self, shard: ShardId, problem: &str) -> ActorError {
         let region = self.homes.region_of_shard(shard);
         let name = self.state.name_of(region);
-        let nodes = self.state.nodes.values();
-        let nodes = nodes.filter(|node| node.region == region && !node.state.is_gone());
-        let nodes: Vec<String> = nodes.map(|node| node.id.to_string()).collect();
+        let nodes: Vec<String> = self
+            .state
+            .nodes_in(region)
+            .map(|node| node.id.to_string())
+            .collect();
         let remedy = match nodes[..] {
             [] => "all of its nodes were removed".to_owned(),
             _ => format!(
@@ -133,10 +152,16 @@ impl NodeBackend {
             let others = replicas.iter().copied().filter(|node| Some(*node) != known);
             let nodes: Vec<NodeId> = known.into_iter().chain(others).collect();
             for node in nodes {
-                let asked = self
-                    .transport
-                    .call(node, Class::Control, kind, body.clone(), ASK_MAX);
-                match asked.await {
+                let asked = match kind {
+                    kinds::LOST => bulk::ask(&self.transport, node, (kind, body.clone()), ASK_MAX).await,
+                    _ => {
+                        let asked = self
+                            .transport
+                            .call(node, Class::Control, kind, body.clone(), ASK_MAX);
+                        asked.await.map_err(Into::into)
+                    }
+                };
+                match asked {
                     Ok(answer) => {
                         let reply: Reply<T> = codec::decode(&answer).map_err(broken)?;
                         return reply.map_err(invalid);

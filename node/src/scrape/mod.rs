@@ -61,7 +61,13 @@ impl Metrics {
     /// All metrics in the text format. `computed` has those that the node computes for this request, in the same format.
     pub(crate) fn render(&self, computed: &str) -> String {
         self.histograms.count();
-        let mut text = with_twins(&(self.exporter.render() + computed));
+        // A gauge cannot be removed from the exporter. One whose subject is gone has no number.
+        let all = self.exporter.render() + computed;
+        let current: String = all
+            .split_inclusive('\n')
+            .filter(|line| !line.ends_with(" NaN\n"))
+            .collect();
+        let mut text = with_twins(&current);
         self.histograms.write(&mut text);
         text
     }

@@ -27,6 +27,7 @@ mod lanes;
 mod leaving;
 mod loaded;
 mod lost_disk;
+mod lost_regions;
 mod lost_state;
 mod outbox;
 mod queues;

@@ -6,13 +6,14 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::backend::CopyChange;
+use crate::backend::{CopyChange, Promotion};
 use crate::codec::cbor::from_json;
 use crate::http::address::{decoded, shown};
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
 use crate::routes::lost;
+use crate::routes::parameters::Parameters;
 use crate::state::Gateway;
 
 /// The start of the paths of this module.
@@ -30,6 +31,8 @@ struct To {
 #[serde(deny_unknown_fields)]
 struct TakeOver {
     lost: String,
+    #[serde(default)]
+    incomplete: bool,
 }
 
 pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
@@ -44,23 +47,38 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
     let name = name.ok_or_else(|| HttpError::no_api(&shown(&path)))?;
     let name = decoded(name, "namespace")?.into_owned();
     let invalid = |e: &dyn std::fmt::Display| HttpError::bad_request(format!("Request is invalid: {e}"));
-    let method = request.method().clone();
-    let change = match method {
-        Method::GET | Method::HEAD => return Ok(json_of(&gateway.backend.copy_of(name).await?)),
-        Method::DELETE => CopyChange::None,
-        Method::PUT | Method::POST => {
-            let body = gateway.bodies.read(request.into_body(), MANAGER_MAX).await?;
-            if method == Method::PUT {
-                let To { region } = from_json::read(&body.bytes).map_err(|e| invalid(&e))?;
-                CopyChange::To(region)
-            } else {
-                let TakeOver { lost } = from_json::read(&body.bytes).map_err(|e| invalid(&e))?;
-                CopyChange::TakeOver(lost)
-            }
-        }
-        _ => return Err(HttpError::method("api", "GET, HEAD, PUT, POST, DELETE")),
-    };
+    let query = Parameters::read(request.uri())?;
+    let (backend, namespace) = (&gateway.backend, name.clone());
     let _permit = gateway.admit()?;
-    gateway.backend.change_copy(name.clone(), change).await?;
-    Ok(json_of(&json!({ "namespace": name })))
+    match *request.method() {
+        Method::GET | Method::HEAD => {
+            let Some(lost) = query.text("lost") else {
+                return Ok(json_of(&backend.copy_of(name).await?));
+            };
+            let promotion = Promotion {
+                accepts_incomplete: query.flag("incomplete")?,
+                is_dry_run: true,
+                ..Promotion::new(name, lost.to_owned())
+            };
+            return Ok(json_of(&backend.promote(promotion).await?));
+        }
+        Method::POST => {
+            let body = gateway.bodies.read(request.into_body(), MANAGER_MAX).await?;
+            let TakeOver { lost, incomplete } = from_json::read(&body.bytes).map_err(|e| invalid(&e))?;
+            let promotion = Promotion {
+                accepts_incomplete: incomplete,
+                ..Promotion::new(name, lost)
+            };
+            return Ok(json_of(&backend.promote(promotion).await?));
+        }
+        Method::PUT => {
+            let body = gateway.bodies.read(request.into_body(), MANAGER_MAX).await?;
+            let To { region } = from_json::read(&body.bytes).map_err(|e| invalid(&e))?;
+            backend.change_copy(name, CopyChange::To(region)).await?;
+        }
+        Method::DELETE if query.flag("force")? => backend.force_no_copy(name).await?,
+        Method::DELETE => backend.change_copy(name, CopyChange::None).await?,
+        _ => return Err(HttpError::method("api", "GET, HEAD, PUT, POST, DELETE")),
+    }
+    Ok(json_of(&json!({ "namespace": namespace })))
 }

@@ -6,11 +6,12 @@ use http::Method;
 use serde_json::json;
 
 use crate::backend::{DiffActor, DiffPage, DiffQuery};
-use crate::codec::{cbor, percent};
-use crate::http::address::{decoded, shown};
+use crate::codec::cbor;
+use crate::http::address::decoded;
 use crate::http::error::HttpError;
 use crate::http::response::{JSON, json_of, respond};
 use crate::routes::copies::PREFIX;
+use crate::routes::parameters::Parameters;
 use crate::state::Gateway;
 
 /// The namespace and the region in a path of this module.
@@ -27,7 +28,8 @@ pub(crate) async fn answer(
 ) -> Result<Response, HttpError> {
     let namespace = decoded(namespace, "namespace")?.into_owned();
     let from = decoded(region, "region")?.into_owned();
-    let (cursor, with_contents) = parameters(request.uri().query().unwrap_or_default())?;
+    let query = Parameters::read(request.uri())?;
+    let (cursor, with_contents) = (query.text("cursor").map(str::to_owned), query.flag("states")?);
     let _permit = gateway.admit()?;
     match *request.method() {
         Method::GET | Method::HEAD => {
@@ -42,28 +44,6 @@ pub(crate) async fn answer(
         Method::DELETE => Ok(json_of(&gateway.backend.discard(namespace, from, cursor).await?)),
         _ => Err(HttpError::method("api", "GET, HEAD, DELETE")),
     }
-}
-
-/// The cursor, and whether the contents are wanted.
-fn parameters(query: &str) -> Result<(Option<String>, bool), HttpError> {
-    let (mut cursor, mut with_contents) = (None, false);
-    for part in query.split('&') {
-        let (name, value) = part.split_once('=').unwrap_or((part, ""));
-        let value = percent::form(value)
-            .map_err(|e| HttpError::bad_request(format!("{e} in the parameter {}", shown(name))))?;
-        match (name, &*value) {
-            ("cursor", "") => {}
-            ("cursor", _) => cursor = Some(value.into_owned()),
-            ("states", "true") => with_contents = true,
-            ("states", "false") => with_contents = false,
-            ("states", other) => {
-                let message = format!("states is {}, it must be true or false", shown(other));
-                return Err(HttpError::invalid_input(message));
-            }
-            _ => {}
-        }
-    }
-    Ok((cursor, with_contents))
 }
 
 /// The JSON of a page. Contents are converted on their own, because they may have numbers that no JSON value can hold.

@@ -12,6 +12,7 @@ pub(crate) mod node;
 pub(crate) mod nodes;
 pub(crate) mod openapi;
 mod pages;
+mod parameters;
 pub(crate) mod queue;
 pub(crate) mod raw;
 pub(crate) mod regions;

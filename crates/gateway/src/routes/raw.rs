@@ -22,6 +22,7 @@ use crate::http::error::HttpError;
 use crate::http::flow::Flow;
 use crate::limits::backlog::Streamed;
 use crate::limits::connection_limit::Requests;
+use crate::limits::in_transit::InTransit;
 use crate::limits::per_actor::{self, ActorPermit};
 use crate::state::{ConnectionContext, Gateway};
 
@@ -81,6 +82,9 @@ pub(crate) async fn answer(
     let (reply, download) =
         call::with_permit(gateway, call.timeout, gateway.backend.exchange(call, upload)).await?;
     per_actor::note_id(&parts.extensions, reply.meta.actor);
+    let window = download
+        .as_ref()
+        .and_then(|_| gateway.backend.far_window(reply.meta.shard));
     let reply: HttpReply = codec::decode(&reply.output).map_err(|error| {
         tracing::error!(%error, "the response of an actor to a raw request cannot be decoded");
         HttpError::internal()
@@ -88,6 +92,9 @@ pub(crate) async fn answer(
     let declared = reply.headers.iter().find(|(name, _)| name == "content-length");
     let declared = declared.and_then(|(_, value)| HeaderValue::from_bytes(value).ok());
     let mut response = response(&parts.extensions, reply, download, permit)?;
+    if let Some(window) = window {
+        response.extensions_mut().insert(InTransit(window));
+    }
     let head = parts.method == Method::HEAD;
     if head || matches!(response.status().as_u16(), 204 | 304) {
         // These responses have no body; one would break an HTTP/2 stream.

@@ -1,4 +1,4 @@
-//! `/cluster/regions`: gives a region shards of its own. `GET /cluster` lists the regions.
+//! `/cluster/regions`: gives a region shards of its own, or gives a lost one up. `GET /cluster` lists the regions.
 
 use axum::extract::Request;
 use axum::response::Response;
@@ -10,6 +10,7 @@ use crate::codec::cbor::from_json;
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
+use crate::routes::parameters::Parameters;
 use crate::state::Gateway;
 
 /// The path of this route.
@@ -17,7 +18,7 @@ pub(crate) const PATH: &str = "/cluster/regions";
 
 pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
     if *request.method() != Method::POST {
-        return Err(HttpError::method("api", "POST"));
+        return remove(gateway, request).await;
     }
     let body = gateway.bodies.read(request.into_body(), MANAGER_MAX).await?;
     let region: NewRegion = from_json::read(&body.bytes)
@@ -26,4 +27,20 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
     let name = region.name.clone();
     let id = gateway.backend.add_region(region).await?;
     Ok(json_of(&json!({ "region": { "id": id, "name": name } })))
+}
+
+async fn remove(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
+    if *request.method() != Method::DELETE {
+        return Err(HttpError::method("api", "POST, DELETE"));
+    }
+    let query = Parameters::read(request.uri())?;
+    let name = query.text("name").map(str::to_owned);
+    let name = name.ok_or_else(|| HttpError::invalid_input("the parameter name is missing"))?;
+    let _permit = gateway.admit()?;
+    Ok(json_of(
+        &gateway
+            .backend
+            .remove_region(name, query.flag("dry-run")?)
+            .await?,
+    ))
 }

@@ -411,14 +411,29 @@ impl Shard {
 
     /// Whether another region serves a sleeping actor, although its records are here.
     pub(super) fn is_elsewhere(&self, id: ActorId) -> io::Result<bool> {
+        Ok(self.refusal_of(id)?.is_some())
+    }
+
+    /// Whether another region has taken an actor over, whose old records are here.
+    pub(super) fn was_taken_over(&self, id: ActorId) -> io::Result<bool> {
+        Ok(self
+            .refusal_of(id)?
+            .is_some_and(|error| Grant::of(&error).is_some()))
+    }
+
+    /// Why this region does not serve an actor whose records are here.
+    pub(super) fn refusal_of(&self, id: ActorId) -> io::Result<Option<CallError>> {
         let homes = &self.copying.homes;
         if homes.pinned.is_empty() && homes.copies.to.is_empty() {
-            return Ok(false);
+            return Ok(None);
         }
         let Some(record) = self.commit.get(&keys::record(id))? else {
-            return Ok(false);
+            return Ok(None);
         };
         let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
-        Ok(self.not_served(&record.namespace).is_some() && !self.is_own(id, &record.namespace)?)
+        match self.not_served(&record.namespace) {
+            Some(error) if !self.is_own(id, &record.namespace)? => Ok(Some(error)),
+            _ => Ok(None),
+        }
     }
 }

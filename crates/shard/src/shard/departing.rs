@@ -25,6 +25,9 @@ impl Shard {
         self.schedules.remove_all(&mut self.commit, id);
         let rows = self.rows_to_move(id, hash)?;
         self.keep_as_copy(&rows)?;
+        if let Some((_, record)) = rows.first() {
+            self.moves.note_departed(id, to, record.clone());
+        }
         for (key, _) in rows {
             self.commit.delete(key);
         }
@@ -37,6 +40,7 @@ impl Shard {
         self.put_grant(keys::grant(departure.slot, hash), grant);
         self.put_grant(keys::moved(id), grant);
         self.pass_conns_on(id, grant)?;
+        self.context.events.end(|actor| actor == id);
         tracing::info!(actor = %id, region = %to, "an actor has moved to another region");
         for sender in self.senders.take_of(id) {
             // Its message is in the other region, and the retry waits there.

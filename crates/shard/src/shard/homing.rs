@@ -73,7 +73,12 @@ impl Shard {
         let me = self.context.region;
         let rule = || {
             let rule = self.actor_type(name)?.options().region?;
-            (self.context.regions)().names.get(rule).copied()
+            let homes = (self.context.regions)();
+            homes
+                .names
+                .get(rule)
+                .copied()
+                .filter(|region| !homes.is_given_up(*region))
         };
         let wished = create.as_ref().and_then(|create| create.region);
         let wished = wished.or_else(rule).or(caller);

@@ -18,6 +18,16 @@ impl Shard {
             shard: self.context.id,
             reason: format!("the store cannot be read: {error}"),
         };
+        match self.not_served(&request.namespace) {
+            Some(error @ CallError::Unavailable { .. }) => return Err(error),
+            // A list cannot follow the namespace to its home.
+            Some(_) => {
+                let reason = format!("namespace {:?} lives in another region", request.namespace);
+                let shard = self.context.id;
+                return Err(CallError::Unavailable { shard, reason });
+            }
+            None => {}
+        }
         let limit = request.limit.clamp(1, clinch_types::limits::LIST_MAX) as usize;
         let second = self.clock.seconds();
         let type_of = request.name.as_deref();
@@ -30,7 +40,7 @@ impl Shard {
             warnings: warnings.into_iter().collect(),
             ..ViewReply::default()
         };
-        let rows = if request.ids.is_empty() {
+        let mut rows = if request.ids.is_empty() {
             let start = match request.after {
                 Some(after) => std::ops::Bound::Excluded(keys::record(after)),
                 None => std::ops::Bound::Included(b"A".to_vec()),
@@ -51,6 +61,17 @@ impl Shard {
             rows
         };
         let looked_at_all = !request.ids.is_empty() || rows.len() < limit!(LIST_LOOK_MAX);
+        if request.ids.is_empty() {
+            let last = rows.last().filter(|_| !looked_at_all).map(|(key, _)| key.clone());
+            let moving = self.moving_after(request.after).map_err(|e| unreadable(&e))?;
+            rows.extend(
+                moving
+                    .into_iter()
+                    .filter(|(key, _)| last.as_ref().is_none_or(|last| key < last)),
+            );
+            rows.sort_by(|a, b| a.0.cmp(&b.0));
+            rows.dedup_by(|a, b| a.0 == b.0);
+        }
         for (key, value) in rows {
             let id: [u8; 16] = key[1..].try_into().map_err(|e| unreadable(&e))?;
             let id = ActorId::from_bytes(id).map_err(|e| unreadable(&e))?;
@@ -63,13 +84,38 @@ impl Shard {
             let wanted = record.namespace == request.namespace
                 && request.name.as_ref().is_none_or(|n| *n == record.name);
             if wanted {
-                reply.actors.push(self.view(id, record));
+                let mut view = self.view(id, record);
+                if let Some(departed) = self.moves.departed().find(|departed| departed.id == id)
+                    && self.commit.get(&key).map_err(|e| unreadable(&e))?.is_none()
+                {
+                    view.info.region = departed.to;
+                }
+                reply.actors.push(view);
             }
             if !looked_at_all {
                 reply.next = Some(id);
             }
         }
         Ok(reply)
+    }
+
+    /// The records of the actors that are on their way here, or have just left. The other region may not list them.
+    fn moving_after(&self, after: Option<ActorId>) -> std::io::Result<Vec<(Bytes, Bytes)>> {
+        let is_listed = |id: ActorId| after.is_none_or(|after| keys::record(id) > keys::record(after));
+        let departed = self.moves.departed().filter(|departed| is_listed(departed.id));
+        let departed =
+            departed.map(|departed| (keys::record(departed.id).into(), departed.record.clone().into()));
+        let mut found: Vec<(Bytes, Bytes)> = departed.collect();
+        for (id, expected) in &self.moves.expected {
+            let key = keys::record(*id);
+            if expected.is_missing || !is_listed(*id) {
+                continue;
+            }
+            let mut rows = self.luggage_of(*id)?.into_iter().flat_map(|luggage| luggage.rows);
+            let record = rows.find(|(at, _)| *at == key);
+            found.extend(record.map(|(key, value)| (key.into(), value.into())));
+        }
+        Ok(found)
     }
 
     /// The description and the status of an actor.

@@ -96,7 +96,7 @@ impl Shard {
         }
         let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
         let regions = (self.context.regions)();
-        if !regions.has_shards_in(to) {
+        if !regions.has_shards_in(to) || regions.is_given_up(to) {
             return self.end_move_call(id, open, refused(format!("region {to} has no shards")));
         }
         if let Some(home) = regions.pinned.get(&record.namespace) {

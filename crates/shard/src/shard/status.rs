@@ -48,6 +48,10 @@ impl Shard {
             self.answer(open, Err(error));
             return Ok(());
         }
+        if let Some(error) = id.map(|id| self.refusal_of(id)).transpose()?.flatten() {
+            self.answer_after(self.commit.horizon(), open, Err(error));
+            return Ok(());
+        }
         let seen = match id {
             Some(id) => self.seen(id, op)?.map(|output| (id, output)),
             None => None,

@@ -286,6 +286,16 @@ mod tests {
     }
 
     #[test]
+    fn a_region_may_be_a_name_in_the_file() {
+        let settings = assemble(
+            &format!("region = \"us\"\n{FILE}"),
+            Path::new("/"),
+            &BTreeMap::new(),
+        );
+        assert_eq!(settings.unwrap().tuning.region.as_deref(), Some("us"));
+    }
+
+    #[test]
     fn every_variable_lands_in_its_setting() {
         for (path, kind) in OVERRIDES {
             let (text, seen) = match (*path, kind) {

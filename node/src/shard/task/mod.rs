@@ -399,10 +399,11 @@ impl ShardTask {
             owner.abandon(next, self.context.map_version.load(Ordering::Relaxed));
             if !planted!("listeners-kept") {
                 let ((routes, homes), me) = (self.context.router.maps(), self.context.shard.id);
-                self.context
-                    .shard
-                    .events
-                    .end(|actor| homes.shard_of_id(&routes, actor).is_none_or(|shard| shard == me));
+                self.context.shard.events.end(|actor| {
+                    homes
+                        .shard_in(&routes, self.context.shard.region, actor.slot())
+                        .is_none_or(|shard| shard == me)
+                });
             }
         }
     }

@@ -41,6 +41,10 @@ impl Shard {
         }
         for (key, value) in self.conn_records(b'C', only)? {
             let (actor, conn) = records::parse_conn(&key).ok_or_else(|| bad("key of a connection"))?;
+            if self.was_taken_over(actor)? {
+                // Its gateway learns with the next poll that it has ended.
+                continue;
+            }
             let record: ConnRecord =
                 codec::decode(&value).map_err(|e| bad(&format!("record of connection {conn}: {e}")))?;
             let mut line = Subscriber::new(actor, Arc::new(record.seat(conn)), record.opened, due);
