@@ -1,6 +1,7 @@
 //! Actors that are created and destroyed all the time leave nothing behind, in the stores or in memory.
 //!
-//! `CLINCH_CHURN_SECONDS=1200` makes the test longer. From ten minutes on it also checks the memory, so run it alone then.
+//! `CLINCH_CHURN_SECONDS=1200` makes the test longer. From twenty minutes on it also checks the memory, so run it alone then. Memory
+//! rises for about twelve minutes, and must be level in the last third.
 
 use std::time::Duration;
 
@@ -65,9 +66,9 @@ async fn g9_records_and_memory_stay_level_while_actors_come_and_go() {
     })
     .await;
     if let [.., last] = memory[..]
-        && memory.len() >= 10
+        && memory.len() >= 20
     {
-        let half = memory[memory.len() / 2 - 1];
-        assert!(last * 10 <= half * 11, "MiB after each minute: {memory:?}");
+        let before = memory[memory.len() * 2 / 3];
+        assert!(last * 100 <= before * 105, "MiB after each minute: {memory:?}");
     }
 }
