@@ -46,6 +46,9 @@ mod guides {
     /// Has no Rust code: `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/machines.md")]
     struct Machines;
+    /// Has no Rust code: `node/tests/cli` runs its configurations.
+    #[doc = include_str!("../../docs/guide/balancers.md")]
+    struct Balancers;
     #[doc = include_str!("../../docs/guide/regions.md")]
     struct Regions;
     #[doc = include_str!("../../docs/guide/testing.md")]

@@ -218,20 +218,26 @@ impl Bed {
         Ok(owned)
     }
 
-    /// The running node that owns most of the counters, with the counters that it owns.
+    /// The running node that owns most of the counters, with the counters that it owns. Waits until one is known: a node that has just
+    /// continued after a pause may name none for a moment.
     ///
     /// # Errors
-    /// When no running node owns a counter.
+    /// When no running node owns a counter within [`READY_MAX`].
     pub async fn busiest(&self, keys: &[String]) -> anyhow::Result<(NodeId, Vec<String>)> {
-        let mut best: Option<(NodeId, Vec<String>)> = None;
-        for node in self.cluster.pids().into_keys() {
-            let owned = self.owned_by(node, keys).await?;
-            if best.as_ref().is_none_or(|(_, most)| owned.len() > most.len()) {
-                best = Some((node, owned));
+        let until = tokio::time::Instant::now() + READY_MAX;
+        loop {
+            let mut best: Option<(NodeId, Vec<String>)> = None;
+            for node in self.cluster.pids().into_keys() {
+                let owned = self.owned_by(node, keys).await?;
+                if owned.len() > best.as_ref().map_or(0, |(_, most)| most.len()) {
+                    best = Some((node, owned));
+                }
             }
+            if best.is_some() || tokio::time::Instant::now() >= until {
+                return best.context("no running node owns any of the counters");
+            }
+            tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        best.filter(|(_, owned)| !owned.is_empty())
-            .context("no running node owns any of the counters")
     }
 
     /// Waits until `count` operations that begin from now on have succeeded.

@@ -675,7 +675,12 @@ fn the_largest_state_fits_in_one_frame() {
     state.regions.homes = homes.map(|name| (name, RegionId(u16::MAX))).collect();
     let bytes = state.encode().expect("fits");
     assert_eq!(ClusterState::decode(&bytes).expect("fits"), state);
-    let refused = state.apply(Command::Join { record: record(1, 1) });
+    // In the region of the others: one without nodes is given up, and takes none.
+    let record = NodeRecord {
+        region: RegionId(u16::MAX),
+        ..record(1, 1)
+    };
+    let refused = state.apply(Command::Join { record });
     assert!(matches!(
         refused,
         Err(Rejected::Full {
