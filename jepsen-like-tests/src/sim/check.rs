@@ -30,8 +30,8 @@ pub struct CheckArgs {
     /// Number of these seeds that are run twice, and must have equal traces
     #[arg(long, default_value_t = 3)]
     twice: u64,
-    /// Minutes after which no further planted bug is tried; at least one always is
-    #[arg(long, default_value_t = 12)]
+    /// Minutes for the planted bugs, after which no further one is tried; at least one always is
+    #[arg(long, default_value_t = 5)]
     minutes: u64,
     /// Number of concurrent processes; default: one for each processor
     #[arg(long)]
@@ -67,7 +67,7 @@ impl CheckArgs {
         println!("corpus:");
         passed &= CorpusArgs::new(self.jobs).totals()?.is_sound();
 
-        passed &= self.bugs(begun, usize::try_from(first / 1000 / DAY % PARTS as u64)?)?;
+        passed &= self.bugs(usize::try_from(first / 1000 / DAY % PARTS as u64)?)?;
         println!("{:.0} s in all", begun.elapsed().as_secs_f64());
         Ok(if passed {
             ExitCode::SUCCESS
@@ -77,13 +77,13 @@ impl CheckArgs {
     }
 
     /// Tries one part of the bugs, and another one each day.
-    fn bugs(&self, begun: Instant, part: usize) -> anyhow::Result<bool> {
+    fn bugs(&self, part: usize) -> anyhow::Result<bool> {
         println!("planted: one bug in {PARTS}, from number {}", part + 1);
         ensure!(
             cfg!(feature = "planted"),
             "the check needs a program built with --features planted"
         );
-        let limit = Duration::from_secs(self.minutes * 60);
+        let (begun, limit) = (Instant::now(), Duration::from_secs(self.minutes * 60));
         let (mut caught_all, mut left_out, mut misses) = (true, Vec::new(), 0.0);
         for (index, bug) in BUGS.into_iter().enumerate().filter(|(i, _)| i % PARTS == part) {
             if index > part && begun.elapsed() > limit {
