@@ -20,5 +20,8 @@ pub(crate) async fn run(config: &Path) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(config).with_context(|| format!("reading {}", config.display()))?;
     let config: NodeConfig =
         toml::from_str(&text).with_context(|| format!("reading {}", config.display()))?;
-    crate::actors::registry().node(config).run().await
+    let mut tuning = clinch::Tuning::default();
+    // No load balancer has to learn of a stop.
+    tuning.http.stop_delay_ms = 0;
+    crate::actors::registry().node(config).tuning(tuning).run().await
 }
