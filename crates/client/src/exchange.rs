@@ -13,10 +13,11 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use clinch_actor::{Answered, Body, Error};
-use clinch_transport::{InStream, OutStream};
+use clinch_transport::{FAR_STREAM, InStream, OutStream};
 use clinch_types::{CallError, CallReply, codec, limits};
 use http_body::{Body as HttpBody, Frame as BodyFrame, SizeHint};
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// A frame sent by the owner's node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,12 +132,38 @@ impl HttpBody for Offer {
     }
 }
 
+/// Limits the bytes that uploads to other regions may leave unread at their actors' nodes. A stream to another region has a large window,
+/// and the receiver has no limit for the sum.
+#[derive(Debug, Clone)]
+pub(crate) struct FarUploads(Arc<Semaphore>);
+
+impl FarUploads {
+    /// The limit for all uploads, in bytes.
+    const UNREAD_MAX: usize = 256 << 20;
+    /// An upload sends this much without room, as any upload inside a region may.
+    const FREE: u64 = 256 << 10;
+
+    pub(crate) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(Self::UNREAD_MAX)))
+    }
+
+    /// Waits for room for a body of this length. It is taken at once, so that no two uploads wait for each other.
+    async fn room(self, length: Option<u64>) -> Option<OwnedSemaphorePermit> {
+        let bytes = length.and_then(|length| u32::try_from(length).ok());
+        let bytes = bytes.map_or(FAR_STREAM, |bytes| bytes.min(FAR_STREAM));
+        self.0.acquire_many_owned(bytes).await.ok()
+    }
+}
+
 /// The state of the request body's transfer.
 enum Upload {
     /// The other side has not asked for the body yet.
-    Offered(OutStream, Option<Offer>),
-    Flowing(Pin<Box<dyn Future<Output = ()> + Send>>),
-    Over,
+    Offered(OutStream, Option<Offer>, Option<FarUploads>),
+    Flowing(Pin<Box<dyn Future<Output = Option<OwnedSemaphorePermit>> + Send>>),
+    /// The actor may not have read all of the body yet, so its room stays taken.
+    Over {
+        _room: Option<OwnedSemaphorePermit>,
+    },
 }
 
 /// The client's side of an exchange whose request header has been sent.
@@ -147,11 +174,17 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) fn new(out: OutStream, input: InStream, offer: Option<Offer>) -> Self {
+    /// `far` is given if the other side is in another region.
+    pub(crate) fn new(
+        out: OutStream,
+        input: InStream,
+        offer: Option<Offer>,
+        far: Option<FarUploads>,
+    ) -> Self {
         Self {
             input,
             buffer: BytesMut::new(),
-            upload: Upload::Offered(out, offer),
+            upload: Upload::Offered(out, offer, far),
         }
     }
 
@@ -220,8 +253,8 @@ impl Wire {
     }
 
     fn go(&mut self) {
-        self.upload = match std::mem::replace(&mut self.upload, Upload::Over) {
-            Upload::Offered(out, offer) => Upload::Flowing(Box::pin(upload(out, offer))),
+        self.upload = match std::mem::replace(&mut self.upload, Upload::Over { _room: None }) {
+            Upload::Offered(out, offer, far) => Upload::Flowing(Box::pin(upload(out, offer, far))),
             other => other,
         };
     }
@@ -229,29 +262,39 @@ impl Wire {
 
 /// Continues the upload of the request body. Returns when it has ended; never returns if no upload is running.
 async fn flow(upload: &mut Upload) {
-    match upload {
-        Upload::Offered(..) | Upload::Over => std::future::pending().await,
+    let room = match upload {
+        Upload::Offered(..) | Upload::Over { .. } => std::future::pending().await,
         Upload::Flowing(flowing) => flowing.await,
-    }
-    *upload = Upload::Over;
+    };
+    *upload = Upload::Over { _room: room };
 }
 
-/// Sends a body. If the body breaks off, the stream is reset. The reader may stop early without an error.
-async fn upload(mut out: OutStream, offer: Option<Offer>) {
+/// Sends a body, and returns the room that it has taken. If the body breaks off, the stream is reset. The reader may stop early without an
+/// error.
+async fn upload(
+    mut out: OutStream,
+    offer: Option<Offer>,
+    mut far: Option<FarUploads>,
+) -> Option<OwnedSemaphorePermit> {
+    let mut room = None;
     if let Some(offer) = offer {
         let mut body = offer.body();
+        let (length, mut sent) = (body.length(), 0);
         while let Some(piece) = body.next().await {
-            let Ok(mut piece) = piece else { return };
+            let mut piece = piece.ok()?;
+            sent += piece.len() as u64;
+            if let Some(far) = far.take_if(|_| sent > FarUploads::FREE) {
+                room = far.room(length).await;
+            }
             while !piece.is_empty() {
                 let next = piece.split_to(piece.len().min(limits::HTTP_PIECE_MAX));
-                if out.write(next).await.is_err() {
-                    return;
-                }
+                out.write(next).await.ok()?;
             }
         }
     }
     // The other side notices the end of the stream. If the body was lost, the response reports it.
     let _ended = out.finish().await;
+    room
 }
 
 #[cfg(test)]

@@ -134,9 +134,10 @@ impl Router {
                 reason: format!("node {node}: {reason}"),
             })
         };
+        let far = transport.is_far(node).then(|| self.inner.far_uploads.clone());
         let head = tokio::select! {
             biased;
-            head = Wire::new(out, input, offer).head() => head,
+            head = Wire::new(out, input, offer, far).head() => head,
             () = silence => Err("no sign of life".into()),
             () = tokio::time::sleep_until(deadline) => return Err(perhaps("no answer before the timeout".into())),
         };

@@ -21,6 +21,7 @@ use parking_lot::RwLock;
 use tokio::time::Instant;
 
 use crate::cut_off::{Missing, Patience};
+use crate::exchange::FarUploads;
 use crate::failure::{Failure, NOT_SUPPORTED, of_shard};
 use crate::feeds::Feeds;
 use crate::homes::KnownHomes;
@@ -172,6 +173,7 @@ pub(crate) struct Inner {
     pub(crate) session: Session,
     /// For calls to other regions. A call that waits there would otherwise keep the records of all answers in this region.
     far: Session,
+    pub(crate) far_uploads: FarUploads,
     pub(crate) local: Option<Arc<dyn LocalShards>>,
     /// Addresses for requesting the routes while no node is known.
     pub(crate) seeds: Vec<String>,
@@ -215,6 +217,7 @@ impl Router {
                 transport,
                 session: Session::new(session),
                 far: Session::new(SessionId(hash_128(&[b"far", &session.0.to_be_bytes()]))),
+                far_uploads: FarUploads::new(),
                 local,
                 seeds,
                 region,
