@@ -67,7 +67,7 @@ pub(crate) fn refused(error: ControlError) -> ActorError {
         ControlError::Unavailable(why) if why.ends_with("Nothing was changed") => {
             (group::GUARD, code::SERVICE_UNAVAILABLE)
         }
-        ControlError::Unavailable(_) => (group::GUARD, code::REQUEST_TIMEOUT),
+        ControlError::Unavailable(_) | ControlError::PerhapsDone(_) => (group::GUARD, code::REQUEST_TIMEOUT),
     };
     ActorError::new(group, code, error.to_string())
 }

@@ -248,7 +248,7 @@ pub(crate) async fn join_by_seeds(
                             ));
                             continue;
                         }
-                        Err(ControlError::Unavailable(reason)) => {
+                        Err(ControlError::Unavailable(reason) | ControlError::PerhapsDone(reason)) => {
                             undecided = true;
                             reason
                         }

@@ -62,6 +62,11 @@ pub(crate) enum ControlError {
     /// No leader could be reached.
     #[error("the control group has no leader that can be reached: {0}")]
     Unavailable(String),
+    /// The command was rejected after an attempt without an answer, perhaps because that attempt succeeded. Never sent to another node.
+    #[error(
+        "the change may have been made: the first attempt got no answer, and the next one was refused ({0}). Look at `clinch status`"
+    )]
+    PerhapsDone(String),
 }
 
 fn unavailable(reason: impl std::fmt::Display) -> ControlError {
@@ -224,8 +229,11 @@ impl Control {
             loop {
                 match self.leader() {
                     Some(leader) => {
-                        is_sent = true;
+                        let is_repeated = std::mem::replace(&mut is_sent, true);
                         match self.attempt(leader, &command, &body).await {
+                            Err(ControlError::Rejected(reason)) if is_repeated => {
+                                return Err(ControlError::PerhapsDone(reason));
+                            }
                             Err(ControlError::Unavailable(reason)) => problem = reason,
                             decided => return decided,
                         }
@@ -281,7 +289,7 @@ impl Control {
                 Err(ControlError::Rejected(reason)) => {
                     anyhow::bail!("the cluster refuses this node after its restart: {reason}")
                 }
-                Err(ControlError::Unavailable(reason)) => {
+                Err(ControlError::Unavailable(reason) | ControlError::PerhapsDone(reason)) => {
                     tracing::warn!(
                         reason,
                         "the restart of this node is not recorded in the cluster yet; retrying"
