@@ -3,8 +3,9 @@
 use clinch::ProposerConfig;
 use clinch_types::{hash_128, probe};
 
-/// Limits of loops that pause after each page, for a tick or for the round trip to another region. They must end within a run.
-const PACED: [&str; 2] = ["splitting::CLEAR_MAX", "source::PAGE_MAX"];
+/// Limits of loops that pause after each page: for a tick, a commit, or the round trip to another region. They must end in the time that
+/// the laws give them.
+const PACED: [&str; 3] = ["splitting::CLEAR_MAX", "purges::PER_BATCH", "source::PAGE_MAX"];
 
 /// The value of a limit in a seed: from 2 to 64, and unchanged in a quarter of the seeds. Each limit has its own.
 fn highest(seed: u64, name: &str) -> usize {
