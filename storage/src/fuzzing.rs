@@ -1,11 +1,11 @@
 //! Fuzz entry points for decoders of this crate that are not public. Only for the workspace's fuzzer; not part of the
 //! public interface.
 
-use clinch_types::codec;
 use openraft::raft;
 
 use crate::disk::SimDisk;
 use crate::machine::applied::Applied;
+use crate::messages::{self, Message};
 use crate::node_meta::NodeMeta;
 use crate::raft::{StoredMembership, log_id};
 use crate::snapshot::{read_marker, records_of, write_marker};
@@ -94,11 +94,11 @@ pub fn samples(target: &str) -> Vec<Vec<u8>> {
 
 /// Messages of Raft between nodes.
 pub fn raft(bytes: &[u8]) -> String {
-    fn read<T: serde::Serialize + serde::de::DeserializeOwned>(bytes: &[u8]) -> String {
-        match codec::decode_serde::<T>(bytes) {
+    fn read<T: Message>(bytes: &[u8]) -> String {
+        match messages::decode::<T>(bytes) {
             Ok(message) => {
-                let written = codec::encode_serde(&message).expect("what was read can be written");
-                codec::decode_serde::<T>(&written).expect("and read again");
+                let written = messages::encode(&message).expect("what was read can be written");
+                messages::decode::<T>(&written).expect("and read again");
                 "read".to_owned()
             }
             Err(error) => error.to_string(),

@@ -18,6 +18,7 @@ mod group;
 mod layout;
 mod log;
 mod machine;
+pub mod messages;
 mod metric_names;
 mod node_meta;
 mod options;

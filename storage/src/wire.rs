@@ -1,8 +1,8 @@
 //! Encoding of Raft's own types: entries, log ids, votes, memberships.
 //!
 //! Invariant: the encoding is independent of openraft's serde layout, which changes between its releases. Golden bytes
-//! in the tests check this. Decoding an entry does not copy its batch. The network code of `node` uses the same
-//! functions.
+//! in the tests check this. Decoding an entry does not copy its batch.
+//! Not here: the messages between nodes ([`crate::messages`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,9 +55,9 @@ pub enum WireError {
 }
 
 #[derive(Debug, Encode, Decode)]
-struct MembershipWire {
-    configs: Vec<BTreeSet<u64>>,
-    nodes: BTreeMap<u64, String>,
+pub(crate) struct MembershipWire {
+    pub(crate) configs: Vec<BTreeSet<u64>>,
+    pub(crate) nodes: BTreeMap<u64, String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]

@@ -8,13 +8,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use clinch_storage::messages::{self, Message};
 use clinch_storage::raft::{Snapshot, SnapshotMeta, Vote};
+use clinch_storage::wire::WireError;
 use clinch_storage::{GroupId, SnapshotData, SnapshotSink, Storage, TypeConfig};
 use clinch_transport::{InStream, Inbound, InboundStream, PeerId, Refusal, RefusalCode, Transport};
+use clinch_types::codec::CodecError;
 use clinch_types::{ClusterId, NodeId, codec, planted};
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use parking_lot::{Mutex, RwLock};
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::doubt::{self, Doubts, Gate};
@@ -33,12 +35,28 @@ type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
 type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
 
 /// Sent before the bytes of a snapshot.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub(crate) struct SnapshotHeader {
     pub(crate) group: u32,
     pub(crate) token: u128,
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
+}
+
+impl SnapshotHeader {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        codec::encode_serde(&(self.group, self.token, self.vote.to_wire(), self.meta.to_wire()))
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let (group, token, vote, meta) = codec::decode_serde(bytes)?;
+        Ok(Self {
+            group,
+            token,
+            vote: Vote::from_wire(vote)?,
+            meta: SnapshotMeta::from_wire(meta)?,
+        })
+    }
 }
 
 /// The progress of an incoming snapshot.
@@ -311,7 +329,7 @@ impl RaftDispatcher {
 
     /// Receives a snapshot and installs it.
     pub fn stream(&self, inbound: InboundStream) {
-        let header: SnapshotHeader = match codec::decode_serde(&inbound.header) {
+        let header = match SnapshotHeader::decode(&inbound.header) {
             Ok(header) => header,
             Err(error) => {
                 return tracing::warn!(from = %inbound.from, %error, "a snapshot with an unreadable header");
@@ -406,7 +424,7 @@ impl RaftDispatcher {
             // A sender whose request has timed out meanwhile has asked again.
             let outcome = dispatcher.ended(token).await;
             dispatcher.inner.snapshots.lock().remove(&token);
-            let encoded = outcome.and_then(|vote| codec::encode_serde(&vote).map_err(|e| e.to_string()));
+            let encoded = outcome.and_then(|vote| messages::encode(&vote).map_err(|e| e.to_string()));
             match encoded {
                 Ok(bytes) => inbound.respond(Bytes::from(bytes)),
                 Err(text) => inbound.refuse(Refusal::new(RefusalCode::Invalid, text)),
@@ -468,12 +486,12 @@ async fn transfer(raft: &Raft, gate: Gate, rpc: TransferRequest) -> Result<Trans
 
 async fn answer<Rpc, Answer, Error, F>(body: &[u8], call: impl FnOnce(Rpc) -> F) -> Result<Vec<u8>, String>
 where
-    Rpc: serde::de::DeserializeOwned,
-    Answer: Serialize,
+    Rpc: Message,
+    Answer: Message,
     Error: std::fmt::Display,
     F: Future<Output = Result<Answer, Error>>,
 {
-    let rpc = codec::decode_serde(body).map_err(|e| e.to_string())?;
+    let rpc = messages::decode(body).map_err(|e| e.to_string())?;
     let answer = call(rpc).await.map_err(|e| e.to_string())?;
-    codec::encode_serde(&answer).map_err(|e| e.to_string())
+    messages::encode(&answer).map_err(|e| e.to_string())
 }

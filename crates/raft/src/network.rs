@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use clinch_storage::messages::{self, Message};
 use clinch_storage::raft::{Snapshot, Vote};
 use clinch_storage::{GroupId, SnapshotData, TypeConfig};
 use clinch_transport::{Class, OutStream, Transport, TransportError};
@@ -22,8 +23,6 @@ use openraft::raft::{
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use crate::delayed_commits::commits_aboard;
 use crate::dispatch::SnapshotHeader;
@@ -91,14 +90,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    async fn ask<Answer: DeserializeOwned>(
+    async fn ask<Answer: Message>(
         &self,
         class: Class,
         kind: u8,
-        rpc: &impl Serialize,
+        rpc: &impl Message,
         ttl: Duration,
     ) -> Result<Answer, RPCError<TypeConfig>> {
-        let message = codec::encode_serde(rpc).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
+        let message = messages::encode(rpc).map_err(|e| RPCError::Network(NetworkError::new(&e)))?;
         let body = frame(self.network.group, self.network.cluster, &message);
         let answer = self
             .network
@@ -107,7 +106,7 @@ impl Peer {
             .await
             .map_err(failed)?;
         self.network.answered.note(self.target);
-        codec::decode_serde(&answer).map_err(|e| RPCError::Network(NetworkError::new(&e)))
+        messages::decode(&answer).map_err(|e| RPCError::Network(NetworkError::new(&e)))
     }
 
     async fn stream_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, String> {
@@ -136,7 +135,7 @@ impl Peer {
                 Err(_) if planted!("snapshot-awaited") => tokio::time::sleep(OPEN_MAX).await,
                 answer => {
                     let answer = answer.map_err(|e| e.to_string())?;
-                    return codec::decode_serde(&answer).map_err(|e| e.to_string());
+                    return messages::decode(&answer).map_err(|e| e.to_string());
                 }
             }
         }
@@ -149,7 +148,7 @@ pub(crate) async fn open_snapshot(
     to: NodeId,
     header: &SnapshotHeader,
 ) -> Result<OutStream, String> {
-    let header = Bytes::from(codec::encode_serde(header).map_err(|e| e.to_string())?);
+    let header = Bytes::from(header.encode().map_err(|e| e.to_string())?);
     let stream = transport.send_stream(to, kinds::SNAPSHOT, header, OPEN_MAX);
     stream.await.map_err(|e| e.to_string())
 }

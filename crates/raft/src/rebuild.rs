@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use clinch_storage::messages::Message;
 use clinch_storage::raft::{LogId, SnapshotMeta};
 use clinch_storage::{GroupId, SnapshotData};
 use clinch_transport::{Class, OutStream, PeerId, RefusalCode, TransportError};
@@ -33,12 +34,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The request for a snapshot.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Pull {
     /// Identifies the snapshot when it arrives.
     token: u128,
     /// The entry that the snapshot must contain.
-    upto: LogId,
+    upto: <LogId as Message>::Wire,
 }
 
 type Arrived = Result<(SnapshotMeta, SnapshotData), String>;
@@ -125,7 +126,10 @@ async fn pull(
     let body = frame(
         group,
         parts.dispatcher.cluster(),
-        &codec::encode_serde(&Pull { token, upto })?,
+        &codec::encode_serde(&Pull {
+            token,
+            upto: upto.to_wire(),
+        })?,
     );
     let asked = parts
         .transport
@@ -166,10 +170,10 @@ pub(crate) async fn answer(
     body: &[u8],
 ) -> Result<Vec<u8>, String> {
     let pull: Pull = codec::decode_serde(body).map_err(|e| e.to_string())?;
+    let upto = LogId::from_wire(pull.upto).map_err(|e| e.to_string())?;
     let snapshot = replica.raft.get_snapshot().await.map_err(|e| e.to_string())?;
-    let snapshot = snapshot.filter(|snapshot| snapshot.meta.last_log_id >= Some(pull.upto));
-    let snapshot =
-        snapshot.ok_or_else(|| format!("its last checkpoint is older than entry {}", pull.upto))?;
+    let snapshot = snapshot.filter(|snapshot| snapshot.meta.last_log_id >= Some(upto));
+    let snapshot = snapshot.ok_or_else(|| format!("its last checkpoint is older than entry {upto}"))?;
     let header = SnapshotHeader {
         group: group.0,
         token: pull.token,

@@ -8,6 +8,7 @@ mod log;
 mod machine;
 #[cfg(target_os = "linux")]
 mod memory;
+mod messages;
 mod openraft_suite;
 mod pages;
 mod simulated_crash;
