@@ -2,12 +2,18 @@
 //!
 //! For more, run `cargo run --bin jepsen-like-tests -- power-cuts --cuts 500`.
 
+use std::path::Path;
 use std::process::Command;
+
+use jepsen_like_tests::power::can_record_sled;
+
+/// On a disk, also where temporary files are in memory.
+const DIR: &str = env!("CARGO_TARGET_TMPDIR");
 
 /// Runs the test. Returns whether no cut lost data, and the output.
 fn cut(args: &[&str]) -> (bool, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_jepsen-like-tests"))
-        .args(["power-cuts", "--entries", "250"])
+        .args(["power-cuts", "--entries", "250", "--dir", DIR])
         .args(args)
         .output()
         .expect("the program of the tests runs");
@@ -18,11 +24,40 @@ fn cut(args: &[&str]) -> (bool, String) {
     )
 }
 
+fn loses_nothing(args: &[&str]) {
+    let (survived, said) = cut(&[args, &["--cuts", "12"]].concat());
+    assert!(
+        survived && said.contains("12 power cuts, 0 lost"),
+        "{args:?}: {said}"
+    );
+}
+
+/// Nodes do not use sled on other file systems.
+fn has_sled() -> bool {
+    let has_sled = can_record_sled(Path::new(DIR));
+    if !has_sled {
+        println!("skipped: {DIR} is not on ext4 or XFS");
+    }
+    has_sled
+}
+
 #[test]
 fn g1_a_power_cut_at_any_moment_loses_nothing_acknowledged() {
-    let (survived, said) = cut(&["--cuts", "12"]);
-    assert!(survived, "{said}");
-    assert!(said.contains("12 power cuts, 0 lost"), "{said}");
+    loses_nothing(&[]);
+    loses_nothing(&["--large"]);
+}
+
+#[test]
+fn g1_a_power_cut_loses_nothing_in_redb() {
+    loses_nothing(&["--engine", "redb"]);
+    loses_nothing(&["--engine", "redb", "--large"]);
+}
+
+#[test]
+fn g1_a_power_cut_in_a_migration_loses_nothing() {
+    if has_sled() {
+        loses_nothing(&["--migrate", "--large"]);
+    }
 }
 
 #[test]
@@ -47,4 +82,13 @@ fn a_log_that_answers_without_a_sync_is_found_out_by_a_power_cut() {
         !survived && said.contains("was acknowledged, the log ends at"),
         "{said}"
     );
+}
+
+#[test]
+#[cfg(feature = "planted")]
+fn sled_without_its_flag_is_found_out_by_a_power_cut() {
+    if has_sled() {
+        let (survived, said) = cut(&["--cuts", "30", "--bug", "sled-without-flag"]);
+        assert!(!survived && said.contains("after event"), "{said}");
+    }
 }

@@ -28,6 +28,7 @@ use crate::shard::Owners;
 use crate::shutdown::Leaving;
 use clinch_raft::RaftDispatcher;
 use clinch_seams::NodeRng;
+use clinch_storage::Engine;
 
 /// After the store of this node has failed, pending calls may still be answered by other nodes for this time. It is
 /// longer than an election, and shorter than the time that a stopping gateway waits for pending requests.
@@ -52,6 +53,7 @@ pub(crate) struct NodeBackend {
     pub(crate) leaving: Arc<Leaving>,
     /// The error of the store, after it has failed.
     pub(crate) store_failed: watch::Receiver<Option<Arc<str>>>,
+    pub(crate) engine: Option<Engine>,
     pub(crate) raft: RaftDispatcher,
     pub(crate) transport: Transport,
     pub(crate) heartbeat: Duration,

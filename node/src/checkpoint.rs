@@ -16,6 +16,9 @@ use clinch_seams::Tasks;
 /// How often the amount of pending data is checked. A checkpoint is due when it is large, or when the interval is over.
 const LOOK: Duration = Duration::from_millis(500);
 
+/// After each check, the state store gets this part of the interval to give disk space back.
+const SHRINK_SHARE: u32 = 3;
+
 /// The checkpoints of a running node.
 pub(crate) struct Checkpoints {
     gone: oneshot::Receiver<()>,
@@ -53,6 +56,10 @@ pub(crate) fn start(
                     while stop_rx.recv_timeout(rhythm.look) == Err(std::sync::mpsc::RecvTimeoutError::Timeout)
                     {
                         if rhythm.due(&worker) && !take(&worker, &done_tx) {
+                            break;
+                        }
+                        // A failure stops the node, which logs the reason.
+                        if worker.shrink_blocking(rhythm.look / SHRINK_SHARE).is_err() {
                             break;
                         }
                     }

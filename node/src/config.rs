@@ -129,7 +129,7 @@ pub struct StorageConfig {
     /// Time between two checkpoints, in ms. A checkpoint is taken earlier when 64 k keys or 32 MiB are pending. Each
     /// checkpoint writes a changed actor once. A restart replays the log since the last checkpoint. Default: 5,000.
     pub checkpoint_ms: u64,
-    /// Cache of the state store, in MiB as sled counts it; the process uses about three times as much memory. Other
+    /// Cache of the state store, in MiB; either engine uses about three times as much memory. Other
     /// states of sleeping actors are read from disk or from the kernel's cache. Default: 4.
     pub cache_mib: u64,
     /// Log that each shard keeps for replicas that lag behind, in MiB. Default: 16.

@@ -2,6 +2,7 @@
 //!
 //! Not here: the parts themselves, the settings (`config`), the command line (`cli`).
 
+mod opening;
 #[cfg(feature = "simulate")]
 mod simulated;
 
@@ -15,13 +16,15 @@ use anyhow::Context;
 use clinch_actor::{Caller, Registry};
 use clinch_client::{Cluster, Recent, Router, RouterConfig};
 use clinch_gateway::GatewayConfig;
-use clinch_storage::{Driver, FileDisk, SledStore, Storage, StorageOptions};
+use clinch_storage::{Driver, Storage};
 use clinch_transport::{Transport, TransportConfig};
 use clinch_types::{NodeId, SessionId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::opening::open_files;
+use self::opening::open_storage;
 use crate::auth::Tokens;
 use crate::backend::{NAMESPACES_MAX, NodeBackend};
 use crate::certificates;
@@ -40,7 +43,7 @@ use crate::local_shards::LocalDispatcher;
 use crate::purge::Purges;
 use crate::recovery;
 use crate::scrape::Metrics;
-use crate::seams::{Platform, PlatformStore};
+use crate::seams::Platform;
 use crate::shard::{Awake, Owners};
 use crate::shards::Shards;
 use crate::shutdown::Shutdown;
@@ -106,7 +109,7 @@ impl Node {
         let (rng, clock) = (Arc::new(NodeRng::new(platform.seed)), platform.clock);
         let metrics = Metrics::of_process()?;
         note_stage("it reads its data directory");
-        let (storage, driver) = open_storage(&config, tuning, platform.store)?;
+        let (storage, driver) = open_storage(&config, tuning, platform.store).await?;
         let mut identity = Identity::load(&storage, config.node, &rng)?;
         recovery::remind(&storage);
         let restarted = !storage.groups().is_empty();
@@ -274,6 +277,7 @@ impl Node {
             metrics,
             leaving: dispatcher.leaving().clone(),
             store_failed: storage.poisoned(),
+            engine: storage.engine(),
             raft: raft.clone(),
             transport,
             heartbeat,
@@ -494,27 +498,4 @@ impl Node {
             );
         }
     }
-}
-
-pub(crate) fn open_storage(
-    config: &NodeConfig,
-    tuning: &Tuning,
-    given: Option<PlatformStore>,
-) -> anyhow::Result<(Storage, Driver)> {
-    let dir = &config.data_dir;
-    let what = || format!("data directory {}", dir.display());
-    let PlatformStore { disk, state, options } = match given {
-        Some(given) => given,
-        None => {
-            let disk = Arc::new(FileDisk::open(dir).with_context(what)?);
-            let state = Arc::new(SledStore::open(&disk, config.storage.cache_mib << 20).with_context(what)?);
-            let options = StorageOptions {
-                retain_bytes: config.storage.retain_mib << 20,
-                ..StorageOptions::default().with_log_of(tuning.storage.log_mib << 20)
-            };
-            PlatformStore { disk, state, options }
-        }
-    };
-    let driver = options.driver;
-    Ok((Storage::open(options, disk, state).with_context(what)?, driver))
 }

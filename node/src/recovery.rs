@@ -23,7 +23,7 @@ use crate::certificates;
 use crate::config::NodeConfig;
 use crate::dispatch::group_of;
 use crate::identity::{self, RECOVERING};
-use crate::node::open_storage;
+use crate::node::open_files;
 use crate::seams::SystemClock;
 use crate::tuning::Tuning;
 
@@ -80,7 +80,7 @@ impl Survivor {
             config.data_dir.join("node.meta").exists(),
             "{dir} is no data directory of a node"
         );
-        let (storage, ..) = open_storage(config, tuning, None)?;
+        let storage = open_files(config, tuning)?;
         identity::check_owner(&storage, config.node)?;
         if let Some(reason) = storage.superseded()? {
             anyhow::bail!("{dir} is not the data directory to recover: {reason}");

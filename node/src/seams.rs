@@ -21,7 +21,7 @@ pub struct Platform {
     pub seed: Option<u64>,
     /// The certificate of the node. Default: the one in `cert-dir`.
     pub identity: Option<CertBundle>,
-    /// The storage of the node. Default: files in `data-dir`, with sled.
+    /// The storage of the node. Default: files in `data-dir`.
     pub store: Option<PlatformStore>,
 }
 

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use clinch_gateway::Network;
+use clinch_storage::Engine;
 use serde::{Deserialize, Serialize};
 
 use crate::config::ConfigError;
@@ -86,6 +87,32 @@ pub struct StorageTuning {
     /// Maximum size of the log on disk, over all shards, in MiB. Near this limit, a replica that is too far behind gets
     /// a snapshot instead of the log. Default: 2,048.
     pub log_mib: u64,
+    /// The database under the state store. Default: [`StorageEngine::Auto`].
+    pub engine: StorageEngine,
+}
+
+/// The values of `storage.engine`. A data directory that is in redb stays there, whatever the setting says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum StorageEngine {
+    /// sled on ext4, XFS and tmpfs; redb on all other file systems.
+    Auto,
+    /// sled. The node does not start where a power cut could damage it.
+    Sled,
+    /// redb. Data in sled are copied at the next start.
+    Redb,
+}
+
+impl StorageEngine {
+    /// The engine that the setting demands.
+    pub(crate) fn wanted(self) -> Option<Engine> {
+        match self {
+            Self::Auto => None,
+            Self::Sled => Some(Engine::Sled),
+            Self::Redb => Some(Engine::Redb),
+        }
+    }
 }
 
 impl Default for ClusterTuning {
@@ -121,7 +148,10 @@ impl Default for RaftTuning {
 
 impl Default for StorageTuning {
     fn default() -> Self {
-        Self { log_mib: 2048 }
+        Self {
+            log_mib: 2048,
+            engine: StorageEngine::Auto,
+        }
     }
 }
 

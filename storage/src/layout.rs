@@ -1,4 +1,5 @@
-//! The layout of a data directory: a number that keeps releases away which would misread the data.
+//! The layout of a data directory: a number that keeps releases away which would misread the data. Words after the number name
+//! formats of the state store, as in `2 redb`.
 //!
 //! Not here: the check at the start (`disk::file`), before anything else is read.
 
@@ -6,11 +7,78 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use parking_lot::Mutex;
+
 use crate::disk::{self, Disk};
 use crate::storage::Storage;
 
 /// The file with the number. Data in another layout cannot be read, and would look like an empty directory.
 pub(crate) const FILE: &str = "layout";
+
+/// Held while the file is changed: the storage changes the number, and the state store adds words.
+static CHANGING: Mutex<()> = Mutex::new(());
+
+/// A format of the state store that the first releases cannot read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum StoreFormat {
+    /// The state is in redb. They would take it for a lost one.
+    Redb,
+    /// sled has references to large values. They would take the references for the values.
+    LargeValues,
+}
+
+impl StoreFormat {
+    const ALL: [Self; 2] = [Self::Redb, Self::LargeValues];
+
+    fn word(self) -> &'static str {
+        match self {
+            Self::Redb => "redb",
+            Self::LargeValues => "large-values",
+        }
+    }
+}
+
+/// Whether this release can read a directory whose file has this text.
+pub(crate) fn is_known(text: &str) -> bool {
+    let mut words = text.split_whitespace();
+    words.next().and_then(Layout::numbered).is_some()
+        && words.all(|word| StoreFormat::ALL.iter().any(|format| format.word() == word))
+}
+
+/// Adds the word of a format to the file. Durable on return.
+pub(crate) fn add_format(disk: &dyn Disk, format: StoreFormat) -> io::Result<()> {
+    change(disk, |words| {
+        if !words.iter().any(|word| word == format.word()) {
+            words.push(format.word().to_owned());
+        }
+    })
+}
+
+/// The words of the file. The first one is the number.
+fn words(disk: &dyn Disk) -> io::Result<Vec<String>> {
+    let mut text = Vec::new();
+    if disk.list("")?.iter().any(|name| name == FILE) {
+        text = disk::read_all(&*disk.open(FILE, false)?)?;
+    }
+    let text = String::from_utf8_lossy(&text);
+    let words = text.split(|c: char| c.is_whitespace() || c == '\0');
+    let mut words: Vec<String> = words.filter(|word| !word.is_empty()).map(str::to_owned).collect();
+    if words.is_empty() {
+        words.push(Layout::Ordinary.number().to_owned());
+    }
+    Ok(words)
+}
+
+fn change(disk: &dyn Disk, edit: impl FnOnce(&mut Vec<String>)) -> io::Result<()> {
+    let _changing = CHANGING.lock();
+    let old = words(disk)?;
+    let mut new = old.clone();
+    edit(&mut new);
+    if new == old {
+        return Ok(());
+    }
+    disk::replace(disk, FILE, new.join(" ").as_bytes())
+}
 
 /// What the other nodes of the cluster may do, beyond what the first releases know. Each one includes those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +96,7 @@ pub(crate) enum Layout {
 
 impl Layout {
     /// The numbers of all layouts, for people.
-    pub(crate) const KNOWN: &str = "2, 3, 4 and 5";
+    pub(crate) const KNOWN: &str = "2, 3, 4 and 5, also with `redb` or `large-values`";
 
     /// The number in the file.
     pub(crate) fn number(self) -> &'static str {
@@ -41,20 +109,14 @@ impl Layout {
     }
 
     /// The layout with this number.
-    pub(crate) fn numbered(number: &str) -> Option<Self> {
+    fn numbered(number: &str) -> Option<Self> {
         let known = [Self::Ordinary, Self::Split, Self::Regions, Self::Copies];
         known.into_iter().find(|layout| layout.number() == number)
     }
 
     /// The layout of a directory. `Ordinary` if it has none yet.
     pub(crate) fn read(disk: &dyn Disk) -> io::Result<Self> {
-        if !disk.list("")?.iter().any(|name| name == FILE) {
-            return Ok(Self::Ordinary);
-        }
-        let mut number = [0];
-        let read = disk.open(FILE, false)?.read_at(0, &mut number)?;
-        let known = std::str::from_utf8(&number[..read]).ok().and_then(Self::numbered);
-        Ok(known.unwrap_or(Self::Ordinary))
+        Ok(Self::numbered(&words(disk)?[0]).unwrap_or(Self::Ordinary))
     }
 }
 
@@ -127,7 +189,10 @@ impl Storage {
         let mut marked = self.core.layout.lock();
         if *marked < layout {
             self.core.poison.check()?;
-            disk::replace(&*self.core.disk, FILE, layout.number().as_bytes()).map_err(|error| {
+            change(&*self.core.disk, |words| {
+                layout.number().clone_into(&mut words[0])
+            })
+            .map_err(|error| {
                 let reason = format!("the layout cannot be written: {error}");
                 self.core.poison.set(reason)
             })?;

@@ -49,5 +49,5 @@ pub use snapshot::{ReceivedSnapshot, SnapshotData, SnapshotSink, SnapshotSource}
 pub use storage::Storage;
 #[cfg(any(test, feature = "test-util"))]
 pub use store::DiskStore;
-pub use store::{KeyWrite, MemStore, SledStore, StateStore};
+pub use store::{Engine, FileStore, KeyWrite, MemStore, SledStore, StateStore};
 pub use superseded::SUPERSEDED;

@@ -9,6 +9,7 @@ use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use clinch_types::{fp, planted, step_aside};
 use parking_lot::Mutex;
@@ -26,7 +27,7 @@ use crate::machine::waiting::Waiting;
 use crate::machine::{checkpoint, keys};
 use crate::node_meta::NodeMeta;
 use crate::raft::{EntryPayload, LogId, Vote};
-use crate::store::StateStore;
+use crate::store::{Engine, StateStore};
 use crate::{
     Batch, GroupId, GroupLog, GroupMachine, GroupReader, OpenError, StorageOptions, place, snapshot,
 };
@@ -337,6 +338,21 @@ impl Storage {
     /// When the file system fails.
     pub fn state_bytes(&self) -> io::Result<u64> {
         self.core.blocking(|| self.core.store.bytes())
+    }
+
+    /// Works for about this time on giving the disk space of deleted data back. Blocks: call it between checkpoints.
+    ///
+    /// # Errors
+    /// When the state store fails. The storage is then poisoned.
+    pub fn shrink_blocking(&self, time: Duration) -> io::Result<()> {
+        self.core.poison.check()?;
+        let shrunk = self.core.store.shrink(time);
+        shrunk.map_err(|error| self.core.poison.set(format!("state store: {error}")))
+    }
+
+    /// The database under the state store, if it has one.
+    pub fn engine(&self) -> Option<Engine> {
+        self.core.store.engine()
     }
 
     /// The number of keys waiting for a checkpoint, over all groups.

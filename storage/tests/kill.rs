@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use clinch_storage::raft::{Entry, EntryPayload, IoFlushed, LeaderId, Vote, log_id};
 use clinch_storage::{
-    BatchBuilder, FileDisk, GroupId, GroupLog, GroupMachine, GroupReader, OpenError, SledStore, Storage,
-    StorageOptions, TypeConfig,
+    BatchBuilder, Engine, FileDisk, FileStore, GroupId, GroupLog, GroupMachine, GroupReader, OpenError,
+    Storage, StorageOptions, TypeConfig,
 };
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use openraft::type_config::TypeConfigExt as _;
@@ -27,6 +27,8 @@ use rand::{Rng as _, SeedableRng as _};
 
 const GROUPS: u32 = 3;
 const CHILD_DIR: &str = "CLINCH_CRASH_CHILD_DIR";
+/// A file that tells both processes to use redb. It is there in the second half of the rounds.
+const WANTS_REDB: &str = "wants-redb";
 /// The number of keys per group. They are reused in a cycle.
 const KEYS: u64 = 40;
 
@@ -62,7 +64,7 @@ fn main() {
 fn options() -> StorageOptions {
     // Small, so that rounds span several segments and reuse them.
     StorageOptions {
-        segment_bytes: 64 << 10,
+        segment_bytes: 256 << 10,
         cache_bytes: 16 << 10,
         retain_bytes: 8 << 10,
         log_bytes_max: 4 << 20,
@@ -72,7 +74,9 @@ fn options() -> StorageOptions {
 
 fn open(dir: &Path) -> Result<Storage, OpenError> {
     let disk = FileDisk::open(dir)?;
-    let store = SledStore::open(&disk, 1 << 20)?;
+    let engine = dir.join(WANTS_REDB).exists().then_some(Engine::Redb);
+    // So small that most large values of sled go to a file of their own.
+    let store = FileStore::open_with(&disk, engine, 32 << 10)?;
     assert_eq!(store.set_aside(), None, "kill -9 does not damage the state store");
     Storage::open(options(), Arc::new(disk), Arc::new(store))
 }
@@ -87,7 +91,12 @@ fn runtime() -> tokio::runtime::Runtime {
 /// Key and value are derived from group and index, so that readers can check them.
 fn write_of(group: u32, index: u64) -> (String, Vec<u8>) {
     let mut value = format!("{group}:{index}:").into_bytes();
-    value.resize(value.len() + (index * 37 % 700) as usize, index as u8);
+    let filling = if index % 23 == 22 {
+        64 << 10
+    } else {
+        index * 37 % 700
+    };
+    value.resize(value.len() + filling as usize, index as u8);
     (format!("key-{:02}", index % KEYS), value)
 }
 
@@ -216,6 +225,9 @@ fn acknowledged_records_survive_kill_9(rounds: u64, seed: u64) -> u64 {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut said = Said::default();
     for round in 0..rounds {
+        if round == rounds / 2 {
+            std::fs::write(dir.path().join(WANTS_REDB), "").expect("a file");
+        }
         let wait = Duration::from_micros(rng.random_range(5_000..100_000));
         let before = said.lines;
         kill_a_child(dir.path(), wait, &mut said);

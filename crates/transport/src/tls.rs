@@ -58,6 +58,7 @@ pub(crate) struct Ends {
 /// # Errors
 /// `InvalidInput` when key and certificate do not match, or an authority cannot be used.
 pub(crate) fn configs(config: &TransportConfig, identity: &CertBundle) -> io::Result<QuicConfigs> {
+    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let time: Arc<dyn TimeProvider> = match &config.certificate_clock {
         Some(clock) => Arc::new(ClockTime(clock.clone())),
@@ -111,6 +112,7 @@ fn roots(identity: &CertBundle) -> io::Result<Arc<RootCertStore>> {
 /// valid or has expired.
 pub fn check_identity(identity: &CertBundle, now: WallMs) -> Result<Duration, IdentityError> {
     let refused = |reason: String| IdentityError::Refused { reason };
+    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let trusted = roots(identity).map_err(|e| refused(e.to_string()))?;
     // Fails if the key does not match the certificate.

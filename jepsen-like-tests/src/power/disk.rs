@@ -7,6 +7,7 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
 use anyhow::Context as _;
 use rand::Rng;
@@ -95,6 +96,7 @@ impl<'a> Disk<'a> {
             Event::Write { inode, at, bytes } => self.change(inode, Change::Write { at, bytes })?,
             Event::Length { inode, len } => self.change(inode, Change::Length(len))?,
             Event::Sent { inode, at, len } => self.change(inode, Change::Sent { at, len })?,
+            Event::Durable { inode, at, len } => self.sync_range(inode, at..at + len)?,
             Event::SyncBegins { number, .. } => {
                 self.syncs.insert(number, now);
             }
@@ -119,11 +121,41 @@ impl<'a> Disk<'a> {
         self.renamed.push((self.events - 1, Renamed::Made(name, node)));
     }
 
+    fn node(&self, inode: u64) -> anyhow::Result<usize> {
+        let node = self.inodes.get(&inode).copied();
+        node.with_context(|| format!("inode {inode} was never created"))
+    }
+
+    /// Makes the writes within a range of a file durable, and the name with which the file was created.
+    fn sync_range(&mut self, inode: u64, range: Range<u64>) -> anyhow::Result<()> {
+        let node = self.node(inode)?;
+        let Node { synced, unsynced, .. } = &mut self.nodes[node];
+        // The sync includes the length of the file.
+        let is_synced = |(_, change): &mut (usize, Change<'_>)| match *change {
+            Change::Write { at, bytes } => range.start <= at && at + bytes.len() as u64 <= range.end,
+            Change::Length(_) => true,
+            Change::Sent { .. } => false,
+        };
+        for (_, change) in unsynced.extract_if(.., is_synced) {
+            change.apply(synced);
+        }
+        let is_made =
+            |(_, renamed): &(usize, Renamed<'_>)| matches!(renamed, Renamed::Made(_, made) if *made == node);
+        if let Some(last) = self.renamed.iter().position(is_made) {
+            self.keep_names(last);
+        }
+        Ok(())
+    }
+
+    /// Makes the changes of names durable, up to and including this one.
+    fn keep_names(&mut self, last: usize) {
+        for (_, renamed) in self.renamed.drain(..=last) {
+            renamed.apply(&mut self.names);
+        }
+    }
+
     fn change(&mut self, inode: u64, change: Change<'a>) -> anyhow::Result<()> {
-        let node = *self
-            .inodes
-            .get(&inode)
-            .with_context(|| format!("inode {inode} was never created"))?;
+        let node = self.node(inode)?;
         self.nodes[node].unsynced.push((self.events - 1, change));
         Ok(())
     }
@@ -153,9 +185,7 @@ impl<'a> Disk<'a> {
             .iter()
             .rposition(|(event, renamed)| *event < began && is_inside(renamed));
         if let Some(last) = last {
-            for (_, renamed) in self.renamed.drain(..=last) {
-                renamed.apply(&mut self.names);
-            }
+            self.keep_names(last);
         }
     }
 
@@ -459,6 +489,19 @@ mod tests {
         let [begins, ends] = synced(7);
         events.extend([begins, write(7, 0, b"2"), ends]);
         assert_eq!(images(&disk(&events), NONE), [file("a", b"1"), file("a", b"2")]);
+    }
+
+    #[test]
+    fn a_synchronous_write_keeps_its_bytes_and_the_name_but_no_other_write() {
+        let (inode, at, len) = (7, 1, 1);
+        let made = Event::File { inode, name: "a" };
+        let disk = disk(&[
+            made,
+            write(7, 0, b"1"),
+            write(7, 1, b"2"),
+            Event::Durable { inode, at, len },
+        ]);
+        assert_eq!(images(&disk, NONE), [file("a", b"\x002"), file("a", b"12")]);
     }
 
     #[test]

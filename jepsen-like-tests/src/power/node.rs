@@ -8,11 +8,12 @@ use anyhow::{Context as _, ensure};
 use clinch::cli::actors::Counter;
 use clinch::cli::local::{LocalCluster, LocalOptions};
 use clinch_client::{Client, Cluster};
+use clinch_storage::Engine;
 use clinch_types::NodeId;
 use rand::rngs::SmallRng;
 
 use super::recording::Recorder;
-use super::{BUG_VARIABLE, cut_power, ensure_whole};
+use super::{BUG_VARIABLE, PowerArgs, cut_power, ensure_whole};
 use crate::bed::{READY_MAX, program};
 
 const NODE: NodeId = NodeId(1);
@@ -31,8 +32,8 @@ struct Answered {
 /// Records a node under load, and simulates power cuts. Returns the number of cuts that lost data.
 pub(super) fn cut(
     folder: &Path,
-    cuts: usize,
-    bug: Option<&str>,
+    args: &PowerArgs,
+    engine: Engine,
     rng: &mut SmallRng,
 ) -> anyhow::Result<usize> {
     let runtime = tokio::runtime::Runtime::new()?;
@@ -43,9 +44,11 @@ pub(super) fn cut(
     (options.nodes, options.shards) = (1, 4);
     options.arguments = vec!["--example-actors".into()];
     // Short enough for some checkpoints in a run of a few seconds.
-    options.settings = toml::from_str("storage.checkpoint-ms = 300")?;
+    options.settings = toml::from_str(&format!(
+        "storage = {{ checkpoint-ms = 300, engine = '{engine}' }}"
+    ))?;
     let environment = Recorder::build(folder)?.environment(&data, &record, 0)?;
-    let bug = bug.map(|bug| (BUG_VARIABLE.to_owned(), bug.to_owned()));
+    let bug = args.bug.clone().map(|bug| (BUG_VARIABLE.to_owned(), bug));
     let recorded = LocalOptions {
         environment: environment.into_iter().chain(bug).collect(),
         ..options.clone()
@@ -54,7 +57,7 @@ pub(super) fn cut(
     let record = std::fs::read(&record)?;
     ensure_whole(&record, &data)?;
     std::fs::remove_dir_all(&data)?;
-    cut_power(&record, cuts, &data, rng, |position| {
+    cut_power(&record, 0, args.cuts, &data, rng, |position| {
         let mut least = BTreeMap::new();
         for said in answered.iter().filter(|said| said.position <= position) {
             let least = least.entry(said.counter.as_str()).or_default();

@@ -15,6 +15,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <linux/fs.h>
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdint.h>
@@ -22,6 +23,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
+#include <sys/ioctl.h>
 #include <sys/stat.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -81,17 +83,24 @@ static const char *below(const char *path, char *room) {
   return strncmp(path, dir, dir_len) == 0 ? path + dir_len : NULL;
 }
 
+// Writes the path of an open file with a slash behind it. PATH has room for PATH_MAX bytes.
+static int path_of(int fd, char *path) {
+  char link[64];
+  snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+  ssize_t len = readlink(link, path, PATH_MAX - 2);
+  if (len < 0) return -1;
+  path[len] = '/';
+  path[len + 1] = 0;
+  return 0;
+}
+
 // The number of an open file or folder below the recorded one (or of that one), 0 for any other.
 static uint64_t number_of(int fd) {
   if (record_fd < 0 || fd == record_fd) return 0;
   struct stat64 found;
   if (fstat64(fd, &found) != 0 || !(S_ISREG(found.st_mode) || S_ISDIR(found.st_mode))) return 0;
-  char link[64], path[PATH_MAX];
-  snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
-  ssize_t len = readlink(link, path, sizeof path - 2);
-  if (len < 0) return 0;
-  path[len] = '/';
-  path[len + 1] = 0;
+  char path[PATH_MAX];
+  if (path_of(fd, path) < 0) return 0;
   return strncmp(path, dir, dir_len) == 0 ? found.st_ino : 0;
 }
 
@@ -171,6 +180,14 @@ static int change(char kind, const char *path, int (*make)(const char *)) {
 int unlink(const char *path) { return change('U', path, REAL(unlink)); }
 int rmdir(const char *path) { return change('U', path, REAL(rmdir)); }
 
+// A whole folder is removed with names that are relative to an open folder.
+int unlinkat(int folder, const char *name, int flags) {
+  char path[2 * PATH_MAX] = "";
+  if (name[0] != '/' && folder != AT_FDCWD && path_of(folder, path) < 0) return REAL(unlinkat)(folder, name, flags);
+  strncat(path, name, PATH_MAX - 1);
+  return flags & AT_REMOVEDIR ? rmdir(path) : unlink(path);
+}
+
 int mkdir(const char *path, mode_t mode) {
   char room[PATH_MAX];
   const char *name = below(path, room);
@@ -186,17 +203,26 @@ int mkdir(const char *path, mode_t mode) {
 
 // ---- content
 
+// Whether the kernel syncs each write to this file before it returns.
+static int is_synchronous(int fd) {
+  int flags = 0;
+  return ioctl(fd, FS_IOC_GETFLAGS, &flags) == 0 && flags & FS_SYNC_FL;
+}
+
 // AT is where the bytes went, or -1 for "where the file stands now", which is behind them.
 static ssize_t wrote(uint64_t file, int fd, ssize_t len, off64_t at, const struct iovec *parts) {
   if (len <= 0) return len;
   int error = errno;
   if (at < 0) at = lseek64(fd, 0, SEEK_CUR) - len;
+  off64_t first = at;
   for (ssize_t left = len; left > 0; parts++) {
     size_t part = parts->iov_len < (size_t)left ? parts->iov_len : (size_t)left;
     if (part) record('W', file, at, 0, parts->iov_base, part);
     at += part;
     left -= part;
   }
+  // An event of its own, because the power may fail during the write.
+  if (is_synchronous(fd)) record('Y', file, first, len, NULL, 0);
   errno = error;
   return len;
 }

@@ -81,6 +81,8 @@ pub(super) enum Event<'a> {
     SyncBegins { inode: u64, number: u64 },
     /// A sync has ended.
     SyncEnds { inode: u64, number: u64 },
+    /// A write to a file with the flag `FS_SYNC_FL` has returned: its bytes are durable, and so is the name of the file.
+    Durable { inode: u64, at: u64, len: u64 },
     /// The bytes of a range were sent to the device (`sync_file_range`), which may have them in a volatile cache.
     Sent { inode: u64, at: u64, len: u64 },
 }
@@ -134,6 +136,7 @@ fn event(bytes: &[u8]) -> anyhow::Result<(Event<'_>, usize)> {
         b'T' => Event::Length { inode, len: a },
         b'B' => Event::SyncBegins { inode, number: a },
         b'S' => Event::SyncEnds { inode, number: a },
+        b'Y' => Event::Durable { inode, at: a, len: b },
         b'F' => Event::Sent { inode, at: a, len: b },
         other => bail!("an unknown kind {other}"),
     };

@@ -1,36 +1,31 @@
 //! Power cuts of the log and the state store without a node. A separate process writes to them like the groups of a
-//! node, and prints the acknowledged entries. The content of an entry is derived from its number, so that it can be
-//! checked.
+//! node, and prints the acknowledged entries.
 
 use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use clinch_storage::raft::{Entry, EntryPayload, IoFlushed, log_id};
+use clinch_storage::raft::{Entry, IoFlushed, log_id};
 use clinch_storage::{
-    BatchBuilder, FileDisk, GroupId, GroupLog, GroupMachine, GroupReader, SledStore, Storage, StorageOptions,
+    Engine, FileDisk, FileStore, GroupId, GroupLog, GroupMachine, GroupReader, Storage, StorageOptions,
     TypeConfig,
 };
+use futures_util::future::try_join_all;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use openraft::type_config::TypeConfigExt as _;
+use rand::Rng as _;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
 
+use super::load::Load;
 use super::recording::Recorder;
-use super::{BUG_VARIABLE, cut_power, ensure_whole};
+use super::{BUG_VARIABLE, PowerArgs, cut_power, ensure_whole};
 
 /// Number of groups that share the log and the store.
 const GROUPS: u32 = 2;
-/// Number of keys in a group.
-const KEYS: u32 = 40_000;
-/// Number of keys that one entry writes.
-const KEYS_OF_ENTRY: usize = 400;
-/// Number of pending keys at which a checkpoint is taken.
-const KEYS_OF_CHECKPOINT: usize = 40_000;
-const VALUE_BYTES: usize = 120;
 
 /// The last acknowledged index of each group.
 type Acknowledged = [Option<u64>; GROUPS as usize];
@@ -45,23 +40,46 @@ struct Acknowledgement {
 /// Records the writing process, and simulates power cuts. Returns the number of cuts that lost data.
 pub(super) fn cut(
     folder: &Path,
-    cuts: usize,
-    entries: u64,
-    bug: Option<&str>,
+    args: &PowerArgs,
+    engine: Engine,
+    load: Load,
     rng: &mut SmallRng,
 ) -> anyhow::Result<usize> {
-    let (data, record, image) = (folder.join("data"), folder.join("record"), folder.join("image"));
+    let (data, record) = (folder.join("data"), folder.join("record"));
     std::fs::create_dir(&data)?;
     let recorder = Recorder::build(folder)?;
-    let mut acknowledged = Vec::new();
     // The first two processes are killed early, so that the record also has recoveries.
-    for events_max in [rng.random_range(1..200), rng.random_range(500..3_000), 0] {
+    let killed = [rng.random_range(1..200), rng.random_range(500..3_000)];
+    let first_upto = if args.migrate {
+        load.entries / 2
+    } else {
+        load.entries
+    };
+    let mut runs: Vec<_> = killed
+        .into_iter()
+        .chain([0])
+        .map(|events_max| (engine, first_upto, events_max))
+        .collect();
+    runs.extend(args.migrate.then_some((Engine::Redb, load.entries, 0)));
+    let (mut acknowledged, mut from) = (Vec::new(), 0);
+    for (run_engine, upto, events_max) in runs {
+        if run_engine != engine {
+            from = std::fs::metadata(&record)?.len();
+        }
         let mut command = Command::new(std::env::current_exe()?);
         command
-            .args(["power-cuts", "--entries", &entries.to_string(), "--write-to"])
+            .args(["power-cuts", "--entries", &load.entries.to_string()])
+            .args([
+                "--engine",
+                &run_engine.to_string(),
+                "--write-upto",
+                &upto.to_string(),
+            ])
+            .args(args.large.then_some("--large"))
+            .arg("--write-to")
             .arg(&data)
             .envs(recorder.environment(&data, &record, events_max)?)
-            .envs(bug.map(|bug| (BUG_VARIABLE, bug)))
+            .envs(args.bug.as_ref().map(|bug| (BUG_VARIABLE, bug)))
             .stderr(Stdio::inherit());
         let output = command.output().context("starting the recorded program")?;
         ensure!(
@@ -75,12 +93,21 @@ pub(super) fn cut(
     }
     let record = std::fs::read(&record)?;
     ensure_whole(&record, &data)?;
-    cut_power(&record, cuts, &image, rng, |position| {
+    let images = tempfile::Builder::new().prefix("clinch-power-").tempdir()?;
+    let (image, mut cuts) = (images.path().join("image"), 0);
+    cut_power(&record, from, args.cuts, &image, rng, |position| {
+        // After an interrupted migration, the operator may start with either setting.
+        cuts += 1;
+        let wanted = if args.migrate && cuts % 2 == 0 {
+            Engine::Redb
+        } else {
+            engine
+        };
         let mut last = Acknowledged::default();
         for said in acknowledged.iter().filter(|said| said.position <= position) {
             last[said.group] = last[said.group].max(Some(said.index));
         }
-        check(&image, &last)
+        check(&image, wanted, load, &last)
     })
 }
 
@@ -100,9 +127,14 @@ fn acknowledgement(line: &str) -> anyhow::Result<Acknowledgement> {
     })
 }
 
-fn open(dir: &Path) -> anyhow::Result<Storage> {
+fn open(dir: &Path, engine: Engine, load: Load) -> anyhow::Result<Storage> {
     let disk = FileDisk::open(dir)?;
-    let store = SledStore::open(&disk, 4 << 20)?;
+    // The remaining files may be in a folder in which sled is refused.
+    let store = FileStore::open_with(
+        &disk,
+        Some(engine).filter(|engine| *engine != Engine::Sled),
+        load.cache_bytes,
+    )?;
     ensure!(
         store.set_aside().is_none(),
         "the state store was damaged and has been replaced"
@@ -119,64 +151,59 @@ fn open(dir: &Path) -> anyhow::Result<Storage> {
     Ok(Storage::open(options, Arc::new(disk), Arc::new(store))?)
 }
 
-fn keys_of(group: u32, index: u64) -> Vec<u32> {
-    let mut rng = SmallRng::seed_from_u64(u64::from(group) << 48 | index);
-    (0..KEYS_OF_ENTRY).map(|_| rng.random_range(0..KEYS)).collect()
-}
-
-fn value(key: u32, index: u64) -> Vec<u8> {
-    let mut value = format!("{key}:{index}:").into_bytes();
-    value.resize(VALUE_BYTES, index as u8);
-    value
-}
-
-fn entry(group: u32, index: u64) -> Entry {
-    let mut batch = BatchBuilder::new();
-    for key in keys_of(group, index) {
-        batch.put(&key.to_be_bytes(), &value(key, index));
-    }
-    Entry {
-        log_id: log_id(1, index),
-        payload: EntryPayload::Normal(batch.finish()),
-    }
-}
-
-/// Writes until each group has `entries` entries. Prints `GROUP INDEX POSITION` for each acknowledged entry: all file
+/// Writes until each group has `upto` entries. Prints `GROUP INDEX POSITION` for each acknowledged entry: all file
 /// operations that make the entry durable are before this position of the record.
 ///
 /// # Errors
 /// When the storage fails.
-pub(super) fn write(dir: &Path, record: &Path, entries: u64) -> anyhow::Result<()> {
-    let storage = open(dir)?;
-    let checkpoints = storage.clone();
-    #[expect(clippy::disallowed_methods, reason = "a real process with its own threads")]
-    let _ends_with_the_process = std::thread::spawn(move || {
-        loop {
-            if checkpoints.dirty_keys() >= KEYS_OF_CHECKPOINT {
-                checkpoints.checkpoint_blocking().expect("the checkpoint");
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
-    });
-    runtime()?.block_on(async {
-        let groups = (0..GROUPS).map(|group| write_group(&storage, group, record, entries));
-        futures_util::future::try_join_all(groups).await.map(drop)
+pub(super) fn write(dir: &Path, record: &Path, engine: Engine, load: Load, upto: u64) -> anyhow::Result<()> {
+    let storage = open(dir, engine, load)?;
+    // The writers wait for a checkpoint that lags, so that the number of checkpoints does not depend on the speed of the disk.
+    let (applied, to_checkpoint) = std::sync::mpsc::sync_channel(load.entries_of_checkpoint as usize);
+    std::thread::scope(|scope| {
+        let checkpoints = scope.spawn(|| take_checkpoints(&storage, load, to_checkpoint));
+        let groups = (0..GROUPS).map(|group| write_group(&storage, group, record, load, upto, &applied));
+        let written = runtime().and_then(|runtime| runtime.block_on(try_join_all(groups)));
+        drop(applied);
+        checkpoints.join().expect("the checkpoints do not panic")?;
+        written.map(drop)
     })
 }
 
-async fn write_group(storage: &Storage, group: u32, record: &Path, entries: u64) -> anyhow::Result<()> {
+/// Gets a message for each applied entry.
+fn take_checkpoints(storage: &Storage, load: Load, applied: Receiver<()>) -> anyhow::Result<()> {
+    for (count, ()) in (1..).zip(applied) {
+        if count % load.entries_of_checkpoint == 0 {
+            storage.checkpoint_blocking()?;
+        }
+        // One page, so that checkpoints come in the middle of a copy.
+        storage.shrink_blocking(Duration::ZERO)?;
+    }
+    storage.checkpoint_blocking()?;
+    Ok(storage.shrink_blocking(Duration::MAX)?)
+}
+
+async fn write_group(
+    storage: &Storage,
+    group: u32,
+    record: &Path,
+    load: Load,
+    upto: u64,
+    applied: &SyncSender<()>,
+) -> anyhow::Result<()> {
     let (mut log, mut machine, reader) = storage.group(GroupId(group))?;
     let last = log.get_log_state().await?.last_log_id;
     replay(&mut log, &mut machine, &reader).await?;
-    for index in last.map_or(0, |id| id.index + 1)..entries {
+    for index in last.map_or(0, |id| id.index + 1)..upto {
         let (sender, synced) = TypeConfig::oneshot();
-        let entry = entry(group, index);
+        let entry = load.entry(group, index);
         log.append([entry.clone()], IoFlushed::signal(sender)).await?;
         synced.await.context("the log has stopped")??;
         let position = std::fs::metadata(record)?.len();
         // A single write, so that a kill cannot truncate the line.
         std::io::stdout().write_all(format!("{group} {index} {position}\n").as_bytes())?;
         apply(&mut machine, vec![entry]).await?;
+        applied.send(()).context("the checkpoints have stopped")?;
         if let Some(upto) = storage.purge_target(GroupId(group)) {
             log.purge(log_id(1, upto)).await?;
         }
@@ -213,8 +240,8 @@ fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
 ///
 /// # Errors
 /// When acknowledged data are missing, or data exist that were never written.
-fn check(dir: &Path, acknowledged: &Acknowledged) -> anyhow::Result<()> {
-    let storage = open(dir)?;
+fn check(dir: &Path, engine: Engine, load: Load, acknowledged: &Acknowledged) -> anyhow::Result<()> {
+    let storage = open(dir, engine, load)?;
     let lost = storage.needs_rebuild();
     ensure!(
         lost.is_empty(),
@@ -222,7 +249,7 @@ fn check(dir: &Path, acknowledged: &Acknowledged) -> anyhow::Result<()> {
     );
     runtime()?.block_on(async {
         for (group, acknowledged) in (0..).zip(acknowledged) {
-            check_group(&storage, group, *acknowledged)
+            check_group(&storage, group, load, *acknowledged)
                 .await
                 .with_context(|| format!("group {group}"))?;
         }
@@ -230,7 +257,12 @@ fn check(dir: &Path, acknowledged: &Acknowledged) -> anyhow::Result<()> {
     })
 }
 
-async fn check_group(storage: &Storage, group: u32, acknowledged: Option<u64>) -> anyhow::Result<()> {
+async fn check_group(
+    storage: &Storage,
+    group: u32,
+    load: Load,
+    acknowledged: Option<u64>,
+) -> anyhow::Result<()> {
     let (mut log, mut machine, reader) = storage.group(GroupId(group))?;
     let last = log.get_log_state().await?.last_log_id.map(|id| id.index);
     ensure!(
@@ -238,15 +270,15 @@ async fn check_group(storage: &Storage, group: u32, acknowledged: Option<u64>) -
         "entry {acknowledged:?} was acknowledged, the log ends at {last:?}"
     );
     replay(&mut log, &mut machine, &reader).await?;
-    let mut writers = vec![None; KEYS as usize];
+    let mut writers = vec![None; load.keys as usize];
     for index in last.map_or(0..0, |last| 0..last + 1) {
-        for key in keys_of(group, index) {
-            writers[key as usize] = Some(index);
+        for (key, has_value) in load.changes(group, index) {
+            writers[key as usize] = has_value.then_some(index);
         }
     }
-    for (key, writer) in (0..KEYS).zip(writers) {
+    for (key, writer) in (0..load.keys).zip(writers) {
         let found = reader.get(&key.to_be_bytes())?;
-        let expected = writer.map(|index| value(key, index));
+        let expected = writer.map(|index| load.value(key, index));
         ensure!(
             found.as_deref() == expected.as_deref(),
             "key {key} does not have the value from entry {writer:?}"

@@ -105,8 +105,13 @@ fn status_text(cluster: &Value) -> String {
         return format!("node {} is not part of a cluster yet", cell(&cluster["node"]));
     }
     let [name, id, version, node] = ["name", "cluster", "version", "node"].map(|field| cell(&cluster[field]));
+    // Nodes of earlier releases do not name it.
+    let engine = cluster["engine"].as_str();
+    let engine = engine.map_or_else(String::new, |engine| {
+        format!(" (storage engine: {})", visible(engine))
+    });
     let mut lines = vec![
-        format!("cluster {name} ({id}), version {version}, seen by node {node}"),
+        format!("cluster {name} ({id}), version {version}, seen by node {node}{engine}"),
         owners_text(cluster),
     ];
     lines.extend(status_notes::all(cluster));

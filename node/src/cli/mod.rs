@@ -9,6 +9,7 @@
 
 mod actor_commands;
 pub mod actors;
+mod ask;
 mod cert;
 mod cluster_commands;
 pub(crate) mod config_file;

@@ -6,6 +6,7 @@
 use std::io::{IsTerminal as _, Write as _, stderr, stdout};
 
 use clinch_types::text;
+use unicode_width::UnicodeWidthStr as _;
 
 use super::exit::Outcome;
 
@@ -38,7 +39,7 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
         let cells = rows
             .iter()
             .filter_map(|row| row.get(column))
-            .map(|cell| cell.chars().count());
+            .map(|cell| cell.width());
         cells.chain([head[column].len()]).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..head.len()).map(width).collect();
@@ -50,7 +51,7 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let line = |cells: &mut dyn Iterator<Item = &str>| {
         let mut line = String::new();
         for ((cell, &width), &right) in cells.zip(&widths).zip(&rights) {
-            let gap = " ".repeat(width.saturating_sub(cell.chars().count()));
+            let gap = " ".repeat(width.saturating_sub(cell.width()));
             let (before, after) = if right {
                 (gap.as_str(), "")
             } else {
@@ -85,7 +86,7 @@ pub(crate) fn grouped(number: u64) -> String {
 /// Shows progress on stderr: in place on a terminal, otherwise as lines.
 pub(crate) struct Progress {
     in_place: bool,
-    /// Length of the current progress line, in characters.
+    /// Length of the current progress line, in columns.
     shown: usize,
 }
 
@@ -107,7 +108,7 @@ impl Progress {
         if self.in_place {
             self.erase();
             let _ = write!(stderr().lock(), "{text}");
-            self.shown = text.chars().count();
+            self.shown = text.width();
         } else {
             say(text);
         }
@@ -149,6 +150,15 @@ mod tests {
         assert_eq!(
             table(&["KEY", "STATE"], &rows),
             "KEY                  STATE\nx\\u001b[2J\\ny\\u202e  up"
+        );
+    }
+
+    #[test]
+    fn tables_count_the_columns_of_wide_and_combined_characters() {
+        let rows = ["東京", "e\u{301}"].map(|key| vec![key.to_owned(), "up".into()]);
+        assert_eq!(
+            table(&["KEY", "STATE"], &rows),
+            "KEY   STATE\n東京  up\ne\u{301}     up"
         );
     }
 

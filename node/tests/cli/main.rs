@@ -22,3 +22,4 @@ mod cli_probes;
 mod cli_refusals;
 mod cli_released;
 mod cli_rolling;
+mod cli_storage;

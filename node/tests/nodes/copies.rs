@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use clinch::StorageEngine;
 use clinch::{Cluster, Consistency, SystemClock};
 use clinch_types::{Clock as _, RegionId};
 use serde_json::{Value, json};
@@ -240,7 +241,17 @@ async fn a_change_that_the_cluster_has_already_is_answered_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_folders_of_a_cluster_with_a_copy_open_whole() {
+    a_copy_opens_whole(StorageEngine::Auto).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_folders_of_a_cluster_with_a_copy_open_whole_with_redb() {
+    a_copy_opens_whole(StorageEngine::Redb).await;
+}
+
+async fn a_copy_opens_whole(engine: StorageEngine) {
     let mut world = World::prepare(2, clinch::cli::actors::registry());
+    world.cluster.tuning.storage.engine = engine;
     let folder = world.cluster.dir.path().join("released");
     unpack("copies.tar.gz", &folder);
     for (number, config) in (1..).zip(&mut world.cluster.configs) {

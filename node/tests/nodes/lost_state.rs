@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use clinch::prelude::*;
-use clinch_storage::{FileDisk, SledStore, Storage, StorageOptions};
+use clinch_storage::{FileDisk, FileStore, Storage, StorageOptions};
 
 use crate::common::{Probe, TestCluster};
 
@@ -37,9 +37,12 @@ async fn write(cluster: &TestCluster, through: usize, expected: i64) {
 /// Deletes the state store of a stopped node. Returns how many groups cannot be restored from its log.
 fn lose_state(cluster: &TestCluster, index: usize) -> usize {
     let dir = &cluster.configs[index].data_dir;
-    std::fs::remove_dir_all(dir.join("state")).unwrap();
+    let removed = std::fs::remove_dir_all(dir.join("state"));
+    removed
+        .or_else(|_| std::fs::remove_file(dir.join("state.redb")))
+        .unwrap();
     let disk = Arc::new(FileDisk::open(dir).unwrap());
-    let store = Arc::new(SledStore::open(&disk, 1 << 20).unwrap());
+    let store = Arc::new(FileStore::open(&disk, 1 << 20).unwrap());
     let storage = Storage::open(StorageOptions::default(), disk, store).unwrap();
     storage.needs_rebuild().len()
 }

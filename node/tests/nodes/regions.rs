@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use clinch::StorageEngine;
 use clinch::prelude::*;
 use clinch::{Client, ClientConfig, Cluster, Node, Platform, Tuning};
 use clinch_transport::{CertBundle, DelayedSockets, PeerId, UdpSockets};
@@ -73,7 +74,7 @@ impl World {
     }
 
     pub(crate) async fn start_node(&mut self, index: usize) {
-        let started = self.starting(index, Tuning::default()).await;
+        let started = self.starting(index, self.cluster.tuning.clone()).await;
         self.cluster.nodes[index] = Some(started.expect("it starts"));
     }
 
@@ -356,7 +357,7 @@ async fn a_cluster_of_the_first_release_gets_a_second_region() {
     assert_eq!(shop.action::<i64>("increment", (1,)).await.unwrap(), 1);
     // Programs without regions refuse the folder by this number.
     let layout = std::fs::read_to_string(folder.join("data/layout")).unwrap();
-    assert_eq!(layout, "4");
+    assert_eq!(layout.split(' ').next(), Some("4"));
     tokio::time::timeout(PATIENCE, world.cluster.stop_all())
         .await
         .expect("it stops");
@@ -391,7 +392,17 @@ async fn a_node_may_name_its_region_and_starts_again_without_the_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_folders_of_a_cluster_with_two_regions_open_whole() {
+    two_regions_open_whole(StorageEngine::Auto).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_folders_of_a_cluster_with_two_regions_open_whole_with_redb() {
+    two_regions_open_whole(StorageEngine::Redb).await;
+}
+
+async fn two_regions_open_whole(engine: StorageEngine) {
     let mut world = World::prepare(2, clinch::cli::actors::registry());
+    world.cluster.tuning.storage.engine = engine;
     let folder = world.cluster.dir.path().join("released");
     unpack("regions.tar.gz", &folder);
     for (number, config) in (1..).zip(&mut world.cluster.configs) {

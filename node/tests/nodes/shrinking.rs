@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use clinch::prelude::*;
-use clinch_storage::{FileDisk, SledStore, Storage, StorageOptions};
+use clinch_storage::{FileDisk, FileStore, Storage, StorageOptions};
 use serde_json::Value;
 
 use crate::common::load::Load;
@@ -14,7 +14,7 @@ const ACTORS: usize = 40;
 /// How many groups have data in the folder of a stopped node.
 fn groups_with_data(cluster: &TestCluster, index: usize) -> usize {
     let disk = Arc::new(FileDisk::open(&cluster.configs[index].data_dir).unwrap());
-    let store = Arc::new(SledStore::open(&disk, 1 << 20).unwrap());
+    let store = Arc::new(FileStore::open(&disk, 1 << 20).unwrap());
     let storage = Storage::open(StorageOptions::default(), disk, store).unwrap();
     let groups = storage.groups().into_iter();
     groups.filter(|group| storage.has_state(*group)).count()

@@ -24,7 +24,7 @@ const LOCK: &str = "lock";
 pub struct FileDisk {
     dir: PathBuf,
     // Held for its lock.
-    _lock: File,
+    _lock: Option<File>,
 }
 
 impl FileDisk {
@@ -70,7 +70,18 @@ impl FileDisk {
             .and_then(|()| write!(lock, "{}", std::process::id()))
             .map_err(OpenError::io(format!("write {name}/{LOCK}")))?;
         check_layout(&dir)?;
-        Ok(Self { dir, _lock: lock })
+        Ok(Self {
+            dir,
+            _lock: Some(lock),
+        })
+    }
+
+    /// The same directory, for a user that must not keep it locked.
+    pub(crate) fn without_lock(&self) -> Self {
+        Self {
+            dir: self.dir.clone(),
+            _lock: None,
+        }
     }
 
     /// Whether a process uses this directory. Also true if that cannot be determined, for the directory of another
@@ -191,7 +202,7 @@ fn check_layout(dir: &Path) -> Result<(), OpenError> {
         }
         found => found,
     };
-    if Layout::numbered(found).is_none() {
+    if !layout::is_known(found) {
         return Err(OpenError::Layout {
             dir: dir.display().to_string(),
             found: found.to_owned(),
@@ -296,12 +307,16 @@ mod tests {
             std::fs::write(dir.path().join(layout::FILE), half_written).unwrap();
             drop(FileDisk::open(dir.path()).expect("nothing is in it yet"));
         }
-        for layout in ["3", "4", "5"] {
+        for layout in ["3", "4", "5", "2 redb", "5 large-values redb"] {
             std::fs::write(dir.path().join(layout::FILE), layout).unwrap();
             drop(FileDisk::open(dir.path()).expect("its own, in a cluster with splits, regions or copies"));
         }
         std::fs::create_dir(dir.path().join("log")).unwrap();
-        for (written, found) in [(Some("6"), "layout 6"), (None, "layout 1")] {
+        for (written, found) in [
+            (Some("6"), "layout 6"),
+            (Some("2 other"), "layout 2 other"),
+            (None, "layout 1"),
+        ] {
             let path = dir.path().join(layout::FILE);
             match written {
                 Some(text) => std::fs::write(&path, text).unwrap(),

@@ -24,6 +24,7 @@ use clinch_types::fp;
 use crate::place::FileIdentity;
 
 pub use file::FileDisk;
+pub(crate) use file::sync_path;
 pub(crate) use held::HeldDisk;
 #[cfg(any(test, feature = "test-util"))]
 pub use sim::{SimCounts, SimDisk, SimFaults};

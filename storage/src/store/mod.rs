@@ -7,19 +7,20 @@
 
 #[cfg(any(test, feature = "test-util"))]
 mod disk;
+mod files;
 mod mem;
-mod sled;
 
 use std::fmt;
 use std::io;
 use std::ops::Bound;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 #[cfg(any(test, feature = "test-util"))]
 pub use self::disk::DiskStore;
+pub use self::files::{Engine, FileStore, SledStore};
 pub use self::mem::MemStore;
-pub use self::sled::SledStore;
 
 /// One write: a key with its new value, or with `None` to delete it.
 pub type KeyWrite = (Bytes, Option<Bytes>);
@@ -42,6 +43,14 @@ pub trait StateStore: Send + Sync + fmt::Debug + 'static {
     fn flush(&self) -> io::Result<()>;
     /// Bytes that the store takes on the disk: at least those of all keys and values, apart from prefixes that keys share.
     fn bytes(&self) -> io::Result<u64>;
+    /// Works for about this time on giving the disk space of deleted pairs back, if there is enough of it. Call it regularly.
+    fn shrink(&self, _time: Duration) -> io::Result<()> {
+        Ok(())
+    }
+    /// The database under the store, if it has one.
+    fn engine(&self) -> Option<Engine> {
+        None
+    }
 }
 
 /// Whether a range cannot contain any key. Ordered maps panic on ranges that end before they start.

@@ -5,9 +5,11 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use clinch_storage::{DiskStore, FileDisk, KeyWrite, MemStore, SimDisk, SledStore, StateStore};
+use clinch_storage::{DiskStore, Engine, FileDisk, FileStore, KeyWrite, MemStore, SimDisk, StateStore};
 use proptest::prelude::*;
 use tempfile::TempDir;
+
+use crate::util::folder_for_sled;
 
 /// A store that can be closed and reopened.
 trait Subject {
@@ -46,18 +48,26 @@ impl Subject for OnSimDisk {
     }
 }
 
-struct Sled(TempDir);
+struct OnFiles<const IS_SLED: bool>(TempDir);
+type Sled = OnFiles<true>;
+type Redb = OnFiles<false>;
 
-impl Subject for Sled {
+impl<const IS_SLED: bool> Subject for OnFiles<IS_SLED> {
     const DURABLE: bool = true;
 
     fn fresh() -> Self {
-        Self(tempfile::tempdir().unwrap())
+        Self(if IS_SLED {
+            folder_for_sled()
+        } else {
+            tempfile::tempdir().unwrap()
+        })
     }
 
     fn open(&self) -> Arc<dyn StateStore> {
         let disk = FileDisk::open(self.0.path()).unwrap();
-        Arc::new(SledStore::open(&disk, 1 << 20).unwrap())
+        let engine = if IS_SLED { Engine::Sled } else { Engine::Redb };
+        // So small that sled has room for only one large value.
+        Arc::new(FileStore::open_with(&disk, Some(engine), 20 << 10).unwrap())
     }
 }
 
@@ -176,7 +186,8 @@ type RawWrite = (Vec<u8>, Option<Vec<u8>>);
 
 fn batches() -> impl Strategy<Value = Vec<Vec<RawWrite>>> {
     let key = prop::collection::vec(0u8..4, 0..4);
-    let value = prop::option::of(prop::collection::vec(any::<u8>(), 0..20));
+    let large = any::<u8>().prop_map(|byte| vec![byte; 64 << 10]);
+    let value = prop::option::of(prop_oneof![9 => prop::collection::vec(any::<u8>(), 0..20), 1 => large]);
     prop::collection::vec(prop::collection::vec((key, value), 0..12), 0..12)
 }
 
@@ -258,10 +269,24 @@ fn sled_keeps_the_contract() {
     whole_contract::<Sled>(12);
 }
 
-/// Sorted writes, as a checkpoint makes them, fill, split, empty and merge the leaves of sled while another thread reads.
+#[test]
+fn redb_keeps_the_contract() {
+    whole_contract::<Redb>(12);
+}
+
 #[test]
 fn sled_keeps_long_runs_of_sorted_writes() {
-    let subject = Sled::fresh();
+    keeps_long_runs_of_sorted_writes::<Sled>();
+}
+
+#[test]
+fn redb_keeps_long_runs_of_sorted_writes() {
+    keeps_long_runs_of_sorted_writes::<Redb>();
+}
+
+/// Sorted writes, as a checkpoint makes them, fill, split, empty and merge the leaves of a tree while another thread reads.
+fn keeps_long_runs_of_sorted_writes<S: Subject>() {
+    let subject = S::fresh();
     let mut model = BTreeMap::new();
     for (step, size) in [
         (3, Some(20)),
@@ -324,16 +349,22 @@ fn a_store_on_a_simulated_disk_is_rewritten_when_most_of_it_is_history() {
 
 #[test]
 fn a_damaged_sled_database_is_set_aside_and_an_empty_one_takes_its_place() {
-    let dir = tempfile::tempdir().unwrap();
+    let dir = folder_for_sled();
     let disk = FileDisk::open(dir.path()).unwrap();
-    let store = SledStore::open(&disk, 1 << 20).unwrap();
+    let store = FileStore::open(&disk, 1 << 20).unwrap();
     store.apply(vec![write("k", Some("v"))]).unwrap();
     store.flush().unwrap();
     assert_eq!(store.set_aside(), None);
     drop(store);
     // A power failure may leave half of this file. It contains nothing that cannot be written again.
     std::fs::write(dir.path().join("state/conf"), b"half of the settings").unwrap();
-    let store = SledStore::open(&disk, 1 << 20).unwrap();
+    // The same holds for a snapshot that was not finished.
+    std::fs::write(
+        dir.path().join("state/snap.FFFFFFFFFFFFFFF0.generating"),
+        b"half of it",
+    )
+    .unwrap();
+    let store = FileStore::open(&disk, 1 << 20).unwrap();
     assert_eq!(store.set_aside(), None);
     assert_eq!(store.get(b"k").unwrap(), Some(bytes("v")));
     drop(store);
@@ -342,7 +373,7 @@ fn a_damaged_sled_database_is_set_aside_and_an_empty_one_takes_its_place() {
             std::fs::write(file.path(), b"no snapshot of a database").unwrap();
         }
     }
-    let store = SledStore::open(&disk, 1 << 20).unwrap();
+    let store = FileStore::open(&disk, 1 << 20).unwrap();
     assert_eq!(store.set_aside(), Some(&*dir.path().join("state.damaged-1")));
     assert_eq!(store.get(b"k").unwrap(), None);
     store.apply(vec![write("k", Some("w"))]).unwrap();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use clinch_storage::{Driver, FileDisk, MemStore, Storage};
+use clinch_storage::{Driver, Engine, FileDisk, FileStore, MemStore, Storage};
 
 use crate::util::small_options;
 
@@ -32,4 +32,17 @@ async fn a_directory_of_a_cluster_with_regions_stays_one() {
     let again = open();
     again.mark_split().unwrap();
     assert_eq!((layout().as_str(), again.may_have_regions()), ("4", true));
+}
+
+#[tokio::test]
+async fn a_new_number_keeps_the_format_of_the_state_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = FileDisk::open(dir.path()).unwrap();
+    let store = FileStore::open_with(&disk, Some(Engine::Redb), 1 << 20).unwrap();
+    let storage = Storage::open(small_options(Driver::Thread), Arc::new(disk), Arc::new(store)).unwrap();
+    storage.mark_split().unwrap();
+    assert_eq!(
+        std::fs::read_to_string(dir.path().join("layout")).unwrap(),
+        "3 redb"
+    );
 }

@@ -2,6 +2,8 @@
 
 mod contract;
 mod damage;
+#[cfg(target_os = "linux")]
+mod engines;
 mod failures;
 mod layout;
 mod log;

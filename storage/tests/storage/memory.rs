@@ -1,7 +1,9 @@
 //! Memory use of the production store.
 
 use bytes::Bytes;
-use clinch_storage::{FileDisk, KeyWrite, SledStore, StateStore};
+use clinch_storage::{Engine, FileDisk, FileStore, KeyWrite, StateStore};
+
+use crate::util::folder_for_sled;
 
 /// Number of batches, and keys per batch. Without freeing, these writes would leave about 90 MiB in memory.
 const BATCHES: u64 = 20;
@@ -26,9 +28,9 @@ fn own_memory() -> u64 {
 
 #[test]
 fn what_large_batches_replace_leaves_memory() {
-    let folder = tempfile::tempdir().unwrap();
+    let folder = folder_for_sled();
     let disk = FileDisk::open(folder.path()).unwrap();
-    let store = SledStore::open(&disk, CACHE).unwrap();
+    let store = FileStore::open(&disk, CACHE).unwrap();
     let before = own_memory();
     for batch in 0..BATCHES {
         let write = |n: u64| -> KeyWrite {
@@ -43,6 +45,37 @@ fn what_large_batches_replace_leaves_memory() {
         writes.sort();
         store.apply(writes).unwrap();
     }
+    let grown = own_memory().saturating_sub(before);
+    assert!(grown < GROWTH_MAX, "{} MiB", grown >> 20);
+}
+
+#[test]
+fn large_values_do_not_stay_in_the_memory_of_sled() {
+    large_values_do_not_stay_in_memory(Engine::Sled);
+}
+
+#[test]
+fn large_values_do_not_stay_in_the_memory_of_redb() {
+    large_values_do_not_stay_in_memory(Engine::Redb);
+}
+
+/// Writes and reads 128 MiB.
+fn large_values_do_not_stay_in_memory(engine: Engine) {
+    let folder = folder_for_sled();
+    let disk = FileDisk::open(folder.path()).unwrap();
+    let store = FileStore::open_with(&disk, Some(engine), CACHE).unwrap();
+    let before = own_memory();
+    let keys =
+        (0..KEYS).map(|n| Bytes::copy_from_slice(&n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()));
+    let keys: Vec<Bytes> = keys.collect();
+    let value = Some(Bytes::from(vec![7; 64 << 10]));
+    for part in keys.chunks(64) {
+        store
+            .apply(part.iter().map(|key| (key.clone(), value.clone())).collect())
+            .unwrap();
+    }
+    store.flush().unwrap();
+    assert!(keys.iter().all(|key| store.get(key).unwrap() == value));
     let grown = own_memory().saturating_sub(before);
     assert!(grown < GROWTH_MAX, "{} MiB", grown >> 20);
 }

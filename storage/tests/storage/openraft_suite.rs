@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use clinch_storage::{
-    Driver, FileDisk, GroupId, GroupLog, GroupMachine, MemStore, SimDisk, SledStore, Storage, TypeConfig,
+    Driver, FileDisk, FileStore, GroupId, GroupLog, GroupMachine, MemStore, SimDisk, Storage, TypeConfig,
 };
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -27,14 +27,14 @@ impl StoreBuilder<TypeConfig, GroupLog, GroupMachine, Storage> for InMemory {
     }
 }
 
-/// The production components: real files, a writer thread, sled.
+/// The production components: real files, a writer thread, the default engine.
 struct OnFiles;
 
 impl StoreBuilder<TypeConfig, GroupLog, GroupMachine, (TempDir, Storage)> for OnFiles {
     async fn build(&self) -> Result<((TempDir, Storage), GroupLog, GroupMachine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = FileDisk::open(dir.path()).expect("a fresh directory");
-        let store = SledStore::open(&disk, 1 << 20).expect("a fresh store");
+        let store = FileStore::open(&disk, 1 << 20).expect("a fresh store");
         let storage = Storage::open(small_options(Driver::Thread), Arc::new(disk), Arc::new(store));
         let storage = storage.expect("an empty directory opens");
         let (log, machine, _) = storage.group(GroupId(3)).expect("a new group");
@@ -48,6 +48,6 @@ async fn openrafts_suite_passes_in_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openrafts_suite_passes_on_files_with_sled() {
+async fn openrafts_suite_passes_on_files() {
     Suite::test_all(OnFiles).await.unwrap();
 }

@@ -103,3 +103,12 @@ pub(crate) fn get(reader: &GroupReader, key: &str) -> Option<String> {
         .unwrap()
         .map(|value| String::from_utf8(value.to_vec()).unwrap())
 }
+
+/// A temporary folder in which the store chooses sled. It is in memory if the usual place has another file system, as in a container.
+pub(crate) fn folder_for_sled() -> tempfile::TempDir {
+    let places = [std::env::temp_dir(), "/dev/shm".into()];
+    let place = places
+        .iter()
+        .find(|place| clinch_storage::Engine::check_sled(place).is_ok());
+    tempfile::tempdir_in(place.expect("a folder on ext4, XFS or tmpfs: set TMPDIR")).unwrap()
+}

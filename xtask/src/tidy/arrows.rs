@@ -64,9 +64,10 @@ const ARROWS: [(&str, &[&str]); 22] = [
 ];
 
 /// External crate (and all whose names start with it and a `-`) → the only crates that may use it.
-const CONFINED: [(&str, &[&str]); 7] = [
+const CONFINED: [(&str, &[&str]); 8] = [
     ("openraft", &[STORAGE, RAFT, NODE, JEPSEN]),
     ("sled", &[STORAGE]),
+    ("redb", &[STORAGE]),
     ("quinn", &[TRANSPORT, SIM, JEPSEN]),
     ("hashring", &[MEMBERSHIP]),
     ("croner", &[ACTOR]),

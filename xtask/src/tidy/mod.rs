@@ -31,15 +31,12 @@ impl fmt::Display for Finding {
     }
 }
 
-/// The source of another project, kept as published.
-const FOREIGN: &str = "crates/sled/src/";
-
 /// Prints every finding. Returns whether there was none. Notes are printed, but do not count.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let files = run::files(root)?;
     let mut findings = Vec::new();
     let mut notes = Vec::new();
-    for path in files.iter().filter(|path| !path.starts_with(FOREIGN)) {
+    for path in &files {
         let bytes = std::fs::read(root.join(path)).with_context(|| format!("cannot read {path}"))?;
         // Binary files have no words and no lines.
         let Ok(text) = String::from_utf8(bytes) else {

@@ -81,6 +81,7 @@ impl Tls {
                 error => error.to_string(),
             },
         };
+        #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
         let mut server = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(refused)?

@@ -67,9 +67,18 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }
 }
 
-/// Parses `SECTION.SETTING=VALUE` of the command line to a table with one setting.
+/// Parses `SECTION.SETTING=VALUE` of the command line to a table with one setting. A word needs no quotes.
 pub(crate) fn setting(text: &str) -> Result<Table, String> {
-    toml::from_str(text).map_err(|error| {
+    let as_word = |error| {
+        let (name, word) = text.split_once('=').unwrap_or_default();
+        let (name, word) = (name.trim(), Value::from(word.trim()));
+        if OVERRIDES.contains(&(name, Kind::Word)) {
+            toml::from_str(&format!("{name}={word}"))
+        } else {
+            Err(error)
+        }
+    };
+    toml::from_str(text).or_else(as_word).map_err(|error| {
         format!(
             "expected SECTION.SETTING=VALUE, as in raft.heartbeat-ms=100: {}",
             error.message()
@@ -323,6 +332,7 @@ mod tests {
         assert_eq!(settings.node.raft.heartbeat_ms, 90);
         assert!(!settings.tuning.raft.leases);
         assert_eq!(settings.tuning.storage.log_mib, 128);
+        assert_eq!(setting("storage.engine=redb"), setting("storage.engine = 'redb'"));
         let error = assemble(&format!("{text}leases = 1\n"), Path::new("/"), &BTreeMap::new());
         assert!(error.unwrap_err().to_string().contains("leases"));
         let moves = |line| {

@@ -18,6 +18,8 @@ pub(super) enum Kind {
     Number,
     NumberOrName,
     Flag,
+    /// One of a few known words, in any case.
+    Word,
     /// Values separated by commas.
     List,
 }
@@ -54,6 +56,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("storage.retain-mib", Kind::Number),
     ("raft.leases", Kind::Flag),
     ("storage.log-mib", Kind::Number),
+    ("storage.engine", Kind::Word),
     ("cluster.replace-after-s", Kind::Number),
     ("cluster.split-above-mib", Kind::Number),
     ("moves.bandwidth-mib", Kind::Number),
@@ -140,6 +143,7 @@ pub(super) fn parse(kind: Kind, typed: &str) -> anyhow::Result<Option<Value>> {
     }
     let value = match kind {
         Kind::Text | Kind::Address => Value::String(bare.to_owned()),
+        Kind::Word => Value::String(bare.to_ascii_lowercase()),
         // Resolved later: the meaning depends on which folders exist.
         Kind::Path => Value::String(typed.to_owned()),
         Kind::Number => Value::Integer(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::Finding;
-use super::ask::{Answer, get};
+use crate::cli::ask::{Answer, get};
 use crate::cli::cluster_commands::{is_orphan, items};
 use crate::cli::status_notes;
 
@@ -75,6 +75,10 @@ pub(super) async fn examine(
     });
     match get(gateway, "/cluster", token, timeout).await {
         Ok(answer) if answer.status == 200 => {
+            findings.extend(answer.body["engine"].as_str().map(|engine| {
+                let found = format!("the running node keeps its state in {engine}");
+                Finding::ok("node", found).with(json!({ "engine": engine }))
+            }));
             let majority = status_notes::no_majority(&answer.body);
             findings.extend(majority.map(|note| Finding::bad("majority", note.found, note.advice)));
             findings.extend(members(&answer.body));

@@ -1,12 +1,11 @@
 //! Findings about this machine: the build of the program, the system, its limits, and the disk of the data directory.
 
-use std::ffi::CString;
 use std::io::Write as _;
 use std::mem::MaybeUninit;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use clinch_storage::Engine;
 use clinch_transport::UdpSockets;
 use serde_json::json;
 use tokio::time::Instant;
@@ -216,7 +215,7 @@ fn udp(name: &str, what: &str) -> Finding {
 }
 
 /// The disk of the data directory, or of the working directory when there is no configuration.
-pub(super) fn disk(data: Option<&Path>) -> Vec<Finding> {
+pub(super) fn disk(data: Option<&Path>, engine: Option<Engine>) -> Vec<Finding> {
     const ABOUT: &str = "data directory";
     let wanted = data.unwrap_or_else(|| Path::new("."));
     // A node creates its data directory at its first start. Until then the nearest existing parent folder is examined.
@@ -228,36 +227,46 @@ pub(super) fn disk(data: Option<&Path>) -> Vec<Finding> {
             "create the folder, or change data-dir",
         )];
     };
-    vec![room(folder), syncs(folder)]
+    let found = data.and_then(Engine::found_in);
+    let engine = self::engine(found, engine, Engine::check_sled(folder));
+    vec![room(folder), syncs(folder), engine]
 }
 
-#[expect(
-    unsafe_code,
-    reason = "file systems have no safe interface in the standard library"
-)]
-#[expect(
-    clippy::unnecessary_cast,
-    reason = "the fields have other types on other systems"
-)]
+/// The engine that a node has after its next start. `sled` says whether sled is safe on the disk.
+fn engine(found: Option<Engine>, wanted: Option<Engine>, sled: std::io::Result<()>) -> Finding {
+    const ABOUT: &str = "storage engine";
+    let (engine, reason) = match (found, wanted, sled) {
+        (Some(Engine::Redb), Some(Engine::Sled), _) => {
+            let found = "redb, although `storage.engine` is \"sled\": data in redb stay there";
+            let finding = Finding::warn(ABOUT, found, "remove the setting, or replace the node");
+            return finding.with(json!({ "engine": "redb" }));
+        }
+        (Some(Engine::Redb), ..) | (_, Some(Engine::Redb), _) => (Engine::Redb, String::new()),
+        (_, _, Ok(())) => (Engine::Sled, String::new()),
+        (_, None, Err(reason)) => (Engine::Redb, format!(", because {reason}")),
+        (_, Some(_), Err(reason)) => {
+            let found = format!("`storage.engine` is \"sled\", but {reason}");
+            return Finding::bad(ABOUT, found, "set it to \"auto\" or \"redb\"");
+        }
+    };
+    let migration = match found {
+        Some(found) if found != engine => format!("; the next start copies the data from {found}"),
+        _ => String::new(),
+    };
+    Finding::ok(ABOUT, format!("{engine}{reason}{migration}")).with(json!({ "engine": engine.to_string() }))
+}
+
 fn room(folder: &Path) -> Finding {
     const ABOUT: &str = "free disk";
     let shown = folder.display();
-    let unknown = |error: std::io::Error| {
-        let found = format!("{shown}: {error}");
-        Finding::warn(ABOUT, found, "make the folder readable for this user")
+    let stat = match rustix::fs::statvfs(folder) {
+        Ok(stat) => stat,
+        Err(error) => {
+            let found = format!("{shown}: {error}");
+            return Finding::warn(ABOUT, found, "make the folder readable for this user");
+        }
     };
-    let Ok(path) = CString::new(folder.as_os_str().as_bytes()) else {
-        return unknown(std::io::ErrorKind::InvalidInput.into());
-    };
-    let mut stat = MaybeUninit::<libc::statvfs>::zeroed();
-    // SAFETY: the path ends in a zero byte, and the kernel writes one `statvfs` to the place it is given.
-    if unsafe { libc::statvfs(path.as_ptr(), stat.as_mut_ptr()) } != 0 {
-        return unknown(std::io::Error::last_os_error());
-    }
-    // SAFETY: all zeroes would be a valid `statvfs`, and it has been filled in.
-    let stat = unsafe { stat.assume_init() };
-    let block = stat.f_frsize as u64;
-    let (free, total) = (stat.f_bavail as u64 * block, stat.f_blocks as u64 * block);
+    let (free, total) = (stat.f_bavail * stat.f_frsize, stat.f_blocks * stat.f_frsize);
     let found = format!("{} of {} at {shown}", size(free), size(total));
     let advice = "free some disk space: a node with a full disk stops, and the others continue without it";
     grade(ABOUT, free, DISK, found, advice).with(json!({ "free": free, "total": total }))
@@ -325,10 +334,35 @@ mod tests {
     }
 
     #[test]
+    fn the_engine_is_the_one_that_the_next_start_chooses() {
+        let (sled, redb) = (Some(Engine::Sled), Some(Engine::Redb));
+        let on_ext4 = |found, wanted| engine(found, wanted, Ok(()));
+        let on_zfs = |found, wanted| engine(found, wanted, Err(std::io::Error::other("it is ZFS")));
+        for (finding, level, text) in [
+            (on_ext4(None, None), Level::Ok, "sled"),
+            (on_ext4(redb, None), Level::Ok, "redb"),
+            (
+                on_ext4(sled, redb),
+                Level::Ok,
+                "redb; the next start copies the data from sled",
+            ),
+            (on_zfs(None, None), Level::Ok, "redb, because it is ZFS"),
+            (
+                on_zfs(sled, sled),
+                Level::Bad,
+                "`storage.engine` is \"sled\", but it is ZFS",
+            ),
+        ] {
+            assert_eq!((finding.level, finding.found.as_str()), (level, text));
+        }
+        assert_eq!(on_ext4(redb, sled).level, Level::Warn);
+    }
+
+    #[test]
     fn the_disk_is_measured_and_nothing_is_left_on_it() {
         let dir = tempfile::tempdir().unwrap();
-        let found = disk(Some(&dir.path().join("not").join("there")));
-        assert_eq!(found.len(), 2);
+        let found = disk(Some(&dir.path().join("not").join("there")), None);
+        assert_eq!(found.len(), 3);
         assert!(found[0].value["free"].as_u64().unwrap() > 0, "{found:?}");
         assert!(found[1].value["median_us"].as_u64().unwrap() > 0, "{found:?}");
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);

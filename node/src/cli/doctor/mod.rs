@@ -4,7 +4,6 @@
 //! parsed.
 //! Not here: the single checks (`machine`, `cluster`).
 
-mod ask;
 mod cluster;
 mod machine;
 
@@ -18,6 +17,7 @@ use clinch_types::{Clock, text};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::config_file::Settings;
 use super::exit::{Failure, Kind, Outcome};
 use super::terminal::print;
 use super::{config_file, remote};
@@ -125,19 +125,24 @@ pub(crate) async fn run(args: Args) -> Outcome {
     let gateway = args.gateway.as_deref().map(remote::base).transpose()?;
     let gateway = gateway.as_deref().map(text::without_credentials);
     let mut findings = machine::build();
-    let (config, is_sound) = match &args.config {
+    let (settings, is_sound) = match &args.config {
         None => (None, true),
         Some(path) => {
-            let (config, found) = examine_config(path);
+            let (settings, found) = examine_config(path);
             let is_sound = found.iter().all(|finding| finding.level != Level::Bad);
             findings.extend(found);
-            (config, is_sound)
+            (settings, is_sound)
         }
     };
+    let engine = settings
+        .as_ref()
+        .and_then(|all| all.tuning.storage.engine.wanted());
+    let config = settings.map(|all| all.node);
     findings.extend(machine::system());
     findings.extend(machine::limits(config.as_ref()));
     findings.extend(machine::disk(
         config.as_ref().map(|config| config.data_dir.as_path()),
+        engine,
     ));
     let is_asked_for = gateway.is_some();
     let tls_alone = config.as_ref().and_then(speaks_tls_alone);
@@ -197,11 +202,11 @@ fn gateway_of(config: &NodeConfig) -> Option<String> {
 }
 
 /// Examines a configuration file the way `clinch start` reads it.
-fn examine_config(path: &Path) -> (Option<NodeConfig>, Vec<Finding>) {
+fn examine_config(path: &Path) -> (Option<Settings>, Vec<Finding>) {
     const ABOUT: &str = "configuration";
     let shown = path.display();
-    let config = match config_file::load(path) {
-        Ok(config) => config,
+    let settings = match config_file::load_all(path) {
+        Ok(settings) => settings,
         Err(error) => {
             let mistake = error
                 .chain()
@@ -214,8 +219,8 @@ fn examine_config(path: &Path) -> (Option<NodeConfig>, Vec<Finding>) {
             return (None, vec![Finding::bad(ABOUT, found, advice)]);
         }
     };
-    let mut findings = Vec::new();
-    match config.clone().validate() {
+    let (config, mut findings) = (&settings.node, Vec::new());
+    match settings.clone().validate() {
         Ok(_) => {
             let found = format!(
                 "{shown}: sound (node {}, {} tokens)",
@@ -229,12 +234,12 @@ fn examine_config(path: &Path) -> (Option<NodeConfig>, Vec<Finding>) {
             findings.push(Finding::bad(ABOUT, format!("{shown}: {error}"), advice));
         }
     }
-    let doubts = config_file::doubts(&config).into_iter();
+    let doubts = config_file::doubts(config).into_iter();
     findings
         .extend(doubts.map(|doubt| Finding::warn(ABOUT, doubt, "run `clinch config check` for the details")));
-    findings.push(examine_certificates(&config));
-    findings.extend(examine_gateway_certificate(&config));
-    (Some(config), findings)
+    findings.push(examine_certificates(config));
+    findings.extend(examine_gateway_certificate(config));
+    (Some(settings), findings)
 }
 
 /// The validity of the gateway's certificate, if it has one.

@@ -7,19 +7,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use clinch_types::NodeId;
-use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::LocalCluster;
+use crate::cli::ask::{Answer, get};
 
 /// Pause between two requests to nodes that are not ready.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Timeout of one request.
 const ASK_MAX: Duration = Duration::from_secs(2);
-/// Maximum size of a response, in bytes.
-const ANSWER_MAX: u64 = 64 << 10;
 /// The part of a log, from its end, that is searched for the last lines.
 const TAIL_BYTES: u64 = 4 << 10;
 const TAIL_LINES: usize = 8;
@@ -63,38 +59,16 @@ pub(super) async fn wait(cluster: &LocalCluster, nodes: &[NodeId], timeout: Dura
 
 /// Asks one gateway whether it can serve all shards. The error is the reason that the gateway gives.
 async fn ask(gateway: SocketAddr) -> Result<(), String> {
-    let exchange = async {
-        let mut stream = TcpStream::connect(gateway).await?;
-        // HTTP/1.0: the end of the connection ends the response.
-        stream
-            .write_all(b"GET /ready?shards=all HTTP/1.0\r\nhost: clinch\r\n\r\n")
-            .await?;
-        let mut answer = Vec::new();
-        stream.take(ANSWER_MAX).read_to_end(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer)
-    };
-    let answer = match tokio::time::timeout(ASK_MAX, exchange).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(error)) => return Err(format!("its gateway {gateway} does not answer: {error}")),
-        Err(_) => {
-            return Err(format!(
-                "its gateway {gateway} does not answer within {ASK_MAX:?}"
-            ));
-        }
-    };
-    judge(&String::from_utf8_lossy(&answer))
+    let answer = get(&format!("http://{gateway}"), "/ready?shards=all", None, ASK_MAX).await;
+    judge(&answer.map_err(|reason| format!("its gateway {gateway} does not answer: {reason}"))?)
 }
 
-fn judge(answer: &str) -> Result<(), String> {
-    let status = answer.split(' ').nth(1).unwrap_or_default();
-    if status == "200" {
-        return Ok(());
+fn judge(answer: &Answer) -> Result<(), String> {
+    match (answer.status, answer.body["reason"].as_str()) {
+        (200, _) => Ok(()),
+        (_, Some(reason)) => Err(reason.to_owned()),
+        (status, None) => Err(format!("unexpected response of its gateway: {status}")),
     }
-    let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body);
-    let reason = serde_json::from_str::<Value>(body)
-        .ok()
-        .and_then(|b| Some(b.get("reason")?.as_str()?.to_owned()));
-    Err(reason.unwrap_or_else(|| format!("unexpected response of its gateway: {status:?}")))
 }
 
 /// The last lines of a log.
@@ -121,16 +95,27 @@ fn tail(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
     fn a_node_that_is_not_ready_says_why() {
-        assert_eq!(judge("HTTP/1.0 200 OK\r\n\r\n{}"), Ok(()));
-        let answer = "HTTP/1.0 503 Service Unavailable\r\na: b\r\n\r\n{\"status\":\"not-ready\",\"reason\":\"no quorum\"}";
-        assert_eq!(judge(answer), Err("no quorum".into()));
+        let judged = |status, body| {
+            judge(&Answer {
+                status,
+                body,
+                ahead_ms: None,
+            })
+        };
+        assert_eq!(judged(200, json!({})), Ok(()));
         assert_eq!(
-            judge("garbage"),
-            Err("unexpected response of its gateway: \"\"".into())
+            judged(503, json!({ "reason": "no quorum" })),
+            Err("no quorum".into())
+        );
+        assert_eq!(
+            judged(404, json!(null)),
+            Err("unexpected response of its gateway: 404".into())
         );
     }
 }

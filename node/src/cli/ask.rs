@@ -1,0 +1,91 @@
+//! One `GET` request to a gateway, for commands that need the status and the clock of a response as well as its body.
+
+use std::error::Error;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use clinch_types::{Clock as _, WallMs};
+use http::header::{AUTHORIZATION, DATE};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use serde_json::Value;
+
+use crate::SystemClock;
+
+/// Maximum size of a response, in bytes.
+const ANSWER_MAX: usize = 16 << 20;
+
+/// The response of a gateway.
+pub(super) struct Answer {
+    pub(super) status: u16,
+    /// `Null` if the body is not JSON.
+    pub(super) body: Value,
+    /// How far its clock is ahead of the local clock, in ms, to within a second. `None` if the response has no date.
+    pub(super) ahead_ms: Option<i64>,
+}
+
+/// Sends `GET path` to the gateway at `http://host:port`.
+///
+/// # Errors
+/// The reason why there is no response.
+pub(super) async fn get(
+    gateway: &str,
+    path: &str,
+    token: Option<&str>,
+    timeout: Duration,
+) -> Result<Answer, String> {
+    let answer = tokio::time::timeout(timeout, exchange(gateway, path, token)).await;
+    let answer = answer.map_err(|_| format!("no response within {timeout:?}"))?;
+    // The first cause says the most, as "Connection refused" does.
+    answer.map_err(|error| {
+        let error: &dyn Error = &*error;
+        let cause = std::iter::successors(error.source(), |cause| (*cause).source()).last();
+        cause.unwrap_or(error).to_string()
+    })
+}
+
+async fn exchange(
+    gateway: &str,
+    path: &str,
+    token: Option<&str>,
+) -> Result<Answer, Box<dyn Error + Send + Sync>> {
+    let mut request = http::Request::get(format!("{}{path}", gateway.trim_end_matches('/')));
+    if let Some(token) = token {
+        request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+    }
+    let client = Client::builder(TokioExecutor::new()).build_http();
+    let response = client.request(request.body(Empty::<Bytes>::new())?).await?;
+    let (head, body) = response.into_parts();
+    let date = head.headers.get(DATE).and_then(|date| date.to_str().ok());
+    let ahead_ms = date.and_then(|date| ahead_ms(date, SystemClock.wall()));
+    let body = Limited::new(body, ANSWER_MAX).collect().await?.to_bytes();
+    Ok(Answer {
+        status: head.status.as_u16(),
+        body: serde_json::from_slice(&body).unwrap_or(Value::Null),
+        ahead_ms,
+    })
+}
+
+fn ahead_ms(date: &str, now: WallMs) -> Option<i64> {
+    let since = httpdate::parse_http_date(date)
+        .ok()?
+        .duration_since(UNIX_EPOCH)
+        .ok()?;
+    // A date has whole seconds: assume the middle of the second.
+    Some(i64::try_from(since.as_millis()).ok()? + 500 - i64::try_from(now.0).ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_date_of_a_response_is_compared_with_the_local_clock() {
+        assert_eq!(
+            ahead_ms("Thu, 01 Jan 1970 00:00:10 GMT", WallMs(3_500)),
+            Some(7_000)
+        );
+        assert_eq!(ahead_ms("yesterday", WallMs(0)), None);
+    }
+}

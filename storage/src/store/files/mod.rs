@@ -1,0 +1,189 @@
+//! The production [`StateStore`]: a database in the data directory, with sled or redb as its engine.
+//!
+//! Invariant: the content can be rebuilt from the log and from peers. So a database that is too damaged to open is set aside and
+//! replaced by an empty one.
+
+mod database;
+mod engine;
+mod flag;
+mod folder;
+mod large_values;
+mod migration;
+mod redb;
+mod shrinking;
+mod sled;
+
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use tokio::time::Instant;
+
+use self::database::{Database, Page, is_damage};
+pub use self::engine::Engine;
+use self::folder::Folder;
+use self::shrinking::Shrinking;
+use super::{KeyWrite, StateStore};
+use crate::OpenError;
+use crate::disk::FileDisk;
+
+/// The state store in a data directory.
+#[derive(Debug)]
+pub struct FileStore {
+    folder: Folder,
+    engine: Engine,
+    /// Locked for writing only while a smaller copy takes its place.
+    database: RwLock<Box<dyn Database>>,
+    /// Locked by whoever changes the database.
+    shrinking: Mutex<Shrinking>,
+    set_aside: Option<PathBuf>,
+}
+
+/// The name of [`FileStore`] in the releases that had only sled.
+pub type SledStore = FileStore;
+
+impl FileStore {
+    /// Opens the store with the engine that suits the file system; see [`Self::open_with`].
+    ///
+    /// # Errors
+    /// When the file system fails.
+    pub fn open(disk: &FileDisk, cache_bytes: u64) -> Result<Self, OpenError> {
+        Self::open_with(disk, None, cache_bytes)
+    }
+
+    /// Opens the store in the data directory of `disk`. Without a `wanted` engine, it is sled where that is safe, and redb elsewhere.
+    /// Data in sled are copied to redb if redb is chosen. Data in redb stay there.
+    ///
+    /// `cache_bytes` is the size of the cache as sled counts it. Both engines use about three times as much memory. A damaged database
+    /// is renamed to `state.damaged-N`; see [`Self::set_aside`].
+    ///
+    /// # Errors
+    /// When the file system fails, or when sled is wanted where it is not safe. A damaged database is not an error.
+    pub fn open_with(disk: &FileDisk, wanted: Option<Engine>, cache_bytes: u64) -> Result<Self, OpenError> {
+        let folder = Folder::new(disk, cache_bytes);
+        let failed = |action: &str| OpenError::io(format!("{action} in {}", disk.dir().display()));
+        folder
+            .clean_up()
+            .map_err(failed("delete temporary files of the state store"))?;
+        let engine = Engine::choose(&folder, wanted)?;
+        let open = || {
+            migration::prepare(&folder, engine)?;
+            folder.open(engine)
+        };
+        let mut set_aside = None;
+        let opened = match open() {
+            Err(reason) if is_damage(&reason) => {
+                let aside = folder.set_aside().map_err(failed("set the state store aside"))?;
+                tracing::error!(
+                    %reason,
+                    aside = %aside.display(),
+                    "the state store is damaged: setting it aside and rebuilding from the log and from peers"
+                );
+                set_aside = Some(aside);
+                open()
+            }
+            opened => opened,
+        };
+        let database = opened.map_err(failed("open the state store"))?;
+        let bytes = folder.bytes(engine).map_err(failed("measure the state store"))?;
+        tracing::debug!(%engine, bytes, "the state store is open");
+        Ok(Self {
+            folder,
+            engine,
+            database: RwLock::new(database),
+            shrinking: Mutex::new(Shrinking::new(bytes)),
+            set_aside,
+        })
+    }
+
+    /// The new path of the damaged database, if this store replaced one.
+    pub fn set_aside(&self) -> Option<&Path> {
+        self.set_aside.as_deref()
+    }
+
+    /// Replaces the database by the complete copy that [`Shrinking`] has made. Returns how long readers had to wait.
+    fn switch_to_copy(&self) -> io::Result<Duration> {
+        self.database.read().flush()?;
+        let mut database = self.database.write();
+        let begun = Instant::now();
+        self.folder.install_copy(self.engine)?;
+        let old = std::mem::replace(&mut *database, self.folder.reopen(self.engine)?);
+        drop(database);
+        let waited = begun.elapsed();
+        drop(old);
+        self.folder.sync()?;
+        Ok(waited)
+    }
+}
+
+impl StateStore for FileStore {
+    fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        self.database.read().get(key)
+    }
+
+    fn scan(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+        reverse: bool,
+    ) -> io::Result<Vec<(Bytes, Bytes)>> {
+        if super::is_empty_range(start, end) {
+            return Ok(Vec::new());
+        }
+        self.database.read().scan(Page {
+            range: (start, end),
+            pairs_max: limit,
+            bytes_max: usize::MAX,
+            reverse,
+        })
+    }
+
+    fn apply(&self, writes: Vec<KeyWrite>) -> io::Result<()> {
+        let mut shrinking = self.shrinking.lock();
+        let growth = self.database.read().write(&writes)?;
+        shrinking.follow(&self.folder, writes, growth);
+        Ok(())
+    }
+
+    fn flush(&self) -> io::Result<()> {
+        let _no_switch = self.shrinking.lock();
+        self.database.read().flush()
+    }
+
+    fn bytes(&self) -> io::Result<u64> {
+        self.folder.bytes(self.engine)
+    }
+
+    fn shrink(&self, time: Duration) -> io::Result<()> {
+        let begun = Instant::now();
+        loop {
+            let mut shrinking = self.shrinking.lock();
+            if !shrinking.is_due() {
+                return Ok(());
+            }
+            let is_copied = shrinking.step(&self.folder, self.engine, &**self.database.read())?;
+            if is_copied {
+                let before = self.bytes()?;
+                shrinking.switched(self.switch_to_copy()?);
+                drop(shrinking);
+                self.folder.clean_up()?;
+                let (from_mib, to_mib) = (before >> 20, self.bytes()? >> 20);
+                tracing::info!(from_mib, to_mib, "the state store has given disk space back");
+                return Ok(());
+            }
+            // A waiting writer goes first.
+            MutexGuard::unlock_fair(shrinking);
+            if begun.elapsed() >= time {
+                return Ok(());
+            }
+        }
+    }
+
+    fn engine(&self) -> Option<Engine> {
+        Some(self.engine)
+    }
+}
