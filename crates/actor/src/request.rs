@@ -52,7 +52,8 @@ fn read(
         .method(request.method.as_str())
         .uri(&request.uri);
     for (name, value) in headers {
-        built = built.header(name, value);
+        // As bytes, because `http` accepts only ASCII in a string.
+        built = built.header(name, value.as_bytes());
     }
     let body = match (request.body, streamed) {
         (HttpBody::Whole(body), _) => Body::from(body),

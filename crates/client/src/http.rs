@@ -141,8 +141,8 @@ impl HttpClient {
             .uri(format!("{}{path}", self.base));
         if let Some(token) = &self.token {
             request = request
-                .header("authorization", format!("Bearer {token}"))
-                .header("x-rivet-token", token);
+                .header("authorization", format!("Bearer {token}").into_bytes())
+                .header("x-rivet-token", token.as_bytes());
         }
         let mut request = request
             .header("content-type", "application/json")

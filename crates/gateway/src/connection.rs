@@ -88,6 +88,7 @@ pub(crate) struct Connection {
     pub(crate) peer: Peer,
     pub(crate) slot: ConnectionSlot,
     pub(crate) first_request_timeout: Duration,
+    pub(crate) max_header_bytes: usize,
 }
 
 /// What the requests of a connection share.
@@ -95,6 +96,7 @@ struct Shared {
     routes: Routes,
     context: ConnectionContext,
     peer: Peer,
+    max_header_bytes: usize,
     backlog: Backlog,
     requests: Requests,
     /// Fires when the gateway stops. With its own token, a connection shares no lock with the others.
@@ -142,6 +144,7 @@ impl Connection {
             stop: self.context.stop.child_token(),
             context: self.context,
             peer: self.peer,
+            max_header_bytes: self.max_header_bytes,
             is_stopping: AtomicBool::new(false),
             has_requests: AtomicBool::new(false),
             is_h2: AtomicBool::new(false),
@@ -219,6 +222,8 @@ impl Shared {
         let is_h2 = request.version() == Version::HTTP_2;
         self.has_requests.store(true, Ordering::Relaxed);
         self.is_h2.store(is_h2, Ordering::Relaxed);
+        // hyper limits only its buffer, and one read may bring more than that.
+        let is_too_large = !is_h2 && head_bytes(&request) > self.max_header_bytes;
         let forwarded = self.forwarded(&request);
         let client = forwarded.iter().flatten().next().unwrap_or(&self.context.client);
         if ConnectionContext::is_needed_by(&request) {
@@ -233,6 +238,9 @@ impl Shared {
         let request = drain_body::drained(request, &self.context.tracker);
         let pending = self.requests.begin();
         async move {
+            if is_too_large {
+                return Ok(head_too_large());
+            }
             // It counts until its request is answered.
             let _client = match forwarded {
                 Ok(client) => client,
@@ -264,6 +272,28 @@ impl Shared {
             Ok(response)
         }
     }
+}
+
+/// The size of the path and the headers of a request.
+fn head_bytes(request: &Request<Incoming>) -> usize {
+    let path = request
+        .uri()
+        .path_and_query()
+        .map_or(0, |path| path.as_str().len());
+    let headers = request.headers().iter();
+    path + headers
+        .map(|(name, value)| name.as_str().len() + value.len())
+        .sum::<usize>()
+}
+
+/// The same response as that of hyper.
+fn head_too_large() -> Response {
+    let mut response = Response::default();
+    *response.status_mut() = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+    response
+        .headers_mut()
+        .insert(CONNECTION, HeaderValue::from_static("close"));
+    response
 }
 
 /// Waits until the gateway is about to cut its connections. A request that is still pending then has to be answered.

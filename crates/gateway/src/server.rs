@@ -108,6 +108,7 @@ pub async fn serve_one<S>(
         peer: Peer::Client,
         slot,
         first_request_timeout: config.header_read_timeout(),
+        max_header_bytes: config.max_header_bytes,
     };
     connection.run(stream).await;
 }
@@ -248,6 +249,7 @@ impl Server {
             peer,
             slot,
             first_request_timeout: self.config.header_read_timeout(),
+            max_header_bytes: self.config.max_header_bytes,
         }
     }
 }

@@ -52,7 +52,7 @@ async fn exchange(
 ) -> Result<Answer, Box<dyn Error + Send + Sync>> {
     let mut request = http::Request::get(format!("{}{path}", gateway.trim_end_matches('/')));
     if let Some(token) = token {
-        request = request.header(AUTHORIZATION, format!("Bearer {token}"));
+        request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
     }
     let client = Client::builder(TokioExecutor::new()).build_http();
     let response = client.request(request.body(Empty::<Bytes>::new())?).await?;

@@ -150,7 +150,8 @@ impl HttpError {
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
         // An application may use any text as a code, also one that no header can hold.
-        if let Ok(name) = HeaderValue::try_from(format!("{}.{}", self.error.group, self.error.code)) {
+        let name = format!("{}.{}", self.error.group, self.error.code);
+        if let Ok(name) = HeaderValue::from_bytes(name.as_bytes()) {
             headers.insert(ERROR, name);
         }
         if let Some(allow) = self.allow {
