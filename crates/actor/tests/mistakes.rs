@@ -71,7 +71,17 @@ impl Compiler {
             .canonicalize()
             .unwrap();
         let sound = Path::new(env!("CARGO_TARGET_TMPDIR")).join("sound.rs");
-        fs::write(&sound, SOUND).unwrap();
+        // Another build may have left a newer library without the feature.
+        let typescript = if cfg!(feature = "typescript") {
+            "typescript, "
+        } else {
+            ""
+        };
+        fs::write(
+            &sound,
+            SOUND.replace("actor(name", &format!("actor({typescript}name")),
+        )
+        .unwrap();
         let mut last = String::new();
         for actor in newest(&libraries, "libclinch_actor-") {
             for serde in newest(&libraries, "libserde-") {

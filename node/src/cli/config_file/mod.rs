@@ -311,6 +311,7 @@ mod tests {
                 ("listen", _) => ("127.0.0.1:9", "127.0.0.1:9"),
                 ("gateway", _) => ("127.0.0.1:8, 127.0.0.1:9", "127.0.0.1:9"),
                 ("http.trusted-proxies", _) => ("::1, 10.0.0.0/8", "10.0.0.0/8"),
+                ("storage.engine", _) => ("Redb", "redb"),
                 (_, Kind::Flag) => ("false", "false"),
                 (_, Kind::Number) => ("77", "77"),
                 _ => ("some", "some"),

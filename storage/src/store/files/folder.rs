@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -128,6 +129,13 @@ impl Folder {
 
     /// Creates an empty database with a temporary name.
     pub(super) fn create_copy(&self, engine: Engine) -> io::Result<Box<dyn Database>> {
+        let device = |path: &Path| fs::metadata(path).map(|found| found.dev()).ok();
+        if device(&self.path(Engine::Sled)).is_some_and(|of_sled| Some(of_sled) != device(self.dir())) {
+            let text = format!(
+                "`{SLED}` is on another file system than the data directory, so a copy cannot replace it: move it there"
+            );
+            return Err(io::Error::other(text));
+        }
         let path = self.copy_path(engine);
         remove(&path)?;
         match engine {

@@ -1,7 +1,7 @@
 //! The large values of a sled database, in a file of redb beside it.
 //!
 //! sled's cache does not count leaves above 128 KiB, and evicts other leaves late. So large values would all stay in memory. Instead,
-//! sled gets a reference to each: a tag, the number of the value, and its length. The tag is random for each database, so no value can
+//! sled gets a reference to each: a tag, the number of the value, its length and its checksum. The tag is random for each database, so no value can
 //! be mistaken for a reference. The format is on disk: never change it.
 //!
 //! Invariant: a value is durable before sled gets its reference, and it is deleted only after its replacement is durable in sled. A
@@ -40,6 +40,8 @@ pub(super) struct Reference {
     /// The key in the file: a number, big-endian.
     number: [u8; 8],
     pub(super) len: usize,
+    /// Shows that the file belongs to the database: a copy of a running node may have them from different moments.
+    checksum: u32,
 }
 
 /// The open file; see the module.
@@ -95,7 +97,15 @@ impl LargeValues {
         let values = for_sled.iter_mut().filter_map(|(_, value)| value.as_mut());
         for value in values.filter(|value| is_large(value.len())) {
             let number = self.next.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-            let reference = [&self.tag[..], &number, &(value.len() as u64).to_be_bytes()].concat();
+            let len = u32::try_from(value.len()).map_err(io::Error::other)?;
+            let checksum = crc32c::crc32c(value);
+            let reference = [
+                &self.tag[..],
+                &number,
+                &len.to_be_bytes(),
+                &checksum.to_be_bytes(),
+            ]
+            .concat();
             let value = std::mem::replace(value, reference.into());
             for_file.push((Bytes::copy_from_slice(&number), Some(value)));
         }
@@ -108,16 +118,18 @@ impl LargeValues {
 
     /// Decodes a value of sled, if it is a reference.
     pub(super) fn reference(&self, stored: &[u8]) -> Option<Reference> {
-        let (number, len) = stored.strip_prefix(&self.tag)?.split_first_chunk()?;
+        let (number, rest) = stored.strip_prefix(&self.tag)?.split_first_chunk()?;
+        let (len, checksum) = rest.split_first_chunk()?;
         Some(Reference {
             number: *number,
-            len: u64::from_be_bytes(len.try_into().ok()?) as usize,
+            len: u32::from_be_bytes(*len) as usize,
+            checksum: u32::from_be_bytes(checksum.try_into().ok()?),
         })
     }
 
     pub(super) fn get(&self, reference: Reference) -> io::Result<Bytes> {
         let value = self.file.get(&reference.number)?;
-        let value = value.filter(|value| value.len() == reference.len);
+        let value = value.filter(|value| crc32c::crc32c(value) == reference.checksum);
         value.ok_or_else(|| damage(format!("a value is missing in {FILE}")))
     }
 
