@@ -43,12 +43,13 @@ pub enum OpenError {
     #[error("storage options: {0}")]
     Options(String),
     /// The disk failed. Opening again may succeed.
+    // The raw name keeps `thiserror` from naming the cause a second time, as the source of this error.
     #[error("{action}: {source}")]
     Io {
         /// The failed action.
         action: String,
         /// The disk's error.
-        source: io::Error,
+        r#source: io::Error,
     },
 }
 

@@ -178,12 +178,37 @@ fn a_reader_finds_a_whole_value_while_large_values_are_replaced() {
 }
 
 #[test]
-fn a_database_without_its_large_values_is_set_aside() {
-    let mut subject = Subject::new();
-    subject.write(&subject.open(None), 0..100, Some(LARGE));
-    std::fs::remove_file(subject.dir.path().join("state/large-values.redb")).unwrap();
-    assert!(subject.open(None).set_aside().is_some());
-    assert_eq!(subject.names(), ["state", "state.damaged-1"]);
+fn a_database_that_lacks_a_file_is_set_aside() {
+    for file in ["state/large-values.redb", "state/db"] {
+        let mut subject = Subject::new();
+        subject.write(&subject.open(None), 0..100, Some(LARGE));
+        std::fs::remove_file(subject.dir.path().join(file)).unwrap();
+        assert!(subject.open(None).set_aside().is_some(), "{file}");
+        assert_eq!(subject.names(), ["state", "state.damaged-1"]);
+    }
+}
+
+/// The test starts itself with a limit for the size of files, so that a write of sled fails while a flush waits for it.
+#[test]
+fn a_failed_write_of_sled_ends_the_flush_that_waits_for_it() {
+    const CHILD: &str = "FILES_ARE_LIMITED";
+    if std::env::var_os(CHILD).is_none() {
+        let script = r#"trap '' XFSZ; ulimit -f 2048; exec timeout 120 "$0" a_failed_write_of_sled"#;
+        let mut child = Command::new("sh");
+        child.args(["-c", script]).arg(std::env::current_exe().unwrap());
+        let output = child.env(CHILD, "1").output().unwrap();
+        return assert!(output.status.success(), "{output:?}");
+    }
+    for keys in (1_000..4_000).step_by(100) {
+        let subject = Subject::new();
+        let store = subject.open(None);
+        let mut checkpoints = (0..).map(|round| {
+            let writes = (0..keys).map(|n| (key(round * keys + n), Some(Bytes::from(vec![1; 200]))));
+            store.apply(writes.collect()).and_then(|()| store.flush())
+        });
+        let error = checkpoints.find_map(Result::err).unwrap();
+        assert!(error.to_string().contains("File too large"), "{error}");
+    }
 }
 
 #[test]
@@ -220,7 +245,7 @@ fn a_migration_to_redb_keeps_all_pairs_and_redb_stays_whatever_is_wanted() {
 }
 
 #[test]
-fn a_changed_byte_in_redb_is_an_error_and_a_file_of_noise_is_set_aside() {
+fn a_changed_byte_in_redb_is_an_error_and_a_damaged_file_is_set_aside() {
     let subject = Subject::new();
     let store = subject.open(Some(Engine::Redb));
     store
@@ -234,15 +259,17 @@ fn a_changed_byte_in_redb_is_an_error_and_a_file_of_noise_is_set_aside() {
     file[at.unwrap()] ^= 1;
     std::fs::write(&path, &file).unwrap();
     let store = subject.open(Some(Engine::Redb));
-    // With debug assertions, redb itself may check the file when it opens.
-    if store.set_aside().is_none() {
-        let error = store.get(&key(1)).unwrap_err().to_string();
-        assert!(
-            error.contains("state.redb") && error.contains("checksum"),
-            "{error}"
-        );
-    }
+    let error = store.get(&key(1)).unwrap_err().to_string();
+    assert!(
+        error.contains("checksum") && error.contains("Start the node again"),
+        "{error}"
+    );
     drop(store);
+    assert!(
+        subject.open(Some(Engine::Redb)).set_aside().is_some(),
+        "at the next start"
+    );
+    assert_eq!(subject.open(Some(Engine::Redb)).set_aside(), None, "only once");
     std::fs::write(&path, vec![7; 100_000]).unwrap();
     let store = subject.open(Some(Engine::Redb));
     assert!(store.set_aside().is_some());

@@ -238,7 +238,11 @@ fn engine(found: Option<Engine>, wanted: Option<Engine>, sled: std::io::Result<(
     let (engine, reason) = match (found, wanted, sled) {
         (Some(Engine::Redb), Some(Engine::Sled), _) => {
             let found = "redb, although `storage.engine` is \"sled\": data in redb stay there";
-            let finding = Finding::warn(ABOUT, found, "remove the setting, or replace the node");
+            let finding = Finding::warn(
+                ABOUT,
+                found,
+                "remove the setting, or replace the disk of the node",
+            );
             return finding.with(json!({ "engine": "redb" }));
         }
         (Some(Engine::Redb), ..) | (_, Some(Engine::Redb), _) => (Engine::Redb, String::new()),

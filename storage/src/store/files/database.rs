@@ -15,6 +15,8 @@ use crate::store::KeyWrite;
 const LOCK_TRIES: u32 = 200;
 const LOCK_WAIT: Duration = Duration::from_millis(10);
 
+const PANICKED: &str = "the engine panicked";
+
 /// An open database, with the guarantees of [`StateStore`](crate::StateStore). Only one thread at a time writes or flushes.
 pub(super) trait Database: Send + Sync + fmt::Debug {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>>;
@@ -83,11 +85,18 @@ pub(super) fn puts(pairs: Vec<(Bytes, Bytes)>) -> Vec<KeyWrite> {
     pairs.into_iter().map(|(key, value)| (key, Some(value))).collect()
 }
 
-/// Runs code of an engine, and adds the file and the action to its errors. Engines panic on some damaged files, so a panic counts as
-/// damage.
+/// Runs code of an engine, and adds the file and the action to its errors. A panic becomes an error.
 pub(super) fn guarded<T>(path: &Path, action: &str, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let result = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(damage("the engine panicked")));
+    let result = catch_unwind(AssertUnwindSafe(run));
+    let result = result.unwrap_or_else(|_| Err(io::Error::other(PANICKED)));
     result.map_err(|error| io::Error::new(error.kind(), format!("{}, {action}: {error}", path.display())))
+}
+
+/// As [`guarded`], for opening a database. Engines panic on some damaged files, so here a panic counts as damage.
+pub(super) fn opening<T>(path: &Path, open: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    guarded(path, "open", || {
+        catch_unwind(AssertUnwindSafe(open)).unwrap_or_else(|_| Err(damage(PANICKED)))
+    })
 }
 
 /// An error for the content of a file, not for the file system.

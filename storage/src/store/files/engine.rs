@@ -50,7 +50,7 @@ impl Engine {
         if folder.has(Self::Redb) && wanted == Some(Self::Sled) {
             tracing::warn!(
                 %dir,
-                "`storage.engine` is \"sled\", but the state is in redb and stays there: remove the setting, or replace the node"
+                "`storage.engine` is \"sled\", but the state is in redb and stays there: remove the setting, or replace the disk of the node"
             );
         }
         if folder.has(Self::Redb) || wanted == Some(Self::Redb) {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Engine;
-use super::database::Database;
+use super::database::{Database, damage};
 use super::redb::Redb;
 use super::sled::{self, Sled};
 use crate::disk::{Disk, FileDisk, sync_path};
@@ -25,6 +25,9 @@ const REDB_COPY: &str = "state.redb.new";
 const SLED_REPLACED: &str = "state.old";
 /// The files of sled, copied for a migration.
 const SLED_READING: &str = "state.reading";
+
+/// A file with the error that has shown the database to be damaged.
+const DAMAGE: &str = "state.is-damaged";
 
 /// The path of a database.
 pub(super) fn path(dir: &Path, engine: Engine) -> PathBuf {
@@ -102,13 +105,40 @@ impl Folder {
 
     /// Finds out whether sled can be made safe here. If it cannot, the error is of the kind `Unsupported`.
     pub(super) fn try_flag(&self) -> io::Result<()> {
-        if self.has(Engine::Sled) {
-            return sled::make_safe(&self.path(Engine::Sled));
-        }
+        let dir = self.path(Engine::Sled);
+        let refusal = match dir.exists().then(|| sled::make_safe(&dir)) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::Unsupported => Some(error),
+            Some(result) => return result,
+            None => None,
+        };
         let trial = self.copy_path(Engine::Sled);
         let result = sled::make_safe(&trial);
         remove(&trial)?;
-        result
+        result?;
+        // The flag works here. A change of the engine, which is for good, would be the wrong remedy.
+        refusal.map_or(Ok(()), |refusal| {
+            let text = format!(
+                "{}: {refusal}. The user of the node must own this folder and its files: change them with `chown -R`",
+                dir.display()
+            );
+            Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
+        })
+    }
+
+    /// Notes damage that was found in an open database, so that the next start sets it aside.
+    pub(super) fn note_damage(&self, reason: &io::Error) -> io::Result<()> {
+        fs::write(self.dir().join(DAMAGE), reason.to_string())
+    }
+
+    /// Fails with the damage that was noted, if any.
+    pub(super) fn check_noted_damage(&self) -> io::Result<()> {
+        let path = self.dir().join(DAMAGE);
+        match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            // The operator has removed the database.
+            Ok(_) if Engine::found_in(self.dir()).is_none() => remove(&path),
+            reason => Err(damage(String::from_utf8_lossy(&reason?))),
+        }
     }
 
     /// Opens a database at a start. An empty one of sled is created if there is none.
@@ -202,6 +232,7 @@ impl Folder {
         let aside = names.find(|path| !path.exists());
         let aside = aside.expect("there are fewer than 2^32 damaged stores");
         fs::rename(self.path(engine), &aside)?;
+        remove(&self.dir().join(DAMAGE))?;
         sync_path(self.dir())?;
         Ok(aside)
     }

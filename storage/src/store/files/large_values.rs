@@ -22,7 +22,7 @@ use crate::disk::sync_path;
 use crate::store::KeyWrite;
 
 /// The file, in the folder of sled.
-const FILE: &str = "large-values.redb";
+pub(super) const FILE: &str = "large-values.redb";
 /// The largest value that stays in sled, in bytes.
 const SMALL_MAX: usize = 512;
 

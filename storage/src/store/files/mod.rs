@@ -1,7 +1,7 @@
 //! The production [`StateStore`]: a database in the data directory, with sled or redb as its engine.
 //!
-//! Invariant: the content can be rebuilt from the log and from peers. So a database that is too damaged to open is set aside and
-//! replaced by an empty one.
+//! Invariant: the content can be rebuilt from the log and from peers. So a database that is damaged is set aside and replaced by an
+//! empty one: at once if it does not open, and otherwise at the next start.
 
 mod database;
 mod engine;
@@ -70,6 +70,7 @@ impl FileStore {
             .map_err(failed("delete temporary files of the state store"))?;
         let engine = Engine::choose(&folder, wanted)?;
         let open = || {
+            folder.check_noted_damage()?;
             migration::prepare(&folder, engine)?;
             folder.open(engine)
         };
@@ -104,6 +105,17 @@ impl FileStore {
         self.set_aside.as_deref()
     }
 
+    /// Notes the error if it shows damage. Otherwise each start would fail at the same place.
+    fn noting<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        result.map_err(|error| {
+            if !is_damage(&error) || self.folder.note_damage(&error).is_err() {
+                return error;
+            }
+            let advice = "Start the node again: it sets this store aside, and gets its state from its log and from the other nodes";
+            io::Error::new(error.kind(), format!("{error}. {advice}"))
+        })
+    }
+
     /// Replaces the database by the complete copy that [`Shrinking`] has made. Returns how long readers had to wait.
     fn switch_to_copy(&self) -> io::Result<Duration> {
         self.database.read().flush()?;
@@ -121,7 +133,7 @@ impl FileStore {
 
 impl StateStore for FileStore {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        self.database.read().get(key)
+        self.noting(self.database.read().get(key))
     }
 
     fn scan(
@@ -134,17 +146,17 @@ impl StateStore for FileStore {
         if super::is_empty_range(start, end) {
             return Ok(Vec::new());
         }
-        self.database.read().scan(Page {
+        self.noting(self.database.read().scan(Page {
             range: (start, end),
             pairs_max: limit,
             bytes_max: usize::MAX,
             reverse,
-        })
+        }))
     }
 
     fn apply(&self, writes: Vec<KeyWrite>) -> io::Result<()> {
         let mut shrinking = self.shrinking.lock();
-        let growth = self.database.read().write(&writes)?;
+        let growth = self.noting(self.database.read().write(&writes))?;
         shrinking.follow(&self.folder, writes, growth);
         Ok(())
     }
@@ -165,7 +177,8 @@ impl StateStore for FileStore {
             if !shrinking.is_due() {
                 return Ok(());
             }
-            let is_copied = shrinking.step(&self.folder, self.engine, &**self.database.read())?;
+            let is_copied =
+                self.noting(shrinking.step(&self.folder, self.engine, &**self.database.read()))?;
             if is_copied {
                 let before = self.bytes()?;
                 shrinking.switched(self.switch_to_copy()?);

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use redb::{Durability, ReadableDatabase as _, ReadableTable as _, TableDefinition};
 
-use super::database::{Database, Page, damage, guarded, pair_bytes, when_unlocked};
+use super::database::{Database, Page, damage, guarded, opening, pair_bytes, when_unlocked};
 use super::flag;
 use crate::store::KeyWrite;
 
@@ -52,7 +52,7 @@ impl Redb {
     }
 
     pub(super) fn open(path: &Path, cache_bytes: u64) -> io::Result<Self> {
-        let db = guarded(path, "open", || {
+        let db = opening(path, || {
             // A file that is copied into the folder of sled inherits the flag.
             flag::clear(&File::open(path)?);
             let mut builder = redb::Builder::new();

@@ -7,14 +7,17 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use super::database::{Database, Page, damage, guarded, is_damage, pair_bytes, when_unlocked};
+use super::database::{Database, Page, damage, guarded, is_damage, opening, pair_bytes, when_unlocked};
 use super::flag;
 use super::folder::{self, Folder};
-use super::large_values::{LargeValues, is_large};
+use super::large_values::{self, LargeValues, is_large};
 use crate::layout::StoreFormat;
 use crate::store::KeyWrite;
 
@@ -48,7 +51,8 @@ pub(super) fn has_many_blobs(dir: &Path, folder: &Folder) -> io::Result<bool> {
 /// sled in a folder.
 #[derive(Debug)]
 pub(super) struct Sled {
-    // Field order: the tree must be dropped before its database.
+    // Field order: the waker is dropped first, and the tree before its database.
+    _waker: Waker,
     tree: sled::Tree,
     db: sled::Db,
     dir: PathBuf,
@@ -64,9 +68,9 @@ pub(super) struct Sled {
 
 impl Sled {
     pub(super) fn open(dir: &Path, folder: &Folder) -> io::Result<Self> {
-        guarded(dir, "open", || {
+        opening(dir, || {
             wait_until_closed(dir)?;
-            remove_unfinished_snapshots(dir)?;
+            check_files(dir)?;
             let config = sled::Config::new()
                 .path(dir)
                 .cache_capacity(folder.cache_bytes)
@@ -83,6 +87,7 @@ impl Sled {
             let tag = db.get(TAG).map_err(failure)?;
             let large = tag.map(|tag| LargeValues::open(dir, &tag, folder.cache_bytes));
             Ok(Self {
+                _waker: Waker::start(&db, config)?,
                 large: large.transpose()?.map_or_else(OnceLock::new, OnceLock::from),
                 large_bytes: AtomicI64::new(folder::bytes(&dir.join(BLOBS))? as i64),
                 tree: db.open_tree(TREE).map_err(failure)?,
@@ -196,15 +201,64 @@ fn large_len(value: Option<&[u8]>) -> i64 {
     len.unwrap_or(0) as i64
 }
 
-/// sled would take a snapshot that a crash has cut short for the newest one, and not open.
-fn remove_unfinished_snapshots(dir: &Path) -> io::Result<()> {
+/// Finds what sled would get wrong in its folder.
+fn check_files(dir: &Path) -> io::Result<()> {
+    let mut has_data = folder::bytes(&dir.join(BLOBS))? > 0;
     for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|end| end == "generating") {
-            fs::remove_file(path)?;
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        // sled would take a snapshot that a crash has cut short for the newest one, and not open.
+        if name.ends_with(".generating") {
+            fs::remove_file(dir.join(name))?;
+        } else {
+            has_data |= name.starts_with("snap.") || name == large_values::FILE;
         }
     }
+    // sled would begin anew, and delete the other files.
+    if has_data && !dir.join(DB).try_exists()? {
+        return Err(damage(format!("the file `{DB}` is missing")));
+    }
     Ok(())
+}
+
+/// Ends the waits for a write of sled that has failed. sled notes the error, but wakes the waiting threads only at its next flush. If they
+/// are the only ones that flush, they would wait for ever.
+#[derive(Debug)]
+struct Waker {
+    db: sled::Db,
+    thread: Option<(SyncSender<()>, JoinHandle<()>)>,
+}
+
+impl Waker {
+    const EVERY: Duration = Duration::from_millis(500);
+
+    fn start(db: &sled::Db, config: sled::Config) -> io::Result<Self> {
+        let (running, ended) = sync_channel(0);
+        let watched = db.clone();
+        let thread = std::thread::Builder::new()
+            .name("clinch-sled".into())
+            .spawn(move || {
+                while ended.recv_timeout(Self::EVERY) == Err(RecvTimeoutError::Timeout) {
+                    if config.global_error().is_err() {
+                        let _known = watched.flush();
+                    }
+                }
+            })?;
+        Ok(Self {
+            db: db.clone(),
+            thread: Some((running, thread)),
+        })
+    }
+}
+
+impl Drop for Waker {
+    fn drop(&mut self) {
+        // sled flushes when it is dropped. After this flush, that one has nothing to wait for.
+        let _nobody_to_tell = self.db.flush();
+        if let Some((running, thread)) = self.thread.take() {
+            drop(running);
+            let _does_not_panic = thread.join();
+        }
+    }
 }
 
 /// When it is dropped, it waits until sled's threads have released the file. Until then they may still use the paths in the folder.
