@@ -332,7 +332,7 @@ pub enum Rejected {
         home: String,
     },
     /// The namespace cannot be copied, or its copy cannot take over.
-    #[error("namespace {name:?} cannot have, or use, a copy: {reason}")]
+    #[error("namespace {name:?} cannot get a copy, or its copy cannot take over: {reason}")]
     CannotCopy {
         /// The namespace.
         name: String,

@@ -84,10 +84,15 @@ impl ClusterState {
                 if stuck.is_empty() {
                     return Ok(());
                 }
+                let remedy = if self.has_regions() {
+                    "`clinch regions promote` for the copies of the region, and then `clinch regions remove`; or `clinch shard recover`"
+                } else {
+                    "`clinch shard recover`"
+                };
                 refuse(format!(
                     "the disk of node {node} cannot be given up: without it, these shards have no majority of replicas that are up \
                      and have all data: {}. Start the other nodes first, and wait until `clinch status` shows them as up. If the data \
-                     of most replicas are lost for good, run `clinch shard recover`",
+                     of most replicas are lost for good, run {remedy}",
                     stuck.join(", ")
                 ))
             }

@@ -76,7 +76,8 @@ impl ClusterState {
             let to = self.name_of(self.successor(namespace, region));
             return Err(Refused::new(format!(
                 "region {name} cannot be given up: region {to} has a copy of its namespace {namespace:?}. Run `clinch regions promote \
-                 --from {name} --to {to} --namespace {namespace}` first, or drop the copy with `clinch namespaces set {namespace} --no-copy`"
+                 --from {name} --to {to} --namespace {namespace}` first, or drop the copy with `clinch namespaces set {namespace} --no-copy \
+                 --data-is-not-needed`"
             )));
         }
         let mut losses = Losses::default();

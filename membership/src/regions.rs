@@ -253,7 +253,8 @@ impl ClusterState {
         part.shards.clear();
         if part.placeable().next().is_none() {
             return refused(format!(
-                "no node of region {region} is up. Start nodes with the setting `region = {region}` first"
+                "no node of region {region} is up that can have shards. Start nodes with the setting `region = {region}` first, and a \
+                 `capacity` above 0"
             ));
         }
         part.place_initial()?;

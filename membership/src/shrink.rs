@@ -128,7 +128,7 @@ impl ClusterState {
             return Ok(());
         }
         let nodes = match stay {
-            0 => "no other node is up".to_owned(),
+            0 => "no other node of its region can take its shards".to_owned(),
             1 => "1 node would stay".to_owned(),
             _ => format!("{stay} nodes would stay"),
         };

@@ -1,6 +1,7 @@
 //! The backend of the gateway: it connects the HTTP API to this node.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use clinch_actor::{Body, Registry};
@@ -54,6 +55,8 @@ pub(crate) struct NodeBackend {
     /// The error of the store, after it has failed.
     pub(crate) store_failed: watch::Receiver<Option<Arc<str>>>,
     pub(crate) engine: Option<Engine>,
+    /// Whether a call has found the shards placed. They stay so.
+    pub(crate) is_formed: AtomicBool,
     pub(crate) raft: RaftDispatcher,
     pub(crate) transport: Transport,
     pub(crate) heartbeat: Duration,
@@ -186,6 +189,7 @@ fn routed(call: GatewayCall) -> RoutedCall {
 impl Backend for NodeBackend {
     fn call(&self, call: GatewayCall) -> BoxFuture<'_, Result<CallReply, CallError>> {
         Box::pin(async move {
+            self.until_formed(call.timeout).await?;
             self.check_namespace(&call).await?;
             // `Poll` needs no deduplication because it has no effect, and it may wait for long.
             let request = matches!(call.op, CallOp::Poll { .. }).then(|| (RequestId::default(), 0));
@@ -203,6 +207,7 @@ impl Backend for NodeBackend {
         body: Option<StreamBody>,
     ) -> BoxFuture<'_, Result<(CallReply, Option<StreamBody>), CallError>> {
         Box::pin(async move {
+            self.until_formed(call.timeout).await?;
             self.check_namespace(&call).await?;
             let exchange = self.router.exchange(routed(call), body.map(Body::new));
             let (reply, answer) = tokio::select! {

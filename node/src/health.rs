@@ -7,6 +7,7 @@ mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use clinch_membership::{ClusterState, NodeRecord, NodeState, ShardPlacement};
 use clinch_raft::kinds;
 use clinch_storage::GroupId;
 use clinch_transport::{Class, TransportError};
-use clinch_types::{Epoch, NodeId, RouteMap, ShardId, codec, kind, planted};
+use clinch_types::{CallError, Epoch, NodeId, RouteMap, ShardId, codec, kind, planted};
 use serde_json::{Value, json};
 
 pub(crate) use self::advertised::Advertised;
@@ -28,6 +29,9 @@ const ROUTES_MAX: Duration = Duration::from_millis(500);
 
 /// Interval at which a node asks others what the cluster state does not say, and the timeout of the questions.
 const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// How long a call waits for the nodes that a new cluster expects.
+const FORMING_MAX: Duration = Duration::from_secs(10);
 
 const STOPPING: &str = "this node is stopping";
 
@@ -236,7 +240,7 @@ impl NodeBackend {
                     "id": n.id, "state": shown(n), "incarnation": n.incarnation, "address": n.address,
                     "gateway": n.gateway, "zone": n.zone, "region": n.region, "codeVersion": n.code_version,
                     "capacity": n.capacity,
-                    "replicas": state.shards_on(n.id).count(),
+                    "replicas": state.shards_on(n.id).filter(|shard| !state.is_shard_given_up(*shard)).count(),
                     "owned": owned.values().filter(|(owner, _)| *owner == n.id).count(),
                 })
             })
@@ -292,14 +296,37 @@ impl NodeBackend {
         self.control.state().ok_or_else(|| self.lacks_state())
     }
 
+    /// Lets a call wait for a new cluster, but not for its whole timeout.
+    pub(crate) async fn until_formed(&self, timeout: Duration) -> Result<(), CallError> {
+        if self.is_formed.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut states = self.control.watch();
+        let placed = states.wait_for(|state| state.as_ref().is_some_and(|state| state.is_placed()));
+        // Boxed, or the future of every call would have room for it.
+        if Box::pin(tokio::time::timeout(timeout.min(FORMING_MAX), placed))
+            .await
+            .is_ok()
+        {
+            self.is_formed.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
+        let reason = match self.control.state() {
+            Some(state) => format!(
+                "{}. Start the other nodes (`cluster.expect-nodes`)",
+                not_placed(&state)
+            ),
+            None => self.lacks_state(),
+        };
+        let shard = ShardId(0);
+        Err(CallError::Unavailable { shard, reason })
+    }
+
     /// The reason why this node cannot serve every shard, as the error.
     pub(crate) fn check_ready(&self) -> Result<(), String> {
         let state = self.check_running()?;
         if !state.is_placed() {
-            let (have, want) = (state.placeable().count(), state.settings.expect_nodes);
-            return Err(format!(
-                "the shards are not placed yet: {have} of {want} nodes that can have shards are up"
-            ));
+            return Err(not_placed(&state));
         }
         if !self.control.is_formed(&state) {
             return Err("not all nodes have joined the control group yet".into());
@@ -348,4 +375,9 @@ impl NodeBackend {
             ))
         }
     }
+}
+
+fn not_placed(state: &ClusterState) -> String {
+    let (have, want) = (state.placeable().count(), state.settings.expect_nodes);
+    format!("the shards are not placed yet: {have} of {want} nodes that can have shards are up")
 }

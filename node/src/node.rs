@@ -278,6 +278,7 @@ impl Node {
             leaving: dispatcher.leaving().clone(),
             store_failed: storage.poisoned(),
             engine: storage.engine(),
+            is_formed: false.into(),
             raft: raft.clone(),
             transport,
             heartbeat,

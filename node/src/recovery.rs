@@ -146,10 +146,11 @@ impl Survivor {
         Ok(answers.into_iter().flatten().collect())
     }
 
-    /// The last entry of each shard. `None` if there is no complete replica here.
+    /// The last entry of each shard that was not given up with its region. `None` if there is no complete replica here.
     pub(crate) fn copies(&self) -> BTreeMap<ShardId, Option<LogId>> {
         let shards = self.state.shards.iter();
         shards
+            .filter(|(shard, _)| !self.state.is_shard_given_up(**shard))
             .map(|(shard, placement)| {
                 let group = group_of(*shard);
                 let is_whole = placement.votes_on(self.node) && self.storage.has_state(group);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clinch_seams::Tasks;
 use clinch_storage::Storage;
@@ -37,17 +37,12 @@ impl Named {
     /// # Errors
     /// When the cluster has no region with this name, or there is no cluster to ask.
     pub(crate) async fn find(name: &str, config: &NodeConfig, platform: &Platform) -> anyhow::Result<Self> {
-        let file = std::fs::read_to_string(config.data_dir.join(FILE)).unwrap_or_default();
-        let kept = file
-            .trim_end()
-            .rsplit_once(' ')
-            .filter(|(known, _)| *known == name);
-        let number = match kept.and_then(|(_, number)| number.parse().ok()) {
-            Some(number) => RegionId(number),
+        let number = match kept(name, config) {
+            Some(number) => number,
             None => ask(name, config, platform).await?,
         };
         let text = format!("{name} {number}\n");
-        let is_kept = file == text;
+        let is_kept = kept(name, config).is_some();
         Ok(Self {
             number,
             is_kept,
@@ -65,11 +60,24 @@ impl Named {
     }
 }
 
+/// The number that the data directory has for this name.
+fn kept(name: &str, config: &NodeConfig) -> Option<RegionId> {
+    let file = std::fs::read_to_string(config.data_dir.join(FILE)).ok()?;
+    let (known, number) = file.trim_end().rsplit_once(' ')?;
+    number.parse().ok().filter(|_| known == name).map(RegionId)
+}
+
+/// Why a node cannot learn the number of its region, if it cannot.
+pub(crate) fn problem(name: &str, config: &NodeConfig) -> Option<String> {
+    (config.cluster.join.is_empty() && kept(name, config).is_none()).then(|| {
+        format!("region = {name:?}: only a cluster that exists knows names of regions. Give the number, as in `region = 0`")
+    })
+}
+
 async fn ask(name: &str, config: &NodeConfig, platform: &Platform) -> anyhow::Result<RegionId> {
-    ensure!(
-        !config.cluster.join.is_empty(),
-        "region = {name:?}: only a cluster that exists knows names of regions. Give the number, as in `region = 0`"
-    );
+    if let Some(problem) = problem(name, config) {
+        anyhow::bail!(problem);
+    }
     let identity = certificates::load(config, &*platform.clock)?;
     let tasks = Tasks::default();
     let transport = Transport::start(

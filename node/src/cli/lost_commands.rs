@@ -90,10 +90,11 @@ pub(super) async fn discard(lost: &Lost, data_is_not_needed: bool) -> Outcome {
     if counted.is_ok() {
         say(&summary(count, lost));
     }
-    let mut progress = Progress::new();
-    progress.update(&format!("deleting the old data of {namespace} in region {from}"));
-    let mut is_given_up = false;
+    let (mut progress, mut has_begun, mut is_given_up) = (Progress::new(), false, false);
     lost.each_page(&client, (Method::DELETE, ""), |page| {
+        if !std::mem::replace(&mut has_begun, true) {
+            progress.update(&format!("deleting the old data of {namespace} in region {from}"));
+        }
         is_given_up = page["givenUp"] == true;
         Ok(())
     })

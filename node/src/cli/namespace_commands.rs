@@ -146,7 +146,13 @@ pub(super) fn copy_text(copy: &Value, now: WallMs) -> String {
             let behind = Duration::from_millis(now.0.saturating_sub(at)).as_secs_f64();
             format!("the copy in region {region} has everything until {behind:.1} s ago")
         }
-        None => format!("the copy in region {region} is not complete yet"),
+        None => match copy["problem"].as_str() {
+            Some(problem) => format!(
+                "the age of the copy in region {region} is not known: {}",
+                visible(problem)
+            ),
+            None => format!("the copy in region {region} is not complete yet"),
+        },
     }
 }
 

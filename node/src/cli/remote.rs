@@ -23,8 +23,8 @@ pub(crate) struct Remote {
     /// Token, if the gateway requires one
     #[arg(long, value_name = "TOKEN", env = "CLINCH_TOKEN", hide_env_values = true)]
     token: Option<String>,
-    /// Seconds to wait for a response
-    #[arg(long, value_name = "SECONDS", default_value_t = 70, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    /// Seconds to wait for a response; a gateway says after 75 why a call has no answer
+    #[arg(long, value_name = "SECONDS", default_value_t = 80, value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: u64,
     /// The client of all requests of the command.
     #[arg(skip)]

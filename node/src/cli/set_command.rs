@@ -60,18 +60,21 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     }
     let wanted = usize::from(*number);
     let mut progress = Progress::new("shards".into(), "to change");
-    let (left, later) = loop {
+    let (left, later, is_formed) = loop {
         let cluster = client.request(Method::GET, "/cluster", None).await?;
         let (left, later) = unfinished(&cluster, wanted);
         if left == 0 || *no_wait {
-            break (left, later);
+            break (left, later, cluster["formed"] != false);
         }
         progress.show(left as u64, &cluster)?;
         tokio::time::sleep(LOOK).await;
     };
     let replicas = counted(wanted, "replica");
     print(&match (left, later) {
-        _ if common.json => json!({ "replicas": number, "done": left + later == 0 }).to_string(),
+        _ if common.json => json!({ "replicas": number, "done": is_formed && left + later == 0 }).to_string(),
+        _ if !is_formed => {
+            format!("the cluster is not formed yet: its shards get {replicas} when it has {number} nodes")
+        }
         (0, 0) => format!("each shard has {replicas}"),
         (0, _) => format!("shards get {replicas} when their region has {number} nodes: start further nodes"),
         _ => format!("shards get {replicas}; `clinch shards` shows the progress"),

@@ -5,7 +5,6 @@
 //! Not here: where the shards go (`membership`), where an actor lives (`crate::homes`).
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_membership::{ClusterState, Command, NodeRecord};
@@ -13,10 +12,7 @@ use clinch_raft::kinds;
 use clinch_transport::{Class, RefusalCode, TransportError};
 use clinch_types::{NodeId, RegionId, kind};
 
-use super::{ATTEMPT, Control, ControlError};
-
-/// Timeout of the change, elections included: the control group may just get its longer timings.
-const CHANGE_MAX: Duration = Duration::from_secs(20);
+use super::{ATTEMPT, CHANGE_MAX, Control, ControlError};
 
 /// The name of the first region, unless the operator gives one.
 const FIRST: &str = "first";

@@ -13,6 +13,7 @@ use clinch_types::{ActorError, NodeId, RegionId, codec};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
+use super::answering::Answering;
 use super::{CopyAge, complete_until};
 use crate::backend::{CHANGE_MAX, NodeBackend, refused};
 
@@ -76,6 +77,14 @@ impl NodeBackend {
             .collect();
         let regions: Vec<RegionId> = pairs.iter().map(|(_, to)| *to).collect();
         let ages = self.ages_in(&state, &regions).await;
+        // A region that does not answer reports no ages, as one whose first copy is under way.
+        let answering = match pairs
+            .iter()
+            .all(|pair| complete_until(&ages, &state, &name, *pair).is_some())
+        {
+            true => None,
+            false => Some(Answering::ask(&self.control, &state).await),
+        };
         let complete = |region: RegionId| {
             let pair = pairs.iter().find(|(_, to)| *to == region)?;
             complete_until(&ages, &state, &name, *pair)
@@ -84,7 +93,7 @@ impl NodeBackend {
         let copies = pairs.iter().map(|(from, to)| {
             json!({
                 "region": state.name_of(*to), "complete": complete(*to), "source": state.name_of(*from),
-                "sourceHasMajority": needed.contains(from),
+                "sourceHasMajority": needed.contains(from), "problem": answering.as_ref().and_then(|nodes| nodes.problem_of(*to)),
             })
         });
         let copies: Vec<Value> = copies.collect();

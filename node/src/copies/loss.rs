@@ -47,7 +47,7 @@ impl NodeBackend {
         if planted!("promote-swapped") && answering.running_in(to).is_none() {
             return self.record(command).await.map(|()| answer(None, false));
         }
-        check_regions(&state, &answering, from, to)?;
+        check_regions(&state, &answering, &namespace, (from, to))?;
         self.check_votes(&state, &answering, from)?;
         if !asked.is_dry_run {
             self.until_down(&state, from, |state| state.check_loss(&command).is_ok())
@@ -195,9 +195,10 @@ impl NodeBackend {
 fn check_regions(
     state: &ClusterState,
     answering: &Answering<'_>,
-    from: RegionId,
-    to: RegionId,
+    namespace: &str,
+    (from, to): (RegionId, RegionId),
 ) -> Result<(), ActorError> {
+    let can_swap = state.copied_from(to).any(|name| name == namespace);
     let running = answering
         .running_in(from)
         .filter(|_| !planted!("promote-answering"));
@@ -205,6 +206,9 @@ fn check_regions(
     let (from, to) = (state.name_of(from), state.name_of(to));
     Err(invalid(match (running, problem) {
         (None, None) => return Ok(()),
+        (Some(running), Some(problem)) if !can_swap => format!(
+            "region {from} is not lost: {running}, and {problem}. Region {to} has only the copy of {namespace}, so nothing has to take over"
+        ),
         (Some(running), Some(problem)) => format!(
             "region {from} is not lost: {running}, and {problem}. If region {to} is the lost one, swap the regions: --from {to} --to {from}"
         ),

@@ -19,8 +19,9 @@ use crate::{Raft, RaftDispatcher};
 
 /// Pause between two rounds.
 const ROUND: Duration = Duration::from_millis(200);
-/// Once in this many rounds, nodes that have already reported are asked again, to keep them informed about this node.
-const TOLD_EVERY: u32 = 5;
+/// Once in this many rounds, nodes that have already reported are asked again, to keep them informed about this node. A round takes more
+/// than a second while a node is missing, and the others forget after five.
+const TOLD_EVERY: u32 = 3;
 /// An id that no node has. A replica that has voted for it votes for no candidate in that term.
 const NO_NODE: u64 = u64::MAX;
 

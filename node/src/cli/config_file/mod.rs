@@ -51,7 +51,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let settings = read(file).and_then(Settings::validate);
     let settings = settings.with_context(|| file.display().to_string()).usage()?;
     let config = &settings.node;
-    let problems = problems(config, SystemClock.wall());
+    let problems = problems(config, &settings.tuning, SystemClock.wall());
     if *json {
         let all = settings.to_json().map_err(anyhow::Error::new)?;
         print(&serde_json::to_string_pretty(&all).map_err(anyhow::Error::new)?)?;

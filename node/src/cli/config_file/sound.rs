@@ -7,11 +7,11 @@ use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
 use clinch_gateway::Tls;
-use clinch_storage::FileDisk;
+use clinch_storage::{Engine, FileDisk};
 use clinch_transport::{CertBundle, PeerId, check_identity};
 use clinch_types::{NodeId, WallMs, codec, text};
 
-use crate::{NodeConfig, addresses};
+use crate::{NodeConfig, StorageEngine, Tuning, addresses, region_name};
 
 /// Warnings about settings that cannot work, each with the correct form. They are not errors: the node may have joined
 /// its cluster already, or may not need the setting.
@@ -83,8 +83,15 @@ fn is_origin(typed: &str) -> bool {
 }
 
 /// All problems of this configuration on this machine: certificates, data directory and addresses are tried out.
-pub(crate) fn problems(config: &NodeConfig, now: WallMs) -> Vec<String> {
+pub(crate) fn problems(config: &NodeConfig, tuning: &Tuning, now: WallMs) -> Vec<String> {
     let mut problems = doubts(config);
+    problems.extend(
+        tuning
+            .region
+            .as_ref()
+            .and_then(|name| region_name::problem(name, config)),
+    );
+    problems.extend(of_engine(&config.data_dir, tuning.storage.engine));
     let bundle = CertBundle::load(&config.cert_dir, &PeerId::Node(config.node));
     if let Err(error) = bundle.and_then(|bundle| check_identity(&bundle, now)) {
         problems.push(format!("certificates in {}: {error}", config.cert_dir.display()));
@@ -107,6 +114,16 @@ pub(crate) fn problems(config: &NodeConfig, now: WallMs) -> Vec<String> {
         problems.extend(of_address("gateway", *address, is_running, failure));
     }
     problems
+}
+
+/// The problem if sled is demanded on a file system on which the node refuses it.
+fn of_engine(data_dir: &Path, engine: StorageEngine) -> Option<String> {
+    let folder = data_dir.ancestors().find(|folder| folder.is_dir())?;
+    let is_demanded = engine == StorageEngine::Sled && Engine::found_in(data_dir) != Some(Engine::Redb);
+    let reason = Engine::check_sled(folder).err().filter(|_| is_demanded)?;
+    Some(format!(
+        "storage.engine is \"sled\", but {reason}: set it to \"auto\" or \"redb\""
+    ))
 }
 
 /// A problem of the gateway's certificate, for which browsers and other clients would refuse it.

@@ -69,7 +69,7 @@ pub(super) async fn examine(
         Ok(answer) => Finding::bad(
             "ready",
             format!("the node is not ready: {}", text(&answer.body["reason"])),
-            "if this lasts, check the nodes listed below and the log of this node",
+            "if this lasts, check the other findings and the log of this node",
         ),
         Err(reason) => Finding::bad("ready", reason, "check the log of the node"),
     });
