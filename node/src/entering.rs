@@ -24,7 +24,7 @@ use crate::addresses;
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::control::{
     Control, EndsBy, JoinReply, JoinRequest, OTHERS_MAX, Rivals, ensure_unclaimed, follow_span,
-    join_by_seeds, span_of,
+    join_by_seeds, mark_layout, span_of,
 };
 use crate::identity::Identity;
 use crate::recovery;
@@ -76,6 +76,7 @@ pub(crate) async fn enter_cluster(
         None => {
             let reply = join_empty(config, identity, &mut record, parts, &**clock).await?;
             storage.node_meta_put("cluster", &codec::encode(&reply.state.cluster)?)?;
+            mark_layout(storage, &reply.state)?;
             set_routes(transport, &reply.state);
             warn_of_unused(config, &reply.state.settings);
             known.insert(reply.state).cluster

@@ -34,6 +34,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use join::{EndsBy, JoinReply, JoinRequest, OTHERS_MAX, end_if_removed, join_by_seeds};
+pub(crate) use regions::mark_layout;
 pub(crate) use removed::Removed;
 pub(crate) use rivals::{Rivals, ensure_unclaimed};
 pub(crate) use roll_call::{majority_advice, nodes_that};
@@ -172,7 +173,13 @@ impl Control {
 
     /// Reads the applied state and publishes it if it is new.
     fn refresh(&self) {
-        match self.read() {
+        let marked = |state: Option<ClusterState>| {
+            state
+                .iter()
+                .try_for_each(|state| mark_layout(&self.inner.storage, state))?;
+            Ok(state)
+        };
+        match self.read().and_then(marked) {
             Ok(Some(state)) => {
                 self.inner.state.send_if_modified(|known| {
                     let newer = known.as_ref().is_none_or(|k| k.version < state.version);
