@@ -242,3 +242,19 @@ fn a_scraper_reads_conventional_metrics_with_a_token_that_allows_nothing_else() 
         assert!(text.contains(promised), "{promised} is not in {text}");
     }
 }
+
+#[test]
+fn a_cluster_that_waits_for_nodes_says_so_to_calls_and_commands() {
+    let nodes = Nodes::new();
+    let _first = nodes.start(1, "cluster.expect-nodes = 3");
+    nodes.wait_for(1, "/ready", 503, "1 of 3 nodes");
+    let gateway = nodes.gateway(1);
+    let call = ["actors", "call", "counter", "a", "increment", "--timeout", "30"];
+    let said = failure_of(&[&call[..], &["--gateway", &gateway]].concat(), 3);
+    assert!(
+        said.contains("1 of 3 nodes") && said.contains("Start the other nodes"),
+        "{said}"
+    );
+    let said = stdout_of(&["set", "replicas", "5", "--gateway", &gateway]);
+    assert!(said.contains("not formed yet"), "{said}");
+}

@@ -5,26 +5,65 @@
 //! were split, and some records of actors that have left are not deleted yet. `regions.tar.gz` has layout 4, two nodes in two regions, and
 //! an actor that has moved: `node/tests/nodes/regions.rs` opens it. `copies.tar.gz` has layout 5, and a namespace with a copy:
 //! `node/tests/nodes/copies.rs` opens it.
+//!
+//! Three directories have a counter and 100 KV entries of 60,000 bytes. `blobs.tar.gz` is of the second release (commit 90ea771), with
+//! all values in sled. `large-values.tar.gz` and `redb.tar.gz` have the formats of these names.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::cli_support::{free_base, stdout_of};
+use clinch_storage::{Engine, FileDisk, FileStore, StateStore as _};
+use serde_json::json;
+use tempfile::TempDir;
 
 use crate::cli_dev::dev;
+use crate::cli_support::nodes::{MAKE, curl};
+use crate::cli_support::{Running, free_base, stdout_of};
+
+/// The default engine, and redb.
+const ENGINES: [Option<Engine>; 2] = [None, Some(Engine::Redb)];
 
 #[test]
 fn a_data_directory_of_the_first_release_opens_whole() {
-    opens_whole("first.tar.gz");
+    ENGINES
+        .into_iter()
+        .for_each(|engine| opens_whole("first.tar.gz", engine));
 }
 
 #[test]
 fn a_data_directory_with_split_shards_opens_whole() {
-    opens_whole("split.tar.gz");
+    ENGINES
+        .into_iter()
+        .for_each(|engine| opens_whole("split.tar.gz", engine));
 }
 
-fn opens_whole(packed: &str) {
+#[test]
+fn data_directories_with_large_values_open_whole() {
+    for packed in ["blobs.tar.gz", "large-values.tar.gz", "redb.tar.gz"] {
+        for engine in ENGINES {
+            let (_dir, _node, gateway) = start(packed, engine);
+            assert_eq!(call(&gateway, &["counter", "c", "getCount"]), "7");
+            for entry in 0..100 {
+                let url = format!("{gateway}/gateway/kvStore/action/get?{MAKE}=k{}", entry % 10);
+                let found = curl(&[&url, "-d", &json!({ "args": [entry.to_string()] }).to_string()]);
+                let expected = json!({ "output": format!("{entry:03}").repeat(20_000) });
+                assert!(
+                    found == (200, expected.to_string()),
+                    "{packed}, {engine:?}, entry {entry}"
+                );
+            }
+        }
+    }
+}
+
+fn call(gateway: &str, args: &[&str]) -> String {
+    let args = [&["actors", "call"], args, &["--gateway", gateway]].concat();
+    stdout_of(&args).trim().to_owned()
+}
+
+/// Starts a node on a packed directory, and returns its gateway.
+fn start(packed: &str, engine: Option<Engine>) -> (TempDir, Running, String) {
     let dir = tempfile::tempdir().unwrap();
     let folder = dir.path().join("d");
     std::fs::create_dir(&folder).unwrap();
@@ -38,13 +77,21 @@ fn opens_whole(packed: &str) {
         .arg(&folder)
         .status();
     assert!(unpacked.unwrap().success());
+    if engine.is_some() {
+        // `dev` has no settings, and keeps the engine that it finds.
+        let disk = FileDisk::open(folder.join("data")).unwrap();
+        let store = FileStore::open_with(&disk, engine, 1 << 20).unwrap();
+        assert_eq!((store.engine(), store.set_aside()), (engine, None));
+    }
     let base = free_base(1);
-    let (_node, _) = dev(dir.path(), base, Some("node.log"));
-    let gateway = format!("http://127.0.0.1:{base}");
-    let call = |args: &[&str]| {
-        let args = [&["actors", "call"], args, &["--gateway", &gateway]].concat();
-        stdout_of(&args).trim().to_owned()
-    };
+    let (node, _) = dev(dir.path(), base, Some("node.log"));
+    assert!(!folder.join("data/state.damaged-1").exists());
+    (dir, node, format!("http://127.0.0.1:{base}"))
+}
+
+fn opens_whole(packed: &str, engine: Option<Engine>) {
+    let (_dir, _node, gateway) = start(packed, engine);
+    let call = |args: &[&str]| call(&gateway, args);
     for counter in 0..20_u32 {
         let count = call(&["counter", &format!("c{counter}"), "getCount"]);
         assert_eq!(count, (2 * (counter + 1)).to_string(), "counter {counter}");
