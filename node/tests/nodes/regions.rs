@@ -440,36 +440,21 @@ pub(crate) fn unpack(packed: &str, folder: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn g9_a_data_directory_without_the_mark_for_regions_creates_no_second_actor() {
+async fn g9_a_node_without_the_mark_for_regions_asks_the_cluster_about_an_unknown_namespace() {
     let mut world = World::start(2, counters()).await;
     world.add_us().await;
-    assert_eq!(
-        increment(&world.cluster.node(1).cluster().in_namespace("shop"), "a").await,
-        1
-    );
     // As after the loss of its disk: the node has got all data from others, and nobody has asked it whether it knows regions.
     world.cluster.stop_node(0).await;
     let layout = world.cluster.configs[0].data_dir.join("layout");
     std::fs::write(&layout, "2").unwrap();
     world.start_node(0).await;
     world.cluster.ready().await;
-    // A client that has not heard of the namespace yet asks the first region.
-    let id = RequestId {
-        session: SessionId(77),
-        seq: 1,
-    };
-    let request = CallRequest {
-        target: Target::Key {
-            namespace: "shop".into(),
-            name: "counter".into(),
-            key: clinch_types::Key::new(["a"]).unwrap(),
-            create: Some(CreateSpec::default()),
-        },
-        ..request_for("a", "increment", (1,), id)
-    };
-    let reply = RawClient::new(&world.cluster)
-        .call(world.cluster.node(0).address(), &request)
-        .await;
-    assert_eq!(reply.unwrap().meta.actor.region(), RegionId(1));
+    // The node does not know this namespace. It must ask the cluster, because it may just not have heard that it is in another region.
+    assert_eq!(
+        increment(&world.cluster.node(0).cluster().in_namespace("late"), "a").await,
+        1
+    );
+    let (_, known) = world.request("GET", "/namespaces", &Value::Null).await;
+    assert!(known.to_string().contains("\"late\""), "{known}");
     assert!(std::fs::read_to_string(&layout).unwrap().starts_with('4'));
 }
