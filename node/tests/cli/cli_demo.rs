@@ -104,7 +104,8 @@ mod broken {
     fn a_program_that_acknowledges_before_the_sync_is_found_out_on_such_a_disk() {
         let (code, said) = demo_with("no-sync");
         assert!(code.is_some_and(|code| code > 0), "{said}");
-        let serves_no_more = said.contains("not ready after");
+        // Replicas that have forgotten entries may also contradict each other, which ends their node.
+        let serves_no_more = said.contains("not ready after") || said.contains("the Raft group of");
         assert!(serves_no_more || said.contains("verification failed"), "{said}");
     }
 
