@@ -16,7 +16,7 @@ use clinch_raft::{
 use clinch_seams::Tasks;
 use clinch_storage::{GroupId, Storage};
 use clinch_transport::{PeerId, Transport};
-use clinch_types::{Clock, ClusterId, RegionId, codec};
+use clinch_types::{Clock, ClusterId, NodeId, RegionId, codec};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -259,9 +259,13 @@ async fn end_return(control: Control, raft: RaftDispatcher, record: NodeRecord) 
 /// The addresses that a starting node asks: those in its configuration, which may be gone or belong to another cluster, and those in the
 /// cluster state that it knows.
 fn seeds_of(config: &NodeConfig, known: Option<&ClusterState>) -> Vec<String> {
-    let mut seeds = config.cluster.join.clone();
+    with_others(config.cluster.join.clone(), config.node, known)
+}
+
+/// Adds the addresses of the other nodes of a cluster state.
+fn with_others(mut seeds: Vec<String>, me: NodeId, known: Option<&ClusterState>) -> Vec<String> {
     let others = known.into_iter().flat_map(|state| state.nodes.values());
-    for node in others.filter(|node| node.id != config.node && !node.state.is_gone()) {
+    for node in others.filter(|node| node.id != me && !node.state.is_gone()) {
         if !seeds.contains(&node.address) {
             seeds.push(node.address.clone());
         }
@@ -317,7 +321,13 @@ impl Presence {
 
     /// Reports to the cluster that this node, which is a member, has started.
     async fn announce(&self, by: EndsBy) -> anyhow::Result<()> {
-        if self.seeds.is_empty() {
+        // Nodes may have joined since the start. A removed node learns of its removal only by asking one of them to admit it.
+        let seeds = with_others(
+            self.seeds.clone(),
+            self.record.id,
+            self.control.state().as_deref(),
+        );
+        if seeds.is_empty() {
             return self.control.rejoin(self.record.clone()).await;
         }
         let request = JoinRequest {
@@ -333,7 +343,7 @@ impl Presence {
             }
         };
         tokio::select! {
-            joined = join_by_seeds(&self.transport, &self.seeds, &request, OTHERS_MAX, by) => {
+            joined = join_by_seeds(&self.transport, &seeds, &request, OTHERS_MAX, by) => {
                 joined.map(|reply| set_routes(&self.transport, &reply.state))
             }
             () = by_group => Ok(()),
