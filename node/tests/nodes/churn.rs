@@ -1,7 +1,7 @@
 //! Actors that are created and destroyed all the time leave nothing behind, in the stores or in memory.
 //!
 //! `CLINCH_CHURN_SECONDS=1200` makes the test longer. From twenty minutes on it also checks the memory, so run it alone then. Memory
-//! rises for about twelve minutes, and must be level in the last third.
+//! must be level in the last third.
 
 use std::time::Duration;
 

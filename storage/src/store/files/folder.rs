@@ -186,11 +186,14 @@ impl Folder {
         self.open_at(engine, &self.copy_path(engine))
     }
 
-    /// Gives a closed copy the name of the database. Durable after [`Self::sync`].
+    /// Gives a copy the name of the database. Both are closed. Durable after [`Self::sync`].
     pub(super) fn install_copy(&self, engine: Engine) -> io::Result<()> {
         let path = self.path(engine);
         match engine {
-            Engine::Sled => fs::rename(&path, self.dir().join(SLED_REPLACED))?,
+            Engine::Sled => {
+                sled::wait_until_closed(&path)?;
+                fs::rename(&path, self.dir().join(SLED_REPLACED))?;
+            }
             Engine::Redb => self.mark(StoreFormat::Redb)?,
         }
         fs::rename(self.copy_path(engine), path)

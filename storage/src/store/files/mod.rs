@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{MappedRwLockReadGuard, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use tokio::time::Instant;
 
 use self::database::{Database, Page, is_damage};
@@ -35,8 +35,8 @@ use crate::disk::FileDisk;
 pub struct FileStore {
     folder: Folder,
     engine: Engine,
-    /// Locked for writing only while a smaller copy takes its place.
-    database: RwLock<Box<dyn Database>>,
+    /// Locked for writing only while a smaller copy takes its place. `None` if that has failed.
+    database: RwLock<Option<Box<dyn Database>>>,
     /// Locked by whoever changes the database.
     shrinking: Mutex<Shrinking>,
     set_aside: Option<PathBuf>,
@@ -94,7 +94,7 @@ impl FileStore {
         Ok(Self {
             folder,
             engine,
-            database: RwLock::new(database),
+            database: RwLock::new(Some(database)),
             shrinking: Mutex::new(Shrinking::new(bytes)),
             set_aside,
         })
@@ -103,6 +103,11 @@ impl FileStore {
     /// The new path of the damaged database, if this store replaced one.
     pub fn set_aside(&self) -> Option<&Path> {
         self.set_aside.as_deref()
+    }
+
+    fn database(&self) -> io::Result<MappedRwLockReadGuard<'_, dyn Database + 'static>> {
+        let open = RwLockReadGuard::try_map(self.database.read(), |database| database.as_deref());
+        open.map_err(|_| io::Error::other("the state store is closed, because its copy could not be opened"))
     }
 
     /// Notes the error if it shows damage. Otherwise each start would fail at the same place.
@@ -118,14 +123,15 @@ impl FileStore {
 
     /// Replaces the database by the complete copy that [`Shrinking`] has made. Returns how long readers had to wait.
     fn switch_to_copy(&self) -> io::Result<Duration> {
-        self.database.read().flush()?;
+        self.database()?.flush()?;
         let mut database = self.database.write();
         let begun = Instant::now();
+        // Closed first: sled deletes blobs late and by their paths, and those of the copy may have the same names.
+        *database = None;
         self.folder.install_copy(self.engine)?;
-        let old = std::mem::replace(&mut *database, self.folder.reopen(self.engine)?);
+        *database = Some(self.folder.reopen(self.engine)?);
         drop(database);
         let waited = begun.elapsed();
-        drop(old);
         self.folder.sync()?;
         Ok(waited)
     }
@@ -133,7 +139,7 @@ impl FileStore {
 
 impl StateStore for FileStore {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        self.noting(self.database.read().get(key))
+        self.noting(self.database()?.get(key))
     }
 
     fn scan(
@@ -146,7 +152,7 @@ impl StateStore for FileStore {
         if super::is_empty_range(start, end) {
             return Ok(Vec::new());
         }
-        self.noting(self.database.read().scan(Page {
+        self.noting(self.database()?.scan(Page {
             range: (start, end),
             pairs_max: limit,
             bytes_max: usize::MAX,
@@ -156,14 +162,14 @@ impl StateStore for FileStore {
 
     fn apply(&self, writes: Vec<KeyWrite>) -> io::Result<()> {
         let mut shrinking = self.shrinking.lock();
-        let growth = self.noting(self.database.read().write(&writes))?;
+        let growth = self.noting(self.database()?.write(&writes))?;
         shrinking.follow(&self.folder, writes, growth);
         Ok(())
     }
 
     fn flush(&self) -> io::Result<()> {
         let _no_switch = self.shrinking.lock();
-        self.database.read().flush()
+        self.database()?.flush()
     }
 
     fn bytes(&self) -> io::Result<u64> {
@@ -177,8 +183,7 @@ impl StateStore for FileStore {
             if !shrinking.is_due() {
                 return Ok(());
             }
-            let is_copied =
-                self.noting(shrinking.step(&self.folder, self.engine, &**self.database.read()))?;
+            let is_copied = self.noting(shrinking.step(&self.folder, self.engine, &*self.database()?))?;
             if is_copied {
                 let before = self.bytes()?;
                 shrinking.switched(self.switch_to_copy()?);

@@ -272,7 +272,8 @@ impl Drop for Closed {
     }
 }
 
-fn wait_until_closed(dir: &Path) -> io::Result<()> {
+/// Fails if the threads of an instance that was dropped do not end.
+pub(super) fn wait_until_closed(dir: &Path) -> io::Result<()> {
     match File::open(dir.join(DB)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         file => wait_for_lock(&file?),
