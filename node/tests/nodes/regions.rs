@@ -443,7 +443,7 @@ pub(crate) fn unpack(packed: &str, folder: &Path) {
 async fn g9_a_node_without_the_mark_for_regions_asks_the_cluster_about_an_unknown_namespace() {
     let mut world = World::start(2, counters()).await;
     world.add_us().await;
-    // As after the loss of its disk: the node has got all data from others, and nobody has asked it whether it knows regions.
+    // As after the loss of its disk: the node has all data, but its file `layout` lacks the mark for regions.
     world.cluster.stop_node(0).await;
     let layout = world.cluster.configs[0].data_dir.join("layout");
     std::fs::write(&layout, "2").unwrap();

@@ -133,7 +133,7 @@ impl LargeValues {
         value.ok_or_else(|| damage(format!("a value is missing in {FILE}")))
     }
 
-    /// Notes that sled no longer has a reference.
+    /// Marks the value of a replaced reference for deletion.
     pub(super) fn replace(&self, reference: Reference) {
         self.replaced.lock().push(reference);
     }

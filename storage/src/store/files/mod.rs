@@ -37,7 +37,7 @@ pub struct FileStore {
     engine: Engine,
     /// Locked for writing only while a smaller copy takes its place. `None` if that has failed.
     database: RwLock<Option<Box<dyn Database>>>,
-    /// Locked by whoever changes the database.
+    /// Held during each write, flush and step of a copy.
     shrinking: Mutex<Shrinking>,
     set_aside: Option<PathBuf>,
 }

@@ -131,7 +131,7 @@ impl Sled {
         Ok(Bytes::copy_from_slice(stored))
     }
 
-    /// Notes that sled no longer has what it had stored. Returns the length of the value.
+    /// Handles what a write has replaced in sled. Returns the length of the old value.
     fn replaced(&self, stored: &[u8]) -> usize {
         if let Some(large) = self.large.get()
             && let Some(reference) = large.reference(stored)
