@@ -53,7 +53,7 @@ fn held(found: &Recovered) -> String {
                 panic!("entry {index} of group {id} is not on the disk");
             };
             let segment = &found.segments[&segment].segment;
-            let read = segment.read(offset, *id, slot.term, index);
+            let read = segment.read(offset.into(), *id, slot.term, index);
             let read = read.map(|entry| format!("{entry:?}")).unwrap_or_else(|e| {
                 // The frame is valid, so only its content may be wrong.
                 let misplaced = ["impossible length", "wrong checksum", "another frame"];

@@ -141,7 +141,7 @@ impl Log {
         let mut left = index.bytes;
         let mut found = None;
         for (at, slot) in (index.first..=upto).zip(&index.slots) {
-            left -= slot.bytes;
+            left -= u64::from(slot.bytes);
             if left < retain {
                 break;
             }

@@ -16,7 +16,7 @@ use clinch_types::{codec, fp, planted};
 
 use super::frame::{self, HEADER, Header, Kind};
 use super::segment::{self, Segment};
-use super::state::{GroupIndex, Live, Place, Slot};
+use super::state::{GroupIndex, Live, Slot};
 use super::writer::{Current, GroupHead, SegmentHead, WriterGroup, WriterState};
 use crate::disk::{self, Disk};
 use crate::raft::log_id;
@@ -538,17 +538,7 @@ impl Replay {
                     live.entries += 1;
                 }
                 index.bytes += found.bytes;
-                let place = Place::At {
-                    segment: found.segment,
-                    offset: found.offset,
-                };
-                let slot = Slot {
-                    term: found.term,
-                    ticket: 0,
-                    bytes: found.bytes,
-                    place,
-                    body: None,
-                };
+                let slot = Slot::on_disk(found.term, found.segment, found.offset, found.bytes);
                 index.slots.push_back(slot);
             }
             // The hint may exceed a log whose tail was removed.

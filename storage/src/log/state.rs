@@ -18,6 +18,8 @@ use crate::wire::payload_len;
 
 /// Maximum body of one frame. Segments use 32-bit offsets and are read as a whole.
 const ENTRY_MAX: usize = 256 << 20;
+/// Approximate memory of an entry in the cache, in addition to its bytes.
+const CACHED_COST: u64 = 128;
 
 /// An operation that the writer must write to disk.
 pub(crate) enum Op {
@@ -59,19 +61,38 @@ pub(crate) type Released = BTreeMap<u64, u64>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Place {
     Queued,
-    At { segment: u64, offset: u64 },
+    At { segment: u64, offset: u32 },
 }
 
-/// One entry of a group.
+/// One entry of a group. It is small, because it stays in memory as long as the entry is on disk.
 #[derive(Debug)]
 pub(crate) struct Slot {
     pub(crate) term: u64,
-    /// Distinguishes this append from an earlier one of the same index.
-    pub(crate) ticket: u64,
     /// Size of the frame in bytes; approximate while it is queued.
-    pub(crate) bytes: u64,
+    pub(crate) bytes: u32,
     pub(crate) place: Place,
-    pub(crate) body: Option<EntryPayload>,
+}
+
+impl Slot {
+    pub(crate) fn on_disk(term: u64, segment: u64, offset: u64, bytes: u64) -> Self {
+        let narrow = |number| u32::try_from(number).expect("a segment is smaller than 4 GiB");
+        Self {
+            term,
+            bytes: narrow(bytes),
+            place: Place::At {
+                segment,
+                offset: narrow(offset),
+            },
+        }
+    }
+}
+
+/// The content of an entry in memory.
+#[derive(Debug)]
+pub(crate) struct Body {
+    /// Distinguishes this append from an earlier one of the same index.
+    ticket: u64,
+    payload: EntryPayload,
 }
 
 /// The log of one group.
@@ -83,6 +104,8 @@ pub(crate) struct GroupIndex {
     /// Index of `slots[0]`.
     pub(crate) first: u64,
     pub(crate) slots: VecDeque<Slot>,
+    /// The bodies of the last slots.
+    pub(crate) bodies: VecDeque<Body>,
     pub(crate) bytes: u64,
 }
 
@@ -109,9 +132,10 @@ impl GroupIndex {
         self.slots.get(at).map(|slot| slot.term)
     }
 
-    fn slot_mut(&mut self, index: u64) -> Option<&mut Slot> {
-        let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
-        self.slots.get_mut(at)
+    /// The body of the entry with this index, if it is in memory.
+    fn body(&self, index: u64) -> Option<&Body> {
+        let at = index.checked_sub(self.end() - self.bodies.len() as u64)?;
+        self.bodies.get(usize::try_from(at).ok()?)
     }
 
     /// The log id of the last entry of each term in a range. (openraft's documentation says "first", its code expects
@@ -156,7 +180,7 @@ pub(crate) struct LogState {
     /// Groups whose commit hint is newer than the one the writer has.
     pub(crate) committed_dirty: BTreeSet<GroupId>,
     pub(crate) stopping: bool,
-    /// Entries in memory, oldest first. May contain entries that were removed from the log.
+    /// Group, ticket and cost of the latest appends, oldest first. Entries that were removed from the log still count.
     cache: VecDeque<(GroupId, u64, u64)>,
     cached_bytes: u64,
     cache_max: u64,
@@ -178,8 +202,7 @@ impl LogState {
             cache: VecDeque::new(),
             cached_bytes: 0,
             cache_max,
-            // Recovered entries have ticket 0.
-            next_ticket: 1,
+            next_ticket: 0,
         }
     }
 
@@ -221,18 +244,18 @@ impl LogState {
         let ticket = self.next_ticket;
         self.next_ticket += entries.len() as u64;
         for (entry, ticket) in entries.iter().zip(ticket..) {
-            let bytes = (HEADER + payload_len(&entry.payload)) as u64;
-            index.bytes += bytes;
-            self.cached_bytes += bytes;
-            self.cache.push_back((group, entry.log_id.index, ticket));
-            let (term, body) = (term_of(&entry.log_id), Some(entry.payload.clone()));
+            let bytes = (HEADER + payload_len(&entry.payload)) as u32;
+            let cost = u64::from(bytes) + CACHED_COST;
+            index.bytes += u64::from(bytes);
+            self.cached_bytes += cost;
+            self.cache.push_back((group, ticket, cost));
             index.slots.push_back(Slot {
-                term,
-                ticket,
+                term: term_of(&entry.log_id),
                 bytes,
                 place: Place::Queued,
-                body,
             });
+            let payload = entry.payload.clone();
+            index.bodies.push_back(Body { ticket, payload });
         }
         self.queue.push_back(Op::Entries {
             group,
@@ -248,7 +271,8 @@ impl LogState {
         let mut released = Released::new();
         while !index.slots.is_empty() && last.is_none_or(|last| index.end() > last + 1) {
             let slot = index.slots.pop_back().expect("checked to be there");
-            drop_slot(slot, &mut index.bytes, &mut self.cached_bytes, &mut released);
+            index.bodies.pop_back();
+            drop_slot(&slot, &mut index.bytes, &mut released);
         }
         let last = index.slots.len().checked_sub(1).map(|at| index.first + at as u64);
         self.queue.push_back(Op::Truncate {
@@ -267,7 +291,10 @@ impl LogState {
         while !index.slots.is_empty() && index.first <= upto.index {
             let slot = index.slots.pop_front().expect("checked to be there");
             index.first += 1;
-            drop_slot(slot, &mut index.bytes, &mut self.cached_bytes, &mut released);
+            if index.bodies.len() > index.slots.len() {
+                index.bodies.pop_front();
+            }
+            drop_slot(&slot, &mut index.bytes, &mut released);
         }
         index.purged = Some(upto);
         self.queue.push_back(Op::Purge {
@@ -281,7 +308,7 @@ impl LogState {
         let mut released = Released::new();
         if let Some(mut index) = self.groups.remove(&group) {
             for slot in index.slots.drain(..) {
-                drop_slot(slot, &mut index.bytes, &mut self.cached_bytes, &mut released);
+                drop_slot(&slot, &mut index.bytes, &mut released);
             }
         }
         self.committed_dirty.remove(&group);
@@ -301,14 +328,14 @@ impl LogState {
         let mut bytes = 0u64;
         for at in start.max(index.first)..end.min(index.end()) {
             let slot = &index.slots[(at - index.first) as usize];
-            bytes += slot.bytes;
+            bytes += u64::from(slot.bytes);
             if bytes > bytes_max && !out.is_empty() {
                 break;
             }
-            out.push(match (&slot.body, slot.place) {
-                (Some(payload), _) => Found::Memory(Entry {
+            out.push(match (index.body(at), slot.place) {
+                (Some(body), _) => Found::Memory(Entry {
                     log_id: log_id(slot.term, at),
-                    payload: payload.clone(),
+                    payload: body.payload.clone(),
                 }),
                 (None, Place::At { segment, offset }) => Found::Disk {
                     segment: Arc::clone(
@@ -318,7 +345,7 @@ impl LogState {
                             .expect("a segment with entries is kept")
                             .segment,
                     ),
-                    offset,
+                    offset: offset.into(),
                     term: slot.term,
                     index: at,
                 },
@@ -342,15 +369,12 @@ impl LogState {
         let Some(log) = self.groups.get_mut(&group) else {
             return;
         };
-        let Some(slot) = log.slot_mut(index).filter(|slot| slot.ticket == ticket) else {
+        if log.body(index).is_none_or(|body| body.ticket != ticket) {
             return;
-        };
-        slot.place = Place::At { segment, offset };
-        let old = std::mem::replace(&mut slot.bytes, bytes);
-        if slot.body.is_some() {
-            self.cached_bytes = self.cached_bytes - old + bytes;
         }
-        log.bytes = log.bytes - old + bytes;
+        let slot = &mut log.slots[(index - log.first) as usize];
+        log.bytes = log.bytes - u64::from(slot.bytes) + bytes;
+        *slot = Slot::on_disk(slot.term, segment, offset, bytes);
         if let Some(live) = self.segments.get_mut(&segment) {
             live.entries += 1;
         }
@@ -359,18 +383,18 @@ impl LogState {
     /// Removes entries from memory, oldest first, until the budget is met or an entry is not on disk yet.
     pub(crate) fn shrink_cache(&mut self) {
         while self.cached_bytes > self.cache_max {
-            let Some(&(group, index, ticket)) = self.cache.front() else {
+            let Some(&(group, ticket, cost)) = self.cache.front() else {
                 return;
             };
-            let slot = self.groups.get_mut(&group).and_then(|log| log.slot_mut(index));
-            if let Some(slot) = slot.filter(|slot| slot.ticket == ticket) {
-                if slot.place == Place::Queued {
+            if let Some(log) = self.groups.get_mut(&group)
+                && log.bodies.front().is_some_and(|body| body.ticket == ticket)
+            {
+                if log.slots[log.slots.len() - log.bodies.len()].place == Place::Queued {
                     return;
                 }
-                if slot.body.take().is_some() {
-                    self.cached_bytes -= slot.bytes;
-                }
+                log.bodies.pop_front();
             }
+            self.cached_bytes -= cost;
             self.cache.pop_front();
         }
     }
@@ -389,11 +413,8 @@ impl LogState {
     }
 }
 
-fn drop_slot(slot: Slot, bytes: &mut u64, cached_bytes: &mut u64, released: &mut Released) {
-    *bytes -= slot.bytes;
-    if slot.body.is_some() {
-        *cached_bytes -= slot.bytes;
-    }
+fn drop_slot(slot: &Slot, bytes: &mut u64, released: &mut Released) {
+    *bytes -= u64::from(slot.bytes);
     if let Place::At { segment, .. } = slot.place {
         *released.entry(segment).or_default() += 1;
     }
