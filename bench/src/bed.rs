@@ -17,6 +17,7 @@ use crate::actors::COUNTER;
 use crate::caller::{HttpCaller, OPERATION_MAX, Op, uris};
 use crate::floors::Floors;
 use crate::http::Http;
+use crate::options::Setting;
 use crate::report::Through;
 use crate::usage::file_system;
 
@@ -32,6 +33,7 @@ pub(crate) struct Wanted<'a> {
     /// Further nodes, which are not started.
     pub(crate) spares: u32,
     pub(crate) shards: u32,
+    pub(crate) settings: &'a [Setting],
     /// The folder in which the cluster's temporary folder is created.
     pub(crate) dir: &'a Path,
     /// How long each floor is measured.
@@ -88,6 +90,12 @@ impl Bed {
                 .map(|(name, ms)| (name.into(), ms.into()))
                 .collect();
             options.settings.insert("raft".into(), timings.into());
+        }
+        for setting in wanted.settings {
+            let section = options.settings.entry(&setting.section);
+            if let toml::Value::Table(section) = section.or_insert_with(|| toml::Table::new().into()) {
+                section.insert(setting.name.clone(), setting.value.clone());
+            }
         }
         let cluster = LocalCluster::start_first(options, wanted.nodes).await?;
         cluster.wait_ready(READY_MAX).await?;

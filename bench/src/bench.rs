@@ -72,6 +72,7 @@ impl Bench {
             floor_time,
             patient: smoke,
             shards: self.options.shards,
+            settings: &self.options.settings,
         })
         .await?;
         eprintln!(

@@ -121,6 +121,9 @@ pub(crate) struct Options {
     /// Number of shards; 0: as a new cluster has by default
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1024))]
     pub(crate) shards: u32,
+    /// A setting of all nodes, such as `storage.engine=redb`; can be repeated
+    #[arg(long = "set", value_parser = setting, value_name = "SECTION.NAME=VALUE")]
+    pub(crate) settings: Vec<Setting>,
     /// Numbers of idle actors for W5, ascending, with one measurement for each
     #[arg(
         long,
@@ -156,6 +159,14 @@ pub(crate) struct Options {
     /// Run all workloads (or the given ones) at a small size, and fail if one has an error or no response
     #[arg(long)]
     pub(crate) smoke: bool,
+}
+
+/// A value for the configuration file of the nodes.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Setting {
+    pub(crate) section: String,
+    pub(crate) name: String,
+    pub(crate) value: toml::Value,
 }
 
 impl Options {
@@ -213,6 +224,18 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     }
 }
 
+fn setting(text: &str) -> Result<Setting, String> {
+    let parts = text.split_once('=');
+    let parts = parts.and_then(|(key, value)| Some((key.trim().split_once('.')?, value.trim())));
+    let ((section, name), value) = parts.ok_or("must be like storage.cache-mib=64")?;
+    Ok(Setting {
+        section: section.into(),
+        name: name.into(),
+        // The shell removes the quotes of a text.
+        value: value.parse().unwrap_or_else(|_| value.into()),
+    })
+}
+
 fn rate(text: &str) -> Result<f64, String> {
     let rate: f64 = text.parse().map_err(|e| format!("{e}"))?;
     if (0.01..=10_000_000.0).contains(&rate) {
@@ -263,8 +286,22 @@ mod tests {
     }
 
     #[test]
+    fn a_setting_is_a_value_of_toml_or_else_a_text() {
+        let options = parse(&[
+            "W1",
+            "--set",
+            "storage.engine=redb",
+            "--set",
+            "storage.cache-mib = 64",
+        ]);
+        let values: Vec<_> = options.unwrap().settings.into_iter().map(|s| s.value).collect();
+        assert_eq!(values, ["redb".into(), toml::Value::from(64)]);
+    }
+
+    #[test]
     fn what_cannot_be_measured_is_refused() {
-        let refused: [&[&str]; 7] = [
+        let refused: [&[&str]; 8] = [
+            &["W1", "--set", "engine=redb"],
             &[],
             &["W0"],
             &["W1", "--callers", "0"],

@@ -18,9 +18,14 @@ pub(crate) async fn run(config: &Path) -> anyhow::Result<()> {
         .with_writer(std::io::stderr)
         .init();
     let text = std::fs::read_to_string(config).with_context(|| format!("reading {}", config.display()))?;
-    let config: NodeConfig =
-        toml::from_str(&text).with_context(|| format!("reading {}", config.display()))?;
+    let reading = || format!("reading {}", config.display());
+    let mut table: toml::Table = text.parse().with_context(reading)?;
     let mut tuning = clinch::Tuning::default();
+    let storage = table.get_mut("storage").and_then(toml::Value::as_table_mut);
+    if let Some(engine) = storage.and_then(|storage| storage.remove("engine")) {
+        tuning.storage.engine = engine.try_into().with_context(reading)?;
+    }
+    let config: NodeConfig = table.try_into().with_context(reading)?;
     // No load balancer has to learn of a stop.
     tuning.http.stop_delay_ms = 0;
     crate::actors::registry().node(config).tuning(tuning).run().await

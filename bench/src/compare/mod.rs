@@ -25,16 +25,27 @@ use results::{Results, Sample, thousands};
 /// Maximum number of rounds.
 const ROUNDS_MAX: i64 = 100;
 
-/// Nodes, actors and bytes of state of the runs at scale.
-const SCALES: [(u32, u32, u32); 7] = [
-    (3, 10_000, 100),
-    (3, 100_000, 100),
-    (3, 1_000_000, 100),
-    (5, 10_000, 100),
-    (9, 10_000, 100),
-    (3, 10_000, 4 << 10),
-    (3, 10_000, 64 << 10),
-];
+/// What grows in the runs at scale.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Growing {
+    /// 10,000, 100,000 and 1,000,000 actors
+    Actors,
+    /// 5 and 9 nodes
+    Nodes,
+    /// States of 4 and 64 KiB
+    State,
+}
+
+impl Growing {
+    /// Nodes, actors and bytes of state of each run.
+    fn sizes(self) -> &'static [(u32, u32, u32)] {
+        match self {
+            Self::Actors => &[(3, 10_000, 100), (3, 100_000, 100), (3, 1_000_000, 100)],
+            Self::Nodes => &[(5, 10_000, 100), (9, 10_000, 100)],
+            Self::State => &[(3, 10_000, 4 << 10), (3, 10_000, 64 << 10)],
+        }
+    }
+}
 
 /// A system beside Clinch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -68,9 +79,13 @@ pub(crate) struct Compare {
     /// Measure reads of Clinch, too
     #[arg(long)]
     reads: bool,
-    /// Measure Clinch with up to 1,000,000 actors, 9 nodes and states of 64 KiB, instead of its usual runs
-    #[arg(long, conflicts_with = "reads")]
-    scale: bool,
+    /// Measure Clinch at scale, instead of its usual runs [default: all three kinds]
+    #[arg(long, value_enum, conflicts_with = "reads", num_args = 0..=1, value_delimiter = ',',
+          default_missing_value = "actors,nodes,state", value_name = "KIND,..")]
+    scale: Vec<Growing>,
+    /// Engines of Clinch's state store, with one line for each [default: the one that a node chooses]
+    #[arg(long, value_delimiter = ',', value_parser = ["sled", "redb"], value_name = "ENGINE,..")]
+    engines: Vec<String>,
     /// Folder for installed programs, which are kept, and for data, which are removed; it must be on a disk
     /// [default: `peers` in the target folder]
     #[arg(long)]
@@ -183,10 +198,13 @@ struct Lost {
 
 /// The arguments of the workloads of Clinch: three nodes, and one node if there is a peer of one node.
 fn workloads(asked: &Compare, one_node: bool) -> Vec<String> {
-    if asked.scale {
-        let one =
-            |(nodes, actors, bytes)| format!("W11 --nodes {nodes} --actors {actors} --state-bytes {bytes}");
-        return SCALES.map(one).into();
+    if !asked.scale.is_empty() {
+        let sizes = asked.scale.iter().flat_map(|growing| growing.sizes());
+        return sizes
+            .map(|(nodes, actors, bytes)| {
+                format!("W11 --nodes {nodes} --actors {actors} --state-bytes {bytes}")
+            })
+            .collect();
     }
     let reads = asked.reads.then_some("W3 --shape spread");
     let alone = one_node.then_some("W1 --shape spread --via http");
@@ -198,20 +216,30 @@ fn workloads(asked: &Compare, one_node: bool) -> Vec<String> {
 /// Runs the workloads of Clinch.
 fn clinch(asked: &Compare, dir: &Path, one_node: bool) -> anyhow::Result<Vec<Sample>> {
     let mut samples = Vec::new();
-    for workload in workloads(asked, one_node) {
+    let mut engines: Vec<Option<&str>> = asked.engines.iter().map(|name| Some(name.as_str())).collect();
+    if engines.is_empty() {
+        engines.push(None);
+    }
+    let workloads = workloads(asked, one_node);
+    let runs = workloads
+        .iter()
+        .flat_map(|workload| engines.iter().map(move |engine| (workload, *engine)));
+    for (workload, engine) in runs {
         let mut command = this_program()?;
+        command.args(engine.map(|engine| format!("--set=storage.engine={engine}")));
         command.args(workload.split(' ')).arg("--dir").arg(dir);
         command.args(["--callers", &list(&asked.callers)]);
         command.args(["--seconds", &asked.seconds.as_secs_f64().to_string()]);
         let found: Vec<Line> = lines(&mut command)?;
         ensure!(!found.is_empty(), "{workload} of Clinch has no result");
-        samples.extend(found.into_iter().map(Line::sample));
+        samples.extend(found.into_iter().map(|line| line.sample(engine)));
     }
     Ok(samples)
 }
 
 impl Line {
-    fn sample(self) -> Sample {
+    fn sample(self, engine: Option<&str>) -> Sample {
+        let engine = engine.map(|engine| format!(" with {engine}")).unwrap_or_default();
         let verb = if self.workload == "W3" {
             "reads"
         } else {
@@ -238,7 +266,7 @@ impl Line {
             .unwrap_or_default();
         let lost = self.verified.map_or(0, |v| v.lost + v.extra);
         Sample {
-            system: format!("Clinch {}", env!("CARGO_PKG_VERSION")),
+            system: format!("Clinch {}{engine}", env!("CARGO_PKG_VERSION")),
             what: format!("{nodes}{verb}, {actors}{size}, {via}{through}"),
             durable: if self.durable == READ {
                 String::new()
