@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use clinch_storage::{Driver, Storage};
+use clinch_storage::{Backlog, Driver, Storage};
 use clinch_types::planted;
 use tokio::sync::{mpsc, oneshot};
 
@@ -15,6 +15,9 @@ use clinch_seams::Tasks;
 
 /// How often the amount of pending data is checked. A checkpoint is due when it is large, or when the interval is over.
 const LOOK: Duration = Duration::from_millis(500);
+
+/// A checkpoint of many small keys is put off to at most this many intervals, while more writes come.
+const INTERVALS_MAX: u32 = 6;
 
 /// After each check, the state store gets this part of the interval to give disk space back.
 const SHRINK_SHARE: u32 = 3;
@@ -55,7 +58,7 @@ pub(crate) fn start(
                     let mut rhythm = Rhythm::new(every);
                     while stop_rx.recv_timeout(rhythm.look) == Err(std::sync::mpsc::RecvTimeoutError::Timeout)
                     {
-                        if rhythm.due(&worker) && !take(&worker, &done_tx) {
+                        if rhythm.due(worker.backlog(), worker.log_presses()) && !take(&worker, &done_tx) {
                             break;
                         }
                         // A failure stops the node, which logs the reason.
@@ -83,7 +86,7 @@ pub(crate) fn start(
                     if planted!("purge-early") {
                         let _full = done_tx.try_send(());
                     }
-                    if rhythm.due(&worker) && !take(&worker, &done_tx) {
+                    if rhythm.due(worker.backlog(), worker.log_presses()) && !take(&worker, &done_tx) {
                         return;
                     }
                 }
@@ -99,6 +102,8 @@ struct Rhythm {
     look: Duration,
     looks: u32,
     seen: u32,
+    /// [`Backlog::written`] at the end of the last interval.
+    written: u64,
 }
 
 impl Rhythm {
@@ -108,14 +113,19 @@ impl Rhythm {
             look: every / looks,
             looks,
             seen: 0,
+            written: 0,
         }
     }
 
-    fn due(&mut self, storage: &Storage) -> bool {
+    fn due(&mut self, backlog: Backlog, log_presses: bool) -> bool {
         self.seen += 1;
-        let due = self.seen >= self.looks || storage.checkpoint_presses();
+        let mut due = backlog.presses() || (self.seen >= self.looks && log_presses);
+        if self.seen.is_multiple_of(self.looks) {
+            let grows = backlog.written > std::mem::replace(&mut self.written, backlog.written);
+            due |= !(grows && backlog.gains_by_waiting()) || self.seen >= self.looks * INTERVALS_MAX;
+        }
         if due {
-            self.seen = 0;
+            (self.seen, self.written) = (0, 0);
         }
         due
     }
@@ -131,4 +141,37 @@ fn take(storage: &Storage, done: &mpsc::Sender<()>) -> bool {
     // anyway.
     let _full = done.try_send(());
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Seconds until a checkpoint with an interval of 5 s. `backlog` gets the number of the check.
+    fn due_after(log_presses: bool, backlog: impl Fn(u64) -> (u64, u64, u64)) -> u64 {
+        let mut rhythm = Rhythm::new(Duration::from_secs(5));
+        let due = |look: &u64| {
+            let mut waiting = Backlog::default();
+            (waiting.keys, waiting.bytes, waiting.written) = backlog(*look);
+            rhythm.due(waiting, log_presses)
+        };
+        (1..1000).find(due).unwrap() / 2
+    }
+
+    #[test]
+    fn a_checkpoint_is_put_off_only_while_many_small_keys_are_written() {
+        let many = |look| (50_000, 5 << 20, look << 20);
+        assert_eq!(due_after(false, many), 30);
+        assert_eq!(due_after(true, many), 5);
+        assert_eq!(due_after(false, |look| many(look.min(8))), 10);
+        assert_eq!(due_after(false, |look| (100, 10_000, look << 20)), 5);
+        assert_eq!(due_after(false, |look| (5_000, 20 << 20, look << 20)), 5);
+    }
+
+    #[test]
+    fn a_checkpoint_is_early_when_its_memory_or_its_log_is_large() {
+        assert_eq!(due_after(false, |look| (look * 100, look << 23, look << 23)), 2);
+        assert_eq!(due_after(false, |look| (look << 16, look << 20, look << 20)), 4);
+        assert_eq!(due_after(false, |look| (1, 100, look << 25)), 3);
+    }
 }

@@ -126,8 +126,8 @@ impl Default for ClusterConfig {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct StorageConfig {
-    /// Time between two checkpoints, in ms. A checkpoint is taken earlier when 64 k keys or 32 MiB are pending. Each
-    /// checkpoint writes a changed actor once. A restart replays the log since the last checkpoint. Default: 5,000.
+    /// Time between two checkpoints, in ms. It is up to six times as long while many small keys are written, and
+    /// shorter when much data waits. Each checkpoint writes a changed actor once. A restart replays the log since the last checkpoint. Default: 5,000.
     pub checkpoint_ms: u64,
     /// Cache of the state store, in MiB; either engine uses about three times as much memory. Other
     /// states of sleeping actors are read from disk or from the kernel's cache. Default: 4.

@@ -22,8 +22,8 @@ pub struct StorageOptions {
     pub free_segments_max: usize,
     /// Maximum keys that a checkpoint passes to the state store in one call. Default: 2,048.
     pub checkpoint_keys: usize,
-    /// Maximum memory of applied writes that wait for a checkpoint, over all groups, in bytes. At this limit no more
-    /// entries are applied. Default: 128 MiB.
+    /// Maximum bytes of applied writes that wait for a checkpoint, over all groups. A key counts as at least 128 bytes. At this limit
+    /// no more entries are applied. Default: 128 MiB.
     pub waiting_bytes_max: u64,
     /// How the log writer runs. Default: a thread.
     pub driver: Driver,

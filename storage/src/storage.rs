@@ -24,7 +24,7 @@ use crate::log::Log;
 use crate::machine::applied::Applied;
 use crate::machine::cell::{Cell, Phase};
 use crate::machine::waiting::Waiting;
-use crate::machine::{checkpoint, keys};
+use crate::machine::{Backlog, checkpoint, keys};
 use crate::node_meta::NodeMeta;
 use crate::raft::{EntryPayload, LogId, Vote};
 use crate::store::{Engine, StateStore};
@@ -324,12 +324,9 @@ impl Storage {
         Ok(())
     }
 
-    /// Whether a checkpoint should be taken early, because 64 k keys or 32 MiB over all groups wait for it.
+    /// Whether a checkpoint should be taken early; see [`Backlog::presses`].
     pub fn checkpoint_presses(&self) -> bool {
-        const KEYS: usize = 64 << 10;
-        const BYTES: u64 = 32 << 20;
-        let (keys, bytes) = self.waiting();
-        keys >= KEYS || bytes >= BYTES
+        self.backlog().presses()
     }
 
     /// Bytes that the state store takes on the disk.
@@ -357,15 +354,19 @@ impl Storage {
 
     /// The number of keys waiting for a checkpoint, over all groups.
     pub fn dirty_keys(&self) -> usize {
-        self.waiting().0
+        self.backlog().keys as usize
     }
 
-    /// Keys and bytes waiting for a checkpoint, over all groups.
-    fn waiting(&self) -> (usize, u64) {
-        self.core.cells().iter().fold((0, 0), |(keys, bytes), cell| {
-            let state = cell.state.read();
-            (keys + state.overlay.keys(), bytes + state.overlay.bytes())
-        })
+    /// What waits for a checkpoint, over all groups.
+    pub fn backlog(&self) -> Backlog {
+        let mut backlog = Backlog::default();
+        for cell in self.core.cells() {
+            let overlay = &cell.state.read().overlay;
+            backlog.keys += overlay.keys() as u64;
+            backlog.bytes += overlay.bytes();
+            backlog.written += overlay.written();
+        }
+        backlog
     }
 
     /// Returns when the disk is released: this storage, all its groups and the writer of its log are gone. Get the future while the

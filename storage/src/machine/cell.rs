@@ -14,8 +14,9 @@ use parking_lot::RwLock;
 use tokio::sync::Notify;
 
 use super::applied::Applied;
+use super::generation::Held;
 use super::keys::{self, PREFIX};
-use super::overlay::{Held, Overlay};
+use super::overlay::Overlay;
 use super::waiting::Waiting;
 use crate::error::Poison;
 use crate::store::{StateStore, is_empty_range};

@@ -12,8 +12,8 @@ use clinch_types::fp;
 
 use super::applied::Applied;
 use super::cell::{Cell, Phase};
+use super::generation::Generation;
 use super::keys;
-use super::overlay::Generation;
 use crate::metric_names;
 use crate::store::KeyWrite;
 
@@ -42,7 +42,7 @@ pub(crate) fn write(cell: &Arc<Cell>, keys_max: usize) -> io::Result<Option<Writ
     };
     // From here on an error poisons the storage, so the phase need not be reset.
     cell.guard(write_generation(cell, &generation, keys_max, old, &applied))?;
-    metrics::counter!(metric_names::CHECKPOINT_KEYS).increment(generation.len() as u64);
+    metrics::counter!(metric_names::CHECKPOINT_KEYS).increment(generation.keys() as u64);
     Ok(Some(Written {
         cell: Arc::clone(cell),
         applied,
@@ -60,7 +60,7 @@ fn write_generation(
     let fuzzy = Applied { fuzzy_end, ..old };
     let mut writes = vec![record(cell, &fuzzy)?];
     fp!("checkpoint.before_write");
-    for (key, held) in generation {
+    for (key, held) in generation.sorted() {
         if writes.len() >= keys_max {
             cell.store.apply(std::mem::take(&mut writes))?;
             fp!("checkpoint.part_written");
@@ -86,11 +86,12 @@ impl Written {
         fp!("checkpoint.flushed");
         let mut state = self.cell.state.write();
         let before = state.overlay.cost();
-        state.overlay.thaw();
+        let stored = state.overlay.thaw();
         self.cell.waiting.moved(before, state.overlay.cost());
         state.flushed = self.applied;
         state.phase = Phase::Idle;
         drop(state);
         self.cell.idle.notify_waiters();
+        drop(stored);
     }
 }

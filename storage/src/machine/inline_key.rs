@@ -8,7 +8,7 @@ use bytes::Bytes;
 const HEAD: usize = 31;
 
 /// A key; see the module.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct InlineKey {
     /// The first bytes, filled up with zeros, and then their number. Big-endian.
     head: [u64; 4],

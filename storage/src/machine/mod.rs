@@ -4,8 +4,10 @@
 //! log can restore whatever the store has lost. Not here: the snapshot format (`snapshot`), the store itself (`store`).
 
 pub(crate) mod applied;
+mod backlog;
 pub(crate) mod cell;
 pub(crate) mod checkpoint;
+mod generation;
 mod inline_key;
 pub(crate) mod keys;
 #[cfg(any(test, feature = "test-util"))]
@@ -24,6 +26,7 @@ use futures_util::{Stream, TryStreamExt as _};
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 
+pub use self::backlog::Backlog;
 use self::cell::{Cell, Phase, State};
 #[cfg(any(test, feature = "test-util"))]
 pub use self::memory::MemoryGroup;

@@ -4,40 +4,25 @@
 //! a generation is completely in the store, it hides the store's values of all its keys. So readers see one consistent
 //! state during a checkpoint.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::iter::Peekable;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::inline_key::InlineKey;
+use super::generation::{Generation, Held, Pair};
 use crate::Write;
-use crate::store::is_empty_range;
 
-/// Approximate memory per key in addition to key and value: its place in the map.
-const KEY_COST: u64 = 128;
-
-/// The latest write of a key.
-#[derive(Debug, Clone)]
-pub(crate) struct Held {
-    /// The value; `None` if the key was deleted.
-    pub(crate) value: Option<Bytes>,
-    /// Neither the store nor the older generation has a value, so a delete needs no entry.
-    fresh: bool,
-}
-
-/// One generation.
-pub(crate) type Generation = BTreeMap<InlineKey, Held>;
+/// Values up to this length are copied. Otherwise each of them would keep its whole entry of the log in memory.
+const COPIED_MAX: usize = 512;
 
 /// The overlay; see the module.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
     active: Generation,
     flushing: Option<Arc<Generation>>,
-    active_bytes: u64,
-    flushing_cost: u64,
+    /// Bytes of all writes into `active`, also of those that later ones have replaced.
+    written: u64,
 }
 
 impl Overlay {
@@ -48,29 +33,19 @@ impl Overlay {
             Write::PutFresh(value) => (Some(value), trust_fresh),
             Write::Delete => (None, false),
         };
-        let added = (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
-        match self.active.entry(InlineKey::new(key)) {
-            Entry::Occupied(mut entry) => {
-                let held = entry.get_mut();
-                self.active_bytes -= (key.len() + held.value.as_ref().map_or(0, Bytes::len)) as u64;
-                if value.is_none() && held.fresh {
-                    entry.remove();
-                    return;
-                }
-                held.value = value;
-            }
-            Entry::Vacant(entry) => {
-                let older = || self.flushing.as_ref()?.get(entry.key());
-                let fresh = hint && older().is_none_or(|held| held.value.is_none());
-                entry.insert(Held { value, fresh });
-            }
-        }
-        self.active_bytes += added;
+        self.written += (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
+        let value = value.map(|value| match value.len() {
+            ..=COPIED_MAX => Bytes::copy_from_slice(&value),
+            _ => value,
+        });
+        let older = || self.flushing.as_ref()?.get(key);
+        self.active.write(key, value, || {
+            hint && older().is_none_or(|held| held.value.is_none())
+        });
     }
 
     /// The latest write of a key; `None` if only the store has the answer.
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Held> {
-        let key = &InlineKey::new(key);
         self.active.get(key).or_else(|| self.flushing.as_ref()?.get(key))
     }
 
@@ -81,11 +56,8 @@ impl Overlay {
         end: Bound<&'a [u8]>,
         reverse: bool,
     ) -> Merged<'a> {
-        let of = |map: &'a Generation| -> Box<dyn Iterator<Item = Pair<'a>> + 'a> {
-            if is_empty_range(start, end) {
-                return Box::new(std::iter::empty());
-            }
-            let range = map.range((start.map(InlineKey::new), end.map(InlineKey::new)));
+        let of = |generation: &'a Generation| -> Box<dyn Iterator<Item = Pair<'a>> + 'a> {
+            let range = generation.range(start, end);
             if reverse {
                 Box::new(range.rev())
             } else {
@@ -107,44 +79,41 @@ impl Overlay {
     /// Starts a checkpoint: the writes applied so far become the older generation.
     pub(crate) fn freeze(&mut self) -> Arc<Generation> {
         debug_assert!(self.flushing.is_none(), "one checkpoint at a time");
-        self.flushing_cost = self.active_cost();
-        self.active_bytes = 0;
+        self.written = 0;
         let frozen = Arc::new(std::mem::take(&mut self.active));
         self.flushing = Some(Arc::clone(&frozen));
         frozen
     }
 
-    /// Ends a checkpoint: the older generation is in the store.
-    pub(crate) fn thaw(&mut self) {
-        self.flushing = None;
-        self.flushing_cost = 0;
+    /// Ends a checkpoint: the older generation is in the store. Drop it after the lock of the group, because that takes long.
+    pub(crate) fn thaw(&mut self) -> Option<Arc<Generation>> {
+        self.flushing.take()
     }
 
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// Approximate memory of both generations, in bytes.
+    /// The [cost](Generation::cost) of both generations, in bytes.
     pub(crate) fn cost(&self) -> u64 {
-        self.active_cost() + self.flushing_cost
-    }
-
-    fn active_cost(&self) -> u64 {
-        self.active_bytes + self.active.len() as u64 * KEY_COST
+        self.active.cost() + self.flushing.as_deref().map_or(0, Generation::cost)
     }
 
     /// The number of keys waiting for a checkpoint.
     pub(crate) fn keys(&self) -> usize {
-        self.active.len()
+        self.active.keys()
     }
 
     /// Bytes of keys and values waiting for a checkpoint.
     pub(crate) fn bytes(&self) -> u64 {
-        self.active_bytes
+        self.active.bytes()
+    }
+
+    /// Bytes of keys and values that were written since the last checkpoint began.
+    pub(crate) fn written(&self) -> u64 {
+        self.written
     }
 }
-
-type Pair<'a> = (&'a InlineKey, &'a Held);
 
 /// Both generations as one sequence.
 pub(crate) struct Merged<'a> {
