@@ -37,6 +37,8 @@ mod guides {
     struct Http;
     #[doc = include_str!("../../docs/guide/typescript.md")]
     struct TypeScript;
+    #[doc = include_str!("../../docs/guide/runners.md")]
+    struct Runners;
     /// Has no Rust code: the documentation of `clinch::otlp` has the example.
     #[doc = include_str!("../../docs/guide/traces.md")]
     struct Traces;

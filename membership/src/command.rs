@@ -7,7 +7,7 @@ use clinch_types::{Incarnation, NodeId, RegionId, ShardId, WallMs};
 
 use crate::node::{NodeRecord, NodeState};
 use crate::shrink::Refused;
-use crate::state::TokenRecord;
+use crate::state::{RUNNERS_NOTE, TokenKind, TokenRecord};
 
 /// A change of the cluster state; see [`ClusterState::apply`](crate::ClusterState::apply).
 ///
@@ -140,6 +140,21 @@ pub enum Command {
     /// The region that was lost has deleted what it had of the namespace. A control leader of a release that does not know this command
     /// refuses it.
     ForgetLost(String, RegionId),
+}
+
+impl Command {
+    /// Records that the cluster has runners; see [`ClusterState::has_runners`](crate::ClusterState::has_runners).
+    pub fn admit_runners(created: WallMs) -> Self {
+        // No text has this hash, so the entry opens nothing.
+        let token = TokenRecord {
+            kind: TokenKind::Publishable,
+            namespace: None,
+            hash: [0; 32],
+            created,
+        };
+        let id = RUNNERS_NOTE.to_owned();
+        Self::PutToken { id, token }
+    }
 }
 
 /// The desired placement of one shard.

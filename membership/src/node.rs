@@ -109,6 +109,13 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
+    /// Whether its release can serve TypeScript actors. Such a node has the prefix of their names among its actor types.
+    pub fn knows_runners(&self) -> bool {
+        self.actor_types
+            .iter()
+            .any(|name| name == clinch_types::hosted::PREFIX)
+    }
+
     /// Checks a record from outside against [`limits`].
     ///
     /// # Errors

@@ -26,6 +26,9 @@ pub(crate) const INSPECTOR_SECRET: &str = "inspector-secret";
 /// The key in the token table for the split under way, kept there for the same reason.
 pub(crate) const SPLIT_NOTE: &str = "shard-split";
 
+/// The key in the token table that marks a cluster which has admitted runners of TypeScript actors.
+pub(crate) const RUNNERS_NOTE: &str = "runners";
+
 /// The state that all nodes of a cluster agree on. Its bytes are those of [`ClusterState::encode`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterState {
@@ -206,6 +209,11 @@ impl ClusterState {
     /// The secret from which inspector tokens are derived. `None` before the first request for one.
     pub fn inspector_secret(&self) -> Option<&[u8; 32]> {
         self.tokens.get(INSPECTOR_SECRET).map(|token| &token.hash)
+    }
+
+    /// Whether the cluster has ever admitted a runner of TypeScript actors.
+    pub fn has_runners(&self) -> bool {
+        self.tokens.contains_key(RUNNERS_NOTE)
     }
 
     /// Whether the shards have been placed.

@@ -34,13 +34,15 @@ pub enum TokenKind {
     Admin,
     /// Reading `/metrics`, and nothing else.
     Metrics,
+    /// What `Secret` allows, and connecting as a runner of TypeScript actors. A runner sees all calls and states of its namespace.
+    Runner,
 }
 
 impl TokenKind {
     fn allows(self, scope: Scope) -> bool {
         match self {
             Self::Publishable => scope <= Scope::Publishable,
-            Self::Secret => scope <= Scope::Secret,
+            Self::Secret | Self::Runner => scope <= Scope::Secret,
             Self::Admin => true,
             Self::Metrics => false,
         }
@@ -134,10 +136,23 @@ impl Tokens {
     pub(crate) fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
         match self.find(token).map(|known| known.kind) {
             Ok(TokenKind::Metrics) => Ok(()),
-            Ok(kind @ (TokenKind::Publishable | TokenKind::Secret)) => {
+            Ok(kind @ (TokenKind::Publishable | TokenKind::Secret | TokenKind::Runner)) => {
                 Err(wrong_kind("`metrics` or `admin`", kind))
             }
             Ok(TokenKind::Admin) | Err(_) => self.authorize(token, Scope::Admin, None),
+        }
+    }
+
+    /// Checks the token of a runner.
+    ///
+    /// # Errors
+    /// As [`Tokens::authorize`].
+    pub(crate) fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
+        match self.find(token).map(|known| known.kind) {
+            Ok(TokenKind::Runner | TokenKind::Admin) | Err(_) => {
+                self.authorize(token, Scope::Secret, Some(namespace))
+            }
+            Ok(kind) => Err(wrong_kind("`runner`", kind)),
         }
     }
 

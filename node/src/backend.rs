@@ -11,6 +11,7 @@ use clinch_gateway::{
     Promotion, Scope, StreamBody,
 };
 use clinch_membership::{ClusterState, Command, NodeChange, NodeState, Setting};
+use clinch_runner::Runners;
 use clinch_transport::Transport;
 use clinch_types::{
     ActorError, ActorId, ActorLook, CallError, CallOp, CallReply, Clock, NodeId, RegionId, RequestId,
@@ -43,6 +44,7 @@ pub(crate) struct NodeBackend {
     pub(crate) node: NodeId,
     pub(crate) router: Router,
     pub(crate) registry: Registry,
+    pub(crate) runners: Arc<Runners>,
     pub(crate) control: Control,
     pub(crate) owners: Owners,
     pub(crate) tokens: Tokens,
@@ -342,6 +344,14 @@ impl Backend for NodeBackend {
         namespace: Option<&str>,
     ) -> Result<(), ActorError> {
         self.tokens.authorize(token, scope, namespace)
+    }
+
+    fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
+        self.tokens.authorize_runner(token, namespace)
+    }
+
+    fn runners(&self) -> Option<&Arc<Runners>> {
+        Some(&self.runners)
     }
 
     fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use clinch_client::Router;
+use clinch_runner::Runners;
 use clinch_shard::ReplyTo;
 use clinch_storage::{GroupId, Storage};
 use clinch_transport::{Handler, Inbound, InboundExchange, InboundStream, PeerId, Refusal, RefusalCode};
@@ -55,6 +56,7 @@ struct Parts {
     raft: Option<RaftDispatcher>,
     control: Option<Control>,
     router: Option<Router>,
+    runners: Option<Arc<Runners>>,
     storage: Option<Storage>,
     shards: Option<Weak<Shards>>,
     /// Whether the node has stopped.
@@ -133,6 +135,10 @@ impl Dispatcher {
 
     pub(crate) fn put_router(&self, router: Router) {
         self.change(|parts| parts.router = Some(router.clone()));
+    }
+
+    pub(crate) fn put_runners(&self, runners: &Arc<Runners>) {
+        self.change(|parts| parts.runners = Some(runners.clone()));
     }
 
     /// Removes all parts. From then on calls are refused, and the store can be closed.
@@ -323,6 +329,10 @@ impl Handler for Dispatcher {
                 Some(raft) => respond(inbound, &raft.doubts().is_returning()),
                 None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
             },
+            kind::RUNNERS => match (self.parts.load().runners.as_ref(), inbound.from.clone()) {
+                (Some(runners), PeerId::Node(from)) => runners.answer_peer(from, inbound),
+                _ => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
+            },
             kinds::LEAVING => self.leaving.request(inbound),
             kinds::CAN_GROW | kinds::CAN_SPLIT => respond(inbound, &()),
             kinds::JOIN | kinds::COMMAND | kinds::LOAD | kinds::SIZES => {
@@ -351,6 +361,12 @@ impl Handler for Dispatcher {
             (kind::HTTP, Some(me)) => self.serve(from, exchange::serve(me, inbound, Way::Plain)),
             (kind::AIMED_HTTP, Some(me)) => self.serve(from, exchange::serve(me, inbound, Way::Aimed)),
             (kind::FEED, Some(me)) => self.serve(from, feeds::serve(me, inbound)),
+            (kind::TUNNELS, _) => {
+                // A node that is starting drops the exchange.
+                if let (Some(runners), &PeerId::Node(gateway)) = (self.parts.load().runners.clone(), &from) {
+                    self.serve(from, runners.serve_link(gateway, inbound));
+                }
+            }
             (kinds::COPY | kinds::LOST, _) => {
                 // A node that is starting drops the exchange.
                 if let Some(shards) = self.parts.load().shards.as_ref().and_then(Weak::upgrade) {

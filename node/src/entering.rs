@@ -67,7 +67,12 @@ pub(crate) async fn enter_cluster(
         code_version: config.code_version,
         capacity: config.capacity,
         state: NodeState::Up,
-        actor_types: registry.types().map(|t| t.name().to_owned()).collect(),
+        actor_types: registry
+            .types()
+            .map(|t| t.name())
+            .chain([clinch_types::hosted::PREFIX])
+            .map(str::to_owned)
+            .collect(),
     };
     let mut known = None;
     let cluster = match identity.cluster {

@@ -156,6 +156,9 @@ impl NodeBackend {
     /// The metrics that say how this node sees its cluster now, in the text format.
     pub(crate) fn gauges(&self) -> String {
         let mut text = scrape::gauge(scrape::READY, self.traffic.check(self).is_ok().into());
+        let (runners, hosted) = self.runners.load();
+        text += &scrape::gauge(scrape::RUNNERS, runners);
+        text += &scrape::gauge(scrape::HOSTED_ACTORS, hosted);
         if let Some(state) = self.control.state() {
             let nodes = state.nodes.values().filter(|node| !node.state.is_gone());
             text += &scrape::gauge(scrape::NODES, nodes.clone().count());

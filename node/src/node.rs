@@ -6,6 +6,7 @@ mod opening;
 #[cfg(feature = "simulate")]
 mod simulated;
 
+use std::any::TypeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,9 +17,10 @@ use anyhow::Context;
 use clinch_actor::{Caller, Registry};
 use clinch_client::{Cluster, Recent, Router, RouterConfig};
 use clinch_gateway::GatewayConfig;
+use clinch_runner::Runners;
 use clinch_storage::{Driver, Storage};
 use clinch_transport::{Transport, TransportConfig};
-use clinch_types::{NodeId, SessionId};
+use clinch_types::{NodeId, SessionId, hash_128};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +44,7 @@ use crate::identity::Identity;
 use crate::local_shards::LocalDispatcher;
 use crate::purge::Purges;
 use crate::recovery;
+use crate::runners::{ExampleActors, RunnersInCluster};
 use crate::scrape::Metrics;
 use crate::seams::Platform;
 use crate::shard::{Awake, Owners};
@@ -216,6 +219,25 @@ impl Node {
             Vec::new(),
         );
         dispatcher.put_router(router.clone());
+        let for_runners = clinch_runner::Parts {
+            node: config.node,
+            region: config.region,
+            router: router.clone(),
+            transport: transport.clone(),
+            tasks: work.clone(),
+            rng: rng.clone(),
+            clock: clock.clone(),
+            cluster: Box::new(RunnersInCluster {
+                control: control.clone(),
+                clock: clock.clone(),
+            }),
+            codec: clinch_gateway::ACTION_CODEC,
+            has_examples: registry.data_of(TypeId::of::<ExampleActors>()).is_some(),
+            requires_durable: tuning.runners.require_durable,
+        };
+        let seed = hash_128(&[b"runners", &session.0.to_be_bytes()]);
+        let (runners, registry) = Runners::start_with(for_runners, &registry, seed);
+        dispatcher.put_runners(&runners);
         let cluster = Cluster::new(router.clone(), "default");
         let caller: Arc<dyn Caller> = Arc::new(cluster.clone());
         let (events, owners) = (Arc::new(EventHub::default()), Owners::default());
@@ -268,6 +290,7 @@ impl Node {
             node: config.node,
             router,
             registry,
+            runners,
             control: control.clone(),
             owners,
             tokens,
@@ -431,7 +454,7 @@ impl Node {
         backend.traffic.end(backend, delay).await;
     }
 
-    /// Stops the node from front to back. First it hands its shards to nodes that stay, while it still answers calls.
+    /// Stops the node from front to back. First it stops the actors of its runners and hands its shards to nodes that stay, while it still answers calls.
     /// Then it accepts no new requests, and stops the shards, the network and the disk. A node that is alone, or stops
     /// together with all others, has no node to hand its shards to, and does not wait. Each stage has a timeout of ten
     /// seconds, after which the next one begins.
@@ -441,10 +464,11 @@ impl Node {
     pub async fn stop(self) {
         let stages = [
             (
-                "hand-over",
-                Box::pin(self.parts.shutdown.run())
+                "runners",
+                Box::pin(self.parts.backend.runners.stop())
                     as std::pin::Pin<Box<dyn Future<Output = ()> + Send + '_>>,
             ),
+            ("hand-over", Box::pin(self.parts.shutdown.run())),
             ("gateway", Box::pin(self.door.end())),
             ("actors", Box::pin(self.parts.dispatcher.rest())),
             ("shards", Box::pin(self.work.end())),

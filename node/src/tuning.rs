@@ -27,6 +27,8 @@ pub struct Tuning {
     pub moves: MovesTuning,
     /// Additional settings of the section `raft`.
     pub raft: RaftTuning,
+    /// Settings of the section `runners`.
+    pub runners: RunnersTuning,
     /// Additional settings of the section `storage`.
     pub storage: StorageTuning,
 }
@@ -77,6 +79,15 @@ pub struct RaftTuning {
     /// Turn it off on virtual machines whose host may pause them without their clock noticing, as for snapshots and
     /// live migration. Each read then asks a majority. Default: true.
     pub leases: bool,
+}
+
+/// Settings of the section `runners`: the processes that run TypeScript actors.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct RunnersTuning {
+    /// Whether this node refuses runners without the preload, which may lose the last second of an actor's state. Default: false.
+    pub require_durable: bool,
 }
 
 /// Additional settings of the section `storage`.

@@ -1,5 +1,5 @@
 //! The layout of a data directory: a number that keeps releases away which would misread the data. Words after the number name
-//! formats of the state store, as in `2 redb`.
+//! further formats, as in `2 redb`.
 //!
 //! Not here: the check at the start (`disk::file`), before anything else is read.
 
@@ -18,22 +18,25 @@ pub(crate) const FILE: &str = "layout";
 /// Held while the file is changed: the storage changes the number, and the state store adds words.
 static CHANGING: Mutex<()> = Mutex::new(());
 
-/// A format of the state store that the first releases cannot read.
+/// A format in the state store that the first releases cannot read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum StoreFormat {
     /// The state is in redb. They would take it for a lost one.
     Redb,
     /// sled has references to large values. They would take the references for the values.
     LargeValues,
+    /// There may be TypeScript actors. They would not serve them, and would answer for them with example actors.
+    Runners,
 }
 
 impl StoreFormat {
-    const ALL: [Self; 2] = [Self::Redb, Self::LargeValues];
+    const ALL: [Self; 3] = [Self::Redb, Self::LargeValues, Self::Runners];
 
     fn word(self) -> &'static str {
         match self {
             Self::Redb => "redb",
             Self::LargeValues => "large-values",
+            Self::Runners => "runners",
         }
     }
 }
@@ -96,7 +99,7 @@ pub(crate) enum Layout {
 
 impl Layout {
     /// The numbers of all layouts, for people.
-    pub(crate) const KNOWN: &str = "2, 3, 4 and 5, also with `redb` or `large-values`";
+    pub(crate) const KNOWN: &str = "2, 3, 4 and 5, also with `redb`, `large-values` or `runners`";
 
     /// The number in the file.
     pub(crate) fn number(self) -> &'static str {
@@ -160,6 +163,14 @@ impl Storage {
     /// When the disk fails. The storage is then poisoned.
     pub fn mark_copies(&self) -> io::Result<()> {
         self.mark(Layout::Copies)
+    }
+
+    /// Keeps releases away that do not know TypeScript actors. Durable on return. Blocks.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn mark_runners(&self) -> io::Result<()> {
+        add_format(&*self.core.disk, StoreFormat::Runners)
     }
 
     /// Whether the cluster may have copies of namespaces, because this node was asked whether it knows them.

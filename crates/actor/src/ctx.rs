@@ -178,6 +178,11 @@ impl<A> Ctx<A> {
         RawHandle::from_turn(self.turn.clone(), name, key)
     }
 
+    /// A handle to a TypeScript actor in the same namespace, for its actions. A call takes effect at most once.
+    pub fn hosted(&self, name: &str, key: impl IntoKey) -> RawHandle {
+        self.get_named(&clinch_types::hosted::stored_name(name), key)
+    }
+
     /// Application data by its type; see [`crate::Registry::data`].
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use clinch_types::{
     ActorId, CallMeta, CallOp, CallReply, ConnId, Consistency, CreateSpec, Door, EncodedTarget, PlainCall,
-    Target, Wait, WallMs, code, group, limits,
+    Target, Wait, WallMs, code, group, hosted, limits,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -179,7 +179,11 @@ impl RawHandle {
     /// A call with encoded arguments. Generated methods use it.
     pub fn action_encoded<R>(&self, name: String, args: Result<Vec<u8>, Error>) -> Call<R> {
         let op = args.and_then(|args| match name.len() {
-            len if len <= limits::ACTION_NAME_MAX => Ok(CallOp::Action { name, args }),
+            ..=limits::ACTION_NAME_MAX if self.is_hosted() => Ok(CallOp::Action {
+                name: hosted::CALL.to_owned(),
+                args: hosted::arguments(Some(&name), &args),
+            }),
+            ..=limits::ACTION_NAME_MAX => Ok(CallOp::Action { name, args }),
             len => {
                 let message = format!(
                     "action name has length {len}, at most {} is allowed",
@@ -189,6 +193,10 @@ impl RawHandle {
             }
         });
         self.call(op)
+    }
+
+    fn is_hosted(&self) -> bool {
+        matches!(&self.target, Ok(Target::Key { name, .. }) if hosted::is_hosted(name))
     }
 
     /// One of the actor's durable queues, to push messages to.

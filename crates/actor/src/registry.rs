@@ -17,6 +17,8 @@ pub struct Registry(Arc<Inner>);
 #[derive(Clone, Default)]
 struct Inner {
     types: BTreeMap<&'static str, Arc<dyn ActorType>>,
+    /// Types of Clinch itself, each for all names with its prefix. The first that fits counts.
+    built_in: Vec<(&'static str, Arc<dyn ActorType>)>,
     data: BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>,
     failure: Option<RegistryError>,
 }
@@ -94,6 +96,20 @@ impl Registry {
         self
     }
 
+    /// Adds a type of Clinch itself for all names with this prefix. [`Registry::types`] leaves it out.
+    ///
+    /// # Panics
+    /// If the type is invalid.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn built_in<A: Actor>(mut self, prefix: &'static str) -> Self {
+        let actor = TypeOf::<A>::new().expect("built-in types are valid");
+        Arc::make_mut(&mut self.0)
+            .built_in
+            .push((prefix, Arc::new(actor)));
+        self
+    }
+
     /// Adds a value that every actor can access by its type: a connection pool, a client, settings.
     #[must_use]
     pub fn data<T: Send + Sync + 'static>(mut self, value: T) -> Self {
@@ -116,7 +132,13 @@ impl Registry {
 
     /// Finds an actor type by its name on the wire.
     pub fn get(&self, name: &str) -> Option<&Arc<dyn ActorType>> {
-        self.0.types.get(name)
+        let built_in = || {
+            self.0
+                .built_in
+                .iter()
+                .find(|(prefix, _)| name.starts_with(prefix))
+        };
+        self.0.types.get(name).or_else(|| Some(&built_in()?.1))
     }
 
     /// All actor types, by name.

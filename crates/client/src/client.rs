@@ -62,6 +62,11 @@ impl Cluster {
         RawHandle::by_key(self.0.clone(), &self.0.namespace, name, key)
     }
 
+    /// A handle to a TypeScript actor, for its actions. A call takes effect at most once.
+    pub fn hosted(&self, name: &str, key: impl IntoKey) -> RawHandle {
+        self.raw(&clinch_types::hosted::stored_name(name), key)
+    }
+
     /// The same cluster in another namespace.
     pub fn in_namespace(&self, namespace: &str) -> Self {
         Self(Arc::new(View {

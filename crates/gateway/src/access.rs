@@ -4,7 +4,10 @@
 //! routes of `routes::node` have none.
 //! Not here: the rights for one namespace or actor (the handlers, `call`), the list of allowed origins (`http::cors`).
 
+use std::sync::Arc;
+
 use axum::extract::Request;
+use clinch_runner::Runners;
 use clinch_types::{code, group};
 use http::HeaderMap;
 
@@ -24,6 +27,20 @@ pub(crate) fn admin(gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpEr
 pub(crate) fn scraper(gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
     gateway.backend.authorize_metrics(bearer(headers))?;
     refuse_pages_from(Page::Local, gateway, headers)
+}
+
+/// Checks a request about runners or pools. Its handler checks the namespace.
+pub(crate) fn of_runners(gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
+    gateway.backend.authorize(bearer(headers), Scope::Secret, None)?;
+    refuse_pages_from(Page::Local, gateway, headers)
+}
+
+/// The runners of a node that has started.
+pub(crate) fn runners(gateway: &Gateway) -> Result<&Arc<Runners>, HttpError> {
+    gateway
+        .backend
+        .runners()
+        .ok_or_else(|| HttpError::not_implemented("a runner"))
 }
 
 /// Checks that a request to the manager API has a token that may call actors.

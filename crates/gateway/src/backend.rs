@@ -3,9 +3,11 @@
 //! Invariant: every call is answered or refused in bounded time, and the gateway never retries one. The backend finds
 //! the owner, and retries under the same request id while the owner moves.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_membership::NodeChange;
+use clinch_runner::Runners;
 use clinch_types::{
     ActorError, ActorId, ActorView, ActorWarning, CallError, CallOp, CallReply, Door, Key, NodeId, RegionId,
     ShardId, Target,
@@ -371,6 +373,19 @@ pub trait Backend: Send + Sync + 'static {
     /// As [`Backend::authorize`].
     fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
         self.authorize(token, Scope::Admin, None)
+    }
+
+    /// Checks whether this token may run the TypeScript actors of this namespace.
+    ///
+    /// # Errors
+    /// As [`Backend::authorize`].
+    fn authorize_runner(&self, token: Option<&str>, _namespace: &str) -> Result<(), ActorError> {
+        self.authorize(token, Scope::Admin, None)
+    }
+
+    /// The runners of TypeScript actors, if this backend can have some.
+    fn runners(&self) -> Option<&Arc<Runners>> {
+        None
     }
 
     /// The token that opens the inspector of this actor and nothing else. It is the same at every gateway while the

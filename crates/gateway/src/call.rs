@@ -270,7 +270,7 @@ pub(crate) fn visible(headers: &HeaderMap) -> Vec<(String, String)> {
 }
 
 /// The text of a header, whose bytes beyond ASCII are Latin-1, as clients write them.
-fn latin_1(bytes: &[u8]) -> String {
+pub(crate) fn latin_1(bytes: &[u8]) -> String {
     match str::from_utf8(bytes) {
         Ok(text) if text.is_ascii() => text.to_owned(),
         _ => bytes.iter().copied().map(char::from).collect(),

@@ -10,7 +10,7 @@
 //! - `http`: what every request needs (address, body, errors, CORS, TLS);
 //! - `limits`: limits for each connection, client address and actor;
 //! - `state`, `call`, `access`: what all handlers share, how they call the backend, and who may send a request;
-//! - `routes`, `socket`: the handlers, for requests and for WebSockets;
+//! - `routes`, `hosted`, `socket`: the handlers, for requests, for those to TypeScript actors, and for WebSockets;
 //! - `router`, `connection`, `server`: from a request to its handler, from a connection to its requests, and from a listener to its
 //!   connections.
 //!
@@ -25,6 +25,7 @@ mod connection;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+mod hosted;
 mod http;
 mod limits;
 mod metric_names;
@@ -41,6 +42,7 @@ pub use backend::{
     NewRegion, Promotion, Scope, StreamBody,
 };
 pub use config::{ConfigError, GatewayConfig};
+pub use hosted::ACTION_CODEC;
 pub use limits::proxies::{Network, NetworkError};
 pub use router::{Embedded, Routes, embedded, router};
 pub use server::{serve, serve_behind, serve_one};

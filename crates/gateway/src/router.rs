@@ -29,11 +29,11 @@ use crate::http::{cors, drain_body};
 use crate::limits::backlog::Backlogs;
 use crate::limits::per_address::Client;
 use crate::routes::{
-    action, copies, inspector, manager, namespaces, node, nodes, queue, raw, regions, settings, shards,
-    status,
+    action, copies, inspector, manager, namespaces, node, nodes, pools, queue, raw, regions, runners,
+    settings, shards, status,
 };
-use crate::socket;
 use crate::state::{ConnectionContext, Gateway};
+use crate::{hosted, socket};
 
 /// The id that a client gives a request. The response repeats it, so that the request can be found in the logs of both
 /// sides.
@@ -222,6 +222,11 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
             return Err(error);
         }
     }
+    match request.uri().path().split('/').nth(1).unwrap_or_default() {
+        "runners" | "envoys" => return Ok(Box::pin(runners::answer(gateway, request))),
+        "pools" | "runner-configs" | "datacenters" => return Ok(Box::pin(pools::answer(gateway, request))),
+        _ => {}
+    }
     Ok(match request.uri().path() {
         namespaces::PATH => Box::pin(namespaces::answer(gateway, request)),
         regions::PATH => Box::pin(regions::answer(gateway, request)),
@@ -244,6 +249,9 @@ fn admit(gateway: &Gateway, path: &str, headers: &HeaderMap) -> Result<(), HttpE
     match path.split('/').nth(1).unwrap_or_default() {
         "cluster" | "namespaces" => access::admin(gateway, headers)?,
         "actors" => access::manager(gateway, headers)?,
+        "runners" | "envoys" | "pools" | "runner-configs" | "datacenters" => {
+            access::of_runners(gateway, headers)?
+        }
         "metrics" => return access::scraper(gateway, headers),
         _ => return Ok(()),
     }
@@ -264,6 +272,18 @@ fn to_actor(gateway: &Gateway, mut request: Request, address: Address) -> Result
             request.extensions_mut().insert(permit);
         }
     }
+    if is_inspector || !hosted::may_be(gateway, &address.who) {
+        return to_rust_actor(gateway, request, address);
+    }
+    Ok(Box::pin(async move {
+        match hosted::find(gateway, request.headers(), &address.who, address.token.clone()).await? {
+            Some(found) => hosted::answer(gateway, request, &address, found).await,
+            None => to_rust_actor(gateway, request, address)?.await,
+        }
+    }))
+}
+
+fn to_rust_actor(gateway: &Gateway, request: Request, address: Address) -> Result<Handled<'_>, HttpError> {
     if let Some(name) = called("/action/", "action name", &address, request.method())? {
         return Ok(Box::pin(action::answer(gateway, request, address, name)?));
     }

@@ -47,6 +47,12 @@ impl Exchange {
         async move { link.until_silent().await }
     }
 
+    /// Returns a function that says for how long the peer has shown no sign of life, if that is too long for a call. Call it regularly.
+    pub fn silent_for(&self) -> impl Fn() -> Option<std::time::Duration> + Send + 'static + use<> {
+        let link = self.link.clone();
+        move || Some(link.silent_for()).filter(|time| *time >= link.silence_max())
+    }
+
     /// Returns the two halves.
     pub fn split(self) -> (OutStream, InStream) {
         (self.out, self.input)

@@ -33,3 +33,7 @@ pub const COPIES: u8 = 12;
 /// (hash of a key, optional [`crate::Grant`]) → the newest grant of the key that the node knows, if any. The node remembers the one in the
 /// request. Earlier releases refuse this kind as unknown.
 pub const HOME: u8 = 13;
+/// Between nodes: their lists of runners, and other requests of `clinch-runner`. Earlier releases refuse this kind as unknown.
+pub const RUNNERS: u8 = 62;
+/// Between nodes: an exchange with the requests and WebSockets of a gateway for the runners of another node. Earlier releases drop it.
+pub const TUNNELS: u8 = 63;

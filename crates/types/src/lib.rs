@@ -10,6 +10,7 @@ pub mod codec;
 mod conn;
 mod error;
 mod homes;
+pub mod hosted;
 mod ids;
 mod info;
 mod key;

@@ -14,6 +14,7 @@ use toml::{Table, Value};
 use super::config_file;
 use super::exit::{Outcome, ResultExt as _};
 use super::local;
+use super::runner::{Program, Supervisor};
 use super::terminal::{announce, say};
 use crate::signals::Signals;
 use crate::{NodeConfig, RunNode as _};
@@ -23,9 +24,11 @@ const READY_MAX: Duration = Duration::from_secs(60);
 
 /// Run one node, for development
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:\n  clinch dev --dir ./clinch-data\n\n\
+#[command(
+    after_help = "Examples:\n  clinch dev --dir ./clinch-data\n  clinch dev -- node --watch server.ts\n\n\
                         The gateway needs no token. It accepts requests from this machine only, including those of web \
-                        pages in its browsers.")]
+                        pages in its browsers."
+)]
 pub(crate) struct Args {
     /// Folder for certificates and data
     #[arg(long, value_name = "DIR", value_parser = config_file::path_argument(), default_value = "./clinch-data")]
@@ -42,6 +45,11 @@ pub(crate) struct Args {
     /// Print addresses and folders as one line of JSON
     #[arg(long)]
     json: bool,
+    /// URL at which the command serves `registry.handler()` or `registry.serve()`, as in http://127.0.0.1:3000/api/rivet
+    #[arg(long, value_name = "URL", requires = "command")]
+    serverless: Option<String>,
+    #[command(flatten)]
+    program: Program,
 }
 
 pub(crate) async fn run(args: Args, registry: Registry) -> Outcome {
@@ -53,7 +61,11 @@ pub(crate) async fn run(args: Args, registry: Registry) -> Outcome {
     local::ensure_node(&certs, &ca, NodeId(1))?;
     local::ensure_client(&certs, &ca, local::CLIENT)?;
     let config = config(&dir, &args)?;
-    let names: Vec<String> = registry.types().map(|t| t.name().to_owned()).collect();
+    let registry = match args.program.is_given() {
+        true => super::actors::without_examples(registry),
+        false => registry,
+    };
+    let mut names: Vec<String> = registry.types().map(|t| t.name().to_owned()).collect();
     let Some(node) = signals
         .unless_stopped(registry.node(config).start())
         .await?
@@ -61,15 +73,26 @@ pub(crate) async fn run(args: Args, registry: Registry) -> Outcome {
     else {
         return Ok(());
     };
+    let gateway = url(node.gateways(), false).map(|url| (node.id(), url));
+    let runners = Supervisor::new(
+        &args.program,
+        args.serverless.clone(),
+        args.json,
+        gateway.into_iter().collect(),
+    );
     let serving = async {
         node.ready(READY_MAX).await.unavailable()?;
+        names.extend(runners.start().await?);
         let text = if args.json {
-            about_json(&node, &dir, &names)
+            about_json(&node, &dir, &names, &runners)
         } else {
             about(&node, &dir, &names)
         };
         announce(&text);
-        let reason = node.failed().await;
+        let reason = tokio::select! {
+            reason = node.failed() => reason,
+            failed = runners.watch() => return failed,
+        };
         Err(anyhow::anyhow!("this node ends because of a fatal error: {reason}").into())
     };
     let outcome = tokio::select! {
@@ -78,6 +101,10 @@ pub(crate) async fn run(args: Args, registry: Registry) -> Outcome {
     };
     if !args.json {
         say("stopping");
+    }
+    tokio::select! {
+        () = runners.stop() => {}
+        _ = signals.next() => {}
     }
     node.stop().await;
     outcome
@@ -144,11 +171,11 @@ fn about(node: &crate::Node, dir: &Path, names: &[String]) -> String {
     )
 }
 
-fn about_json(node: &crate::Node, dir: &Path, names: &[String]) -> String {
+fn about_json(node: &crate::Node, dir: &Path, names: &[String], runners: &Supervisor) -> String {
     let gateways: Vec<String> = node.gateways().iter().map(|g| format!("http://{g}")).collect();
     serde_json::json!({
         "ready": true, "gateways": gateways, "address": node.address().to_string(), "dir": dir.display().to_string(),
-        "actors": names, "pid": std::process::id(),
+        "actors": names, "pid": std::process::id(), "runners": runners.json(),
     })
     .to_string()
 }

@@ -24,6 +24,8 @@ mod node_commands;
 mod observe;
 mod region_commands;
 mod remote;
+mod runner;
+mod runner_commands;
 mod set_command;
 mod shard_commands;
 mod split_command;
@@ -54,6 +56,7 @@ use crate::signals::asked_to_end;
     after_help = "Examples:\n  \
                   clinch demo              kill nodes under load, and verify that no write is lost\n  \
                   clinch dev               run one node with example actors on http://127.0.0.1:6420\n  \
+                  clinch dev -- node a.js  the same with the TypeScript actors of a program\n  \
                   clinch up --nodes 3      run a local cluster of three processes\n\n\
                   Exit codes: 0 success, 1 failure, 2 wrong usage or configuration, 3 cluster not reachable (nothing was \
                   changed), 4 this node was removed.\n\
@@ -76,6 +79,9 @@ enum Command {
     Shards(cluster_commands::ShardsArgs),
     Actors(actor_commands::Args),
     Namespaces(namespace_commands::Args),
+    Runner(runner::Args),
+    Runners(runner_commands::RunnersArgs),
+    Pools(runner_commands::PoolsArgs),
     Regions(region_commands::Args),
     Drain(node_commands::DrainArgs),
     Remove(node_commands::RemoveArgs),
@@ -152,6 +158,9 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Shards(args) => cluster_commands::shards(&args).await,
             Command::Actors(args) => actor_commands::run(&args).await,
             Command::Namespaces(args) => namespace_commands::run(&args).await,
+            Command::Runner(args) => runner::run(&args),
+            Command::Runners(args) => runner_commands::runners(&args).await,
+            Command::Pools(args) => runner_commands::pools(&args).await,
             Command::Regions(args) => region_commands::run(&args).await,
             Command::Drain(args) => node_commands::drain(&args).await,
             Command::Remove(args) => node_commands::remove(&args).await,

@@ -21,6 +21,9 @@ use crate::signals::Signals;
 /// The flag for nodes of `clinch demo`: the demo calls an example actor, not the actors of the program.
 pub(crate) const EXAMPLE_ACTORS: &str = "--example-actors";
 
+/// The flag for nodes of `clinch up -- COMMAND`, which serve no example actors.
+pub(crate) const WITH_RUNNERS: &str = "--with-runners";
+
 /// Run one node from a configuration file
 #[derive(Debug, clap::Args)]
 #[command(
@@ -40,6 +43,9 @@ pub(crate) struct Args {
     /// Serve the example actors instead of the program's own
     #[arg(long, hide = true)]
     example_actors: bool,
+    /// Serve no example actors
+    #[arg(long, hide = true)]
+    with_runners: bool,
     /// Address of a node in another region, to which packets are delayed; may be repeated
     #[arg(long, hide = true)]
     far: Vec<SocketAddr>,
@@ -80,6 +86,8 @@ pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
     }
     let registry = if args.example_actors {
         actors::registry()
+    } else if args.with_runners {
+        actors::without_examples(own)
     } else {
         own
     };

@@ -10,12 +10,14 @@ use serde_json::json;
 use super::config_file;
 use super::exit::{Failure, Outcome, ResultExt as _};
 use super::local::{LocalCluster, LocalOptions, NODES_MAX, Ports, Regions, round_trip};
+use super::runner::{Program, Supervisor};
+use super::start::WITH_RUNNERS;
 use super::terminal::{announce, say};
 
 /// Run a local cluster of several processes
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  clinch up --nodes 3\n  clinch up --regions eu:3,us:3 --delay 80ms\n\n\
+    after_help = "Examples:\n  clinch up --nodes 3\n  clinch up --nodes 3 -- node server.mjs\n  clinch up --regions eu:3,us:3 --delay 80ms\n\n\
                         Prints a line that begins with `ready` when every node is ready. A cluster that is started \
                         again in the same folder continues with its data. Ctrl-C stops all nodes."
 )]
@@ -47,6 +49,11 @@ pub(crate) struct Args {
     /// Print events as lines of JSON
     #[arg(long)]
     json: bool,
+    /// URL at which the command serves `registry.handler()` or `registry.serve()`, as in http://127.0.0.1:3000/api/rivet
+    #[arg(long, value_name = "URL", requires = "command")]
+    serverless: Option<String>,
+    #[command(flatten)]
+    program: Program,
 }
 
 pub(crate) async fn run(args: Args) -> Outcome {
@@ -54,6 +61,12 @@ pub(crate) async fn run(args: Args) -> Outcome {
         nodes: args.nodes,
         ports: Ports::Base(args.base_port),
         shards: args.shards,
+        arguments: args
+            .program
+            .is_given()
+            .then(|| WITH_RUNNERS.to_owned())
+            .into_iter()
+            .collect(),
         settings: config_file::settings(&args.settings),
         ..LocalOptions::new(&args.dir, std::env::current_exe()?)
     };
@@ -62,12 +75,22 @@ pub(crate) async fn run(args: Args) -> Outcome {
         Some(regions) => LocalCluster::start_regions(options, regions).await?,
         None => LocalCluster::start(options).await?,
     };
+    let runners = Supervisor::new(
+        &args.program,
+        args.serverless.clone(),
+        args.json,
+        cluster.gateways().into_iter().collect(),
+    );
     let outcome = tokio::select! {
-        served = serve(&cluster, regions.as_ref(), &args) => served,
+        served = serve(&cluster, regions.as_ref(), &runners, &args) => served,
         asked = super::asked_to_end() => Ok(asked?),
     };
     if !args.json {
         say(&format!("stopping {} nodes", cluster.pids().len()));
+    }
+    tokio::select! {
+        () = runners.stop() => {}
+        _ = super::asked_to_end() => {}
     }
     cluster.stop_all().await;
     outcome
@@ -92,18 +115,31 @@ fn regions_of(args: &Args) -> Outcome<Option<Regions>> {
 }
 
 /// Waits until all nodes are ready, then reports each node that ends. Returns only after the last one has ended.
-async fn serve(cluster: &LocalCluster, regions: Option<&Regions>, args: &Args) -> Outcome {
+async fn serve(
+    cluster: &LocalCluster,
+    regions: Option<&Regions>,
+    runners: &Supervisor,
+    args: &Args,
+) -> Outcome {
     let patience = Duration::from_secs(args.ready_timeout);
     cluster.wait_ready(patience).await.unavailable()?;
     if let Some(regions) = regions {
         cluster.add_regions(regions).await?;
         cluster.wait_ready(patience).await.unavailable()?;
     }
+    runners.start().await?;
     announce(&if args.json {
-        ready_json(cluster, regions)
+        ready_json(cluster, regions, runners)
     } else {
         ready_text(cluster, regions)
     });
+    tokio::select! {
+        failed = runners.watch() => failed,
+        failed = report_ends(cluster, args) => failed,
+    }
+}
+
+async fn report_ends(cluster: &LocalCluster, args: &Args) -> Outcome {
     let mut running = cluster.nodes();
     while !running.is_empty() {
         let ends = running
@@ -168,7 +204,7 @@ fn regions_text(regions: &Regions) -> String {
     lines.join("\n") + "\n"
 }
 
-fn ready_json(cluster: &LocalCluster, regions: Option<&Regions>) -> String {
+fn ready_json(cluster: &LocalCluster, regions: Option<&Regions>, runners: &Supervisor) -> String {
     let (pids, addresses) = (cluster.pids(), cluster.addresses());
     let nodes: Vec<_> = cluster
         .gateways()
@@ -184,7 +220,8 @@ fn ready_json(cluster: &LocalCluster, regions: Option<&Regions>) -> String {
         cluster.dir().display().to_string(),
         cluster.cert_dir().display().to_string(),
     );
-    let mut ready = json!({"ready": true, "nodes": nodes, "dir": dir, "certs": certs});
+    let mut ready =
+        json!({"ready": true, "nodes": nodes, "dir": dir, "certs": certs, "runners": runners.json()});
     if let Some(regions) = regions {
         let all = regions.nodes().into_iter();
         let all = all.map(|(name, nodes)| json!({"name": name, "nodes": nodes, "shards": true}));

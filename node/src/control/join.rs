@@ -115,6 +115,12 @@ impl Control {
         if let Some(state) = known.filter(|state| state.is_gone()) {
             return Err(ControlError::Rejected(Rejected::Gone { node, state }.to_string()));
         }
+        if self.state().is_some_and(|state| state.has_runners()) && !request.record.knows_runners() {
+            let reason = format!(
+                "the cluster has TypeScript actors, which the release of node {node} cannot serve: upgrade it"
+            );
+            return Err(ControlError::Rejected(reason));
+        }
         match self.leader() {
             Some(leader) if leader == self.inner.node => {
                 let question = self

@@ -187,6 +187,9 @@ fn only_candidate(state: &ClusterState, name: &str) -> Result<RegionId, String> 
 /// Marks a data directory for the regions and copies of a cluster state, before the node uses that state. A node that has lost its disk, or
 /// has an older one from a backup, is not asked again. Without the mark, it would create actors of pinned namespaces in the first region.
 pub(crate) fn mark_layout(storage: &Storage, state: &ClusterState) -> io::Result<()> {
+    if state.has_runners() {
+        storage.mark_runners()?;
+    }
     if !state.copies.to.is_empty() || !state.copies.lost.is_empty() {
         storage.mark_copies()
     } else if state.has_regions() {

@@ -73,6 +73,10 @@ impl Backend for Starting {
         self.tokens.authorize(token, scope, namespace)
     }
 
+    fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
+        self.tokens.authorize_runner(token, namespace)
+    }
+
     fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
         self.tokens.authorize_metrics(token)
     }

@@ -14,7 +14,9 @@ use parking_lot::Mutex;
 
 use self::histograms::{Both, Histograms};
 use self::names::{Computed, Twin, twin_of};
-pub(crate) use self::names::{NODES, NODES_DOWN, READY, SHARDS, SHARDS_WITHOUT_OWNER};
+pub(crate) use self::names::{
+    HOSTED_ACTORS, NODES, NODES_DOWN, READY, RUNNERS, SHARDS, SHARDS_WITHOUT_OWNER,
+};
 
 /// The metrics of the process. Several nodes in one process (in tests) share them.
 #[derive(Clone)]

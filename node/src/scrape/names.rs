@@ -83,6 +83,14 @@ pub(crate) type Computed = (&'static str, &'static str);
 pub(crate) const READY: Computed = ("clinch_ready", "1 if /ready answers 200, otherwise 0.");
 pub(crate) const NODES: Computed = ("clinch_nodes", "Members of the cluster.");
 pub(crate) const NODES_DOWN: Computed = ("clinch_nodes_down", "Members of the cluster that do not answer.");
+pub(crate) const RUNNERS: Computed = (
+    "clinch_runners",
+    "Runners of TypeScript actors that are connected to this node.",
+);
+pub(crate) const HOSTED_ACTORS: Computed = (
+    "clinch_hosted_actors",
+    "Actors that the runners of this node run.",
+);
 pub(crate) const SHARDS: Computed = ("clinch_shards", "Shards of the cluster.");
 pub(crate) const SHARDS_WITHOUT_OWNER: Computed = (
     "clinch_shards_without_owner",

@@ -145,7 +145,7 @@ impl Generation {
 
 #[cfg(test)]
 mod tests {
-    use std::ops::RangeBounds as _;
+    use std::ops::RangeBounds;
 
     use proptest::prelude::*;
 
@@ -172,7 +172,7 @@ mod tests {
                 let Some((start, end)) = bounds else { continue };
                 let range = (start.map(|()| &low[..]), end.map(|()| &high[..]));
                 let found: Vec<_> = generation.range(range.0, range.1).map(|(key, _)| key.to_bytes()).collect();
-                let expected: Vec<_> = model.iter().filter(|key| range.contains(&&key[..])).cloned().collect();
+                let expected: Vec<_> = model.iter().filter(|key| RangeBounds::<&[u8]>::contains(&range, &&key[..])).cloned().collect();
                 prop_assert_eq!(found, expected);
             }
         }

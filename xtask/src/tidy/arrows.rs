@@ -23,6 +23,7 @@ const TYPES: &str = "clinch-types";
 const SEAMS: &str = "clinch-seams";
 const SHARD: &str = "clinch-shard";
 const RAFT: &str = "clinch-raft";
+const RUNNER: &str = "clinch-runner";
 const SIM: &str = "clinch-sim";
 const BENCH: &str = "clinch-bench";
 const JEPSEN: &str = "jepsen-like-tests";
@@ -30,7 +31,7 @@ const FUZZ: &str = "clinch-fuzz";
 const EXAMPLES: &str = "clinch-examples";
 
 /// Crate → the crates of this workspace it may depend on.
-const ARROWS: [(&str, &[&str]); 22] = [
+const ARROWS: [(&str, &[&str]); 23] = [
     (TYPES, &[]),
     (SEAMS, &[]),
     (MEMBERSHIP, &[TYPES]),
@@ -42,11 +43,13 @@ const ARROWS: [(&str, &[&str]); 22] = [
     (RAFT, &[TYPES, SEAMS, STORAGE, TRANSPORT, MEMBERSHIP]),
     (SIM, &[TYPES, TRANSPORT]),
     (CLIENT, &[TYPES, ACTOR, TRANSPORT]),
-    (GATEWAY, &[TYPES, MEMBERSHIP]),
+    (RUNNER, &[TYPES, SEAMS, ACTOR, TRANSPORT, CLIENT]),
+    (GATEWAY, &[TYPES, MEMBERSHIP, RUNNER]),
     (
         NODE,
         &[
-            TYPES, SEAMS, MEMBERSHIP, STORAGE, TRANSPORT, MACROS, ACTOR, SHARD, RAFT, CLIENT, GATEWAY, SIM,
+            TYPES, SEAMS, MEMBERSHIP, STORAGE, TRANSPORT, MACROS, ACTOR, SHARD, RAFT, CLIENT, RUNNER,
+            GATEWAY, SIM,
         ],
     ),
     (BENCH, &[NODE, CLIENT, TRANSPORT, TYPES]),

@@ -8,12 +8,12 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use clinch_types::{ActorId, Key, code, group, limits};
+use clinch_types::{ActorId, Key, code, group, hosted, limits};
 use http::Uri;
 use http::header::{HeaderMap, HeaderName};
 
 use super::error::HttpError;
-use crate::codec::cbor::rewrite;
+use crate::codec::cbor::{CborError, rewrite};
 use crate::codec::percent;
 
 const TARGET: HeaderName = HeaderName::from_static("x-rivet-target");
@@ -58,8 +58,12 @@ pub(crate) enum Who {
 pub(crate) struct Create {
     /// CBOR as the actor decodes it.
     pub(crate) input: Option<Vec<u8>>,
+    /// The input for a TypeScript actor, if that differs.
+    pub(crate) input_as_sent: Option<Vec<u8>>,
     /// The name of a region.
     pub(crate) region: Option<String>,
+    /// The pool of a TypeScript actor.
+    pub(crate) pool: Option<String>,
 }
 
 /// Reads the address; `None` when the request is not for an actor.
@@ -194,7 +198,7 @@ impl<'q> Parameters<'q> {
             let parameter = match &name[PARAMETER_PREFIX.len()..] {
                 "namespace" => &mut all.namespace,
                 "method" => &mut all.method,
-                // Client generations use different names. The value has no effect, because there are no pools.
+                // Client generations use different names.
                 "runner" | "pool" => &mut all.runner,
                 "key" => &mut all.key,
                 "input" => &mut all.input,
@@ -248,24 +252,32 @@ impl<'q> Parameters<'q> {
                 format!("unknown crash policy {}", shown(policy)),
             ));
         }
-        let input = match self.input {
-            Some(input) => Some(decode_input(&input)?),
-            None => None,
-        };
+        let (input, input_as_sent) = self.input.as_deref().map(decode_input).transpose()?.unzip();
         Ok(Create {
             input,
+            input_as_sent: input_as_sent.flatten(),
             region: self.region.map(Cow::into_owned),
+            pool: self.runner.map(Cow::into_owned),
         })
     }
 }
 
-fn decode_input(text: &str) -> Result<Vec<u8>, HttpError> {
+fn decode_input(text: &str) -> Result<Input, HttpError> {
     let bytes = URL_SAFE_NO_PAD
         .decode(text)
         .map_err(|e| query_error("invalid_base64_input", format!("rvt-input is not base64url: {e}")))?;
-    rewrite::inbound(&bytes, true)
-        .map(Cow::into_owned)
-        .map_err(|e| query_error("invalid_cbor_input", format!("rvt-input: {e}")))
+    input_of(bytes, true).map_err(|e| query_error("invalid_cbor_input", format!("rvt-input: {e}")))
+}
+
+/// [`Create::input`] and [`Create::input_as_sent`].
+pub(crate) type Input = (Vec<u8>, Option<Vec<u8>>);
+
+/// Reads the CBOR of an input. `unwrap`: its client writes markers.
+pub(crate) fn input_of(sent: Vec<u8>, unwrap: bool) -> Result<Input, CborError> {
+    Ok(match rewrite::inbound(&sent, unwrap)? {
+        Cow::Owned(changed) => (changed, Some(sent)),
+        Cow::Borrowed(_) => (sent, None),
+    })
 }
 
 fn by_query(segment: &str, bare: bool, inner: &str, query: &str) -> Result<Address, HttpError> {
@@ -347,11 +359,15 @@ pub(crate) fn key_error(error: clinch_types::KeyError) -> HttpError {
     HttpError::new(group::ACTOR, code::KEY_TOO_LARGE, error.to_string())
 }
 
-/// Refuses a name above the limit, before logs and errors repeat it.
+/// Refuses the names of built-in actors. Refuses a name above the limit, before logs and errors repeat it.
 pub(crate) fn checked_name(name: &str) -> Result<String, HttpError> {
     let len = name.chars().count();
     if len > limits::ACTOR_NAME_MAX {
         return Err(clinch_types::ActorError::too_long("actor name", len, limits::ACTOR_NAME_MAX).into());
+    }
+    if name.starts_with(hosted::PREFIX) {
+        let message = format!("there is no actor type {}: no name begins with `@`", shown(name));
+        return Err(HttpError::new(group::ACTOR, code::NOT_REGISTERED, message));
     }
     Ok(name.to_owned())
 }
@@ -434,7 +450,9 @@ mod tests {
                 key: key(&["org", "goc-42197e8eb5a5"]),
                 create: Some(Create {
                     input: Some(vec![0xb9, 0, 1, 0x65, b's', b't', b'a', b'r', b't', 1]),
+                    input_as_sent: None,
                     region: None,
+                    pool: Some("default".into()),
                 }),
             }
         );

@@ -242,6 +242,7 @@ fn status_of(group: &str, code: &str) -> StatusCode {
             | "actor_ready_timeout"
             | "actor_stopped_while_waiting"
             | "actor_wake_retries_exceeded"
+            | "no_runner"
             | "tunnel_request_aborted"
             | "tunnel_response_closed"
             | "overloaded",

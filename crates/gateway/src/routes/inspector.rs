@@ -28,6 +28,7 @@ use crate::call::{self, bearer, broken_output};
 use crate::codec::cbor::rewrite::inbound;
 use crate::codec::cbor::{self, ARRAY, UNDEFINED, Writer, from_json};
 use crate::codec::otlp;
+use crate::hosted;
 use crate::http::address::{self, Address, Who, shown};
 use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
@@ -51,8 +52,14 @@ pub(crate) async fn answer(
         .unwrap_or_default()
         .to_owned();
     let query = address.query.clone();
-    let (target, token) = admit(gateway, request.headers(), address)?;
+    let (target, token) = admit(gateway, request.headers(), address.clone())?;
     access::by_hand(gateway, &request)?;
+    if let Some(found) = hosted::of_target(gateway, &address.who, target.clone()).await? {
+        if let (Who::Id(id), Some(token)) = (&address.who, &token) {
+            hosted::check_namespace(gateway, Some(token), &found, *id)?;
+        }
+        return Box::pin(hosted::inspect(gateway, request, &address, found)).await;
+    }
     let actor = Inspected {
         gateway,
         target,

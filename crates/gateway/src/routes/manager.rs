@@ -11,6 +11,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use clinch_types::hosted::{is_hosted, shown_name};
 use clinch_types::{ActorId, ActorInfo, ActorStatus, CallError, CallOp, Key, Target, code, group, limits};
 use http::Method;
 use http::header::{HeaderMap, USER_AGENT};
@@ -24,8 +25,8 @@ use crate::access;
 use crate::backend::{GatewayCall, ListQuery, Listing, Scope};
 use crate::call::{self, bearer};
 use crate::codec::cbor::from_json;
-use crate::codec::cbor::rewrite::inbound;
 use crate::codec::percent;
+use crate::hosted;
 use crate::http::address::{self, Create, actor_id, checked_name, key_error, shown};
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
@@ -33,7 +34,7 @@ use crate::http::response::{JSON, json_of, respond};
 use crate::state::Gateway;
 
 const DEFAULT_NAMESPACE: &str = "default";
-/// The one pool that clients see: all actors run in it.
+/// The pool that listings show. The record of an actor does not have its own.
 const POOL: &str = "default";
 /// Timeout of a move to another region. The actor first ends what it does.
 const MOVE_MAX: Duration = Duration::from_secs(100);
@@ -51,7 +52,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
             _ => Err(HttpError::method("api", "GET, HEAD, PUT, POST")),
         },
         "/actors/names" => match *request.method() {
-            Method::GET | Method::HEAD => names(gateway, request.headers(), &query.namespace),
+            Method::GET | Method::HEAD => names(gateway, request.headers(), &query.namespace).await,
             _ => Err(HttpError::method("api", "GET, HEAD")),
         },
         _ => {
@@ -165,11 +166,15 @@ async fn list(gateway: &Gateway, headers: &HeaderMap, query: Query) -> Result<Re
         if ids.is_empty() {
             return Ok(page(gateway, &Listing::default()));
         }
-        let query = ListQuery {
+        let mut query = ListQuery {
             ids,
             limit: limits::LIST_MAX,
             ..query.listing()
         };
+        if let Some(name) = query.name.take() {
+            query.name =
+                Some(hosted::stored_name(gateway, &query.namespace, checked_name(&name)?, false).await?);
+        }
         return listing(gateway, query).await;
     }
     let name = query
@@ -177,11 +182,12 @@ async fn list(gateway: &Gateway, headers: &HeaderMap, query: Query) -> Result<Re
         .as_deref()
         .filter(|name| !name.is_empty())
         .ok_or_else(|| HttpError::invalid_input("Name is required when not using actor_ids."))?;
+    let name = hosted::stored_name(gateway, &query.namespace, checked_name(name)?, false).await?;
     match &query.key {
         Some(key) => {
             let target = Target::Key {
                 namespace: query.namespace.clone(),
-                name: checked_name(name)?,
+                name,
                 key: Key::parse(key).map_err(key_error)?,
                 create: None,
             };
@@ -199,6 +205,7 @@ async fn list(gateway: &Gateway, headers: &HeaderMap, query: Query) -> Result<Re
         None => {
             let region = call::region(gateway, query.region.as_deref())?;
             let query = ListQuery {
+                name: Some(name),
                 region,
                 limit,
                 ..query.listing()
@@ -234,9 +241,13 @@ async fn listing(gateway: &Gateway, query: ListQuery) -> Result<Response, HttpEr
     Ok(page(gateway, &gateway.backend.list(query).await?))
 }
 
-fn names(gateway: &Gateway, headers: &HeaderMap, namespace: &str) -> Result<Response, HttpError> {
+async fn names(gateway: &Gateway, headers: &HeaderMap, namespace: &str) -> Result<Response, HttpError> {
     admit(gateway, headers, Scope::Publishable, namespace)?;
-    let names = actor_names(gateway);
+    let mut names = actor_names(gateway);
+    if let Some(runners) = gateway.backend.runners() {
+        let hosted = runners.hosted_names(namespace).await?.into_iter();
+        names.extend(hosted.map(|name| (name, json!({"metadata": {}}))));
+    }
     Ok(json_of(&json!({"names": names, "pagination": {"cursor": null}})))
 }
 
@@ -247,6 +258,9 @@ struct CreateBody {
     key: Option<String>,
     input: Option<String>,
     datacenter: Option<String>,
+    /// The pool, under the names of RivetKit 3 and 2.
+    pool: Option<String>,
+    runner_name_selector: Option<String>,
 }
 
 /// Reads a query and the body of a creation, for the fuzzer.
@@ -281,15 +295,23 @@ async fn create(gateway: &Gateway, request: Request, namespace: &str) -> Result<
     if wanted.name.is_empty() {
         return Err(HttpError::invalid_input("the name is empty"));
     }
-    let input = match wanted.input {
-        Some(text) => Some(decode_input(&text, &parts.headers)?),
-        None => None,
+    let input = wanted.input.map(|text| decode_input(&text, &parts.headers));
+    let (input, input_as_sent) = input.transpose()?.unzip();
+    let for_hosted = Create {
+        input_as_sent: input_as_sent.flatten(),
+        pool: wanted.pool.or(wanted.runner_name_selector),
+        ..Create::default()
     };
     let create = Create {
         input,
         region: wanted.datacenter,
+        ..Create::default()
     };
-    let spec = call::spec(gateway, create)?;
+    let mut spec = call::spec(gateway, create)?;
+    let name = hosted::stored_name(gateway, namespace, checked_name(&wanted.name)?, true).await?;
+    if is_hosted(&name) {
+        spec = hosted::creation(spec, &for_hosted)?;
+    }
     let fresh = parts.method == Method::POST;
     let key = match wanted.key {
         // A new actor without a key gets a random one. Its creator finds it by the id or the key in the response.
@@ -298,7 +320,7 @@ async fn create(gateway: &Gateway, request: Request, namespace: &str) -> Result<
     };
     let target = Target::Key {
         namespace: namespace.to_owned(),
-        name: checked_name(&wanted.name)?,
+        name,
         key: key.map_err(key_error)?,
         create: Some(spec),
     };
@@ -317,7 +339,7 @@ async fn create(gateway: &Gateway, request: Request, namespace: &str) -> Result<
 
 /// Reads an input: CBOR in standard base64. Clients before 2.3 write no markers, so what looks like one is a value of
 /// the user.
-fn decode_input(text: &str, headers: &HeaderMap) -> Result<Vec<u8>, HttpError> {
+fn decode_input(text: &str, headers: &HeaderMap) -> Result<address::Input, HttpError> {
     let bytes = STANDARD
         .decode(text)
         .map_err(|e| HttpError::bad_request(format!("input is not base64: {e}")))?;
@@ -326,9 +348,7 @@ fn decode_input(text: &str, headers: &HeaderMap) -> Result<Vec<u8>, HttpError> {
             .iter()
             .any(|prefix| agent.as_bytes().starts_with(prefix))
     });
-    inbound(&bytes, !old)
-        .map(Cow::into_owned)
-        .map_err(|e| HttpError::bad_request(format!("input: {e}")))
+    address::input_of(bytes, !old).map_err(|e| HttpError::bad_request(format!("input: {e}")))
 }
 
 /// The actor with the id in the path, for callers who may list the actors of its namespace.
@@ -367,7 +387,13 @@ async fn destroy(
     id: &str,
     namespace: String,
 ) -> Result<Response, HttpError> {
-    let id = named(gateway, headers, id, namespace).await?.id;
+    let ActorInfo { id, name, .. } = named(gateway, headers, id, namespace).await?;
+    if let Some(runners) = gateway.backend.runners().filter(|_| is_hosted(&name))
+        && let Some(actor) = runners.hosted_by_id(id).await?
+    {
+        call::with_permit(gateway, gateway.config.call_timeout(), runners.destroy(&actor)).await?;
+        return Ok(json_of(&json!({})));
+    }
     let token = bearer(headers).map(str::to_owned);
     let mut call = GatewayCall::resolve(Target::Id(id), token, gateway.config.call_timeout());
     call.op = CallOp::Destroy;
@@ -435,7 +461,7 @@ impl<'a> Actor<'a> {
             status: status.map(ActorStatus::name),
             crash: status.and_then(Crash::of),
             actor_id: info.id,
-            name: &info.name,
+            name: shown_name(&info.name),
             key: info.key.to_string(),
             namespace: &info.namespace,
             namespace_id: &info.namespace,
@@ -514,8 +540,12 @@ mod tests {
             |text: &'static str| HeaderMap::from_iter([(USER_AGENT, http::HeaderValue::from_static(text))]);
         // ["$Undefined", 0]
         let input = STANDARD.encode(b"\x82\x6a$Undefined\0");
-        assert_eq!(decode_input(&input, &agent("RivetKit/2.3.19")).unwrap(), [0xf7]);
-        assert_eq!(decode_input(&input, &agent("RivetKit/2.0.33")).unwrap().len(), 13);
+        let (decoded, as_sent) = decode_input(&input, &agent("RivetKit/2.3.19")).unwrap();
+        assert_eq!((decoded, as_sent.map(|sent| sent.len())), (vec![0xf7], Some(13)));
+        assert_eq!(
+            decode_input(&input, &agent("RivetKit/2.0.33")).unwrap().0.len(),
+            13
+        );
         assert!(
             decode_input("*", &HeaderMap::new())
                 .unwrap_err()

@@ -16,7 +16,7 @@ use crate::state::Gateway;
 /// The path of this route.
 pub(crate) const PATH: &str = "/namespaces";
 
-/// The body of PUT.
+/// The body of PUT and POST.
 #[derive(Deserialize)]
 struct CreateBody {
     name: String,
@@ -35,7 +35,8 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
             let named: Vec<_> = all.iter().map(named).collect();
             Ok(json_of(&json!({ "namespaces": named })))
         }
-        Method::PUT => {
+        Method::PUT | Method::POST => {
+            let is_post = request.method() == Method::POST;
             let body = gateway.bodies.read(request.into_body(), MANAGER_MAX).await?;
             let CreateBody { name, region } = from_json::read(&body.bytes)
                 .map_err(|e| HttpError::bad_request(format!("Request is invalid: {e}")))?;
@@ -46,11 +47,15 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
                 None => backend.create_namespace(new).await?,
             };
             let mut namespace = json!({ "name": name });
+            if is_post {
+                // As in the answer of Rivet's engine.
+                (namespace["namespace_id"], namespace["display_name"]) = (json!(name), json!(name));
+            }
             if let Some(region) = backend.home_of(&name) {
                 namespace["region"] = region.into();
             }
             Ok(json_of(&json!({ "namespace": namespace, "created": created })))
         }
-        _ => Err(HttpError::method("api", "GET, HEAD, PUT")),
+        _ => Err(HttpError::method("api", "GET, HEAD, PUT, POST")),
     }
 }

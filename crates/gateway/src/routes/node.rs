@@ -2,6 +2,7 @@
 
 use axum::extract::Request;
 use axum::response::Response;
+use http::header::{ACCEPT, USER_AGENT};
 use http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 
@@ -16,7 +17,7 @@ type Route = fn(&Gateway, &Request) -> Result<Response, HttpError>;
 /// Every route of this module.
 pub(crate) const ROUTES: &[(&str, Route)] = &[
     ("/", |_, _| Ok(respond(TEXT, banner()))),
-    ("/health", |_, _| Ok(json_of(&health()))),
+    ("/health", |_, request| Ok(json_of(&health(request)))),
     ("/ready", ready),
     ("/metadata", |gateway, _| Ok(json_of(&metadata(gateway)))),
     ("/metrics", metrics),
@@ -55,7 +56,12 @@ fn banner() -> String {
     format!("Clinch {VERSION}: durable, addressable actors. Clients connect to this address.\n")
 }
 
-fn health() -> Value {
+/// RivetKit 2.3 and 3 take a server on loopback for their engine only if it says so. They send `Accept` and no `User-Agent`. `clinch
+/// doctor` sends neither, and its earlier releases require the name of Clinch.
+fn health(request: &Request) -> Value {
+    if request.headers().contains_key(ACCEPT) && !request.headers().contains_key(USER_AGENT) {
+        return json!({"status": "ok", "runtime": "engine", "architecture": "v3", "version": VERSION});
+    }
     json!({"status": "ok", "runtime": RUNTIME, "version": VERSION})
 }
 

@@ -64,6 +64,13 @@ mod tests {
                 "/cluster/regions",
                 "/cluster/settings",
                 "/cluster/shards/{shard}/split",
+                "/datacenters",
+                "/envoys",
+                "/pools",
+                "/pools/{pool}",
+                "/runner-configs/{pool}",
+                "/runners",
+                "/runners/{key}/drain",
             ]
             .map(str::to_owned),
         );

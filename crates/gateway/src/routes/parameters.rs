@@ -1,4 +1,4 @@
-//! The query parameters of the routes for regions and copies.
+//! The query parameters of the routes for regions, copies and runners.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use crate::http::address::shown;
 use crate::http::error::HttpError;
 
 /// The decoded parameters of a request. Unknown ones are ignored.
-pub(super) struct Parameters(BTreeMap<String, String>);
+pub(crate) struct Parameters(BTreeMap<String, String>);
 
 impl Parameters {
-    pub(super) fn read(uri: &Uri) -> Result<Self, HttpError> {
+    pub(crate) fn read(uri: &Uri) -> Result<Self, HttpError> {
         let parts = uri.query().unwrap_or_default().split('&').map(|part| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             match percent::form(value) {
@@ -27,7 +27,7 @@ impl Parameters {
     }
 
     /// A parameter that is not empty.
-    pub(super) fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
         self.0
             .get(name)
             .map(String::as_str)
@@ -35,7 +35,7 @@ impl Parameters {
     }
 
     /// A parameter that is `true` or `false`. Default: `false`.
-    pub(super) fn flag(&self, name: &str) -> Result<bool, HttpError> {
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, HttpError> {
         match self.0.get(name).map(String::as_str) {
             None | Some("false") => Ok(false),
             Some("true") => Ok(true),

@@ -10,7 +10,8 @@ use axum::extract::Request;
 use axum::response::Response;
 use clinch_types::{CallOp, HttpBody, HttpReply, HttpRequest, code, codec, group};
 use http::header::{CONTENT_LENGTH, HeaderName, HeaderValue};
-use http::{Extensions, Method, StatusCode};
+use http::request::Parts;
+use http::{Method, StatusCode};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
@@ -89,37 +90,29 @@ pub(crate) async fn answer(
         tracing::error!(%error, "the response of an actor to a raw request cannot be decoded");
         HttpError::internal()
     })?;
-    let declared = reply.headers.iter().find(|(name, _)| name == "content-length");
-    let declared = declared.and_then(|(_, value)| HeaderValue::from_bytes(value).ok());
-    let mut response = response(&parts.extensions, reply, download, permit)?;
+    let mut response = response(&parts, reply, download, Some(permit))?;
     if let Some(window) = window {
         response.extensions_mut().insert(InTransit(window));
-    }
-    let head = parts.method == Method::HEAD;
-    if head || matches!(response.status().as_u16(), 204 | 304) {
-        // These responses have no body; one would break an HTTP/2 stream.
-        let body = std::mem::take(response.body_mut());
-        let length = declared.or_else(|| body.size_hint().exact().map(HeaderValue::from));
-        if let Some(length) = length.filter(|_| head) {
-            response.headers_mut().insert(CONTENT_LENGTH, length);
-        }
     }
     Ok(response)
 }
 
-fn stream_permit(gateway: &Gateway) -> Result<OwnedSemaphorePermit, HttpError> {
+pub(crate) fn stream_permit(gateway: &Gateway) -> Result<OwnedSemaphorePermit, HttpError> {
     let what = "room for sockets and streamed bodies";
     let permit = gateway.admit_stream();
     permit.ok_or_else(|| HttpError::overloaded(what, gateway.config.max_sockets))
 }
 
 /// Makes the response of an actor one of the gateway. A streamed body holds `permit` until it ends.
-fn response(
-    extensions: &Extensions,
+pub(crate) fn response(
+    request: &Parts,
     reply: HttpReply,
     download: Option<StreamBody>,
-    permit: OwnedSemaphorePermit,
+    permit: Option<OwnedSemaphorePermit>,
 ) -> Result<Response, HttpError> {
+    let extensions = &request.extensions;
+    let declared = reply.headers.iter().find(|(name, _)| name == "content-length");
+    let declared = declared.and_then(|(_, value)| HeaderValue::from_bytes(value).ok());
     let Some(status) = StatusCode::from_u16(reply.status)
         .ok()
         .filter(|s| !s.is_informational())
@@ -173,6 +166,15 @@ fn response(
     if streamed && response.body().size_hint().exact().is_none() {
         let unbuffered = HeaderValue::from_static("no");
         response.headers_mut().entry(BUFFERING).or_insert(unbuffered);
+    }
+    let head = request.method == Method::HEAD;
+    if head || matches!(status.as_u16(), 204 | 304) {
+        // These responses have no body; one would break an HTTP/2 stream.
+        let body = std::mem::take(response.body_mut());
+        let length = declared.or_else(|| body.size_hint().exact().map(HeaderValue::from));
+        if let Some(length) = length.filter(|_| head) {
+            response.headers_mut().insert(CONTENT_LENGTH, length);
+        }
     }
     Ok(response)
 }

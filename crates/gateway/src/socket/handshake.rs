@@ -96,6 +96,15 @@ impl Ending {
 
 /// The WebSocket, once the client continues after the upgrade.
 pub(super) async fn open(upgrade: OnUpgrade, message_max: usize) -> Option<Socket> {
+    open_with(upgrade, message_max, READ_BUFFER).await
+}
+
+/// As [`open`], for a socket that carries the messages of many actors.
+pub(super) async fn open_wide(upgrade: OnUpgrade, message_max: usize) -> Option<Socket> {
+    open_with(upgrade, message_max, 8 * READ_BUFFER).await
+}
+
+async fn open_with(upgrade: OnUpgrade, message_max: usize, read_buffer: usize) -> Option<Socket> {
     let upgraded = match tokio::time::timeout(UPGRADE_MAX, upgrade).await {
         Ok(Ok(upgraded)) => upgraded,
         Ok(Err(error)) => {
@@ -107,8 +116,8 @@ pub(super) async fn open(upgrade: OnUpgrade, message_max: usize) -> Option<Socke
     let config = WebSocketConfig::default()
         .max_message_size(Some(message_max))
         .max_frame_size(Some(message_max))
-        .read_buffer_size(READ_BUFFER)
-        .max_write_buffer_size(WRITE_BUFFER_MAX);
+        .read_buffer_size(read_buffer)
+        .max_write_buffer_size(WRITE_BUFFER_MAX.max(3 * message_max));
     let stream = Activity::new(TokioIo::new(upgraded));
     Some(WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await)
 }

@@ -4,7 +4,7 @@
 //! told in a close frame with a reason that clients understand. A socket stays open only while its client answers
 //! pings.
 //! Not here: the messages of a socket (`conn` for actor connections, `raw` for WebSockets that the actor serves
-//! itself).
+//! itself, `hosted` for those of TypeScript actors, `runner` for the processes that run these).
 
 mod activity;
 mod actor_link;
@@ -12,8 +12,10 @@ mod client_socket;
 mod conn;
 mod frame_rate;
 mod handshake;
+mod hosted;
 mod keepalive;
 mod raw;
+mod runner;
 mod sub_protocols;
 mod wait;
 
@@ -37,7 +39,7 @@ use self::handshake::{Ending, open, refuse, reject};
 pub(crate) use self::sub_protocols::read_all as read_sub_protocols;
 use self::sub_protocols::{PROTOCOL, SubProtocols};
 use crate::access;
-use crate::http::address::shown;
+use crate::http::address::{Address, shown};
 use crate::http::error::HttpError;
 use crate::limits::rate::OverLimit;
 use crate::state::{ConnectionContext, Gateway};
@@ -86,6 +88,9 @@ pub(crate) fn accept(
     let (parts, _) = request.into_parts();
     let gateway = gateway.clone();
     context.tracker.clone().spawn(async move {
+        if runner::is_runner(&parts) {
+            return runner::serve(&gateway, upgrade, &parts, protocols.token.as_deref(), &context).await;
+        }
         if let Some(over) = over_limit {
             gateway.metrics.shed.increment(1);
             return reject(upgrade, Ending::over_limit(&over)).await;
@@ -121,10 +126,28 @@ async fn serve(
                     return reject(upgrade, Ending::over_limit(&over)).await;
                 }
             }
-            return match opening.address.kind() {
-                "connect" => conn::serve(gateway, upgrade, &request.headers, opening, context).await,
-                _ => raw::serve(gateway, upgrade, &request.headers, opening, context).await,
+            let (headers, Address { who, token, .. }) = (&request.headers, &opening.address);
+            let found = match crate::hosted::may_be(gateway, who) {
+                true => Box::pin(crate::hosted::find(gateway, headers, who, token.clone())).await,
+                false => Ok(None),
             };
+            match (found, opening.address.kind()) {
+                (Ok(Some(found)), _) => {
+                    return Box::pin(hosted::serve(
+                        gateway,
+                        upgrade,
+                        (headers, opening),
+                        found,
+                        context,
+                    ))
+                    .await;
+                }
+                (Ok(None), "connect") => {
+                    return conn::serve(gateway, upgrade, headers, opening, context).await;
+                }
+                (Ok(None), _) => return raw::serve(gateway, upgrade, headers, opening, context).await,
+                (Err(error), _) => error,
+            }
         }
         Ok(opening) => HttpError::new(
             group::ACTOR,

@@ -21,7 +21,7 @@ pub(super) struct SubProtocols {
     params: Option<String>,
     target: Option<String>,
     actor: Option<String>,
-    token: Option<String>,
+    pub(super) token: Option<String>,
 }
 
 impl SubProtocols {

@@ -10,8 +10,10 @@ import { ENCODINGS, GENERATIONS, expandCases, withTimeout } from "./lib/harness.
 const { values: opt } = parseArgs({
 	options: {
 		client: { type: "string", default: "2.3.19" },
+		package: { type: "string" },
 		encoding: { type: "string", default: ENCODINGS.join(",") },
 		filter: { type: "string" },
+		quirk: { type: "string", multiple: true, default: [] },
 		without: { type: "string", multiple: true, default: [] },
 		timeout: { type: "string", default: "20000" },
 		json: { type: "string" },
@@ -27,9 +29,10 @@ if (!GENERATIONS.includes(opt.client)) {
 	process.exit(2);
 }
 
-// Features that the server under test lacks. There are no allowances: the cases ask for quirks only of other servers.
+// Features that the server under test lacks, and defects that the cases tolerate. Rust actors get no allowances: the quirks are those
+// of RivetKit, for runs with TypeScript actors.
 const without = new Set(opt.without);
-const quirks = new Set();
+const quirks = new Set(opt.quirk);
 
 // keep the clients quiet unless asked
 process.env._RIVETKIT_LOG_LEVEL ??= opt.verbose ? "debug" : "silent";
@@ -57,7 +60,8 @@ const namespace = process.env.NAMESPACE ?? "default";
 const token = process.env.TOKEN;
 const regions = process.env.REGIONS;
 
-const lib = await import(`rivetkit-${opt.client}/client`);
+// --package names another release, which gets the cases of --client.
+const lib = await import(`${opt.package ?? `rivetkit-${opt.client}`}/client`);
 for (const file of (await readdir(new URL("./cases/", import.meta.url))).sort()) {
 	if (file.endsWith(".mjs")) await import(new URL(`./cases/${file}`, import.meta.url));
 }
@@ -73,7 +77,7 @@ if (opt.list) {
 }
 
 console.log(
-	`client rivetkit ${opt.client} · node ${process.version} · ${endpoint} · ${cases.length} cases`,
+	`client ${opt.package ?? `rivetkit ${opt.client}`} · node ${process.version} · ${endpoint} · ${cases.length} cases`,
 );
 
 const results = [];

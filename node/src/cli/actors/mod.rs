@@ -16,11 +16,22 @@ mod shop;
 
 use clinch_actor::Registry;
 
+use crate::runners::ExampleActors;
+
 pub use counter::{Counter, CounterHandle, NewCount};
 
-/// A registry with all example actors.
+/// The registry of a program for nodes with runners: its own types, and no examples.
+pub(super) fn without_examples(registry: Registry) -> Registry {
+    match registry.data_of(std::any::TypeId::of::<ExampleActors>()) {
+        Some(_) if registry.types().count() == self::registry().types().count() => Registry::new(),
+        _ => registry,
+    }
+}
+
+/// A registry with all example actors. TypeScript actors of the same names win over them.
 pub fn registry() -> Registry {
     Registry::new()
+        .data(ExampleActors)
         .actor::<Counter>()
         .actor::<chat::ChatRoom>()
         .actor::<chat::ConnState>()

@@ -55,6 +55,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("storage.cache-mib", Kind::Number),
     ("storage.retain-mib", Kind::Number),
     ("raft.leases", Kind::Flag),
+    ("runners.require-durable", Kind::Flag),
     ("storage.log-mib", Kind::Number),
     ("storage.engine", Kind::Word),
     ("cluster.replace-after-s", Kind::Number),

@@ -6,6 +6,7 @@
 
 mod cluster;
 mod machine;
+mod runners;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

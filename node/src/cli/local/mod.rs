@@ -9,7 +9,7 @@
 
 mod files;
 mod ports;
-mod process;
+pub(super) mod process;
 mod ready;
 mod regions;
 

@@ -28,7 +28,7 @@ pub(super) enum Signal {
 }
 
 /// A started process, which may have ended.
-pub(super) struct Process {
+pub(crate) struct Process {
     pid: u32,
     child: Arc<Mutex<Child>>,
     exit: watch::Receiver<Option<ExitStatus>>,
@@ -47,7 +47,7 @@ impl Process {
         let log = open.with_context(|| format!("log file {}", log.display()))?;
         let mut command = Command::new(program);
         command.arg("start").arg("--config").arg(config).args(arguments);
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        command.stdout(log.try_clone()?).stderr(log);
         // `CLINCH_*` variables of the parent are not meant for its nodes.
         for (name, _) in std::env::vars_os() {
             if name
@@ -57,16 +57,20 @@ impl Process {
                 command.env_remove(name);
             }
         }
-        command.envs(environment).kill_on_drop(true);
-        // In its own process group the node does not receive Ctrl-C of the terminal: the parent stops it gracefully.
+        command.envs(environment);
+        Self::spawn(command).with_context(|| format!("running {}", program.display()))
+    }
+
+    /// Starts a command that reads nothing.
+    pub(crate) fn spawn(mut command: Command) -> io::Result<Self> {
+        command.stdin(Stdio::null()).kill_on_drop(true);
+        // In its own process group it does not receive Ctrl-C of the terminal: the parent stops it gracefully.
         command.process_group(0);
         end_with_parent(&mut command);
-        let child = command
-            .spawn()
-            .with_context(|| format!("running {}", program.display()))?;
+        let child = command.spawn()?;
         let pid = child
             .id()
-            .context("the process has no id: it ended immediately")?;
+            .ok_or_else(|| io::Error::other("the process has ended at once"))?;
         let child = Arc::new(Mutex::new(child));
         let (ended, exit) = watch::channel(None);
         let watched = Arc::downgrade(&child);
@@ -83,11 +87,11 @@ impl Process {
         Ok(Self { pid, child, exit })
     }
 
-    pub(super) fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.pid
     }
 
-    pub(super) fn exited(&self) -> Option<ExitStatus> {
+    pub(crate) fn exited(&self) -> Option<ExitStatus> {
         *self.exit.borrow()
     }
 
@@ -112,12 +116,51 @@ impl Process {
         }
     }
 
-    pub(super) async fn wait(&self) -> ExitStatus {
+    pub(crate) async fn wait(&self) -> ExitStatus {
         let mut exit = self.exit.clone();
         match exit.wait_for(Option::is_some).await.map(|status| *status) {
             Ok(Some(status)) => status,
             // The watching task ends without a status only when the runtime stops, which also ends this future.
             Ok(None) | Err(_) => std::future::pending().await,
+        }
+    }
+
+    /// Signals the processes of its group, such as the child of `npm` or of `node --watch`. Returns whether there was one. The id of a
+    /// group is not reused while it has a process.
+    fn signal_group(&self, signal: rustix::process::Signal) -> bool {
+        let group = i32::try_from(self.pid)
+            .ok()
+            .and_then(rustix::process::Pid::from_raw);
+        group.is_some_and(|group| rustix::process::kill_process_group(group, signal).is_ok())
+    }
+
+    /// Stops what the process has left behind. Call it as soon as the process has ended.
+    pub(crate) fn end_group(&self) {
+        self.signal_group(rustix::process::Signal::TERM);
+    }
+
+    /// As [`Process::stop`], for all processes of its group.
+    pub(crate) async fn stop_group(&self, patience: Duration) {
+        use rustix::process::Signal;
+        if self.exited().is_some() {
+            return;
+        }
+        // Only the process itself gets the signal at first. It may pass it on, and a second one would end RivetKit without saving.
+        self.signal_group(Signal::CONT);
+        let _has_ended = self.signal(self::Signal::Terminate);
+        let ended = async {
+            self.wait().await;
+            self.end_group();
+            while self.signal_group(Signal::CONT) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        if tokio::time::timeout(patience, ended).await.is_err() {
+            tracing::warn!(
+                pid = self.pid,
+                "a runner did not stop within {patience:?}: killing it"
+            );
+            self.signal_group(Signal::KILL);
         }
     }
 

@@ -1,0 +1,75 @@
+//! Calls from Rust to hosted actors, in the protocol of RivetKit's clients. Values are converted as between such a client and a Rust actor.
+
+use std::borrow::Cow;
+
+use clinch_runner::{ActionCodec, Request, Upload};
+use clinch_types::{ActorError, code, group, limits};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use crate::codec::cbor::{self, CborError, rewrite};
+
+/// The conversions that [`clinch_runner::Runners`] needs for calls from Rust.
+pub const ACTION_CODEC: ActionCodec = ActionCodec { request, result };
+
+fn request(action: &str, args: &[u8]) -> Result<Request, ActorError> {
+    let args = rewrite::arguments(Cow::Borrowed(args));
+    let args = rewrite::outbound(&args, false);
+    let args = args.map_err(|error| {
+        ActorError::new(group::ACTOR, code::INVALID_REQUEST, format!("arguments: {error}"))
+    })?;
+    let mut body = Vec::new();
+    cbor::head(&mut body, cbor::MAP, 1);
+    cbor::text(&mut body, "args");
+    body.extend_from_slice(&args);
+    let headers = [
+        ("x-rivet-encoding", "cbor"),
+        ("content-type", "application/octet-stream"),
+    ];
+    Ok(Request {
+        method: "POST".to_owned(),
+        path: format!("/action/{}", utf8_percent_encode(action, NON_ALPHANUMERIC)),
+        headers: headers
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into(),
+        body: Upload::Whole(body),
+    })
+}
+
+fn result(status: u16, body: &[u8]) -> Result<Vec<u8>, ActorError> {
+    let unreadable = |error: CborError| {
+        let message =
+            format!("the runner has answered with status {status}, and its answer cannot be read: {error}");
+        ActorError::new(group::GUARD, code::ANSWER_LOST, message)
+    };
+    if body.len() > limits::REPLY_MAX {
+        let message = format!(
+            "the reply has at least {} bytes, at most {} are allowed",
+            body.len(),
+            limits::REPLY_MAX
+        );
+        return Err(ActorError::new(group::MESSAGE, code::OUTGOING_TOO_LONG, message));
+    }
+    let value = |name| -> Result<Option<Vec<u8>>, CborError> {
+        let item = cbor::field(body, name)?.map(|range| rewrite::inbound(&body[range], true));
+        Ok(item.transpose()?.map(Cow::into_owned))
+    };
+    if status == 200 {
+        return Ok(value("output")
+            .map_err(unreadable)?
+            .unwrap_or_else(|| vec![cbor::UNDEFINED]));
+    }
+    let mut json = Vec::new();
+    cbor::json::write(body, &mut json).map_err(unreadable)?;
+    let error: Value = serde_json::from_slice(&json).unwrap_or_default();
+    let text = |name: &str, usual: &str| error[name].as_str().unwrap_or(usual).to_owned();
+    Err(ActorError {
+        group: text("group", group::INTERNAL),
+        code: text("code", code::INTERNAL_ERROR),
+        message: text("message", "the actor has failed"),
+        metadata: value("metadata")
+            .ok()
+            .flatten()
+            .filter(|_| !error["metadata"].is_null()),
+    })
+}

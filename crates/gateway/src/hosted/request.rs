@@ -1,0 +1,194 @@
+//! An HTTP request to a hosted actor, and its response.
+
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use axum::extract::Request;
+use axum::response::Response;
+use bytes::Bytes;
+use clinch_runner::Upload;
+use clinch_types::{ActorError, HttpBody, HttpReply, code, group, limits};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::request::Parts;
+
+use super::{Hosted, headers_of, path_of};
+use crate::backend::StreamBody;
+use crate::call;
+use crate::http::address::{Address, shown};
+use crate::http::body::ACTION_MAX;
+use crate::http::error::HttpError;
+use crate::http::flow::Flow;
+use crate::limits::per_actor;
+use crate::routes::raw;
+use crate::state::Gateway;
+
+/// Longest body of an action or a message. The runner has its own limit, which its program may raise up to this one.
+const MESSAGE_MAX: usize = limits::HTTP_WHOLE_MAX;
+/// How long a raw request of unknown length may take to end, and still go as a whole. RivetKit's clients send no lengths.
+const WHOLE_WAIT: Duration = Duration::from_millis(50);
+
+/// Answers a request of a client.
+pub(crate) async fn answer(
+    gateway: &Gateway,
+    request: Request,
+    address: &Address,
+    hosted: Hosted<'_>,
+) -> Result<Response, HttpError> {
+    match address.kind() {
+        "action" | "queue" | "request" | "health" | "metadata" => {}
+        kind @ ("connect" | "websocket") => {
+            return Err(HttpError::bad_request(format!("/{kind} is for WebSockets")));
+        }
+        _ => {
+            let message = format!("There is no {} in an actor.", shown(&address.path));
+            return Err(HttpError::new(group::ACTOR, code::NOT_FOUND, message));
+        }
+    }
+    pass(gateway, request, address, &hosted, None).await
+}
+
+/// Answers a request to the inspector whose token was checked. The runner wants a token of its own.
+pub(crate) async fn inspect(
+    gateway: &Gateway,
+    request: Request,
+    address: &Address,
+    hosted: Hosted<'_>,
+) -> Result<Response, HttpError> {
+    let token = call::with_permit(
+        gateway,
+        gateway.config.call_timeout(),
+        hosted.runners.inspector_token(&hosted.actor),
+    );
+    let token = token.await?.unwrap_or_default();
+    pass(gateway, request, address, &hosted, Some(token)).await
+}
+
+async fn pass(
+    gateway: &Gateway,
+    request: Request,
+    address: &Address,
+    hosted: &Hosted<'_>,
+    token: Option<String>,
+) -> Result<Response, HttpError> {
+    let (parts, body) = request.into_parts();
+    let (path, mut headers) = (path_of(address)?, headers_of(gateway, &parts.headers));
+    if let Some(token) = token {
+        headers.retain(|(name, _)| name != "authorization");
+        headers.push(("authorization".to_owned(), format!("Bearer {token}")));
+    }
+    let is_raw = address.kind() == "request";
+    // Before the request is executed: without a permit its response would be lost.
+    let permit = is_raw.then(|| raw::stream_permit(gateway)).transpose()?;
+    let (body, _memory) = match body.size_hint().exact() {
+        Some(len) if is_raw && len > ACTION_MAX as u64 => (streamed(gateway, body).await?, None),
+        None if is_raw => (streamed(gateway, body).await?, None),
+        _ => {
+            let mut whole = gateway.bodies.read(body, MESSAGE_MAX).await?;
+            (
+                Upload::Whole(std::mem::take(&mut whole.bytes).into()),
+                Some(whole),
+            )
+        }
+    };
+    let method = parts.method.as_str().to_owned();
+    let request = clinch_runner::Request {
+        method,
+        path,
+        headers,
+        body,
+    };
+    let (timeout, began) = (gateway.config.call_timeout(), tokio::time::Instant::now());
+    let answered = hosted.runners.request(&hosted.actor, request, timeout);
+    let answered = match address.kind() {
+        // Such a sender may wait until its message is processed.
+        "queue" => {
+            let _permit = gateway.admit_sender()?;
+            call::with_timeout(timeout, answered).await
+        }
+        _ => call::with_permit(gateway, timeout, answered).await,
+    };
+    if address.kind() == "action" {
+        gateway.metrics.action_seconds.record(began.elapsed());
+    }
+    respond(&parts, answered?, permit)
+}
+
+/// The body of a raw request: whole if it is short and there at once.
+async fn streamed(gateway: &Gateway, body: Body) -> Result<Upload, HttpError> {
+    let length = body.size_hint().exact();
+    if let Some(len) = length.filter(|len| *len > limits::HTTP_BODY_MAX as u64) {
+        let message = format!(
+            "the body has {len} bytes, at most {} are allowed: send it in parts",
+            limits::HTTP_BODY_MAX
+        );
+        return Err(HttpError::guard(code::REQUEST_BODY_TOO_LARGE, message));
+    }
+    let flow = Flow::new(
+        body,
+        length,
+        gateway.config.body_read_timeout(),
+        None,
+        Box::new(()),
+    );
+    let broken = |error| {
+        ActorError::new(
+            group::MESSAGE,
+            code::BROKEN_OFF,
+            format!("the body broke off: {error}"),
+        )
+    };
+    let (mut pieces, mut first) = (Body::new(flow).into_data_stream().map_err(broken), Vec::new());
+    let deadline = tokio::time::Instant::now() + WHOLE_WAIT;
+    while first.len() <= ACTION_MAX
+        && let Ok(piece) = tokio::time::timeout_at(deadline, pieces.try_next()).await
+    {
+        match piece? {
+            Some(piece) => first.extend_from_slice(&piece),
+            None => return Ok(Upload::Whole(first)),
+        }
+    }
+    Ok(Upload::Streamed(
+        stream::iter([Ok(Bytes::from(first))]).chain(pieces).boxed(),
+    ))
+}
+
+fn respond(
+    request: &Parts,
+    answer: clinch_runner::Response,
+    permit: Option<tokio::sync::OwnedSemaphorePermit>,
+) -> Result<Response, HttpError> {
+    per_actor::note_id(&request.extensions, answer.actor);
+    let headers = answer
+        .headers
+        .into_iter()
+        .map(|(name, value)| (name.to_ascii_lowercase(), value.into_bytes()));
+    // The gateway decides which pages may read a response.
+    let headers = headers
+        .filter(|(name, _)| !name.starts_with("access-control-"))
+        .collect();
+    let (body, download) = match answer.chunks {
+        None => (HttpBody::Whole(answer.body), None),
+        Some(chunks) => {
+            let first = stream::iter([Ok(Bytes::from(answer.body))])
+                .filter(|first| std::future::ready(*first != Ok(Bytes::new())));
+            let chunks = first
+                .chain(chunks)
+                .map_err(|error| std::io::Error::other(error.message));
+            (
+                HttpBody::Streamed { length: None },
+                Some(StreamBody::from_stream(chunks)),
+            )
+        }
+    };
+    let status = answer.status;
+    raw::response(
+        request,
+        HttpReply {
+            status,
+            headers,
+            body,
+        },
+        download,
+        permit,
+    )
+}

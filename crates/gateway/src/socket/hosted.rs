@@ -1,0 +1,129 @@
+//! The WebSocket of a client to a hosted actor. Its frames pass unread, in both directions.
+
+use std::time::Duration;
+
+use clinch_runner::{ActorSocket, Close, Frame, SocketEvent};
+use clinch_types::limits;
+use http::header::HeaderMap;
+use hyper::upgrade::OnUpgrade;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+
+use super::actor_link::{Opening, is_transient};
+use super::client_socket::{ClientSocket, Event};
+use super::frame_rate::FrameRate;
+use super::handshake::{Ending, close, open, pause, refuse};
+use super::keepalive::KeepAlive;
+use crate::hosted::{Hosted, headers_of, path_of};
+use crate::state::{ConnectionContext, Gateway};
+
+/// How long the actor may take to accept a client, with its start and the wait for a runner.
+const OPEN_MAX: Duration = Duration::from_secs(30);
+
+/// Serves one socket to its end.
+pub(super) async fn serve(
+    gateway: &Gateway,
+    upgrade: OnUpgrade,
+    (headers, opening): (&HeaderMap, Opening),
+    hosted: Hosted<'_>,
+    context: &ConnectionContext,
+) {
+    let Some(socket) = open(upgrade, limits::RAW_MESSAGE_MAX).await else {
+        return;
+    };
+    let request = match path_of(&opening.address) {
+        Ok(path) => (path, headers_of(gateway, headers)),
+        Err(error) => return refuse(socket, error.error(), &context.stop).await,
+    };
+    let connected = Box::pin(hosted.runners.connect(&hosted.actor, request, OPEN_MAX));
+    let mut actor = match context.stop.run_until_cancelled(connected).await {
+        Some(Ok(Ok(actor))) => actor,
+        Some(Ok(Err(refusal))) => {
+            pause(&context.stop).await;
+            return close(socket, ending_of(refusal)).await;
+        }
+        // Clients connect again only after this reason, and a runner may come later.
+        Some(Err(error)) if is_transient(&error) || is_unavailable(&error) => {
+            return close(socket, Ending::unavailable()).await;
+        }
+        Some(Err(error)) => return refuse(socket, &error.into_actor_error(), &context.stop).await,
+        None => return close(socket, Ending::draining()).await,
+    };
+    opening
+        .permit
+        .into_iter()
+        .for_each(|permit| permit.note_id(actor.actor()));
+    let mut client = ClientSocket::new(socket, context.backlogs.enter());
+    let (ending, of_client) = run(&mut client, &mut actor, context).await;
+    let to_client = async {
+        if let Some(ending) = ending {
+            client.close(ending, &context.stop).await;
+        }
+    };
+    tokio::join!(
+        to_client,
+        context.stop.run_until_cancelled(actor.close(of_client))
+    );
+}
+
+fn is_unavailable(error: &clinch_types::CallError) -> bool {
+    matches!(error, clinch_types::CallError::Failed(error) if error.is(clinch_types::group::GUARD, clinch_runner::NO_RUNNER))
+}
+
+fn ending_of(Close { code, reason }: Close) -> Ending {
+    // Some codes only describe an end, and must not be sent.
+    Ending::new(
+        if CloseCode::from(code).is_allowed() {
+            code
+        } else {
+            1000
+        },
+        reason,
+    )
+}
+
+/// Runs until one side ends the connection. Returns the close frames for the client, if it can still receive one, and for the actor.
+async fn run(
+    client: &mut ClientSocket,
+    actor: &mut ActorSocket,
+    context: &ConnectionContext,
+) -> (Option<Ending>, Close) {
+    let mut rate = FrameRate::new(context, actor.actor());
+    let mut keepalive = KeepAlive::new(context);
+    let mut of_client = Close::new(1006, "the client is gone");
+    let ending = loop {
+        let reads = actor.has_room() && rate.is_open();
+        tokio::select! {
+            biased;
+            () = context.stop.cancelled() => break Some(Ending::draining()),
+            () = rate.wait() => {}
+            event = client.next(reads) => {
+                let (data, is_binary) = match event {
+                    Event::Read(Some(Ok(Message::Text(text)))) => (text.as_bytes().to_vec(), false),
+                    Event::Read(Some(Ok(Message::Binary(data)))) => (data.into(), true),
+                    Event::Read(Some(Ok(Message::Close(frame)))) => {
+                        of_client = frame.map_or(Close::new(1000, ""), |frame| Close::new(frame.code.into(), frame.reason.as_str()));
+                        continue;
+                    }
+                    Event::Read(Some(Ok(_))) | Event::Sent => continue,
+                    Event::Read(Some(Err(error))) => break Ending::of_read(&error),
+                    Event::Read(None) | Event::Gone => break None,
+                };
+                rate.count();
+                actor.send(Frame { data, is_binary });
+            }
+            event = actor.next() => match event {
+                SocketEvent::Message(Frame { data, is_binary: true }) => client.send(Message::binary(data)),
+                SocketEvent::Message(Frame { data, .. }) => client.send(Message::text(String::from_utf8_lossy(&data).into_owned())),
+                SocketEvent::Room => {}
+                SocketEvent::Close(close) => break Some(ending_of(close)),
+            },
+            () = keepalive.due() => {
+                if !keepalive.ping(client, reads) {
+                    break None;
+                }
+            }
+        }
+    };
+    (ending, of_client)
+}

@@ -1,0 +1,128 @@
+//! The WebSocket of a runner. The limits for clients do not hold for it: all its actors share it.
+//!
+//! Not here: its messages (`clinch-runner`).
+
+use std::future::ready;
+
+use bytes::Bytes;
+use clinch_runner::{Close, Connecting, MESSAGE_MAX};
+use clinch_types::{ActorError, code, group};
+use futures_util::{SinkExt as _, StreamExt as _};
+use http::header::ORIGIN;
+use http::request::Parts;
+use hyper::upgrade::OnUpgrade;
+use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
+
+use super::handshake::{Ending, close, open_wide, pause};
+use crate::http::error::HttpError;
+use crate::routes::parameters::Parameters;
+use crate::state::{ConnectionContext, Gateway};
+use crate::{access, call};
+
+/// Whether an upgrade is that of a runner.
+pub(super) fn is_runner(request: &Parts) -> bool {
+    matches!(request.uri.path(), "/envoys/connect" | "/runners/connect")
+}
+
+/// Serves one socket to its end.
+pub(super) async fn serve(
+    gateway: &Gateway,
+    upgrade: OnUpgrade,
+    request: &Parts,
+    token: Option<&str>,
+    context: &ConnectionContext,
+) {
+    let admitted = admit(gateway, request, token);
+    let Some(mut socket) = open_wide(upgrade, if admitted.is_ok() { MESSAGE_MAX } else { 0 }).await else {
+        return;
+    };
+    let served = async {
+        let connecting = admitted.map_err(|error| error.error().clone())?;
+        let runners = access::runners(gateway).map_err(|error| error.error().clone())?;
+        let (sink, stream) = (&mut socket).split();
+        let mut sink = sink.with(|bytes: Bytes| ready(Ok::<_, SocketError>(Message::Binary(bytes))));
+        runners
+            .serve(
+                connecting,
+                &mut stream.filter_map(|read| ready(message_of(read))),
+                &mut sink,
+            )
+            .await
+    };
+    let ending = match context.stop.run_until_cancelled(Box::pin(served)).await {
+        Some(Ok(Close { code, reason })) => Ending::new(code, reason),
+        Some(Err(ActorError {
+            group, code, message, ..
+        })) => {
+            tracing::warn!(reason = ?message, "a runner is refused");
+            pause(&context.stop).await;
+            // RivetKit logs what follows the `#`.
+            Ending::new(1011, format!("{group}.{code}#{message}"))
+        }
+        None => Ending::draining(),
+    };
+    close(socket, ending).await;
+}
+
+fn message_of(read: Result<Message, SocketError>) -> Option<Result<Bytes, Close>> {
+    let refuse = |reason: String| Some(Err(Close::new(1011, reason)));
+    match read {
+        Ok(Message::Binary(bytes)) => Some(Ok(bytes)),
+        Ok(Message::Text(_)) => refuse("ws.invalid_packet#the messages of a runner are binary".to_owned()),
+        Ok(_) => None,
+        Err(SocketError::Capacity(error)) => refuse(format!("message.incoming_too_long#{error}")),
+        Err(error) => refuse(format!("ws.connection_closed#{error}")),
+    }
+}
+
+fn admit(gateway: &Gateway, request: &Parts, token: Option<&str>) -> Result<Connecting, HttpError> {
+    // A gateway without tokens accepts pages of localhost, and a runner sees all calls of its namespace.
+    if request.headers.contains_key(ORIGIN) {
+        return Err(HttpError::new(
+            group::AUTH,
+            code::FORBIDDEN,
+            "a web page cannot be a runner",
+        ));
+    }
+    let parameters = Parameters::read(&request.uri)?;
+    let namespace = parameters.text("namespace").unwrap_or("default");
+    gateway
+        .backend
+        .authorize_runner(token.or_else(|| call::bearer(&request.headers)), namespace)?;
+    access::started(gateway)?;
+    call::known_namespace(gateway, namespace)?;
+    let invalid = |name: &str| {
+        HttpError::new(
+            "ws",
+            "invalid_request",
+            format!("the parameter {name} is missing or wrong"),
+        )
+    };
+    let number = |name| {
+        parameters
+            .text(name)
+            .map(|text| text.parse().map_err(|_| invalid(name)))
+            .transpose()
+    };
+    let protocol = number("protocol_version")?.ok_or_else(|| invalid("protocol_version"))?;
+    // The numbers of the two protocols overlap.
+    let is_envoy = request.uri.path().starts_with("/envoys");
+    if is_envoy != (protocol >= 8) {
+        let message =
+            format!("protocol {protocol} is not served: use RivetKit 3.0.0, 2.3.19, 2.2.1 or 2.0.33");
+        return Err(HttpError::new("ws", "invalid_request", message));
+    }
+    let key_name = if is_envoy { "envoy_key" } else { "runner_key" };
+    let version = number("version")?.unwrap_or(1);
+    Ok(Connecting {
+        protocol,
+        namespace: namespace.to_owned(),
+        key: parameters
+            .text(key_name)
+            .ok_or_else(|| invalid(key_name))?
+            .to_owned(),
+        pool: parameters
+            .text("pool_name")
+            .map(|pool| (pool.to_owned(), version)),
+    })
+}

@@ -1,0 +1,244 @@
+// The actors of test.mjs. A line that begins with `at ` tells the test how far an actor has come.
+
+import { setTimeout as delay } from "node:timers/promises";
+import { actor, queue, setup, UserError } from "rivetkit";
+import { workflow } from "rivetkit/workflow";
+
+const at = (c, place) => console.log(`at ${place} ${c.key[0]}`);
+const outside = (c) => fetch(`${process.env.RIVET_ENDPOINT}/outside/${c.key[0]}`);
+const callee = (c) => c.client().callee.getOrCreate(c.key);
+const change = (c) => ++c.state.count;
+
+/** The test kills the first runner while its actors wait here. The next one does not wait. */
+async function awaitKill(c) {
+  if (!process.env.TO_BE_KILLED) return;
+  at(c, "kill");
+  await new Promise(() => {});
+}
+
+/** Keeps the event loop busy after the change, so that RivetKit asks for its save late. */
+function changeInBusyTurn(c) {
+  setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100));
+  return change(c);
+}
+
+/** Gives the test time to hold the commits of an actor whose id it does not know yet. */
+async function awaitHold(c) {
+  at(c, `start ${c.actorId}`);
+  await delay(300);
+}
+
+function stream(pull) {
+  return new Response(new ReadableStream({ pull }, { highWaterMark: 0 }));
+}
+
+/** A stream that has a first chunk, and goes on when the action `proceed` is called. */
+function streamInTwoParts(c, finish) {
+  let isFirst = true;
+  return stream(async (body) => {
+    if (isFirst) body.enqueue(Buffer.from("first"));
+    else await new Promise((resolve) => (c.vars.proceed = resolve)).then(() => finish(body));
+    isFirst = false;
+  });
+}
+
+const requests = {
+  head: (c) => new Response(null, { headers: { count: change(c) } }),
+  chunk: (c) => streamInTwoParts(c, (body) => body.enqueue(Buffer.from(`${change(c)}`))),
+  end: (c) => streamInTwoParts(c, (body) => change(c) && body.close()),
+  error: (c) => streamInTwoParts(c, (body) => change(c) && body.error(new Error("broken"))),
+  endless: (c) =>
+    stream((body) => {
+      c.vars.chunks++;
+      body.enqueue(new Uint8Array(65536).fill(change(c)));
+    }),
+};
+
+const probe = actor({
+  state: { count: 0 },
+  createVars: () => ({ chunks: 0 }),
+  options: { stateSaveInterval: 60_000 },
+  onBeforeConnect(c, params) {
+    if (params?.refuse) throw new UserError(`${change(c)}`);
+  },
+  onConnect(c, conn) {
+    if (conn.params?.change) change(c);
+  },
+  onBeforeActionResponse: (c, name, _, output) => (name === "changeLater" ? change(c) : output),
+  onRequest: (c, request) => requests[request.url.split("/").pop()](c),
+  onWebSocket(c, socket) {
+    socket.addEventListener("message", ({ data }) => {
+      change(c);
+      if (data === "close") socket.close(1000);
+      else if (data === "fetch") outside(c).catch(() => {});
+      else socket.send("changed");
+    });
+    socket.send("ready");
+  },
+  actions: {
+    read: (c) => c.state.count,
+    change,
+    changeLater() {},
+    chunks: (c) => c.vars.chunks,
+    // Not at once, so that the answer of this action does not hide what the stream does.
+    proceed: (c) => void setTimeout(c.vars.proceed, 50),
+    fail(c) {
+      throw new UserError(`${change(c)}`);
+    },
+    broadcast: (c) => c.broadcast("event", change(c)),
+    broadcastLater: (c) => void setTimeout(() => c.broadcast("event", change(c)), 50),
+    broadcastMany(c, count) {
+      for (let i = 0; i < count; i++) c.broadcast("event", i % 3 ? c.state.count : change(c), i);
+    },
+    broadcastAndDestroy(c) {
+      c.broadcast("event", change(c));
+      c.destroy();
+      return change(c);
+    },
+    broadcastBadName(c, isHeld) {
+      if (isHeld) change(c);
+      c.broadcast(7);
+    },
+    flood(c) {
+      change(c);
+      for (let i = 0; i < 80; i++) c.broadcast("event", "x".repeat(1 << 20));
+    },
+    sendToCaller: (c) => c.conn.send("event", change(c)),
+    sendToAll: (c) => change(c) && c.conns.forEach((conn) => conn.send("event")),
+    hangUp: (c) => change(c) && c.conn.disconnect("actor.done"),
+    put: (c) => void c.kv.put("key", "value").catch(() => {}),
+    schedule: (c) => void c.schedule.after(600_000, "read"),
+    fetchChanged: async (c) => void (change(c) && (await outside(c))),
+    fetchOnly: async (c) => void (await outside(c)),
+    callChanged: (c) => change(c) && callee(c).visit(),
+    callOnly: (c) => callee(c).visit(),
+    async connectToCallee(c) {
+      c.vars.callee = callee(c).connect();
+      await c.vars.callee.read();
+    },
+    callConnected: (c) => c.vars.callee.visit(),
+    callInTransaction: (c) => c.db.transaction(async () => change(c) && callee(c).visit()),
+    async callInOwnTransaction(c) {
+      await c.db.execute("BEGIN");
+      change(c);
+      await callee(c).visit();
+      await c.db.execute("COMMIT");
+    },
+    changeInTransaction(c) {
+      const slowly = async () => {
+        change(c);
+        at(c, "transaction");
+        await delay(100);
+      };
+      return c.db.transaction(slowly, { experimental: { includeState: true } });
+    },
+    keysAndTables: async (c) => [
+      await c.kv.list(""),
+      await c.db.execute("SELECT name FROM sqlite_master WHERE name NOT GLOB '_rivet_*'"),
+    ],
+    async callAndDie(c) {
+      await callee(c).visit();
+      await awaitKill(c);
+    },
+    async die(c) {
+      await awaitKill(c);
+      return "repeated";
+    },
+    plan: (c, action) => c.schedule.after(50, action),
+    async planAndCancel(c) {
+      await c.schedule.cancel(await c.schedule.after(900, "change"));
+    },
+    async changeAndDie(c) {
+      change(c);
+      await awaitKill(c);
+    },
+    changeAndSleep(c) {
+      change(c);
+      c.sleep();
+    },
+  },
+});
+
+const hibernating = actor({
+  connState: { count: 0 },
+  options: { canHibernateWebSocket: true, stateSaveInterval: 60_000 },
+  actions: { read: (c) => c.conn.state.count, change: (c) => ++c.conn.state.count },
+});
+
+const creating = actor({
+  async createState(c) {
+    await awaitHold(c);
+    return { count: 1 };
+  },
+  actions: { read: (c) => c.state.count },
+});
+
+const waking = actor({
+  state: { count: 0, hasSlept: false },
+  async onWake(c) {
+    if (!c.state.hasSlept) return;
+    await awaitHold(c);
+    change(c);
+    if (c.key[0].includes("calls")) await callee(c).visit();
+  },
+  onSleep: (c) => at(c, "sleep"),
+  actions: {
+    read: (c) => c.state.count,
+    sleep(c) {
+      c.state.hasSlept = true;
+      c.sleep();
+    },
+  },
+});
+
+const consumer = (completable) =>
+  actor({
+    state: { count: 0 },
+    queues: { jobs: queue() },
+    options: { stateSaveInterval: 60_000 },
+    async run(c) {
+      for await (const message of c.queue.iter({ completable })) {
+        change(c);
+        if (message.body === "die") await awaitKill(c);
+        if (completable) await message.complete("done");
+        if (message.body === "last") await awaitKill(c);
+      }
+    },
+    actions: { read: (c) => c.state.count },
+  });
+
+const steps = actor({
+  state: { count: 0 },
+  queues: { jobs: queue() },
+  options: { stateSaveInterval: 60_000 },
+  run: workflow(async (flow) => {
+    for (const round of [1, 2]) {
+      await flow.queue.next(`job ${round}`);
+      await flow.step(`first ${round}`, async (c) => changeInBusyTurn(c));
+      await flow.step(`second ${round}`, async (c) => change(c) && (await awaitKill(c)));
+    }
+  }),
+  actions: { read: (c) => c.state.count },
+});
+
+setup({
+  use: {
+    probe,
+    hibernating,
+    creating,
+    waking,
+    steps,
+    taking: consumer(false),
+    completing: consumer(true),
+    callee: actor({
+      state: { count: 0 },
+      actions: {
+        read: (c) => c.state.count,
+        visit(c) {
+          at(c, "callee");
+          return change(c);
+        },
+      },
+    }),
+  },
+}).start();

@@ -1,0 +1,112 @@
+// A relay between a runner and a gateway that holds or refuses the commits of chosen actors.
+
+import { EventEmitter, once } from "node:events";
+import http from "node:http";
+import net from "node:net";
+
+/** The tags of a runner's commit, and of the engine's answer to it. */
+const COMMIT = 8;
+const COMMIT_ANSWER = 7;
+
+/** Emits `commit ID` when a commit of that actor arrives, and `outside PATH` for `/outside/PATH`. */
+export class Relay extends EventEmitter {
+  #held = new Map();
+  #refused = new Set();
+  #counts = new Map();
+
+  constructor(WebSocket, gatewayPort) {
+    super();
+    this.WebSocket = WebSocket;
+    this.gatewayPort = gatewayPort;
+    this.sockets = new WebSocket.Server({ noServer: true });
+    this.server = http.createServer((request, response) => this.#passRequest(request, response));
+    this.server.on("upgrade", (request, socket, head) => {
+      socket.on("error", () => {});
+      if (request.url.startsWith("/envoys/")) this.#passRunner(request, socket, head);
+      else this.#passUpgrade(request, socket);
+    });
+  }
+
+  async listen(port) {
+    await once(this.server.listen(port, "127.0.0.1"), "listening");
+  }
+
+  /** How many commits of an actor have arrived. */
+  commits(actor) {
+    return this.#counts.get(actor) ?? 0;
+  }
+
+  hold(actor) {
+    this.#held.set(actor, []);
+  }
+
+  release(actor) {
+    const held = this.#held.get(actor) ?? [];
+    this.#held.delete(actor);
+    for (const pass of held) pass();
+  }
+
+  /** Answers the actor's next commit with an error. */
+  refuseNext(actor) {
+    this.#refused.add(actor);
+  }
+
+  #passRequest(request, response) {
+    const { url: path, method, headers } = request;
+    if (path.startsWith("/outside/")) {
+      this.emit(`outside ${path.slice("/outside/".length)}`);
+      return void response.end();
+    }
+    const options = { host: "127.0.0.1", port: this.gatewayPort, path, method, headers };
+    const upstream = http.request(options, (answer) => {
+      answer.pipe(response.writeHead(answer.statusCode, answer.headers));
+    });
+    request.pipe(upstream).on("error", () => response.destroy());
+  }
+
+  #passUpgrade(request, socket) {
+    const upstream = net.connect(this.gatewayPort, "127.0.0.1");
+    const headers = Object.entries(request.headers).map(([name, value]) => `${name}: ${value}\r\n`);
+    upstream.write(`GET ${request.url} HTTP/1.1\r\n${headers.join("")}\r\n`);
+    upstream.on("error", () => socket.destroy());
+    socket.on("close", () => upstream.destroy());
+    socket.pipe(upstream).pipe(socket);
+  }
+
+  #passRunner(request, socket, head) {
+    const protocols = request.headers["sec-websocket-protocol"].split(/,\s*/);
+    const url = `ws://127.0.0.1:${this.gatewayPort}${request.url}`;
+    const engine = new this.WebSocket(url, protocols);
+    engine.on("error", () => socket.destroy());
+    engine.on("open", () =>
+      this.sockets.handleUpgrade(request, socket, head, (runner) => {
+        engine.on("message", (message) => {
+          runner.send(message);
+          this.emit("engine speaks");
+        });
+        runner.on("message", (message) => this.#fromRunner(message, runner, engine));
+        runner.on("error", () => {});
+        runner.on("close", () => engine.terminate());
+        engine.on("close", () => runner.terminate());
+      }),
+    );
+  }
+
+  #fromRunner(message, runner, engine) {
+    const pass = () => engine.send(message);
+    if (message[0] !== COMMIT) return pass();
+    // The tag, a request number of four bytes, and the actor's id behind its length.
+    const actor = message.toString("utf8", 6, 6 + message[5]);
+    this.#counts.set(actor, this.commits(actor) + 1);
+    if (this.#refused.delete(actor)) runner.send(refusal(message.subarray(1, 5)));
+    else if (this.#held.has(actor)) this.#held.get(actor).push(pass);
+    else pass();
+    this.emit(`commit ${actor}`);
+  }
+}
+
+function refusal(requestNumber) {
+  const texts = ["depot", "head_fence_mismatch", "refused by the test"];
+  const fields = texts.flatMap((text) => [Buffer.of(text.length), Buffer.from(text)]);
+  return Buffer.concat([Buffer.of(COMMIT_ANSWER), requestNumber, Buffer.of(1), ...fields]);
+}

@@ -1,0 +1,383 @@
+//! The side of a caller: it finds out whether an actor is hosted, finds or starts its generation, and opens a tunnel to it.
+//!
+//! Invariant: a tunnel is opened again only after the node of the runner has said that it had no effect.
+
+mod http;
+mod names;
+mod websocket;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clinch_types::{ActorError, ActorId, CallError, CreateSpec, Key, NodeId, Target, code, group, hosted};
+use futures_util::future::BoxFuture;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
+
+pub use self::http::{Request, Response, Upload};
+pub(crate) use self::names::Names;
+pub(crate) use self::websocket::Sleepers;
+pub use self::websocket::{ActorSocket, SocketEvent};
+use crate::directory::Wanted;
+use crate::protocol::TunnelId;
+use crate::runners::Runners;
+use crate::storage::messages::{Change, Found, Query};
+use crate::storage::{SocketId, change, query};
+use crate::tunnel::{Down, Open, Purpose, Tunnel};
+
+/// The code of a call that has found no runner, in the group `guard`.
+pub const NO_RUNNER: &str = "no_runner";
+
+/// How long a call waits for a runner.
+const RUNNER_WAIT: Duration = Duration::from_secs(15);
+/// The first and the longest pause between two attempts.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// Timeout for what has no caller with a timeout of its own.
+const OWN_MAX: Duration = Duration::from_secs(65);
+/// Time between two looks at the pools, while an actor waits for a runner.
+const POOL_LOOK: Duration = Duration::from_secs(5);
+
+/// A hosted actor, as a caller names it.
+#[derive(Debug, Clone)]
+pub struct HostedActor {
+    namespace: Arc<str>,
+    name: Arc<str>,
+    address: Address,
+    create: Option<CreateSpec>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Address {
+    Id(ActorId),
+    Key(Key),
+}
+
+impl HostedActor {
+    pub(crate) fn by_id(id: ActorId, namespace: &str, name: &str) -> Self {
+        Self {
+            namespace: namespace.into(),
+            name: name.into(),
+            address: Address::Id(id),
+            create: None,
+        }
+    }
+
+    /// The actor with this key. The input of `create` is that of [`creation_input`](crate::creation_input).
+    pub fn by_key(namespace: &str, name: &str, key: Key, create: Option<CreateSpec>) -> Self {
+        Self {
+            namespace: namespace.into(),
+            name: name.into(),
+            address: Address::Key(key),
+            create,
+        }
+    }
+
+    /// Its namespace.
+    pub fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Its storage actor.
+    fn target(&self) -> Target {
+        match &self.address {
+            Address::Id(id) => Target::Id(*id),
+            Address::Key(key) => Target::Key {
+                namespace: self.namespace.to_string(),
+                name: hosted::stored_name(&self.name),
+                key: key.clone(),
+                create: self.create.clone(),
+            },
+        }
+    }
+}
+
+/// Where actors ran when they were last called.
+pub(crate) struct Places(clinch_client::Recent<(Arc<str>, Arc<str>, Address), Whereabouts>);
+
+impl Default for Places {
+    fn default() -> Self {
+        Self(clinch_client::Recent::new(20_000))
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Whereabouts {
+    id: ActorId,
+    node: NodeId,
+    socket: SocketId,
+}
+
+/// A tunnel whose first message has come.
+struct Opened {
+    actor: ActorId,
+    id: TunnelId,
+    tunnel: Tunnel,
+    first: Down,
+}
+
+/// What a look at the storage actor gives.
+enum Located {
+    /// With the last generation, if the actor must be started there.
+    At(Whereabouts, Option<u32>),
+    /// Look again; this is the reason so far.
+    Wait(String),
+    Done,
+}
+
+pub(crate) fn start_failed(name: &str, message: &str) -> CallError {
+    let message = format!("the actor {name:?} could not start: {message}");
+    ActorError::new(group::GUARD, "actor_wake_retries_exceeded", message).into()
+}
+
+/// One call, over all its attempts.
+struct Call<'a> {
+    runners: &'a Arc<Runners>,
+    actor: &'a HostedActor,
+    purpose: Purpose,
+    /// Since when no runner is there.
+    without_runner: Option<Instant>,
+    /// Whether it has waited for a serverless runner.
+    has_waited: bool,
+}
+
+impl Call<'_> {
+    /// Opens a tunnel to the running actor. `None` if there is nothing to do for the purpose. A WebSocket that is resumed has an `id`.
+    async fn open(mut self, id: Option<TunnelId>, timeout: Duration) -> Result<Option<Opened>, CallError> {
+        let (runners, actor, deadline) = (self.runners, self.actor, Instant::now() + timeout);
+        let cache_key = (actor.namespace.clone(), actor.name.clone(), actor.address.clone());
+        let mut cached = runners
+            .places
+            .0
+            .get(&cache_key)
+            .filter(|at| runners.directory.has(at.node, at.socket));
+        let mut pause = Duration::ZERO;
+        loop {
+            let (located, is_cached) = match cached.take() {
+                Some(at) => (Located::At(at, None), true),
+                None => (Box::pin(self.locate()).await?, false),
+            };
+            let reason = match located {
+                Located::Done => return Ok(None),
+                Located::Wait(reason) => reason,
+                Located::At(at, last) => {
+                    let id = id.unwrap_or_else(|| runners.draw_tunnel());
+                    match self.attempt(at, last, id, deadline).await? {
+                        Ok(opened) if is_cached => return Ok(Some(opened)),
+                        Ok(opened) => {
+                            runners.places.0.insert(cache_key, at);
+                            return Ok(Some(opened));
+                        }
+                        Err(reason) => reason,
+                    }
+                }
+            };
+            if Instant::now() + pause >= deadline {
+                let message = format!("the call has not reached the actor within {timeout:?}: {reason}");
+                return Err(ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message).into());
+            }
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+            pause = (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        }
+    }
+
+    /// The inner error says why the attempt has had no effect.
+    async fn attempt(
+        &self,
+        at: Whereabouts,
+        last: Option<u32>,
+        id: TunnelId,
+        deadline: Instant,
+    ) -> Result<Result<Opened, String>, CallError> {
+        let open = Open {
+            socket: at.socket,
+            actor: at.id,
+            last,
+            purpose: self.purpose.clone(),
+        };
+        let mut tunnel = match Tunnel::open(self.runners, at.node, id, open).await {
+            Ok(tunnel) => tunnel,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        match tokio::time::timeout_at(deadline, tunnel.next()).await {
+            Ok(Down::Retry) => Ok(Err("it is moving to another runner".to_owned())),
+            Ok(Down::Failed(error)) => Err(error),
+            Ok(first) => Ok(Ok(Opened {
+                actor: at.id,
+                id,
+                tunnel,
+                first,
+            })),
+            Err(_) => Err(CallError::Perhaps {
+                reason: format!("the runner at node {} has not answered in time", at.node),
+            }),
+        }
+    }
+
+    async fn locate(&mut self) -> Result<Located, CallError> {
+        let (runners, actor) = (self.runners, self.actor);
+        let (id, found): (_, Found) = query(&runners.router, actor.target(), Query::Locate)
+            .await
+            .map_err(not_executed)?;
+        if let Some(place) = &found.place {
+            let (node, socket) = (place.node, place.socket);
+            self.without_runner = None;
+            self.has_waited |= place.runner.is_none();
+            return Ok(match place.runner {
+                Some(_) => Located::At(Whereabouts { id, node, socket }, None),
+                None => Located::Wait("its serverless runner has not connected yet".to_owned()),
+            });
+        }
+        match (&self.purpose, &found.failure) {
+            (Purpose::MoveAway, _) => return Ok(Located::Done),
+            (Purpose::Destroy, _) if change(&runners.router, id, Change::DestroyAsleep).await? => {
+                return Ok(Located::Done);
+            }
+            (Purpose::Destroy, _) => return Ok(Located::Wait("it keeps starting".to_owned())),
+            (_, Some(message)) if self.has_waited => return Err(start_failed(&actor.name, message)),
+            _ => {}
+        }
+        let wanted = Wanted {
+            namespace: &actor.namespace,
+            pool: &found.pool,
+            name: &actor.name,
+            owner: found.owner,
+            region: found.region,
+        };
+        if let Some((node, socket)) = runners.directory.choose(&wanted) {
+            return Ok(Located::At(
+                Whereabouts { id, node, socket },
+                Some(found.generation),
+            ));
+        }
+        let pools = runners
+            .pools
+            .recent(&actor.namespace)
+            .await
+            .map_err(not_executed)?;
+        if let Some(serverless) = pools.serverless(&found.pool) {
+            let actor = HostedActor::by_id(id, &actor.namespace, &actor.name);
+            self.has_waited |= runners
+                .start_serverless(actor, id, &found, serverless)
+                .await
+                .map_err(not_executed)?;
+            return Ok(Located::Wait(
+                "its serverless runner has not connected yet".to_owned(),
+            ));
+        }
+        let reason = runners.no_runner(actor, &found.pool);
+        match self.without_runner.get_or_insert_with(Instant::now).elapsed() >= RUNNER_WAIT {
+            true => Err(ActorError::new(group::GUARD, NO_RUNNER, reason).into()),
+            false => Ok(Located::Wait(reason)),
+        }
+    }
+}
+
+/// The error of a step before the call has reached a runner.
+fn not_executed(error: CallError) -> CallError {
+    match error {
+        CallError::Perhaps { reason } => {
+            ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, reason).into()
+        }
+        error => error,
+    }
+}
+
+impl Runners {
+    fn call<'a>(self: &'a Arc<Self>, actor: &'a HostedActor, purpose: Purpose) -> Call<'a> {
+        Call {
+            runners: self,
+            actor,
+            purpose,
+            without_runner: None,
+            has_waited: false,
+        }
+    }
+
+    fn no_runner(&self, actor: &HostedActor, pool: &str) -> String {
+        let (namespace, name) = (actor.namespace(), actor.name());
+        let others = self
+            .directory
+            .all(|runner| runner.namespace == namespace && runner.runs(name));
+        let advice = match others
+            .iter()
+            .find(|runner| runner.pool == pool)
+            .or(others.first())
+        {
+            Some(runner) if runner.pool == pool => {
+                format!("runner {} is {}", runner.key, runner.status.name())
+            }
+            Some(runner) => format!(
+                "pool {:?} has one, and an actor stays in the pool that its first caller named",
+                runner.pool
+            ),
+            None => "start one, as in `clinch runner -- node server.mjs`".to_owned(),
+        };
+        format!("pool {pool:?} of namespace {namespace:?} has no runner for the actor {name:?}: {advice}")
+    }
+
+    /// Returns when the actor runs.
+    pub(crate) async fn start(self: &Arc<Self>, actor: &HostedActor) -> Result<(), CallError> {
+        self.call(actor, Purpose::Start)
+            .open(None, OWN_MAX)
+            .await
+            .map(drop)
+    }
+
+    /// Stops the generation of an actor in order, so that the next one begins on the best runner.
+    pub(crate) fn move_away<'a>(self: &'a Arc<Self>, actor: &'a HostedActor) -> BoxFuture<'a, ()> {
+        // Boxed, because a call may start a serverless runner, whose task calls this.
+        Box::pin(async move {
+            if let Err(error) = self.call(actor, Purpose::MoveAway).open(None, OWN_MAX).await {
+                tracing::debug!(%error, "a TypeScript actor stays on its runner for now");
+            }
+        })
+    }
+
+    /// Destroys an actor. If it runs, it is stopped first, so that its hook runs.
+    ///
+    /// # Errors
+    /// As any call.
+    pub async fn destroy(self: &Arc<Self>, actor: &HostedActor) -> Result<(), CallError> {
+        self.call(actor, Purpose::Destroy)
+            .open(None, OWN_MAX)
+            .await
+            .map(drop)
+    }
+
+    /// The token that the runner wants for its inspector. Starts the actor, because its first start draws the token.
+    ///
+    /// # Errors
+    /// As any call.
+    pub async fn inspector_token(self: &Arc<Self>, actor: &HostedActor) -> Result<Option<String>, CallError> {
+        self.start(actor).await?;
+        let (_, token): (_, Option<Vec<u8>>) =
+            query(&self.router, actor.target(), Query::InspectorToken).await?;
+        Ok(token.and_then(|token| String::from_utf8(token).ok()))
+    }
+
+    /// Waits until an actor without a caller can be started, and until it is its turn.
+    pub(crate) async fn until_startable(
+        &self,
+        actor: &HostedActor,
+        pool: &str,
+    ) -> Option<OwnedSemaphorePermit> {
+        while tokio::time::timeout(Duration::ZERO, self.directory.until_ready(actor, pool, None))
+            .await
+            .is_err()
+            && !Box::pin(self.pools.recent(actor.namespace()))
+                .await
+                .is_ok_and(|pools| pools.serverless(pool).is_some())
+        {
+            drop(tokio::time::timeout(POOL_LOOK, self.directory.until_ready(actor, pool, None)).await);
+        }
+        self.starts.clone().acquire_owned().await.ok()
+    }
+}

@@ -1,0 +1,113 @@
+//! Which runner gets a new generation. Pure.
+
+use std::cmp::Reverse;
+
+use clinch_types::{NodeId, RegionId};
+
+use super::{RunnerInfo, RunnerStatus};
+
+/// A runner on the node of the storage actor saves two network calls for each change. So it wins while it has at most a quarter more
+/// actors than another, and these.
+const NEAR_BONUS: u32 = 4;
+
+/// An actor that needs a runner.
+pub(crate) struct Wanted<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) pool: &'a str,
+    pub(crate) name: &'a str,
+    /// The node and the region of its storage actor.
+    pub(crate) owner: NodeId,
+    pub(crate) region: RegionId,
+}
+
+impl RunnerInfo {
+    /// Whether a generation of such an actor may be started on it.
+    pub(crate) fn takes(&self, namespace: &str, pool: &str, name: &str) -> bool {
+        let is_open = self.status == RunnerStatus::Ready && !self.is_serverless;
+        is_open && self.namespace == namespace && self.pool == pool && self.runs(name)
+    }
+}
+
+impl Wanted<'_> {
+    /// In the region of the actor if possible, then with the highest version, then with the fewest actors.
+    pub(super) fn best<'r>(
+        &self,
+        runners: impl Iterator<Item = &'r mut RunnerInfo>,
+    ) -> Option<&'r mut RunnerInfo> {
+        let fitting = runners.filter(|runner| runner.takes(self.namespace, self.pool, self.name));
+        fitting.min_by_key(|runner| {
+            let load = match runner.node == self.owner {
+                true => runner.actors,
+                false => runner.actors.saturating_add(runner.actors / 4 + NEAR_BONUS),
+            };
+            (runner.region != self.region, Reverse(runner.version), load)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clinch_types::WallMs;
+
+    use super::*;
+    use crate::storage::SocketId;
+
+    /// Whether a runner on node 2 wins against one on the owner's node with 100 actors, after this change.
+    fn wins(change: impl Fn(&mut RunnerInfo)) -> bool {
+        let near = RunnerInfo {
+            socket: SocketId(1),
+            key: "a".into(),
+            namespace: "default".into(),
+            pool: "default".into(),
+            version: 1,
+            names: vec!["chat".into(), "counter".into()],
+            is_durable: true,
+            is_serverless: false,
+            rivetkit: None,
+            node: NodeId(1),
+            region: RegionId(0),
+            connected: WallMs(0),
+            actors: 100,
+            status: RunnerStatus::Ready,
+        };
+        let mut other = RunnerInfo {
+            node: NodeId(2),
+            ..near.clone()
+        };
+        change(&mut other);
+        let wanted = Wanted {
+            namespace: "default",
+            pool: "default",
+            name: "counter",
+            owner: NodeId(1),
+            region: RegionId(0),
+        };
+        wanted.best([other, near].iter_mut()).unwrap().node == NodeId(2)
+    }
+
+    #[test]
+    fn region_counts_before_version_and_version_before_load() {
+        assert!(!wins(|other| other.actors = 90));
+        assert!(wins(|other| other.actors = 70));
+        assert!(wins(|other| (other.version, other.actors) = (2, 1000)));
+        assert!(!wins(|other| (other.version, other.region) = (2, RegionId(1))));
+    }
+
+    #[test]
+    fn a_runner_that_does_not_fit_never_wins() {
+        let changes: [fn(&mut RunnerInfo); 6] = [
+            |other| other.namespace = "tenant".into(),
+            |other| other.pool = "gpu".into(),
+            |other| other.names = vec!["chat".into()],
+            |other| other.status = RunnerStatus::Draining,
+            |other| other.status = RunnerStatus::Silent,
+            |other| other.is_serverless = true,
+        ];
+        for change in changes {
+            assert!(!wins(|other| {
+                other.version = 2;
+                change(other);
+            }));
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! TypeScript actors: unmodified RivetKit processes connect to a node, and the cluster is their engine.
+//!
+//! - A *runner* is such a process, with one WebSocket to one node. A *pool* is the runners of a namespace with one pool name.
+//! - A *hosted actor* runs on a runner. A *generation* is one start of it.
+//! - Each hosted actor has a *storage actor* with the same id and key, which keeps its data. That is an ordinary actor, so it is
+//!   replicated, moved, split and copied like any other.
+//!
+//! Invariant: nothing of a generation leaves its runner's node before the storage actor has confirmed that it is the current one.
+//!
+//! Modules:
+//! - `protocol`: the messages of runners, and their bytes;
+//! - `storage`, `pools`: the two built-in actors, and how other nodes call them;
+//! - `directory`: the runners of all nodes;
+//! - `tunnel`: one request or WebSocket between a gateway and the node of a runner;
+//! - `socket`: a runner at its node;
+//! - `callers`: the side of the gateway, which finds or starts the actor;
+//! - `serverless`: runners that connect when they are asked to;
+//! - `runners`: all of these on one node.
+//!
+//! Not here: HTTP routes, tokens and WebSocket frames (`clinch-gateway`).
+
+mod callers;
+mod directory;
+mod pools;
+mod protocol;
+mod runners;
+mod serverless;
+mod socket;
+mod storage;
+mod tunnel;
+
+pub use callers::{ActorSocket, HostedActor, NO_RUNNER, Request, Response, SocketEvent, Upload};
+pub use directory::{RunnerInfo, RunnerStatus};
+pub use pools::{Pool, Pools, Serverless, check_pool_name};
+pub use protocol::{Close, Frame, Headers};
+pub use runners::{ActionCodec, ClusterView, Parts, Runners};
+pub use socket::{Connecting, MESSAGE_MAX};
+pub use storage::{DEFAULT_POOL, creation_input};
+
+/// The module that makes a runner durable, for `node --import`.
+pub const PRELOAD: &str = include_str!("../preload/durable.mjs");

@@ -1,0 +1,303 @@
+//! All that one node has for runners, and what it offers to operators and to other nodes.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use clinch_actor::{BoxFuture, Ctx, Registry};
+use clinch_client::Router;
+use clinch_seams::{NodeRng, Tasks};
+use clinch_transport::{Class, Inbound, Refusal, RefusalCode, Transport};
+use clinch_types::{ActorError, CallError, Clock, NodeId, RegionId, codec, hosted, kind};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::callers::{Names, Places, Request, Sleepers};
+use crate::directory::{Directory, Gossip, List, RunnerInfo};
+use crate::pools::{PoolCache, PoolChange, Pools, Serverless, check_pool_name};
+use crate::protocol::{Close, TunnelId};
+use crate::serverless::Web;
+use crate::socket::{Leaving, Sockets};
+use crate::storage::Record;
+use crate::tunnel::Links;
+
+/// Timeout of a request to another node.
+const PEER_MAX: Duration = Duration::from_secs(1);
+/// Actors that a node starts at the same time without a caller.
+const STARTS_MAX: usize = 64;
+/// Time between two looks at the actors that are left, while the node stops.
+const STOP_LOOK: Duration = Duration::from_millis(10);
+
+/// What runners need of the cluster state.
+pub trait ClusterView: Send + Sync + 'static {
+    /// Whether the cluster has ever admitted a runner, as far as this node knows.
+    fn has_runners(&self) -> bool;
+    /// Records that, if all nodes know runners.
+    fn admit_runners(&self) -> BoxFuture<'_, Result<(), ActorError>>;
+    /// Whether any node has a Rust actor type of this name.
+    fn has_rust_type(&self, name: &str) -> bool;
+}
+
+/// Converts between the CBOR of Rust's calls and the protocol of RivetKit's clients.
+pub struct ActionCodec {
+    /// The request for an action with these arguments.
+    pub request: fn(&str, &[u8]) -> Result<Request, ActorError>,
+    /// The result in a response with this status and body.
+    pub result: fn(u16, &[u8]) -> Result<Vec<u8>, ActorError>,
+}
+
+/// The parts of a node that [`Runners`] uses.
+#[expect(missing_docs, reason = "each field is the node's part of that name")]
+pub struct Parts {
+    pub node: NodeId,
+    pub region: RegionId,
+    pub router: Router,
+    pub transport: Transport,
+    pub tasks: Tasks,
+    pub rng: Arc<NodeRng>,
+    pub clock: Arc<dyn Clock>,
+    pub cluster: Box<dyn ClusterView>,
+    pub codec: ActionCodec,
+    /// Whether the Rust types are examples, over which hosted names win.
+    pub has_examples: bool,
+    /// Whether runners without the preload are refused.
+    pub requires_durable: bool,
+}
+
+/// See the module.
+pub struct Runners {
+    pub(crate) node: NodeId,
+    pub(crate) region: RegionId,
+    pub(crate) router: Router,
+    pub(crate) transport: Transport,
+    pub(crate) tasks: Tasks,
+    pub(crate) rng: Arc<NodeRng>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) cluster: Box<dyn ClusterView>,
+    pub(crate) codec: ActionCodec,
+    pub(crate) rust_types: BTreeSet<&'static str>,
+    pub(crate) has_examples: bool,
+    pub(crate) requires_durable: bool,
+    pub(crate) directory: Directory,
+    pub(crate) gossip: Gossip,
+    pub(crate) pools: PoolCache,
+    pub(crate) sockets: Sockets,
+    pub(crate) links: Links,
+    pub(crate) names: Names,
+    pub(crate) places: Places,
+    pub(crate) sleepers: Sleepers,
+    pub(crate) web: Web,
+    pub(crate) starts: Arc<Semaphore>,
+    pub(crate) stopping: CancellationToken,
+    is_enabled: AtomicBool,
+    next_tunnel: AtomicU64,
+}
+
+/// What nodes ask each other. Add cases only at the end.
+#[derive(Encode, Decode)]
+pub(crate) enum PeerRequest {
+    /// → the list of the receiver.
+    List(List),
+    /// A generation waits for these hibernating WebSockets.
+    Wake { generation: u32, ids: Vec<TunnelId> },
+    /// Drains the runner with this namespace and key.
+    Drain(String, String),
+}
+
+impl Runners {
+    /// Starts the part of a node for runners. Also returns the registry with the built-in actors. `seed` is random.
+    pub fn start_with(parts: Parts, registry: &Registry, seed: u128) -> (Arc<Self>, Registry) {
+        let runners = Arc::new(Self {
+            directory: Directory::new(parts.node, seed as u64),
+            pools: PoolCache::new(parts.router.clone()),
+            node: parts.node,
+            region: parts.region,
+            router: parts.router,
+            transport: parts.transport,
+            tasks: parts.tasks,
+            rng: parts.rng,
+            clock: parts.clock,
+            cluster: parts.cluster,
+            codec: parts.codec,
+            rust_types: registry.types().map(|kind| kind.name()).collect(),
+            has_examples: parts.has_examples,
+            requires_durable: parts.requires_durable,
+            gossip: Gossip::default(),
+            sockets: Sockets::default(),
+            links: Links::default(),
+            names: Names::default(),
+            places: Places::default(),
+            sleepers: Sleepers::default(),
+            web: Web::default(),
+            starts: Arc::new(Semaphore::new(STARTS_MAX)),
+            stopping: CancellationToken::new(),
+            is_enabled: AtomicBool::new(false),
+            next_tunnel: AtomicU64::new((seed >> 64) as u64),
+        });
+        runners.tasks.spawn_until_stop(runners.clone().gossip());
+        let registry = registry
+            .clone()
+            .built_in::<Pools>(hosted::POOLS)
+            .built_in::<Record>(hosted::PREFIX);
+        let registry = registry.data(Arc::downgrade(&runners));
+        (runners, registry)
+    }
+
+    /// That of the node on which a built-in actor runs.
+    pub(crate) fn of<A>(c: &Ctx<A>) -> Option<Arc<Self>> {
+        c.data::<Weak<Self>>().ok()?.upgrade()
+    }
+
+    pub(crate) fn draw_tunnel(&self) -> TunnelId {
+        TunnelId(self.next_tunnel.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Whether the cluster has ever admitted a runner.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Relaxed) || (self.cluster.has_runners() && self.note_enabled())
+    }
+
+    fn note_enabled(&self) -> bool {
+        self.is_enabled.store(true, Ordering::Relaxed);
+        true
+    }
+
+    pub(crate) async fn enable(&self) -> Result<(), CallError> {
+        if !self.is_enabled() {
+            self.cluster.admit_runners().await?;
+            self.note_enabled();
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn ask_peer(&self, node: NodeId, request: &PeerRequest) -> Option<Bytes> {
+        let body = codec::encode(request).ok()?.into();
+        Box::pin(
+            self.transport
+                .call(node, Class::Control, kind::RUNNERS, body, PEER_MAX),
+        )
+        .await
+        .ok()
+    }
+
+    /// Answers a request of the kind [`kind::RUNNERS`] from another node.
+    pub fn answer_peer(&self, from: NodeId, inbound: Inbound) {
+        let answer = codec::decode(&inbound.body).and_then(|request| match request {
+            PeerRequest::List(list) => {
+                // The cluster state that says so may come later.
+                self.note_enabled();
+                codec::encode(&self.answer_list(from, list))
+            }
+            PeerRequest::Wake { generation, ids } => codec::encode(&self.sleepers.wake(generation, &ids)),
+            PeerRequest::Drain(namespace, key) => codec::encode(&self.drain_here(&namespace, &key)),
+        });
+        match answer {
+            Ok(answer) => inbound.respond(answer.into()),
+            Err(error) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
+        }
+    }
+
+    /// The runners of one namespace, or of all, as this node knows them.
+    pub fn list(&self, namespace: Option<&str>) -> Vec<RunnerInfo> {
+        self.sockets.publish(&self.directory);
+        self.directory
+            .all(|runner| namespace.is_none_or(|namespace| runner.namespace == namespace))
+    }
+
+    /// The names of a runner that get no calls, because the program has Rust types of these names.
+    pub fn hidden_names<'a>(&'a self, runner: &'a RunnerInfo) -> impl Iterator<Item = &'a String> {
+        runner.names.iter().filter(|name| self.is_own_type(name))
+    }
+
+    /// The runners of this node, and their actors.
+    pub fn load(&self) -> (usize, usize) {
+        (
+            self.directory.all(|runner| runner.node == self.node).len(),
+            self.sockets.actors(),
+        )
+    }
+
+    /// Begins to move the actors of a runner away. It gets no more while its socket lasts. Returns whether its node has confirmed that.
+    pub async fn drain(&self, runner: &RunnerInfo) -> bool {
+        if runner.node == self.node {
+            return self.drain_here(&runner.namespace, &runner.key);
+        }
+        let request = PeerRequest::Drain(runner.namespace.clone(), runner.key.clone());
+        let answer = self.ask_peer(runner.node, &request).await;
+        answer.is_some_and(|answer| codec::decode(&answer) == Ok(true))
+    }
+
+    fn drain_here(&self, namespace: &str, key: &str) -> bool {
+        self.sockets.drain(
+            |runner| runner.namespace == namespace && runner.key == key,
+            Leaving::Drained,
+        )
+    }
+
+    /// The pools of a namespace.
+    ///
+    /// # Errors
+    /// When they cannot be read.
+    pub async fn pools(&self, namespace: &str) -> Result<Arc<Pools>, CallError> {
+        match self.is_enabled() {
+            true => self.pools.read(namespace).await,
+            false => Ok(Arc::default()),
+        }
+    }
+
+    /// Creates a pool, and changes those of its settings that are given.
+    ///
+    /// # Errors
+    /// `validation.invalid_input` for a wrong name or setting, or when the change cannot be committed.
+    pub async fn set_pool(
+        &self,
+        (namespace, pool): (&str, &str),
+        drains_on_upgrade: Option<bool>,
+        serverless: Option<Option<Serverless>>,
+    ) -> Result<Arc<Pools>, CallError> {
+        check_pool_name(pool)?;
+        serverless.iter().flatten().try_for_each(Serverless::check)?;
+        self.enable().await?;
+        let change = drains_on_upgrade.map_or(PoolChange::Announce(Vec::new()), PoolChange::SetDrain);
+        let pools = self.pools.change(namespace, pool, change).await?;
+        let Some(serverless) = serverless else {
+            return Ok(pools);
+        };
+        let pools = self
+            .pools
+            .change(namespace, pool, PoolChange::SetServerless(serverless))
+            .await?;
+        // Its names win over those of example actors. If it does not answer yet, the first unknown name asks again.
+        self.ask_serverless(namespace, &pools, "").await;
+        Ok(pools)
+    }
+
+    /// Forgets the settings of a pool. Its actors stay.
+    ///
+    /// # Errors
+    /// When the change cannot be committed.
+    pub async fn remove_pool(&self, namespace: &str, pool: &str) -> Result<(), CallError> {
+        if self.is_enabled() {
+            self.pools.change(namespace, pool, PoolChange::Remove).await?;
+        }
+        Ok(())
+    }
+
+    /// Stops the actors of this node's runners in order, and then closes their sockets.
+    pub async fn stop(&self) {
+        self.stopping.cancel();
+        if self.sockets.drain(|_| true, Leaving::Stopping) {
+            self.sockets.publish(&self.directory);
+            while self.sockets.actors() > 0 {
+                tokio::time::sleep(STOP_LOOK).await;
+            }
+            self.sockets.close_all(&Close::new(
+                1001,
+                "guard.service_unavailable#the node is stopping",
+            ));
+        }
+    }
+}

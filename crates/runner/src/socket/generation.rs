@@ -1,0 +1,510 @@
+//! One generation of an actor, from its claim to its end.
+//!
+//! Invariant: requests reach the runner only while the generation runs. Its end is committed before the callers that waited look for the
+//! actor again. An actor is destroyed only if it has asked to stop and has then stopped without an error: the request alone may be a crash.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clinch_types::{CallError, NodeId, WallMs, code, group, limits, planted};
+use tokio::sync::{SetOnce, mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::actor::{Actor, Work};
+use super::queue::{Held, Queue, Step};
+use super::tunnels::{Tunnels, restarting};
+use super::{Leaving, lost_after};
+use crate::callers::start_failed;
+use crate::protocol::{Close, Event, KvOp, Protocol, SqliteOp, StopReason, ToRunner, TunnelId};
+use crate::storage::messages::{Claimed, FencedChange};
+use crate::storage::{Hibernating, Outcome, Sqlite, Store, StoreError};
+use crate::tunnel::{Down, Downlink, Purpose, Up};
+
+/// The indexes of the two commands of a generation.
+const START_INDEX: i64 = 1;
+pub(super) const STOP_INDEX: i64 = 2;
+/// Timeouts for the runner to report that the actor runs, and that it has stopped.
+const START_MAX: Duration = Duration::from_secs(60);
+const STOP_MAX: Duration = Duration::from_secs(60);
+/// How long running requests may delay a stop: one that the cluster wants, and one that the actor wants. Its requests may wait for that.
+const MOVE_WAIT: Duration = Duration::from_secs(10);
+const SLEEP_WAIT: Duration = Duration::from_secs(1);
+/// How long a gateway may take to resume a WebSocket.
+const RESUME_MAX: Duration = Duration::from_secs(5);
+/// Events after which they are acknowledged. The last one never is: a runner that reconnects repeats it, and so shows the generation.
+const ACK_EVERY: i64 = 16;
+/// Characters of a runner's message about a failure.
+const FAILURE_MAX: usize = 1000;
+
+/// How a generation has come to this socket.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Beginning {
+    /// It must be started.
+    Start,
+    /// A request to a serverless runner has started it.
+    Started,
+    /// It ran on an earlier socket.
+    Leftover,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Starting,
+    Running,
+    /// It is about to be stopped, and its requests finish.
+    Finishing,
+    Stopping,
+}
+
+/// Why the generation is over for this socket.
+enum End {
+    Stopped {
+        is_ok: bool,
+        message: Option<String>,
+    },
+    SocketClosed,
+    /// The storage actor has refused it or does not answer, or the runner is too slow.
+    GivenUp(Option<String>),
+}
+
+/// See the module.
+pub(super) struct Generation<'a> {
+    actor: &'a Actor,
+    store: &'a Store,
+    name: String,
+    is_leftover: bool,
+    phase: Phase,
+    /// The end of the phase, or while it runs, of the time to resume WebSockets.
+    deadline: Option<Instant>,
+    stop: Option<StopReason>,
+    tunnels: Tunnels,
+    /// Tunnels that wait for the start or the end.
+    waiting: Vec<(Purpose, Downlink)>,
+    /// Dropped at the end.
+    leavers: Vec<oneshot::Sender<()>>,
+    /// Output that waits for the end, because the actor may be destroyed.
+    parked: Vec<Held>,
+    alarm: Option<WallMs>,
+    /// The last event, and the last one that was acknowledged.
+    events: (i64, i64),
+}
+
+impl Generation<'_> {
+    pub(super) async fn run(
+        actor: &Actor,
+        claimed: Claimed,
+        beginning: Beginning,
+        first: Work,
+        works: &mut mpsc::UnboundedReceiver<Work>,
+    ) {
+        let (socket, store, failure) = (&*actor.socket, actor.store(claimed.generation), SetOnce::new());
+        let queue = Queue {
+            socket,
+            store: &store,
+            sqlite: Sqlite::new(store.clone(), claimed.is_untidy),
+            failure: &failure,
+        };
+        let to = (actor.id.to_string(), claimed.generation);
+        let mut generation = Generation {
+            actor,
+            store: &store,
+            name: claimed.name.clone(),
+            is_leftover: beginning == Beginning::Leftover,
+            phase: Phase::Starting,
+            deadline: Some(Instant::now() + START_MAX),
+            stop: None,
+            tunnels: Tunnels::new(to, socket.protocol, &claimed.hibernating),
+            waiting: Vec::new(),
+            leavers: Vec::new(),
+            parked: Vec::new(),
+            alarm: claimed.alarm,
+            events: (-1, -1),
+        };
+        let (steps, queued) = mpsc::unbounded_channel();
+        let serving = async {
+            let steps = steps;
+            if let Err(error) = Box::pin(generation.begin(claimed, beginning, &steps)).await {
+                drop(failure.set(error));
+            }
+            generation.serve(first, works, &steps, &failure).await
+        };
+        let (end, ()) = tokio::join!(biased; serving, queue.run(queued));
+        Box::pin(generation.finish(end, failure.get())).await;
+    }
+
+    async fn begin(
+        &mut self,
+        claimed: Claimed,
+        beginning: Beginning,
+        steps: &mpsc::UnboundedSender<Step>,
+    ) -> Result<(), StoreError> {
+        self.flush(steps).await;
+        match beginning {
+            Beginning::Start => {
+                let start = self.store.start_command(&claimed).await?;
+                self.actor
+                    .socket
+                    .send(&ToRunner::Start(self.at(START_INDEX), start))
+                    .await;
+            }
+            Beginning::Started => {}
+            Beginning::Leftover => {
+                // Before version 8, KV requests of this generation could be taken for those of the next one.
+                let is_fenced = self.actor.socket.protocol == Protocol::V8;
+                self.stop = Some(StopReason::GoingAway);
+                self.send_stop(if is_fenced { lost_after(false) } else { MOVE_WAIT })
+                    .await;
+            }
+        }
+        self.call_gateways(claimed.hibernating);
+        Ok(())
+    }
+
+    fn at(&self, index: i64) -> crate::protocol::Checkpoint {
+        self.actor.checkpoint(self.store.fence.generation, index)
+    }
+
+    /// Asks the gateways of hibernating WebSockets to resume them.
+    fn call_gateways(&self, hibernating: Vec<Hibernating>) {
+        let mut by_gateway = BTreeMap::<NodeId, Vec<TunnelId>>::new();
+        hibernating
+            .into_iter()
+            .for_each(|(id, gateway)| by_gateway.entry(gateway).or_default().push(id));
+        for (gateway, ids) in by_gateway {
+            self.actor
+                .socket
+                .runners
+                .wake_websockets(gateway, self.store.fence.generation, ids);
+        }
+    }
+
+    async fn serve(
+        &mut self,
+        first: Work,
+        works: &mut mpsc::UnboundedReceiver<Work>,
+        steps: &mpsc::UnboundedSender<Step>,
+        failure: &SetOnce<StoreError>,
+    ) -> End {
+        let (mut next, mut is_given_up) = (Some(first), false);
+        loop {
+            if let Some(work) = next.take()
+                && let Some(end) = self.take(work, steps).await
+            {
+                return end;
+            }
+            self.advance(steps).await;
+            let deadline = self.deadline;
+            tokio::select! {
+                biased;
+                error = failure.wait(), if !is_given_up => {
+                    tracing::warn!(actor = %self.actor.id, runner = self.actor.socket.info.key, %error, "a TypeScript actor is stopped");
+                    (is_given_up, self.stop) = (true, Some(StopReason::Lost));
+                    self.send_stop(MOVE_WAIT).await;
+                    if self.actor.socket.protocol == Protocol::V8 {
+                        return End::GivenUp(None);
+                    }
+                }
+                work = works.recv() => next = work,
+                () = self.actor.socket.closed.cancelled() => return End::SocketClosed,
+                () = async { tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)).await }, if deadline.is_some() => {
+                    if let Some(end) = self.time_out().await {
+                        return end;
+                    }
+                }
+            }
+        }
+    }
+
+    async fn take(&mut self, work: Work, steps: &mpsc::UnboundedSender<Step>) -> Option<End> {
+        // The queue lives longer than its sender.
+        let queue = |step| drop(steps.send(step));
+        match work {
+            work if work
+                .generation()
+                .is_some_and(|other| other != self.store.fence.generation) =>
+            {
+                self.actor.refuse(work).await
+            }
+            Work::Open(open, downlink) => self.open(open.purpose, downlink),
+            Work::Up(id, up) => {
+                if matches!(up, Up::Close(_)) {
+                    self.waiting
+                        .extract_if(.., |(_, downlink)| downlink.id() == id)
+                        .for_each(|(_, downlink)| downlink.forget());
+                }
+                self.tunnels.up(id, up, self.phase != Phase::Running);
+            }
+            Work::Output(id, output, share) => self.tunnels.output(id, output, share),
+            Work::Kv(request, op, share) => {
+                self.tunnels.writes += u64::from(!matches!(op, KvOp::Get(_) | KvOp::List { .. }));
+                queue(Step::Kv(request, op, share));
+            }
+            Work::Sqlite(_, request, op, share) => {
+                self.tunnels.writes += u64::from(!matches!(op, SqliteOp::GetPages { .. }));
+                queue(Step::Sqlite(request, op, share));
+            }
+            Work::Leave(left) if self.must_leave() => {
+                self.leavers.push(left);
+                self.want_stop(StopReason::GoingAway);
+            }
+            Work::Leave(_) => {}
+            Work::Event(_, index, ..) if index <= self.events.0 => {}
+            Work::Event(_, index, event, share) => {
+                self.events.0 = index;
+                match event {
+                    Event::Stopped { is_ok, message } => return Some(End::Stopped { is_ok, message }),
+                    Event::Running if self.phase == Phase::Starting => self.run_waiting(),
+                    Event::Running => {}
+                    Event::WantsSleep => self.want_stop(StopReason::Sleep),
+                    Event::WantsStop => self.want_stop(StopReason::Asked),
+                    Event::SetAlarm(at) => {
+                        let alarm = at.map(|at| WallMs(at.max(0).cast_unsigned()));
+                        if std::mem::replace(&mut self.alarm, alarm) != alarm
+                            && !planted!("runner-alarm-not-stored")
+                        {
+                            queue(Step::SetAlarm(alarm, share));
+                        }
+                    }
+                }
+            }
+        }
+        None
+    }
+
+    fn must_leave(&self) -> bool {
+        self.actor.socket.leaving.borrow().includes(&self.name)
+    }
+
+    fn open(&mut self, purpose: Purpose, downlink: Downlink) {
+        for (what, count, limit) in [
+            (
+                "the queue of the actor",
+                self.waiting.len(),
+                limits::ACTOR_QUEUE_MAX + limits::CONNS_MAX,
+            ),
+            (
+                "the room for requests and connections of the actor",
+                self.tunnels.len(),
+                limits::CONNS_MAX,
+            ),
+        ] {
+            if count >= limit && !matches!(purpose, Purpose::Resume | Purpose::Destroy | Purpose::MoveAway) {
+                let (what, limit) = (what.to_owned(), limit as u64);
+                return downlink.send(Down::Failed(CallError::Overloaded { what, limit }));
+            }
+        }
+        match (purpose, self.phase) {
+            (Purpose::MoveAway, _) => {
+                self.want_stop(StopReason::GoingAway);
+                downlink.send(Down::Done);
+            }
+            (Purpose::Destroy, _) => {
+                self.want_stop(StopReason::Destroy);
+                self.waiting.push((Purpose::Destroy, downlink));
+            }
+            (Purpose::Resume, Phase::Running | Phase::Finishing) => self.tunnels.resume(downlink),
+            (Purpose::Start, Phase::Running) => downlink.send(Down::Done),
+            (Purpose::Request(head, body), Phase::Running) => self.tunnels.request(downlink, head, body),
+            (Purpose::WebSocket { path, headers }, Phase::Running) => {
+                self.tunnels.websocket(downlink, path, headers)
+            }
+            (purpose, _) => self.waiting.push((purpose, downlink)),
+        }
+    }
+
+    fn run_waiting(&mut self) {
+        (self.phase, self.deadline) = (Phase::Running, Some(Instant::now() + RESUME_MAX));
+        for (purpose, downlink) in std::mem::take(&mut self.waiting) {
+            self.open(purpose, downlink);
+        }
+        if self.must_leave() {
+            self.want_stop(StopReason::GoingAway);
+        }
+    }
+
+    /// Notes why the actor must stop. Destruction wins over other reasons, also after the command if the actor itself asks for it.
+    fn want_stop(&mut self, reason: StopReason) {
+        let wins = match (self.stop, reason) {
+            (None, _) => true,
+            (Some(StopReason::Lost | StopReason::Destroy), _) => false,
+            (_, StopReason::Asked) => !self.is_leftover,
+            (_, StopReason::Destroy) => self.phase != Phase::Stopping,
+            _ => false,
+        };
+        if wins {
+            self.stop = Some(reason);
+        }
+    }
+
+    /// Goes on to the next phase if it is due, and sends what waits.
+    async fn advance(&mut self, steps: &mpsc::UnboundedSender<Step>) {
+        self.flush(steps).await;
+        if let (Phase::Running, Some(reason)) = (self.phase, self.stop) {
+            let wait = if reason == StopReason::GoingAway {
+                MOVE_WAIT
+            } else {
+                SLEEP_WAIT
+            };
+            (self.phase, self.deadline) = (Phase::Finishing, Some(Instant::now() + wait));
+        }
+        if self.phase == Phase::Finishing && !self.tunnels.has_unanswered() {
+            self.send_stop(STOP_MAX).await;
+        }
+        if self.events.0.saturating_sub(self.events.1) > ACK_EVERY {
+            self.events.1 = self.events.0 - 1;
+            self.actor
+                .socket
+                .send(&ToRunner::AckEvents(self.at(self.events.1)))
+                .await;
+        }
+    }
+
+    async fn flush(&mut self, steps: &mpsc::UnboundedSender<Step>) {
+        self.route();
+        let effects = &mut self.tunnels.effects;
+        for held in effects.to_gateways.drain(..) {
+            match self.stop {
+                Some(StopReason::Asked) => self.parked.push(held),
+                _ => drop(steps.send(Step::Output(held))),
+            }
+        }
+        for message in effects.to_runner.drain(..) {
+            self.actor.socket.send(&message).await;
+        }
+    }
+
+    fn route(&mut self) {
+        for (id, is_wanted) in self.tunnels.effects.routes.drain(..) {
+            let tunnels = &mut self.actor.socket.state.lock().tunnels;
+            match is_wanted {
+                true => tunnels.insert(id, self.actor.inbox.clone()),
+                false => tunnels.remove(&id),
+            };
+        }
+    }
+
+    async fn send_stop(&mut self, within: Duration) {
+        (self.phase, self.deadline) = (Phase::Stopping, Some(Instant::now() + within));
+        let reason = self.stop.unwrap_or(StopReason::Lost);
+        self.actor
+            .socket
+            .send(&ToRunner::Stop(self.at(STOP_INDEX), reason))
+            .await;
+    }
+
+    async fn time_out(&mut self) -> Option<End> {
+        self.deadline = None;
+        match self.phase {
+            Phase::Starting => {
+                self.stop = None;
+                self.send_stop(Duration::ZERO).await;
+                return Some(End::GivenUp(Some(format!("it did not run within {START_MAX:?}"))));
+            }
+            Phase::Running => self.tunnels.close_restored(),
+            Phase::Finishing => self.send_stop(STOP_MAX).await,
+            Phase::Stopping => return Some(End::GivenUp(None)),
+        }
+        None
+    }
+
+    fn outcome(&self, end: End) -> Outcome {
+        let socket = &self.actor.socket;
+        let is_stopping = *socket.leaving.borrow() == Leaving::Stopping;
+        let (is_ok, message) = match end {
+            _ if self.stop == Some(StopReason::Destroy) => return Outcome::Destroyed,
+            End::GivenUp(Some(message)) => return Outcome::Failed(message),
+            End::GivenUp(None) | End::SocketClosed => return Outcome::Lost,
+            End::Stopped { .. } if self.is_leftover => return Outcome::Lost,
+            End::Stopped { is_ok, message } => (is_ok, message),
+        };
+        // Version 7 reports an error after each sleep, and none after any stop of a runner that ends.
+        let hibernating = match is_ok || socket.protocol < Protocol::V8 {
+            true => self.tunnels.hibernating(),
+            false => Vec::new(),
+        };
+        match (self.stop, socket.protocol) {
+            (Some(StopReason::Asked), Protocol::V7) if is_stopping => Outcome::Lost,
+            (Some(StopReason::Asked), protocol) if is_ok || protocol == Protocol::V5 => Outcome::Destroyed,
+            (Some(StopReason::GoingAway), _) => Outcome::Moved(hibernating),
+            (Some(StopReason::Sleep), _) if is_stopping => Outcome::Moved(hibernating),
+            (Some(StopReason::Sleep), _) => Outcome::Slept(hibernating),
+            (None, _) if is_stopping => Outcome::Lost,
+            _ => {
+                let message = message.unwrap_or_else(|| {
+                    "it has stopped with an error; the log of its runner has the cause".into()
+                });
+                Outcome::Failed(message.chars().take(FAILURE_MAX).collect())
+            }
+        }
+    }
+
+    /// Commits the end, and tells all gateways. `failure` is why the queue has ended the generation.
+    async fn finish(mut self, end: End, failure: Option<&StoreError>) {
+        let socket = &self.actor.socket;
+        let is_closed = matches!(end, End::SocketClosed);
+        if matches!(end, End::Stopped { .. }) {
+            socket.send(&ToRunner::AckEvents(self.at(self.events.0))).await;
+        }
+        let outcome = if failure.is_some() {
+            Outcome::Lost
+        } else {
+            self.outcome(end)
+        };
+        let ended = match failure {
+            Some(error) => Err(error.clone()),
+            // It may come back with changes that are not saved yet. The supervisor waits for that.
+            None if is_closed && !socket.info.is_durable && outcome == Outcome::Lost => {
+                Err(StoreError::Refused(String::new()))
+            }
+            None => self.store.change::<()>(FencedChange::End(outcome.clone())).await,
+        };
+        let reason = match &ended {
+            Err(error @ StoreError::Unreachable(_)) => format!("the actor was stopped, because {error}"),
+            _ if is_closed => format!(
+                "runner {} disconnected before the actor answered",
+                socket.info.key
+            ),
+            _ => "the actor stopped before it answered".to_owned(),
+        };
+        if ended.is_err() && !is_closed {
+            self.actor.end_later(self.store.fence.generation);
+        }
+        let may_repeat = socket.info.is_durable
+            && is_closed
+            && failure.is_none()
+            && !matches!(ended, Err(StoreError::Unreachable(_)));
+        let outcome = if ended.is_ok() { outcome } else { Outcome::Lost };
+        if let Outcome::Failed(message) = &outcome {
+            tracing::warn!(actor = %self.actor.id, name = self.name, runner = socket.info.key, reason = ?message, "a TypeScript actor has failed");
+        }
+        self.answer_all(&outcome, may_repeat, &reason);
+    }
+
+    fn answer_all(&mut self, outcome: &Outcome, may_repeat: bool, reason: &str) {
+        // The answer of an action that has destroyed its actor holds only if that was done.
+        for (downlink, down, share) in self.parked.drain(..) {
+            match outcome {
+                Outcome::Destroyed | Outcome::Failed(_) => downlink.send_held(down, share),
+                _ => downlink.send(Down::perhaps(reason)),
+            }
+        }
+        let is_hibernating =
+            matches!(outcome, Outcome::Slept(open) | Outcome::Moved(open) if !open.is_empty());
+        let close = match outcome {
+            Outcome::Destroyed => Close::new(1011, format!("{}.{}", group::ACTOR, code::NOT_FOUND)),
+            _ => restarting(),
+        };
+        self.tunnels.end(is_hibernating, may_repeat, &close, reason);
+        self.route();
+        for (purpose, downlink) in self.waiting.drain(..) {
+            downlink.send(match (purpose, outcome) {
+                (Purpose::Destroy, Outcome::Destroyed) => Down::Done,
+                (Purpose::Destroy, _) => Down::Retry,
+                (_, Outcome::Failed(message)) if self.phase == Phase::Starting => {
+                    Down::Failed(start_failed(&self.name, message))
+                }
+                _ => Down::Retry,
+            });
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! What a generation has sent and what waits for its storage actor, in the order of the socket.
+//!
+//! Invariant: output is released only after everything before it is committed, and after a confirmation that began when the output was
+//! there. So a generation that was replaced answers nothing, not even a read. After the first failure nothing is stored or released.
+
+use clinch_types::{WallMs, planted};
+use tokio::sync::{SetOnce, mpsc};
+
+use super::Socket;
+use super::actor::FENCE_MISMATCH;
+use crate::protocol::{KvAnswer, KvOp, SqliteAnswer, SqliteOp, SqliteRequest, ToRunner};
+use crate::storage::messages::FencedChange;
+use crate::storage::{Sqlite, Store, StoreError};
+use crate::tunnel::{Down, Downlink, Share};
+
+/// A message for a gateway.
+pub(super) type Held = (Downlink, Down, Share);
+
+pub(super) enum Step {
+    Output(Held),
+    Kv(u32, KvOp, Share),
+    Sqlite(SqliteRequest, SqliteOp, Share),
+    SetAlarm(Option<WallMs>, Share),
+}
+
+/// See the module.
+pub(super) struct Queue<'a> {
+    pub(super) socket: &'a Socket,
+    pub(super) store: &'a Store,
+    pub(super) sqlite: Sqlite,
+    /// Why the generation cannot go on.
+    pub(super) failure: &'a SetOnce<StoreError>,
+}
+
+impl Queue<'_> {
+    /// Runs until the sender is dropped and all steps are done.
+    pub(super) async fn run(mut self, mut steps: mpsc::UnboundedReceiver<Step>) {
+        let mut ahead = None;
+        loop {
+            let step = match ahead.take() {
+                Some(step) => step,
+                None => match steps.recv().await {
+                    Some(step) => step,
+                    None => return,
+                },
+            };
+            match step {
+                Step::Output(first) => {
+                    let mut held = vec![first];
+                    while ahead.is_none()
+                        && let Ok(step) = steps.try_recv()
+                    {
+                        match step {
+                            Step::Output(next) => held.push(next),
+                            other => ahead = Some(other),
+                        }
+                    }
+                    self.release(held).await;
+                }
+                Step::Kv(request, op, _share) => {
+                    let answer = attempt(self.failure, Box::pin(self.store.kv(op))).await;
+                    let answer = answer.unwrap_or_else(|error| KvAnswer::Error(error.to_string()));
+                    self.socket.send(&ToRunner::Kv(request, answer)).await;
+                }
+                Step::Sqlite(request, op, _share) => Box::pin(self.sqlite(request, op)).await,
+                Step::SetAlarm(alarm, _share) => {
+                    let set = self.store.change::<()>(FencedChange::SetAlarm(alarm));
+                    drop(attempt(self.failure, set).await);
+                }
+            }
+        }
+    }
+
+    async fn release(&self, held: Vec<Held>) {
+        let confirmed = match planted!("runner-no-confirm") {
+            true => Ok(0),
+            false => attempt(self.failure, self.store.confirm()).await,
+        };
+        for (downlink, down, share) in held {
+            match &confirmed {
+                Ok(_) => downlink.send_held(down, share),
+                Err(error) => downlink.send(Down::perhaps(format!("the actor was stopped, because {error}"))),
+            }
+        }
+    }
+
+    async fn sqlite(&mut self, request: SqliteRequest, op: SqliteOp) {
+        let answer = attempt(self.failure, self.sqlite.run(op))
+            .await
+            .unwrap_or_else(|error| {
+                let code = match error {
+                    StoreError::Refused(_) => "invalid_request",
+                    StoreError::Replaced(_) | StoreError::Unreachable(_) => FENCE_MISMATCH,
+                };
+                SqliteAnswer::Error {
+                    code,
+                    message: error.to_string(),
+                }
+            });
+        self.socket.send(&ToRunner::Sqlite(request, answer)).await;
+        drop(attempt(self.failure, self.sqlite.tidy()).await);
+    }
+}
+
+/// Runs a request unless an earlier one has ended the generation.
+async fn attempt<T>(
+    failure: &SetOnce<StoreError>,
+    request: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    if let Some(error) = failure.get() {
+        return Err(error.clone());
+    }
+    request.await.inspect_err(|error| {
+        if !matches!(error, StoreError::Refused(_)) {
+            drop(failure.set(error.clone()));
+        }
+    })
+}

@@ -1,0 +1,221 @@
+//! The socket of a runner while it is open: reading, writing, pings, and moving its actors away.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clinch_types::ActorId;
+use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _, stream};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::MissedTickBehavior;
+
+use super::actor::Work;
+use super::{Leaving, Socket, lost_after};
+use crate::directory::RunnerStatus;
+use crate::protocol::{Close, FromRunner, KvAnswer, SqliteAnswer, ToRunner};
+use crate::tunnel::Share;
+
+/// Bytes of a runner's messages that may wait for storage actors and links, and what a message counts at least.
+const WAITING_BYTES: usize = 128 << 20;
+const MESSAGE_BYTES_MIN: usize = 1 << 10;
+/// Time between two pings. A runner stops its actors if it reconnects and the last one is older than [`lost_after`].
+const PING: Duration = Duration::from_millis(400);
+/// Pings without an answer after which a runner gets no actors, and after which its socket is closed: 2 s and 10 s.
+const SILENT_PINGS: u32 = 5;
+const LOST_PINGS: u32 = 25;
+/// Actors that stop at the same time, when a runner is drained.
+const LEAVING_AT_ONCE: usize = 64;
+
+/// What the reader tells the pings.
+#[derive(Default)]
+struct Heard {
+    unanswered: AtomicU32,
+    /// The socket is not read, so silence does not count.
+    is_paused: AtomicBool,
+}
+
+pub(super) async fn run(
+    socket: &Arc<Socket>,
+    messages: &mut (impl Stream<Item = Result<Bytes, Close>> + Unpin),
+    sink: &mut (impl Sink<Bytes> + Unpin),
+    unsent: mpsc::Receiver<Vec<u8>>,
+) -> Close {
+    const { assert!(PING.as_millis() * 2 < lost_after(false).as_millis()) };
+    let heard = Heard::default();
+    let gone = || Close::new(1000, "the connection has ended");
+    let close = tokio::select! {
+        biased;
+        () = socket.closed.cancelled() => gone(),
+        _ = write(sink, unsent) => gone(),
+        close = ping(socket, &heard) => close,
+        close = read(socket, messages, &heard) => close.unwrap_or_else(gone),
+        _ = Box::pin(watch_versions(socket)) => gone(),
+        _ = Box::pin(move_actors_away(socket)) => gone(),
+    };
+    socket.state.lock().close.get_or_insert(close).clone()
+}
+
+async fn write(sink: &mut (impl Sink<Bytes> + Unpin), mut unsent: mpsc::Receiver<Vec<u8>>) -> Option<()> {
+    loop {
+        let mut next = Some(unsent.recv().await?);
+        while let Some(message) = next {
+            sink.feed(message.into()).await.ok()?;
+            next = unsent.try_recv().ok();
+        }
+        sink.flush().await.ok()?;
+    }
+}
+
+/// Counts pings and not time, so that a node that was paused does not give up its runners.
+async fn ping(socket: &Socket, heard: &Heard) -> Close {
+    let mut pings = tokio::time::interval(PING);
+    pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        pings.tick().await;
+        let step = u32::from(!heard.is_paused.load(Ordering::Relaxed));
+        let unanswered = heard.unanswered.fetch_add(step, Ordering::Relaxed);
+        if unanswered >= LOST_PINGS {
+            return Close::new(1011, "ws.timed_out");
+        }
+        let is_silent = unanswered >= SILENT_PINGS;
+        if std::mem::replace(&mut socket.state.lock().is_silent, is_silent) != is_silent {
+            socket.runners.sockets.publish(&socket.runners.directory);
+        }
+        let ping = ToRunner::Ping(socket.runners.clock.wall().0.cast_signed());
+        // A full queue is being written, or the runner is frozen.
+        drop(socket.to_runner.try_send(ping.encode(socket.protocol)));
+    }
+}
+
+async fn read(
+    socket: &Arc<Socket>,
+    messages: &mut (impl Stream<Item = Result<Bytes, Close>> + Unpin),
+    heard: &Heard,
+) -> Option<Close> {
+    let room = Arc::new(Semaphore::new(WAITING_BYTES));
+    loop {
+        let bytes = match messages.next().await? {
+            Ok(bytes) => bytes,
+            Err(close) => return Some(close),
+        };
+        heard.unanswered.store(0, Ordering::Relaxed);
+        let message = match FromRunner::decode(socket.protocol, &bytes) {
+            Ok(message) => message,
+            Err(error) => {
+                tracing::warn!(runner = socket.info.key, %error, "a runner has sent a malformed message: its socket is closed");
+                return Some(Close::new(1011, format!("ws.invalid_packet#{error}")));
+            }
+        };
+        let items = match &message {
+            FromRunner::Events(events) => events.len(),
+            _ => 1,
+        };
+        let cost = bytes.len().max(items * MESSAGE_BYTES_MIN).min(WAITING_BYTES);
+        heard.is_paused.store(true, Ordering::Relaxed);
+        let share = room.clone().acquire_many_owned(cost as u32).await.ok()?;
+        heard.is_paused.store(false, Ordering::Relaxed);
+        if let Some(refusal) = route(socket, message, Some(Arc::new(share))) {
+            socket.send(&refusal).await;
+        }
+    }
+}
+
+/// Passes a message to its actor. Returns the answer if there is none.
+fn route(socket: &Arc<Socket>, message: FromRunner, share: Share) -> Option<ToRunner> {
+    let give = |actor: &str, work| socket.give(actor.parse::<ActorId>().ok()?, true, work).map(drop);
+    let unknown = || "there is no such actor".to_owned();
+    let refuse =
+        |request, code, message| Some(ToRunner::Sqlite(request, SqliteAnswer::Error { code, message }));
+    match message {
+        FromRunner::Hello { .. } | FromRunner::AckCommands | FromRunner::Pong => {}
+        FromRunner::Stopping => socket.leave(Leaving::Stopping),
+        FromRunner::Events(events) => {
+            for (at, event) in events {
+                give(
+                    &at.actor,
+                    Work::Event(at.generation, at.index, event, share.clone()),
+                );
+            }
+        }
+        FromRunner::Tunnel(id, output) => socket
+            .state
+            .lock()
+            .tunnels
+            .get(&id)?
+            .give(Work::Output(id, output, share)),
+        FromRunner::Kv { actor, request, op } => {
+            if give(&actor, Work::Kv(request, op, share)).is_none() {
+                return Some(ToRunner::Kv(request, KvAnswer::Error(unknown())));
+            }
+        }
+        FromRunner::Sqlite {
+            actor,
+            generation,
+            request,
+            op,
+        } => {
+            let generation = generation.map(|generation| u32::try_from(generation).unwrap_or(u32::MAX));
+            if give(&actor, Work::Sqlite(generation, request, op, share)).is_none() {
+                return refuse(request, "invalid_request", unknown());
+            }
+        }
+        FromRunner::Sql(request) => {
+            let message = "Clinch does not run SQL for RivetKit's WebAssembly runtime: use the native one, with Node.js";
+            return refuse(request, "not_supported", message.to_owned());
+        }
+    }
+    None
+}
+
+/// Lets those actors leave for which the region has a runner with a higher version, if the pool drains on upgrade.
+async fn watch_versions(socket: &Socket) -> Option<()> {
+    let (runners, own) = (&socket.runners, &socket.info);
+    let mut changes = runners.directory.changes();
+    loop {
+        let newer = runners.directory.all(|other| {
+            let is_rival =
+                other.namespace == own.namespace && other.pool == own.pool && other.region == own.region;
+            is_rival && other.version > own.version && other.status == RunnerStatus::Ready
+        });
+        let mut names = BTreeSet::from_iter(newer.into_iter().flat_map(|other| other.names));
+        if !names.is_empty()
+            && let Ok(pools) = runners.pools.read(&own.namespace).await
+            && pools
+                .pools
+                .get(&own.pool)
+                .is_some_and(|pool| !pool.drains_on_upgrade)
+        {
+            names.clear();
+        }
+        socket.leave(Leaving::Names(Arc::new(names)));
+        changes.changed().await.ok()?;
+    }
+}
+
+async fn move_actors_away(socket: &Socket) -> Option<()> {
+    let mut leaving = socket.leaving.subscribe();
+    leaving.mark_changed();
+    loop {
+        leaving.changed().await.ok()?;
+        socket.runners.sockets.publish(&socket.runners.directory);
+        let at_once = match &*leaving.borrow_and_update() {
+            Leaving::Names(names) if names.is_empty() => continue,
+            Leaving::Stopping => None,
+            Leaving::Names(_) | Leaving::Drained => Some(LEAVING_AT_ONCE),
+        };
+        let actors = Vec::from_iter(socket.state.lock().actors.values().cloned());
+        let all = stream::iter(actors).for_each_concurrent(at_once, |actor| async move {
+            let (left, has_left) = oneshot::channel();
+            actor.give(Work::Leave(left));
+            drop(has_left.await);
+        });
+        let mut again = leaving.clone();
+        tokio::select! {
+            biased;
+            _ = again.changed() => {}
+            () = all => {}
+        }
+    }
+}

@@ -1,0 +1,384 @@
+//! The requests and WebSockets of one generation: what their messages become in each direction. Pure, apart from messages to gateways
+//! that carry nothing of the actor.
+
+use std::collections::BTreeMap;
+
+use clinch_types::{NodeId, planted};
+
+use super::queue::Held;
+use crate::protocol::{
+    Close, Headers, Input, Output, Protocol, Recipient, RequestHead, ResponseHead, ToRunner, TunnelId,
+};
+use crate::storage::Hibernating;
+use crate::tunnel::{Down, Downlink, Share, Up, WINDOW, WINDOW_STEP};
+
+/// Bytes of one message to a gateway. Longer bodies go in pieces.
+const PIECE_MAX: usize = 8 << 20;
+
+/// The reason after which RivetKit's clients connect again.
+pub(crate) fn restarting() -> Close {
+    Close::new(1012, "actor.restarting")
+}
+
+/// What the caller must do after a message.
+#[derive(Default)]
+pub(super) struct Effects {
+    pub(super) to_runner: Vec<ToRunner>,
+    pub(super) to_gateways: Vec<Held>,
+    /// The tunnels of which the runner's messages are wanted from now on, or no more.
+    pub(super) routes: Vec<(TunnelId, bool)>,
+}
+
+/// See the module.
+pub(super) struct Tunnels {
+    to: Recipient,
+    protocol: Protocol,
+    open: BTreeMap<TunnelId, Tunnel>,
+    /// WebSockets from before this generation whose gateway has not resumed them yet, with what the actor has sent meanwhile.
+    restored: BTreeMap<TunnelId, Vec<(Output, Share)>>,
+    /// The number of requests without a response.
+    unanswered: usize,
+    /// The number of writes that the runner has asked for.
+    pub(super) writes: u64,
+    pub(super) effects: Effects,
+}
+
+struct Tunnel {
+    downlink: Downlink,
+    /// The number of the last message to the runner.
+    index: u16,
+    /// Bytes from the gateway, and those that were acknowledged.
+    received: (u64, u64),
+    kind: Kind,
+}
+
+enum Kind {
+    Request {
+        /// [`Tunnels::writes`] when it was passed on, if it may be repeated.
+        writes: Option<u64>,
+        /// Before version 8, a streamed body is collected here.
+        collected: Option<Box<(RequestHead, Vec<u8>)>>,
+    },
+    /// With the bytes of the chunks so far, and those that the client has taken.
+    Response(u64, u64),
+    WebSocket {
+        hibernates: bool,
+    },
+}
+
+impl Tunnels {
+    pub(super) fn new(to: Recipient, protocol: Protocol, restored: &[Hibernating]) -> Self {
+        Self {
+            to,
+            protocol,
+            open: BTreeMap::new(),
+            restored: restored.iter().map(|(id, _)| (*id, Vec::new())).collect(),
+            unanswered: 0,
+            writes: 0,
+            effects: Effects {
+                routes: restored.iter().map(|(id, _)| (*id, true)).collect(),
+                ..Effects::default()
+            },
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    pub(super) fn has_unanswered(&self) -> bool {
+        self.unanswered > 0
+    }
+
+    fn insert(&mut self, downlink: Downlink, kind: Kind, first: Option<Input>) {
+        let id = downlink.id();
+        self.effects.routes.push((id, true));
+        self.effects
+            .to_runner
+            .extend(first.map(|input| ToRunner::Tunnel { id, index: 0, input }));
+        self.open.insert(
+            id,
+            Tunnel {
+                downlink,
+                index: 0,
+                received: (0, 0),
+                kind,
+            },
+        );
+    }
+
+    fn remove(&mut self, id: TunnelId) -> Option<Tunnel> {
+        self.effects.routes.push((id, false));
+        let tunnel = self.open.remove(&id)?;
+        self.unanswered -= usize::from(matches!(tunnel.kind, Kind::Request { .. }));
+        Some(tunnel)
+    }
+
+    pub(super) fn request(&mut self, downlink: Downlink, head: RequestHead, body: Option<Vec<u8>>) {
+        let may_repeat = body.is_some()
+            && ["/action/", "/queue/"]
+                .iter()
+                .any(|path| head.path.starts_with(path));
+        let writes = may_repeat.then_some(self.writes);
+        if body.is_none() {
+            downlink.send(Down::Passed);
+        }
+        self.unanswered += 1;
+        let (collected, first) = match body {
+            None if self.protocol < Protocol::V8 => (Some(Box::new((head, Vec::new()))), None),
+            body => (
+                None,
+                Some(Input::Request {
+                    to: self.to.clone(),
+                    head,
+                    body,
+                }),
+            ),
+        };
+        self.insert(downlink, Kind::Request { writes, collected }, first);
+    }
+
+    pub(super) fn websocket(&mut self, downlink: Downlink, path: String, headers: Headers) {
+        let open = Input::Open {
+            to: self.to.clone(),
+            path,
+            headers,
+        };
+        self.insert(downlink, Kind::WebSocket { hibernates: false }, Some(open));
+    }
+
+    pub(super) fn resume(&mut self, downlink: Downlink) {
+        let id = downlink.id();
+        let Some(meanwhile) = self.restored.remove(&id) else {
+            return downlink.send(Down::Close(restarting()));
+        };
+        downlink.send(Down::Passed);
+        self.insert(downlink, Kind::WebSocket { hibernates: true }, None);
+        for (output, share) in meanwhile {
+            self.output(id, output, share);
+        }
+    }
+
+    /// Closes the WebSockets that were not resumed.
+    pub(super) fn close_restored(&mut self) {
+        for id in std::mem::take(&mut self.restored).into_keys() {
+            let input = Input::Close(Close::new(1001, "the client is gone"));
+            self.effects
+                .to_runner
+                .push(ToRunner::Tunnel { id, index: 0, input });
+            self.effects.routes.push((id, false));
+        }
+    }
+
+    /// A message of the gateway. While the actor stops, one of a hibernating WebSocket is left to the next generation.
+    pub(super) fn up(&mut self, id: TunnelId, up: Up, is_stopping: bool) {
+        let Some(tunnel) = self.open.get_mut(&id) else {
+            return;
+        };
+        tunnel.index = tunnel.index.wrapping_add(1);
+        let input = match (up, &mut tunnel.kind) {
+            (Up::Close(close), kind) => {
+                let input = match kind {
+                    Kind::WebSocket { .. } => Input::Close(close),
+                    Kind::Request { .. } | Kind::Response(..) => Input::Abort(self.to.clone()),
+                };
+                let index = tunnel.index;
+                tunnel.downlink.forget();
+                self.effects.to_runner.push(ToRunner::Tunnel { id, index, input });
+                return drop(self.remove(id));
+            }
+            (
+                Up::Chunk { body, is_last },
+                Kind::Request {
+                    collected: collected @ Some(_),
+                    ..
+                },
+            ) => {
+                let len = body.len();
+                collected
+                    .iter_mut()
+                    .for_each(|request| request.1.extend_from_slice(&body));
+                let whole = collected.take_if(|_| is_last);
+                tunnel.acknowledge(len);
+                let Some((head, body)) = whole.map(|request| *request) else {
+                    return;
+                };
+                tunnel.index = 0;
+                Input::Request {
+                    to: self.to.clone(),
+                    head,
+                    body: Some(body),
+                }
+            }
+            (Up::Chunk { body, is_last }, Kind::Request { .. } | Kind::Response(..)) => {
+                Input::Chunk { body, is_last }
+            }
+            (Up::Window(total), Kind::Response(sent, taken)) if self.protocol == Protocol::V8 => {
+                *taken = total.min(*sent);
+                Input::Window(*taken)
+            }
+            (Up::Message(..), Kind::WebSocket { hibernates: true }) if is_stopping => return,
+            (Up::Message(index, frame), Kind::WebSocket { .. }) => {
+                tunnel.index = index;
+                tunnel.acknowledge(frame.cost());
+                Input::Message(frame)
+            }
+            _ => return,
+        };
+        let index = tunnel.index;
+        self.effects.to_runner.push(ToRunner::Tunnel { id, index, input });
+    }
+
+    /// A message of the runner.
+    pub(super) fn output(&mut self, id: TunnelId, output: Output, share: Share) {
+        if let Some(meanwhile) = self.restored.get_mut(&id) {
+            return meanwhile.push((output, share));
+        }
+        let Some(tunnel) = self.open.get_mut(&id) else {
+            return;
+        };
+        let downs = match (output, &mut tunnel.kind) {
+            (Output::Window(total), Kind::Request { .. } | Kind::Response(..)) => {
+                return tunnel.downlink.send(Down::Window(total));
+            }
+            (Output::CancelBody, Kind::Request { .. } | Kind::Response(..)) => {
+                return tunnel.downlink.send(Down::CancelBody);
+            }
+            (Output::Ack(index), Kind::WebSocket { .. }) => return tunnel.downlink.send(Down::Ack(index)),
+            (Output::Response(head), Kind::Request { .. }) => {
+                tunnel.kind = Kind::Response(0, 0);
+                self.unanswered -= 1;
+                response(head)
+            }
+            (Output::Chunk { body, is_last }, Kind::Response(sent, taken)) => {
+                *sent += body.len() as u64;
+                // Before version 8 there are no windows.
+                let most = if self.protocol == Protocol::V8 {
+                    4 * WINDOW
+                } else {
+                    PIECE_MAX as u64
+                };
+                if *sent - *taken > most {
+                    return self.abort(id, "the runner sends a response faster than its client reads it");
+                }
+                vec![Down::Chunk { body, is_last }]
+            }
+            (Output::Abort, Kind::Request { .. } | Kind::Response(..)) => {
+                vec![Down::perhaps("the actor has broken off its response")]
+            }
+            (Output::Opened { hibernates: does }, Kind::WebSocket { hibernates }) => {
+                *hibernates = does;
+                vec![Down::Opened { hibernates: does }]
+            }
+            (Output::Message(frame), Kind::WebSocket { .. }) if frame.data.len() > PIECE_MAX => {
+                let close = Close::new(1011, "message.outgoing_too_long");
+                self.effects
+                    .to_gateways
+                    .push((tunnel.downlink.clone(), Down::Close(close.clone()), None));
+                let (index, input) = (tunnel.index.wrapping_add(1), Input::Close(close));
+                self.effects.to_runner.push(ToRunner::Tunnel { id, index, input });
+                return drop(self.remove(id));
+            }
+            (Output::Message(frame), Kind::WebSocket { .. }) => vec![Down::Message(frame)],
+            (Output::Close { hibernates: true, .. }, Kind::WebSocket { hibernates: true }) => return,
+            (Output::Close { close, .. }, Kind::WebSocket { .. }) => vec![Down::Close(close)],
+            _ => return,
+        };
+        let is_last = downs.last().is_some_and(Down::is_last);
+        let held = downs
+            .into_iter()
+            .map(|down| (tunnel.downlink.clone(), down, share.clone()));
+        self.effects.to_gateways.extend(held);
+        if is_last {
+            self.remove(id);
+        }
+    }
+
+    fn abort(&mut self, id: TunnelId, reason: &str) {
+        let Some(tunnel) = self.remove(id) else { return };
+        tunnel.downlink.send(Down::perhaps(reason));
+        let (index, input) = (tunnel.index.wrapping_add(1), Input::Abort(self.to.clone()));
+        self.effects.to_runner.push(ToRunner::Tunnel { id, index, input });
+    }
+
+    /// The WebSockets that stay open if the generation ends in order.
+    pub(super) fn hibernating(&self) -> Vec<(TunnelId, NodeId)> {
+        let all = self
+            .open
+            .iter()
+            .filter(|(_, tunnel)| matches!(tunnel.kind, Kind::WebSocket { hibernates: true }));
+        all.map(|(id, tunnel)| (*id, tunnel.downlink.gateway())).collect()
+    }
+
+    /// Ends all tunnels after the generation. With `may_repeat`, its state is known to be that of its last commit.
+    pub(super) fn end(&mut self, is_hibernating: bool, may_repeat: bool, close: &Close, reason: &str) {
+        self.effects
+            .routes
+            .extend(self.restored.keys().map(|id| (*id, false)));
+        for (id, tunnel) in std::mem::take(&mut self.open) {
+            self.effects.routes.push((id, false));
+            tunnel.downlink.send(match tunnel.kind {
+                // No commit followed it, so it has left no trace.
+                Kind::Request {
+                    writes: Some(writes), ..
+                } if may_repeat && (writes == self.writes || planted!("runner-repeat-after-commit")) => {
+                    Down::Retry
+                }
+                Kind::Request { .. } | Kind::Response(..) => Down::perhaps(reason),
+                Kind::WebSocket { hibernates: true } if is_hibernating => Down::Asleep(self.to.1),
+                Kind::WebSocket { .. } => Down::Close(close.clone()),
+            });
+        }
+    }
+}
+
+impl Tunnel {
+    fn acknowledge(&mut self, bytes: usize) {
+        let (received, acknowledged) = &mut self.received;
+        *received += bytes as u64;
+        if *received - *acknowledged >= WINDOW_STEP {
+            *acknowledged = *received;
+            self.downlink.send(Down::Window(*received));
+        }
+    }
+}
+
+/// The messages for the beginning of a response.
+fn response(mut head: ResponseHead) -> Vec<Down> {
+    let header = |name: &str| {
+        head.headers
+            .iter()
+            .find(|(known, _)| known.eq_ignore_ascii_case(name))
+    };
+    // The runner says that the request has not reached the actor. The answers of actors have the second header.
+    let is_refused = header("x-rivet-error").is_some_and(|(_, error)| error.starts_with("envoy.actor_"));
+    if head.status == 503 && is_refused && header("x-rivet-actor-generation").is_none() {
+        return vec![Down::Retry];
+    }
+    if head
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len() + 8)
+        .sum::<usize>()
+        > PIECE_MAX / 8
+    {
+        return vec![Down::perhaps(
+            "the headers of the actor's response have more than 1 MiB",
+        )];
+    }
+    if head.body.len() <= PIECE_MAX {
+        return vec![Down::Response(head)];
+    }
+    let (body, has_chunks) = (
+        std::mem::take(&mut head.body),
+        std::mem::replace(&mut head.has_chunks, true),
+    );
+    let count = body.len().div_ceil(PIECE_MAX);
+    let pieces = (1..)
+        .zip(body.chunks(PIECE_MAX))
+        .map(|(number, piece)| Down::Chunk {
+            body: piece.to_vec(),
+            is_last: number == count && !has_chunks,
+        });
+    std::iter::once(Down::Response(head)).chain(pieces).collect()
+}

@@ -1,0 +1,78 @@
+//! Calls from Rust to a hosted actor. They go to its storage actor, which passes them on to the runner.
+//!
+//! Invariant: a call reaches the runner at most once. The action runs again after a change of owner, so it first commits a mark with its
+//! request id. The mark is deleted when the shard has surely recorded the answer.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use clinch_actor::{Any, Args, Ctx, Error, Kv};
+use clinch_types::{CallError, code, group, hosted};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::actor::refuse_clients;
+use super::keys::call_mark;
+use super::record::Record;
+use crate::callers::{HostedActor, NO_RUNNER};
+use crate::runners::Runners;
+
+/// Timeout of a call, with the start of the actor.
+pub(super) const CALL_MAX: Duration = Duration::from_secs(65);
+/// Time between the end of a call and the deletion of its mark.
+const MARK_STAYS: Duration = Duration::from_secs(5);
+/// Marks that one turn deletes.
+const DELETE_MAX: usize = 10_000;
+
+/// The marks of calls that have ended, oldest first.
+#[derive(Default)]
+pub(super) struct Finished(Mutex<VecDeque<(Instant, Vec<u8>)>>);
+
+impl Finished {
+    /// For an actor without running calls.
+    pub(super) fn delete_all(&self, kv: &Kv<'_>) -> Result<(), Error> {
+        self.delete(kv, Duration::ZERO)
+    }
+
+    fn delete(&self, kv: &Kv<'_>, age: Duration) -> Result<(), Error> {
+        let mut marks = self.0.lock();
+        let old = marks.partition_point(|(ended, _)| ended.elapsed() >= age);
+        marks
+            .drain(..old.min(DELETE_MAX))
+            .try_for_each(|(_, mark)| kv.delete(mark))
+    }
+}
+
+pub(super) async fn call(c: Ctx<Record>, mut args: Args) -> Result<Vec<u8>, Error> {
+    refuse_clients(&c)?;
+    let action: String = args.take("action")?;
+    let Any(ciborium::Value::Bytes(args)) = args.take("arguments")? else {
+        return Err(Error::internal(
+            "the arguments for a TypeScript actor are not bytes",
+        ));
+    };
+    let runners = Runners::of(&c).ok_or_else(|| Error::internal("the node is stopping"))?;
+    let actor = HostedActor::by_id(c.id(), c.namespace(), hosted::shown_name(c.name()));
+    let mark = call_mark(c.request_id());
+    let key = mark.clone();
+    let is_first = c.try_update(move |_, c| {
+        c.vars().finished.delete(&c.kv(), MARK_STAYS)?;
+        let is_first = c.kv().get_bytes(&key)?.is_none();
+        c.kv().put_bytes(key, Vec::new()).map(|()| is_first)
+    });
+    let result = match is_first.await? {
+        true => runners.action(&actor, &action, &args, CALL_MAX).await,
+        false => Err(CallError::Perhaps {
+            reason: format!("the owner of the actor changed while `{action}` ran"),
+        }),
+    };
+    if let Err(CallError::Failed(error)) = &result
+        && error.is(group::GUARD, NO_RUNNER)
+    {
+        c.try_update(move |_, c| c.kv().delete(mark)).await?;
+        // After this code, a one-way call is sent again later.
+        return Err(Error::new(group::ACTOR, code::NOT_REGISTERED, &error.message));
+    }
+    c.vars().finished.0.lock().push_back((Instant::now(), mark));
+    result.map_err(Error::from)
+}

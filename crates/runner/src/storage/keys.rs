@@ -1,0 +1,47 @@
+//! The keys in the KV store of a storage actor. They are on disk: never change them.
+//!
+//! | key | value |
+//! |---|---|
+//! | below `FF` | the runner's own KV entries, as they are |
+//! | `FF` `p`, number | a page of SQLite (`page`) |
+//! | `FF` `s`, number | a page of a large commit |
+//! | `FF` `i`, number | a piece of the input |
+//! | `FF` `r`, request id | mark: a call from Rust may have reached the runner |
+
+use clinch_types::RequestId;
+
+/// The end of the runner's keys. Those of RivetKit begin with a small number.
+pub(crate) const RUNNER_END: u8 = 0xff;
+
+/// A kind of numbered entries.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Numbered {
+    Page = b'p' as isize,
+    Staged = b's' as isize,
+    Input = b'i' as isize,
+}
+
+impl Numbered {
+    pub(super) fn key(self, number: u32) -> [u8; 6] {
+        let [a, b, c, d] = number.to_be_bytes();
+        [RUNNER_END, self as u8, a, b, c, d]
+    }
+
+    /// The first key after those of this kind.
+    pub(super) fn end(self) -> [u8; 2] {
+        [RUNNER_END, self as u8 + 1]
+    }
+}
+
+pub(super) fn number_of(key: &[u8]) -> u32 {
+    key.last_chunk().copied().map_or(0, u32::from_be_bytes)
+}
+
+pub(super) fn call_mark(request: RequestId) -> Vec<u8> {
+    [
+        &[RUNNER_END, b'r'][..],
+        &request.session.0.to_be_bytes(),
+        &request.seq.to_be_bytes(),
+    ]
+    .concat()
+}

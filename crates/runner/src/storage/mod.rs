@@ -1,0 +1,31 @@
+//! The storage actor: the built-in actor that keeps the data of one hosted actor, under its id and key.
+//!
+//! Its stored name is `@` and the name of the hosted actor. `actor` has its turns; `client`, `sqlite` and `kv` call them from the node of
+//! a runner.
+
+mod actor;
+mod client;
+mod database;
+mod from_rust;
+mod input;
+mod keys;
+mod kv;
+pub(crate) mod messages;
+mod page;
+mod record;
+mod sqlite;
+mod supervisor;
+
+pub(crate) use self::actor::{READ, WRITE, answer, request};
+pub(crate) use self::client::{Store, StoreError, ask, change, query};
+pub use self::input::{DEFAULT_POOL, creation_input};
+pub(crate) use self::record::{Fence, Hibernating, Outcome, Place, Record, SocketId};
+pub(crate) use self::sqlite::Sqlite;
+
+/// The group of the errors of storage actors.
+const ERRORS: &str = "runner";
+/// The code of a request of a generation that has ended.
+const REPLACED: &str = "replaced";
+
+/// Bytes of pages or entries in one request or answer. The limit of both is 1 MiB.
+const PIECE_BYTES: usize = 880 << 10;

@@ -1,0 +1,204 @@
+//! The SQLite requests of one generation, as calls to the storage actor. One that is too large for a call takes several.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clinch_types::limit;
+
+use super::PIECE_BYTES;
+use super::client::{Store, StoreError};
+use super::messages::{Committed, FencedChange, FencedQuery, Pages};
+use super::page::{PAGE, pack, unpack};
+use crate::protocol::{Page, SqliteAnswer, SqliteOp};
+
+/// Pages that one call reads.
+const READ_PAGES: usize = 200;
+/// Pages that one request may ask for.
+const REQUEST_PAGES_MAX: usize = 4096;
+/// Pages in the answer to a request for one page, if the runner reads in order. RivetKit 3.0.0 asks for one at a time.
+const READ_AHEAD: u32 = 64;
+/// Bytes of the pages of one transaction.
+const TRANSACTION_MAX: u64 = 256 << 20;
+
+/// See the module.
+pub(crate) struct Sqlite {
+    store: Store,
+    /// Whether the storage actor has pages to move or to delete.
+    is_untidy: bool,
+    stage: Option<Stage>,
+    /// The page after the last one that was read.
+    next_page: u32,
+}
+
+/// A large commit that is not finished.
+struct Stage {
+    /// The number of commits before it.
+    head: u64,
+    /// The first page of each segment.
+    firsts: BTreeSet<u32>,
+    bytes: u64,
+}
+
+impl Sqlite {
+    pub(crate) fn new(store: Store, is_untidy: bool) -> Self {
+        Self {
+            store,
+            is_untidy,
+            stage: None,
+            next_page: 1,
+        }
+    }
+
+    /// Finishes the last commit, or deletes a stage that was given up.
+    pub(crate) async fn tidy(&mut self) -> Result<(), StoreError> {
+        while self.is_untidy && self.stage.is_none() {
+            self.is_untidy = self.store.change(FencedChange::Tidy).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn run(&mut self, op: SqliteOp) -> Result<SqliteAnswer, StoreError> {
+        if matches!(op, SqliteOp::Commit { .. } | SqliteOp::StageBegin { .. }) {
+            self.stage = None;
+        }
+        self.tidy().await?;
+        match op {
+            SqliteOp::GetPages { pages, head } => self.read(pages, head).await,
+            SqliteOp::Commit { pages, size, head } => {
+                let mut pieces = pieces(pages)?;
+                if pieces.len() <= 1 {
+                    let pages = pieces.pop().unwrap_or_default();
+                    return self.commit(FencedChange::Commit { head, pages, size }).await;
+                }
+                self.write_stage(head, pieces).await?;
+                self.commit(FencedChange::Finish { head, size }).await
+            }
+            SqliteOp::StageBegin { head } => {
+                let query = FencedQuery::Pages {
+                    head,
+                    numbers: Vec::new(),
+                };
+                let Pages { head, .. } = self.store.query(query).await?;
+                let firsts = BTreeSet::new();
+                self.stage = Some(Stage {
+                    head,
+                    firsts,
+                    bytes: 0,
+                });
+                Ok(SqliteAnswer::Number(head + 1))
+            }
+            SqliteOp::StageSegment { txid, first, pages } => {
+                // After an error the stage lacks pages, so it is given up.
+                let mut stage = self.take_stage(txid)?;
+                stage.bytes += (pages.len() * PAGE) as u64;
+                if stage.bytes > TRANSACTION_MAX {
+                    return Err(StoreError::Refused(format!(
+                        "a transaction has changed {} bytes of pages, at most {TRANSACTION_MAX} are allowed: commit in smaller parts",
+                        stage.bytes
+                    )));
+                }
+                self.write_stage(Some(stage.head), pieces(pages)?).await?;
+                stage.firsts.insert(first);
+                Ok(SqliteAnswer::Number(self.stage.insert(stage).bytes))
+            }
+            SqliteOp::Finalize { txid, size, firsts } => {
+                let stage = self.take_stage(txid)?;
+                if stage.firsts != firsts.into_iter().collect() {
+                    let message = format!("transaction {txid} names other segments than it has sent");
+                    return Err(StoreError::Refused(message));
+                }
+                let head = Some(stage.head);
+                self.commit(FencedChange::Finish { head, size }).await
+            }
+        }
+    }
+
+    fn take_stage(&mut self, txid: u64) -> Result<Stage, StoreError> {
+        let stage = self.stage.take().filter(|stage| stage.head + 1 == txid);
+        stage.ok_or_else(|| StoreError::Refused(format!("transaction {txid} has not begun")))
+    }
+
+    async fn write_stage(&mut self, head: Option<u64>, pieces: Vec<Vec<Page>>) -> Result<(), StoreError> {
+        self.is_untidy = true;
+        for pages in pieces {
+            self.store
+                .change::<()>(FencedChange::Stage { head, pages })
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self, change: FencedChange) -> Result<SqliteAnswer, StoreError> {
+        let Committed { head, is_untidy } = self.store.change(change).await?;
+        self.is_untidy = is_untidy;
+        Ok(SqliteAnswer::Committed { head })
+    }
+
+    async fn read(
+        &mut self,
+        mut numbers: Vec<u32>,
+        expected: Option<u64>,
+    ) -> Result<SqliteAnswer, StoreError> {
+        let asked = numbers.len();
+        if asked > REQUEST_PAGES_MAX {
+            let message = format!("a request names {asked} pages, at most {REQUEST_PAGES_MAX} are allowed");
+            return Err(StoreError::Refused(message));
+        }
+        if let [page] = numbers[..] {
+            if page.abs_diff(self.next_page) <= 1 {
+                numbers = (page..=page.saturating_add(READ_AHEAD - 1)).collect();
+            }
+            self.next_page = page.saturating_add(numbers.len() as u32);
+        }
+        let (mut stored, mut rest) = (BTreeMap::new(), &numbers[..]);
+        let (head, size) = loop {
+            let part;
+            (part, rest) = rest.split_at(rest.len().min(limit!(READ_PAGES)));
+            let query = FencedQuery::Pages {
+                head: expected,
+                numbers: part.to_vec(),
+            };
+            let found: Pages = self.store.query(query).await?;
+            stored.extend(found.pages);
+            if rest.is_empty() {
+                break (found.head, found.size);
+            }
+        };
+        let mut pages = Vec::new();
+        for (at, number) in numbers.into_iter().enumerate() {
+            let damaged = || StoreError::Refused(format!("page {number} is not in a known format"));
+            match stored.get(&number) {
+                Some(packed) => pages.push((number, Some(unpack(packed).ok_or_else(damaged)?))),
+                // SQLite does not write each free page.
+                None if at < asked => pages.push((number, (number <= size).then(|| vec![0; PAGE]))),
+                None => {}
+            }
+        }
+        Ok(SqliteAnswer::Pages { pages, head })
+    }
+}
+
+/// The pages in their stored form, in parts that fit a call.
+fn pieces(pages: Vec<Page>) -> Result<Vec<Vec<Page>>, StoreError> {
+    let (mut pieces, mut bytes) = (Vec::<Vec<Page>>::new(), 0);
+    for (number, page) in pages {
+        if number == 0 || page.len() != PAGE {
+            let message = format!(
+                "page {number} has {} bytes: pages count from 1 and have {PAGE}",
+                page.len()
+            );
+            return Err(StoreError::Refused(message));
+        }
+        let packed = pack(&page);
+        // Also an empty page has a key, and a turn has a limit for those.
+        let cost = packed.len() + 64;
+        bytes += cost;
+        match pieces.last_mut() {
+            Some(piece) if bytes <= limit!(PIECE_BYTES) => piece.push((number, packed)),
+            _ => {
+                pieces.push(vec![(number, packed)]);
+                bytes = cost;
+            }
+        }
+    }
+    Ok(pieces)
+}

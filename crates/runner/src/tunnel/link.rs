@@ -1,0 +1,235 @@
+//! All tunnels from the gateway of one node to the runners of another share one exchange, because a peer may have only so many.
+//!
+//! Bytes: for each message its length (32 bits, little endian), then the id of its tunnel and the message. The node of the runners first
+//! sends one byte, which shows that it serves links.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use clinch_transport::{Exchange, InStream, InboundExchange, OutStream};
+use clinch_types::codec::{self, Decode, Encode};
+use clinch_types::{NodeId, kind, limits};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use super::{Down, DownTo, Downlink, Open, TunnelId, Up, client_gone};
+use crate::directory::LIST_LASTS;
+use crate::runners::Runners;
+use crate::socket::Inbox;
+
+/// Timeout for the beginning of a link.
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// Time between two checks whether the other node is alive.
+const SILENCE_LOOK: Duration = Duration::from_millis(100);
+/// Bytes after which a write is not joined with further messages.
+const WRITE_BYTES: usize = 256 << 10;
+
+/// The links of this node's gateway.
+#[derive(Default)]
+pub(crate) struct Links(Mutex<BTreeMap<NodeId, Slot>>);
+
+/// Locked while its link begins.
+type Slot = Arc<tokio::sync::Mutex<Option<Arc<Link>>>>;
+
+/// The end of a link at the gateway.
+pub(super) struct Link {
+    up: mpsc::UnboundedSender<(TunnelId, Up)>,
+    /// `None` when the link has ended.
+    tunnels: Mutex<Option<BTreeMap<TunnelId, mpsc::UnboundedSender<Down>>>>,
+    /// Whether the other node may be dead. Then no tunnel begins.
+    is_silent: AtomicBool,
+}
+
+impl Links {
+    pub(super) async fn to(&self, runners: &Runners, node: NodeId) -> Result<Arc<Link>, String> {
+        let slot = self.0.lock().entry(node).or_default().clone();
+        let link = async {
+            let mut slot = slot.lock().await;
+            if let Some(link) = slot.as_ref().filter(|link| link.tunnels.lock().is_some()) {
+                return Ok(link.clone());
+            }
+            let exchange = runners
+                .transport
+                .exchange(node, kind::TUNNELS, Bytes::new(), CONNECT_MAX);
+            let mut exchange = exchange.await.map_err(|error| error.to_string())?;
+            exchange.input.read().await.map_err(|error| error.to_string())?;
+            let (up, ups) = mpsc::unbounded_channel();
+            let tunnels = Mutex::new(Some(BTreeMap::new()));
+            let link = Arc::new(Link {
+                up,
+                tunnels,
+                is_silent: AtomicBool::new(false),
+            });
+            runners
+                .tasks
+                .spawn_until_stop(EndsLink(link.clone()).run(exchange, ups));
+            Ok(slot.insert(link).clone())
+        };
+        let link = tokio::time::timeout(CONNECT_MAX, Box::pin(link)).await;
+        link.unwrap_or_else(|_| Err(format!("node {node}, which has the runner, does not answer")))
+    }
+}
+
+impl Link {
+    pub(super) fn open(
+        &self,
+        id: TunnelId,
+        open: Open,
+        down: mpsc::UnboundedSender<Down>,
+    ) -> Result<(), String> {
+        if self.is_silent.load(Ordering::Relaxed) {
+            return Err("the node of the runner does not answer".into());
+        }
+        let mut tunnels = self.tunnels.lock();
+        tunnels
+            .as_mut()
+            .ok_or("the link to the node of the runner has ended")?
+            .insert(id, down);
+        drop(self.up.send((id, Up::Open(Box::new(open)))));
+        Ok(())
+    }
+
+    pub(super) fn send(&self, id: TunnelId, up: Up) {
+        if let (Up::Close(_), Some(tunnels)) = (&up, &mut *self.tunnels.lock()) {
+            tunnels.remove(&id);
+        }
+        // If the link has ended, the tunnel learns it from its receiver.
+        drop(self.up.send((id, up)));
+    }
+
+    fn deliver(&self, id: TunnelId, down: Down) {
+        let Some(tunnels) = &mut *self.tunnels.lock() else {
+            return;
+        };
+        let is_last = down.is_last();
+        drop(tunnels.get(&id).map(|tunnel| tunnel.send(down)));
+        if is_last {
+            tunnels.remove(&id);
+        }
+    }
+}
+
+/// Ends all tunnels of a link when it is dropped.
+struct EndsLink(Arc<Link>);
+
+impl EndsLink {
+    async fn run(self, exchange: Exchange, mut ups: mpsc::UnboundedReceiver<(TunnelId, Up)>) {
+        let (link, silent_for) = (self.0.clone(), exchange.silent_for());
+        // Open tunnels cannot be repeated at another node, so they outlast a short silence.
+        let silence = async move {
+            loop {
+                let silent = silent_for();
+                if silent.is_some_and(|time| time >= LIST_LASTS) {
+                    return;
+                }
+                link.is_silent.store(silent.is_some(), Ordering::Relaxed);
+                tokio::time::sleep(SILENCE_LOOK).await;
+            }
+        };
+        let (out, input) = exchange.split();
+        tokio::select! {
+            biased;
+            _ = read(input, |(id, down)| self.0.deliver(id, down)) => {}
+            _ = write(out, &mut ups, |message| message) => {}
+            () = silence => {}
+        }
+    }
+}
+
+impl Drop for EndsLink {
+    fn drop(&mut self) {
+        *self.0.tunnels.lock() = None;
+    }
+}
+
+/// The tunnels of a link at the node of the runners. Dropping it closes them.
+#[derive(Default)]
+struct Served(Mutex<BTreeMap<TunnelId, Inbox>>);
+
+impl Drop for Served {
+    fn drop(&mut self) {
+        for (id, inbox) in std::mem::take(self.0.get_mut()) {
+            inbox.up(id, client_gone());
+        }
+    }
+}
+
+impl Runners {
+    /// Serves the link of another node's gateway until it breaks.
+    pub async fn serve_link(self: Arc<Self>, gateway: NodeId, exchange: InboundExchange) {
+        let InboundExchange { mut out, input, .. } = exchange;
+        if out.write(Bytes::from_static(&[codec::FORMAT])).await.is_err() {
+            return;
+        }
+        let (served, (sender, mut downs)) = (Served::default(), mpsc::unbounded_channel());
+        let reading = read(input, |(id, up)| {
+            let mut served = served.0.lock();
+            match up {
+                Up::Open(open) => {
+                    let downlink = Downlink::new(id, gateway, DownTo::Link(sender.clone()));
+                    served.extend(self.sockets.open(*open, downlink).map(|inbox| (id, inbox)));
+                }
+                Up::Close(_) => served
+                    .remove(&id)
+                    .into_iter()
+                    .zip([up])
+                    .for_each(|(inbox, up)| inbox.up(id, up)),
+                up => served
+                    .get(&id)
+                    .into_iter()
+                    .zip([up])
+                    .for_each(|(inbox, up)| inbox.up(id, up)),
+            }
+        });
+        let writing = write(out, &mut downs, |(id, down, _share): (TunnelId, Down, _)| {
+            if down.is_last() {
+                served.0.lock().remove(&id);
+            }
+            (id, down)
+        });
+        tokio::select! {
+            biased;
+            _ = reading => {}
+            _ = writing => {}
+        }
+    }
+}
+
+/// Reads messages until the stream breaks, or has something else.
+async fn read<T: Decode<()>>(mut input: InStream, mut take: impl FnMut(T)) -> Option<()> {
+    let mut buffer = BytesMut::new();
+    loop {
+        buffer.extend_from_slice(&input.read().await.ok()??);
+        while let Some((len, rest)) = buffer.split_first_chunk() {
+            let len = Some(u32::from_le_bytes(*len) as usize).filter(|len| *len <= limits::FRAME_MAX)?;
+            let Some(message) = rest.get(..len) else { break };
+            take(codec::decode_body(message).ok()?);
+            buffer.advance(size_of::<u32>() + len);
+        }
+    }
+}
+
+/// Writes messages until the stream breaks. Those that wait share a write.
+async fn write<T, M: Encode>(
+    mut out: OutStream,
+    items: &mut mpsc::UnboundedReceiver<T>,
+    mut message_of: impl FnMut(T) -> M,
+) -> Option<()> {
+    loop {
+        let (mut next, mut bytes) = (Some(items.recv().await?), Vec::new());
+        while let Some(item) = next {
+            let at = bytes.len();
+            bytes.extend_from_slice(&[0; size_of::<u32>()]);
+            codec::encode_into(&message_of(item), &mut bytes).ok()?;
+            let (len, message) = bytes[at..].split_first_chunk_mut()?;
+            *len = (message.len() as u32).to_le_bytes();
+            next = (bytes.len() < WRITE_BYTES)
+                .then(|| items.try_recv().ok())
+                .flatten();
+        }
+        out.write(bytes.into()).await.ok()?;
+    }
+}

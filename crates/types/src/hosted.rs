@@ -1,0 +1,44 @@
+//! How hosted actors are named and called. Their code runs in a RivetKit process, and a built-in actor keeps their data.
+//!
+//! Not here: that actor, and the processes (`clinch-runner`).
+
+/// The stored name of a hosted actor is this and its name. The names of Rust types cannot have it.
+pub const PREFIX: &str = "@";
+
+/// The stored name of the built-in actor with the pools of a namespace.
+pub const POOLS: &str = "@@pools";
+
+/// The action that passes a call on to a hosted actor.
+pub const CALL: &str = "@call";
+
+/// The name under which a hosted actor is stored.
+pub fn stored_name(name: &str) -> String {
+    [PREFIX, name].concat()
+}
+
+/// The name that users know. Other names stay as they are.
+pub fn shown_name(stored: &str) -> &str {
+    stored.strip_prefix(PREFIX).unwrap_or(stored)
+}
+
+/// Whether a stored name is that of a hosted actor.
+pub fn is_hosted(stored: &str) -> bool {
+    stored.starts_with(PREFIX) && stored != POOLS
+}
+
+/// The CBOR of arguments: a text if there is one, and bytes.
+pub fn arguments(text: Option<&str>, bytes: &[u8]) -> Vec<u8> {
+    const ARRAY: u8 = 0x80;
+    // Both with a length of 32 bits.
+    const TEXT: u8 = 0x7a;
+    const BYTES: u8 = 0x5a;
+    let mut out = Vec::with_capacity(bytes.len() + 16);
+    out.push(ARRAY + 1 + u8::from(text.is_some()));
+    let text = text.map(|text| (TEXT, text.as_bytes()));
+    for (head, content) in text.into_iter().chain([(BYTES, bytes)]) {
+        out.push(head);
+        out.extend_from_slice(&(content.len() as u32).to_be_bytes());
+        out.extend_from_slice(content);
+    }
+    out
+}

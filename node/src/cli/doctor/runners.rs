@@ -1,0 +1,82 @@
+//! Findings about the runners of TypeScript actors. A cluster that never had one has none.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::Finding;
+use crate::cli::ask::get;
+use crate::cli::cluster_commands::items;
+
+const ABOUT: &str = "runners";
+
+/// Examines the runners of all namespaces, and the pools of the namespace `default`.
+pub(super) async fn examine(gateway: &str, token: Option<&str>, timeout: Duration) -> Vec<Finding> {
+    // Nodes of earlier releases have none of these routes.
+    let body = async |path| {
+        get(gateway, path, token, timeout)
+            .await
+            .map(|answer| answer.body)
+            .unwrap_or_default()
+    };
+    let (runners, pools, default) = tokio::join!(body("/runners"), body("/pools"), body("/pools/default"));
+    let has_actors = !items(&default["names"]).is_empty();
+    findings(
+        items(&runners["runners"]),
+        if has_actors { items(&pools["pools"]) } else { &[] },
+    )
+}
+
+fn findings(runners: &[Value], pools: &[Value]) -> Vec<Finding> {
+    let plain = runners.iter().filter(|runner| runner["durable"] != true).count();
+    let mut findings = Vec::new();
+    if plain > 0 {
+        let found = format!(
+            "{plain} of {} runners have no preload: a crash may lose the last second of `c.state`",
+            runners.len()
+        );
+        findings.push(Finding::warn(
+            ABOUT,
+            found,
+            "start them with `clinch runner -- COMMAND`; `clinch runners ls` lists them",
+        ));
+    } else if !runners.is_empty() {
+        findings.push(Finding::ok(
+            ABOUT,
+            format!("all {} runners are durable", runners.len()),
+        ));
+    }
+    let is_empty = |pool: &&Value| pool["runners"] == 0 && pool["serverless"].is_null();
+    // The pool `default` is always listed, also where only others are used.
+    let is_used = |pool: &&Value| pool["name"] != "default" || pools.len() == 1;
+    findings.extend(pools.iter().filter(is_empty).filter(is_used).map(|pool| {
+        let found = format!("pool {} has no runner, so its actors do not answer", pool["name"]);
+        Finding::warn(ABOUT, found, "start one with `clinch runner -- COMMAND`")
+    }));
+    findings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::Level;
+    use super::*;
+
+    #[test]
+    fn plain_runners_and_empty_pools_are_named() {
+        assert!(findings(&[], &[]).is_empty());
+        let (durable, plain) = (json!({"durable": true}), json!({"durable": false}));
+        assert_eq!(findings(std::slice::from_ref(&durable), &[])[0].level, Level::Ok);
+        let pools = [
+            json!({"name": "default", "runners": 0}),
+            json!({"name": "web", "runners": 0, "serverless": {"url": "http://127.0.0.1"}}),
+            json!({"name": "jobs", "runners": 0}),
+        ];
+        let found = findings(&[durable, plain], &pools);
+        assert!(found.iter().all(|finding| finding.level == Level::Warn));
+        assert!(found[0].found.starts_with("1 of 2 runners have no preload"));
+        assert!(found[1].found.starts_with("pool \"jobs\" has no runner") && found.len() == 2);
+        assert_eq!(findings(&[], &pools[..1]).len(), 1);
+    }
+}

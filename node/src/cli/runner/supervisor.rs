@@ -1,0 +1,179 @@
+//! Runs the program of `dev --` and `up --` beside each node, and starts it again after a crash.
+
+use std::time::Duration;
+
+use clinch_client::HttpClient;
+use clinch_types::NodeId;
+use futures_util::future::{join_all, try_join_all};
+use http::Method;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tokio::time::Instant;
+
+use super::Program;
+use crate::cli::exit::Outcome;
+use crate::cli::local::process::Process;
+use crate::cli::terminal::{announce, say};
+
+/// The first and the longest pause before a restart. A process that has run for the longest one gets the first again.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How long the line `ready` waits for the runners, and how often it looks.
+const CONNECT_MAX: Duration = Duration::from_secs(20);
+const LOOK: Duration = Duration::from_millis(50);
+/// How long a runner may take to stop its actors.
+const STOP_MAX: Duration = Duration::from_secs(35);
+
+/// See the module.
+pub(crate) struct Supervisor {
+    program: Program,
+    serverless: Option<String>,
+    is_json: bool,
+    runners: Vec<Runner>,
+}
+
+struct Runner {
+    node: NodeId,
+    gateway: String,
+    process: Mutex<Option<Arc<Process>>>,
+}
+
+impl Supervisor {
+    /// Without a command it does nothing. A serverless program is one web server for all nodes.
+    pub(in crate::cli) fn new(
+        program: &Program,
+        serverless: Option<String>,
+        is_json: bool,
+        gateways: Vec<(NodeId, String)>,
+    ) -> Self {
+        let count = if serverless.is_some() { 1 } else { gateways.len() };
+        let runners = gateways.into_iter().take(count).filter(|_| program.is_given());
+        Self {
+            program: program.clone(),
+            serverless,
+            is_json,
+            runners: runners
+                .map(|(node, gateway)| Runner {
+                    node,
+                    gateway,
+                    process: Mutex::default(),
+                })
+                .collect(),
+        }
+    }
+
+    /// Starts the processes, and returns when they have connected, one has ended, or a while has passed. Returns the names of all
+    /// TypeScript actors. Call it on the main thread.
+    pub(crate) async fn start(&self) -> Outcome<Vec<String>> {
+        let Some(first) = self.runners.first() else {
+            return Ok(Vec::new());
+        };
+        let client = HttpClient::new(&first.gateway, None, CONNECT_MAX);
+        if let Some(url) = &self.serverless {
+            let settings = json!({ "serverless": { "url": url } });
+            client
+                .request(Method::PUT, "/pools/default", Some(&settings))
+                .await?;
+        }
+        let processes = self
+            .runners
+            .iter()
+            .map(|runner| self.spawn(runner))
+            .collect::<Outcome<Vec<_>>>()?;
+        let deadline = Instant::now() + CONNECT_MAX;
+        while processes.iter().all(|process| process.exited().is_none()) && !self.are_connected(&client).await
+        {
+            if Instant::now() >= deadline {
+                say(&format!(
+                    "note: no runner has connected within {CONNECT_MAX:?}. The program must call `registry.start()`; one that calls \
+                     `registry.serve()` or `registry.handler()` needs a web server and --serverless URL"
+                ));
+                break;
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+        let pool = client
+            .request(Method::GET, "/pools/default", None)
+            .await
+            .unwrap_or_default();
+        Ok(serde_json::from_value(pool["names"].clone()).unwrap_or_default())
+    }
+
+    async fn are_connected(&self, client: &HttpClient) -> bool {
+        if let Some(url) = &self.serverless {
+            // Setting the URL asks the program for its names.
+            let settings = json!({ "serverless": { "url": url } });
+            let set = client
+                .request(Method::PUT, "/pools/default", Some(&settings))
+                .await;
+            return set.is_ok_and(|set| set["names"].as_array().is_some_and(|names| !names.is_empty()));
+        }
+        let listed = client.request(Method::GET, "/runners", None).await;
+        // A gateway with tokens does not say.
+        listed.map_or(true, |listed| {
+            listed["runners"].as_array().map_or(0, Vec::len) >= self.runners.len()
+        })
+    }
+
+    fn spawn(&self, runner: &Runner) -> Outcome<Arc<Process>> {
+        let mut command = self.program.command(&runner.gateway)?;
+        if self.is_json {
+            command.stdout(std::io::stderr());
+        }
+        let process = Process::spawn(command.into()).map_err(|error| self.program.cannot_run(&error))?;
+        Ok(runner.process.lock().insert(Arc::new(process)).clone())
+    }
+
+    /// The processes, for the line `ready`.
+    pub(crate) fn json(&self) -> Value {
+        let pid = |runner: &Runner| runner.process.lock().as_ref().map(|process| process.pid());
+        self.runners
+            .iter()
+            .map(|runner| json!({ "node": runner.node, "pid": pid(runner) }))
+            .collect()
+    }
+
+    /// Restarts each process that fails. Ends only with an error.
+    pub(crate) async fn watch(&self) -> Outcome {
+        try_join_all(self.runners.iter().map(|runner| self.restart(runner))).await?;
+        std::future::pending().await
+    }
+
+    async fn restart(&self, runner: &Runner) -> Outcome {
+        let (node, mut pause, mut process) = (runner.node, PAUSE_MIN, runner.process.lock().clone());
+        while let Some(running) = process {
+            let began = Instant::now();
+            let status = running.wait().await;
+            running.end_group();
+            if status.success() {
+                say(&format!("the runner of node {node} has ended"));
+                break;
+            }
+            if began.elapsed() >= PAUSE_MAX {
+                pause = PAUSE_MIN;
+            }
+            say(&format!(
+                "the runner of node {node} has ended ({status}); it starts again in {pause:?}"
+            ));
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+            let started = self.spawn(runner)?;
+            if self.is_json {
+                announce(&json!({ "runner": { "node": node, "pid": started.pid() } }).to_string());
+            }
+            process = Some(started);
+        }
+        Ok(())
+    }
+
+    /// Lets the runners save their actors and end.
+    pub(crate) async fn stop(&self) {
+        let processes = Vec::from_iter(
+            self.runners
+                .iter()
+                .filter_map(|runner| runner.process.lock().take()),
+        );
+        join_all(processes.iter().map(|process| process.stop_group(STOP_MAX))).await;
+    }
+}

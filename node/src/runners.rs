@@ -1,0 +1,62 @@
+//! Connects the runners of TypeScript actors to the cluster state.
+//!
+//! Invariant: the cluster admits its first runner only when all nodes know runners. From then on, earlier releases refuse its data
+//! directories and cannot join: as owners, they would not serve the actors.
+//! Not here: the runners themselves (`clinch-runner`).
+
+use clinch_actor::BoxFuture;
+use clinch_membership::{ClusterState, Command};
+use clinch_runner::ClusterView;
+use clinch_types::{ActorError, Clock, code, group};
+use std::sync::Arc;
+
+use crate::control::{CHANGE_MAX, Control};
+
+/// Marks a registry whose types are examples. Hosted actors of the same names win over them.
+pub(crate) struct ExampleActors;
+
+/// See the module.
+pub(crate) struct RunnersInCluster {
+    pub(crate) control: Control,
+    pub(crate) clock: Arc<dyn Clock>,
+}
+
+impl ClusterView for RunnersInCluster {
+    fn has_runners(&self) -> bool {
+        self.control
+            .watch()
+            .borrow()
+            .as_deref()
+            .is_some_and(ClusterState::has_runners)
+    }
+
+    fn admit_runners(&self) -> BoxFuture<'_, Result<(), ActorError>> {
+        let unavailable = |why: String| {
+            let message = format!("the cluster cannot admit its first runner: {why}");
+            ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message)
+        };
+        Box::pin(async move {
+            let state = self
+                .control
+                .state()
+                .ok_or_else(|| unavailable("this node is starting".into()))?;
+            if let Some(node) = state
+                .nodes
+                .values()
+                .find(|node| !node.state.is_gone() && !node.knows_runners())
+            {
+                return Err(unavailable(format!("upgrade node {} first", node.id)));
+            }
+            let admitted = self
+                .control
+                .propose(Command::admit_runners(self.clock.wall()), CHANGE_MAX);
+            admitted.await.map_err(|error| unavailable(error.to_string()))
+        })
+    }
+
+    fn has_rust_type(&self, name: &str) -> bool {
+        self.control
+            .state()
+            .is_some_and(|state| state.actor_type_exists(name))
+    }
+}
