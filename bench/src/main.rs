@@ -42,7 +42,7 @@ static ALLOCATOR: clinch::Allocator = clinch::Allocator;
 async fn main() -> ExitCode {
     let cli = Cli::parse();
     let result = match cli.command {
-        Some(Command::Start { config }) => serve::run(&config).await.map(|()| true),
+        Some(Command::Start { config, no_actors }) => serve::run(&config, no_actors).await.map(|()| true),
         Some(Command::Endpoint(asked)) => endpoint::run(asked).await,
         Some(Command::Compare(asked)) => compare::run(asked).await,
         None => measure_all(cli.options.resolved()).await,

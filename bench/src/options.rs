@@ -42,6 +42,9 @@ pub(crate) enum Command {
         /// Configuration file of the node
         #[arg(long)]
         config: PathBuf,
+        /// Leave out the Rust actors, which would hide TypeScript actors of the same names
+        #[arg(long)]
+        no_actors: bool,
     },
     /// Measure Clinch beside etcd and Rivet on this machine, in turns, and print a table of ratios
     Compare(Compare),

@@ -10,7 +10,7 @@ use tracing_subscriber::EnvFilter;
 ///
 /// # Errors
 /// When the configuration is wrong, or the node ends because of a fatal error.
-pub(crate) async fn run(config: &Path) -> anyhow::Result<()> {
+pub(crate) async fn run(config: &Path, no_actors: bool) -> anyhow::Result<()> {
     let filter = EnvFilter::try_from_env("CLINCH_LOG").unwrap_or_else(|_| EnvFilter::new("warn"));
     tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -28,5 +28,10 @@ pub(crate) async fn run(config: &Path) -> anyhow::Result<()> {
     let config: NodeConfig = table.try_into().with_context(reading)?;
     // No load balancer has to learn of a stop.
     tuning.http.stop_delay_ms = 0;
-    crate::actors::registry().node(config).tuning(tuning).run().await
+    let registry = if no_actors {
+        clinch::Registry::new()
+    } else {
+        crate::actors::registry()
+    };
+    registry.node(config).tuning(tuning).run().await
 }

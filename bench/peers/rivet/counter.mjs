@@ -1,18 +1,12 @@
-// The counter of the bench as a RivetKit actor, attached to a running engine: node counter.mjs ENDPOINT [saved]
-// With `saved` the state is in the engine's store before the answer leaves; without, about a second later (the default).
+// The counter of the bench as a RivetKit actor, attached to a running engine: node counter.mjs ENDPOINT
 process.env.RIVET_RUN_SERVICES ??= "0";
 const { actor, setup } = await import("rivetkit");
 
-const [endpoint, mode] = process.argv.slice(2);
-const saved = mode === "saved";
+const [endpoint] = process.argv.slice(2);
 const counter = actor({
 	state: { count: 0 },
 	actions: {
-		increment: async (c, by = 1) => {
-			c.state.count += by;
-			if (saved) await c.saveState({ immediate: true });
-			return c.state.count;
-		},
+		increment: (c, by = 1) => (c.state.count += by),
 		getCount: (c) => c.state.count,
 	},
 });
@@ -24,4 +18,4 @@ const registry = setup({
 	logging: { level: process.env.LOG ?? "warn" },
 });
 registry.start();
-console.log(`counter${saved ? ", saved before each answer," : ""} attached to ${endpoint}`);
+console.log(`counter attached to ${endpoint}`);

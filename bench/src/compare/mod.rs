@@ -1,13 +1,14 @@
 //! `clinch-bench compare`: Clinch beside other systems on this machine, in turns, and one table of ratios.
 //!
 //! Each system is a folder of processes that this program starts ([`etcd`], [`rivet`]); Clinch's own runs are those of the
-//! workloads W1 to W3 and W11. Not here: how the results look ([`table`], [`chart`]).
+//! workloads W1 to W3 and W11, and those of TypeScript actors ([`runners`]). Not here: how the results look ([`table`], [`chart`]).
 
 mod chart;
 mod etcd;
 mod processes;
 mod results;
 mod rivet;
+mod runners;
 mod table;
 
 use std::path::{Path, PathBuf};
@@ -52,7 +53,7 @@ impl Growing {
 pub(crate) enum Peer {
     /// Puts into three nodes of etcd; needs `etcd` and `protoc`
     Etcd,
-    /// Counters of Rivet's engine, which npm installs; needs Node.js with npm
+    /// TypeScript counters on Rivet's engine, which npm installs, and on Clinch; needs Node.js with npm
     Rivet,
 }
 
@@ -156,6 +157,7 @@ async fn measure(asked: &Compare) -> anyhow::Result<Results> {
         results.samples.extend(clinch(asked, &dir, rivet.is_some())?);
         if let Some(rivet) = &rivet {
             results.samples.extend(rivet.measure(asked).await?);
+            runners::measure(rivet, asked, &dir, &mut results).await?;
         }
         // After each round, so that an interrupted comparison keeps the rounds before.
         results.write(&out)?;

@@ -31,6 +31,28 @@ pub(super) struct Sample {
     pub(super) bytes_per_actor: Option<f64>,
 }
 
+/// How long TypeScript actors did not answer after their durable runner was killed.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Pauses {
+    pub(super) kills: usize,
+    /// One for each actor and kill, ascending.
+    ms: Vec<u32>,
+}
+
+impl Pauses {
+    pub(super) fn add(&mut self, kills: usize, ms: Vec<f64>) {
+        self.kills += kills;
+        self.ms.extend(ms.into_iter().map(|ms| ms.ceil() as u32));
+        self.ms.sort_unstable();
+    }
+
+    /// The pause that this many percent do not exceed.
+    pub(super) fn percentile(&self, percent: usize) -> u32 {
+        let rank = (self.ms.len() * percent).div_ceil(100);
+        self.ms.get(rank.saturating_sub(1)).copied().unwrap_or_default()
+    }
+}
+
 /// All runs of a comparison.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Results {
@@ -39,6 +61,8 @@ pub(super) struct Results {
     /// Systems that were not measured, with the reason.
     pub(super) left_out: Vec<String>,
     pub(super) samples: Vec<Sample>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) pauses: Option<Pauses>,
 }
 
 impl Results {
@@ -68,6 +92,7 @@ impl Results {
             ),
             left_out: Vec::new(),
             samples: Vec::new(),
+            pauses: None,
         }
     }
 
@@ -189,6 +214,7 @@ pub(super) mod tests {
             machine: "2 × test, ext4".into(),
             left_out: Vec::new(),
             samples: runs.iter().map(sample).collect(),
+            pauses: None,
         }
     }
 
@@ -215,6 +241,14 @@ pub(super) mod tests {
         let results = results(&runs.concat());
         assert_eq!(results.ratio(clinch, etcd, 1), Some(4.0));
         assert_eq!(results.ratio(clinch, ("etcd", "reads"), 1), None);
+    }
+
+    #[test]
+    fn percentiles_of_pauses_are_of_all_rounds() {
+        let mut pauses = Pauses::default();
+        pauses.add(1, (101..=200).map(f64::from).collect());
+        pauses.add(1, (1..=100).map(f64::from).collect());
+        assert_eq!([50, 99].map(|percent| pauses.percentile(percent)), [100, 198]);
     }
 
     #[test]

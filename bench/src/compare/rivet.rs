@@ -18,20 +18,34 @@ use crate::http::Http;
 const ACTORS_MAX: u32 = 100;
 /// Timeout of the first call, which starts an actor.
 const FIRST_MAX: Duration = Duration::from_secs(10);
-/// When the state reaches the engine's disk, by argument of `counter.mjs`.
-const MODES: [(&str, &str); 2] = [
-    (
-        "memory",
-        "`memory` (the default): the change is in memory, and is saved about a second later",
-    ),
-    ("saved", "`saved`: the engine has saved the change"),
-];
+/// Clinch's preload for RivetKit. It works with Rivet's engine, too.
+const PRELOAD: &str = include_str!("../../../crates/runner/preload/durable.mjs");
+
+/// How the process with the actors is started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    Plain,
+    Preload,
+}
+
+impl Mode {
+    /// Its name, and what an answer means.
+    fn describe(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Plain => (
+                "plain",
+                "`plain`: the change is in memory, and is saved about a second later",
+            ),
+            Self::Preload => ("preload", "`preload`: the engine has committed the change"),
+        }
+    }
+}
 
 pub(super) struct Rivet {
     dir: PathBuf,
     engine: PathBuf,
     node: PathBuf,
-    version: String,
+    pub(super) version: String,
 }
 
 /// A line of `clinch-bench endpoint`.
@@ -62,6 +76,7 @@ impl Rivet {
         let dir = dir.join(format!("rivet-{version}"));
         std::fs::create_dir_all(&dir)?;
         std::fs::write(dir.join("counter.mjs"), counter)?;
+        std::fs::write(dir.join("durable.mjs"), PRELOAD)?;
         // Written at the end of an installation: one that was interrupted begins again.
         let installed = dir.join("installed.json");
         if std::fs::read_to_string(&installed).ok().as_ref() != Some(&packages) {
@@ -99,53 +114,74 @@ impl Rivet {
         })
     }
 
-    /// Measures increments with the state in memory, and saved before each answer.
+    /// Measures increments on Rivet's engine, without and with the preload.
     ///
     /// # Errors
     /// When the engine does not start.
     pub(super) async fn measure(&self, asked: &Compare) -> anyhow::Result<Vec<Sample>> {
         let mut samples = Vec::new();
-        for (mode, durable) in MODES {
+        for mode in [Mode::Plain, Mode::Preload] {
             let folder = tempfile::Builder::new().prefix("data-").tempdir_in(&self.dir)?;
             let [guard, api, metrics] = ports()?;
-            let url = format!("http://127.0.0.1:{guard}");
-            let running = [
-                self.engine(folder.path(), [guard, api, metrics])?,
-                self.host(&url, mode)?,
-            ];
-            let (first, log) = (uri("first", Op::Get)?, self.dir.join("host.log"));
-            let counts = async || {
-                let Ok(mut http) = Http::new(&url, FIRST_MAX) else {
-                    return false;
-                };
-                post(&mut http, &first, body(Op::Get)).await.is_ok()
+            let _engine = self.engine(folder.path(), [guard, api, metrics])?;
+            let (system, url) = (
+                format!("Rivet {}", self.version),
+                format!("http://127.0.0.1:{guard}"),
+            );
+            samples.extend(self.increments(&system, &[url], mode, asked).await?);
+        }
+        Ok(samples)
+    }
+
+    /// Connects one runner to the first of an engine's gateways, and calls its counters through all of them.
+    ///
+    /// # Errors
+    /// When no counter answers.
+    pub(super) async fn increments(
+        &self,
+        system: &str,
+        urls: &[String],
+        mode: Mode,
+        asked: &Compare,
+    ) -> anyhow::Result<Vec<Sample>> {
+        let _runner = self.runner(&urls[0], mode)?;
+        let first = uri("first", Op::Get)?;
+        let counts = async || {
+            let Ok(mut http) = Http::new(&urls[0], FIRST_MAX) else {
+                return false;
             };
-            answers("Rivet", &log, counts).await?;
-            let actors = asked.actors.min(ACTORS_MAX);
-            for callers in &asked.callers {
-                eprintln!("Rivet, {mode}, {callers} callers");
-                let mut command = this_program()?;
-                command.args(["endpoint", "--url", &url, "--callers", &callers.to_string()]);
-                command.args(["--seconds", &asked.seconds.as_secs_f64().to_string()]);
-                command.args(["--actors", &actors.to_string()]);
-                // A run without an answer has no line.
-                samples.extend(lines(&mut command)?.into_iter().map(|calls: Calls| Sample {
-                    system: format!("Rivet {}", self.version),
-                    what: format!(
-                        "increments, {} actors, HTTP, {mode}",
-                        thousands(f64::from(actors))
-                    ),
-                    durable: durable.to_owned(),
-                    callers: *callers,
-                    rate: calls.rate,
-                    p50_us: calls.p50_us,
-                    errors: calls.errors,
-                    lost: 0,
-                    bytes_per_actor: None,
-                }));
-            }
-            // The processes end before their folder is removed.
-            drop(running);
+            post(&mut http, &first, body(Op::Get)).await.is_ok()
+        };
+        answers(system, &self.runner_log(), counts).await?;
+        let (actors, (name, durable)) = (asked.actors.min(ACTORS_MAX), mode.describe());
+        let mut samples = Vec::new();
+        for callers in &asked.callers {
+            eprintln!("{system}, {name}, {callers} callers");
+            let mut command = this_program()?;
+            command.args([
+                "endpoint",
+                "--url",
+                &urls.join(","),
+                "--callers",
+                &callers.to_string(),
+            ]);
+            command.args(["--seconds", &asked.seconds.as_secs_f64().to_string()]);
+            command.args(["--actors", &actors.to_string()]);
+            // A run without an answer has no line.
+            samples.extend(lines(&mut command)?.into_iter().map(|calls: Calls| Sample {
+                system: system.to_owned(),
+                what: format!(
+                    "increments, {} actors, HTTP, {name}",
+                    thousands(f64::from(actors))
+                ),
+                durable: durable.to_owned(),
+                callers: *callers,
+                rate: calls.rate,
+                p50_us: calls.p50_us,
+                errors: calls.errors,
+                lost: 0,
+                bytes_per_actor: None,
+            }));
         }
         Ok(samples)
     }
@@ -168,13 +204,20 @@ impl Rivet {
         let file = data.join("engine.json");
         std::fs::write(&file, config.to_string())?;
         let mut command = Command::new(&self.engine);
+        command.env("RIVET__TELEMETRY__ENABLED", "false");
         Process::start(command.arg("--config").arg(file), &self.dir.join("engine.log"))
     }
 
-    /// Starts the process with the actors.
-    fn host(&self, url: &str, mode: &str) -> anyhow::Result<Process> {
+    /// Starts a process with the actors.
+    pub(super) fn runner(&self, url: &str, mode: Mode) -> anyhow::Result<Process> {
         let mut command = Command::new(&self.node);
-        command.args(["counter.mjs", url, mode]).current_dir(&self.dir);
-        Process::start(command.env("RIVET_TOKEN", "bench"), &self.dir.join("host.log"))
+        command.args((mode == Mode::Preload).then_some("--import=./durable.mjs"));
+        command.args(["counter.mjs", url]).current_dir(&self.dir);
+        Process::start(command.env("RIVET_TOKEN", "bench"), &self.runner_log())
+    }
+
+    /// The log of the latest runner.
+    pub(super) fn runner_log(&self) -> PathBuf {
+        self.dir.join("runner.log")
     }
 }

@@ -31,6 +31,7 @@ pub(super) fn markdown(results: &Results) -> String {
         text.push('\n');
     }
 
+    text.push_str(&beside_rivet(results));
     text.push_str("\nWhat an answer means:\n");
     let mut meanings: Vec<(&str, &str)> = Vec::new();
     for sample in results.samples.iter().filter(|sample| !sample.durable.is_empty()) {
@@ -78,6 +79,40 @@ pub(super) fn markdown(results: &Results) -> String {
                 cell(row.1)
             );
         }
+    }
+    text
+}
+
+/// The figures of TypeScript actors: each row of Clinch that Rivet has too, and the pauses.
+fn beside_rivet(results: &Results) -> String {
+    let (rows, mut text) = (results.rows(), String::new());
+    for &rivet in rows.iter().filter(|(system, _)| system.starts_with("Rivet")) {
+        let Some(&own) = rows
+            .iter()
+            .find(|row| row.1 == rivet.1 && row.0.contains("RivetKit"))
+        else {
+            continue;
+        };
+        let times = |&callers: &u32| {
+            Some(format!(
+                "{} with {callers}",
+                ratio(results.ratio(own, rivet, callers)?)
+            ))
+        };
+        let times = Vec::from_iter(results.callers().iter().filter_map(times)).join(", ");
+        let _ = writeln!(
+            text,
+            "\nClinch to {}, {}: {times} callers.",
+            cell(rivet.0),
+            cell(rivet.1)
+        );
+    }
+    if let Some(pauses) = &results.pauses {
+        let (p50, p99, kills) = (pauses.percentile(50), pauses.percentile(99), pauses.kills);
+        let _ = writeln!(
+            text,
+            "\nNext answer of Clinch after `kill -9` of a durable runner: {p50} ms at p50, {p99} ms at p99 ({kills} kills)."
+        );
     }
     text
 }

@@ -1,0 +1,107 @@
+//! The RivetKit program of the comparison on three nodes of Clinch: its increments, and the pause after a kill of its runner.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use clinch::cli::local::{LocalCluster, LocalOptions};
+use clinch_types::NodeId;
+use futures_util::future::try_join_all;
+use http::Method;
+use tokio::time::Instant;
+
+use super::Compare;
+use super::processes::answers;
+use super::results::{Pauses, Results};
+use super::rivet::{Mode, Rivet};
+use crate::caller::{Op, body, post, uri};
+use crate::http::Http;
+
+/// Timeout for the cluster to become ready, and for one call.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Kills in one round, and the actors of the runner that is killed.
+const KILLS: usize = 10;
+const ACTORS: usize = 32;
+
+/// Adds the samples of both kinds of runners, and the pauses of durable ones.
+///
+/// # Errors
+/// When a node or a runner does not start, or an answered increment is lost.
+pub(super) async fn measure(
+    rivet: &Rivet,
+    asked: &Compare,
+    dir: &Path,
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let system = format!(
+        "Clinch {} with RivetKit {}",
+        env!("CARGO_PKG_VERSION"),
+        rivet.version
+    );
+    for mode in [Mode::Plain, Mode::Preload] {
+        let folder = tempfile::Builder::new().prefix("clinch-bench-").tempdir_in(dir)?;
+        let program = std::env::current_exe().context("finding this program")?;
+        let mut options = LocalOptions::new(folder.path().join("cluster"), program);
+        (options.nodes, options.arguments) = (3, vec!["--no-actors".into()]);
+        let cluster = LocalCluster::start(options).await?;
+        cluster.wait_ready(WAIT_MAX).await?;
+        let urls = Vec::from_iter(cluster.gateways().into_values());
+        results
+            .samples
+            .extend(rivet.increments(&system, &urls, mode, asked).await?);
+        if mode == Mode::Preload {
+            let ms = pauses(rivet, &cluster, &urls).await?;
+            results.pauses.get_or_insert_with(Pauses::default).add(KILLS, ms);
+        }
+    }
+    Ok(())
+}
+
+/// Kills the runner of all actors while a second one is connected. Returns the milliseconds until each actor has answered again.
+async fn pauses(rivet: &Rivet, cluster: &LocalCluster, urls: &[String]) -> anyhow::Result<Vec<f64>> {
+    let gateway = cluster.http(NodeId(1))?;
+    let connected = async |count: usize| {
+        let are_there = async || {
+            let listed = gateway.request(Method::GET, "/runners", None).await;
+            listed.is_ok_and(|listed| listed["runners"].as_array().map(Vec::len) == Some(count))
+        };
+        answers("the runner", &rivet.runner_log(), are_there).await
+    };
+    let increment_all = |expected: usize| {
+        let began = Instant::now();
+        try_join_all(
+            (0..ACTORS)
+                .zip(urls.iter().cycle())
+                .map(move |(actor, url)| async move {
+                    let (mut http, uri) = (
+                        Http::new(url, WAIT_MAX)?,
+                        uri(&format!("kill-{actor}"), Op::Increment)?,
+                    );
+                    match post(&mut http, &uri, body(Op::Increment)).await {
+                        Ok(count) if count == expected as i64 => Ok(began.elapsed().as_secs_f64() * 1000.0),
+                        Ok(count) => Err(anyhow!(
+                            "a TypeScript counter is {count} after {expected} increments"
+                        )),
+                        Err(no) => Err(anyhow!(
+                            "a call after the kill of a runner failed: {}: {}",
+                            no.kind,
+                            no.text
+                        )),
+                    }
+                }),
+        )
+    };
+    connected(0).await?;
+    let mut runner = rivet.runner(&urls[0], Mode::Preload)?;
+    connected(1).await?;
+    increment_all(1).await?;
+    let mut ms = Vec::new();
+    for kill in 1..=KILLS {
+        let next = rivet.runner(&urls[kill % urls.len()], Mode::Preload)?;
+        connected(2).await?;
+        // Dropping a process kills it.
+        drop(std::mem::replace(&mut runner, next));
+        ms.extend(increment_all(kill + 1).await?);
+    }
+    Ok(ms)
+}
