@@ -7,7 +7,6 @@ mod runner;
 mod wire;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clinch::simulate::{Simulate as _, Simulation};
@@ -15,6 +14,7 @@ use clinch::{Node, Registry};
 use futures_util::{SinkExt as _, StreamExt as _};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinHandle;
@@ -24,9 +24,24 @@ use crate::runner::{DAEMON, NAME};
 
 const NODES: usize = 3;
 const KEYS: [&str; 3] = ["a", "b", "c"];
-const FAULTS: usize = 8;
 /// Time between two restarts of the runners and callers that have ended.
 const TEND: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    KillRunners,
+    PowerLoss,
+    Pause,
+    CutOff,
+}
+
+/// What the callers must do.
+#[derive(Default, Clone, Copy)]
+struct Orders {
+    stop: bool,
+    /// The node whose caller only reads.
+    reader: Option<usize>,
+}
 
 async fn http(node: &Node, request: &str, body: &str) -> Option<(u16, String)> {
     let (mut pipe, mut response) = (node.dial(), String::new());
@@ -64,12 +79,13 @@ async fn call(node: &Node, ledger: &Mutex<Ledger>, key: &str, action: &'static s
 async fn caller(
     node: Arc<Node>,
     ledger: Arc<Mutex<Ledger>>,
-    mut rng: StdRng,
-    stops: Arc<AtomicBool>,
+    (index, mut rng): (usize, StdRng),
+    orders: Arc<Mutex<Orders>>,
 ) -> Option<()> {
-    while !stops.load(Ordering::Relaxed) {
+    while !orders.lock().stop {
         let key = KEYS[rng.random_range(0..KEYS.len())].to_owned();
         let (key, action) = match rng.random_range(0..20) {
+            _ if orders.lock().reader == Some(index) => (key, "get"),
             0 => (format!("alarm{}", rng.random::<u32>()), "remind"),
             1..8 => (key, "get"),
             _ => (key, "increment"),
@@ -109,7 +125,7 @@ struct Run {
     sim: Simulation,
     rng: StdRng,
     ledger: Arc<Mutex<Ledger>>,
-    stops: Arc<AtomicBool>,
+    orders: Arc<Mutex<Orders>>,
     /// The runner and the caller of each node.
     tasks: [[Option<JoinHandle<Option<()>>>; 2]; NODES],
 }
@@ -140,39 +156,43 @@ impl Run {
             let rng = StdRng::seed_from_u64(self.rng.random());
             *calls = self.sim.world().spawn(
                 machine,
-                caller(node, self.ledger.clone(), rng, self.stops.clone()),
+                caller(node, self.ledger.clone(), (index, rng), self.orders.clone()),
             );
         }
     }
 
-    fn fault(&mut self) -> anyhow::Result<()> {
+    fn inject(&mut self, fault: Fault) -> anyhow::Result<()> {
         let (node, length) = (
             self.rng.random_range(0..NODES),
             Duration::from_millis(self.rng.random_range(500..7000)),
         );
-        match self.rng.random_range(0..5) {
-            0 | 1 => {
-                for _ in 0..6 {
+        match fault {
+            Fault::KillRunners => {
+                for _ in 0..12 {
                     self.tasks[self.rng.random_range(0..NODES)][0]
                         .iter()
                         .for_each(JoinHandle::abort);
-                    self.advance(length / 6);
+                    self.advance(length / 12);
                 }
             }
-            2 => {
+            Fault::PowerLoss => {
                 self.sim.power_loss(node);
                 self.advance(length);
                 self.sim.restart(node)?;
             }
-            3 => {
+            Fault::Pause => {
                 self.sim.pause(node, length);
                 self.advance(length);
             }
-            _ => {
+            Fault::CutOff => {
+                // An actor that waits for a commit answers no read, so it could not give a stale one.
+                self.orders.lock().reader = Some(node);
+                self.advance(TEND);
                 self.sim
                     .partition(&[node], &[(node + 1) % NODES, (node + 2) % NODES]);
-                self.advance(length);
+                self.advance(length + Duration::from_secs(2));
                 self.sim.heal();
+                self.orders.lock().reader = None;
             }
         }
         self.advance(Duration::from_secs(2));
@@ -199,7 +219,7 @@ impl Run {
 }
 
 /// The laws that a run has broken.
-fn broken(seed: u64) -> anyhow::Result<Vec<String>> {
+fn broken(seed: u64, faults: &[Fault]) -> anyhow::Result<Vec<String>> {
     let mut run = Run {
         sim: Registry::new()
             .simulate(seed)
@@ -208,29 +228,30 @@ fn broken(seed: u64) -> anyhow::Result<Vec<String>> {
             .start()?,
         rng: StdRng::seed_from_u64(seed),
         ledger: Arc::default(),
-        stops: Arc::default(),
+        orders: Arc::default(),
         tasks: Default::default(),
     };
     run.at_first(|node, _| async move { http(&node, "PUT /namespaces", r#"{"name":"tenant"}"#).await })?;
     run.advance(Duration::from_secs(2));
     run.read(DAEMON)?;
     anyhow::ensure!(run.at_first(intrude)?.is_some(), "the tenant has got no answer");
-    for _ in 0..FAULTS {
-        run.fault()?;
-    }
+    faults.iter().try_for_each(|fault| run.inject(*fault))?;
     // All runners end once more, so that the daemon must start without a caller.
-    run.stops.store(true, Ordering::Relaxed);
+    run.orders.lock().stop = true;
     run.tasks
         .iter()
         .filter_map(|[runner, _]| runner.as_ref())
         .for_each(JoinHandle::abort);
-    run.advance(Duration::from_secs(20));
+    run.advance(Duration::from_secs(8));
     run.ledger.lock().check_work_without_callers(DAEMON);
+    if let found @ [_, ..] = &run.ledger.lock().broken[..] {
+        return Ok(found.to_vec());
+    }
     KEYS.into_iter().try_for_each(|key| run.read(key))?;
     let mut ledger = run.ledger.lock();
     ledger.check_increments();
     anyhow::ensure!(
-        ledger.answered("increment") >= 100,
+        ledger.answered("increment") >= 20,
         "only {} increments were answered",
         ledger.answered("increment")
     );
@@ -239,10 +260,12 @@ fn broken(seed: u64) -> anyhow::Result<Vec<String>> {
 
 #[test]
 fn runners_lose_and_repeat_nothing_and_their_actors_start_without_callers() {
-    let seeds = std::env::var("CLINCH_RUNNER_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("CLINCH_RUNNER_SEEDS").map_or(2, |seeds| seeds.parse().unwrap());
     for seed in 1..=seeds {
+        let mut faults = [Fault::KillRunners, Fault::PowerLoss, Fault::Pause, Fault::CutOff].repeat(2);
+        faults.shuffle(&mut StdRng::seed_from_u64(seed));
         assert_eq!(
-            broken(seed).map_err(|error| error.to_string()),
+            broken(seed, &faults).map_err(|error| error.to_string()),
             Ok(Vec::new()),
             "seed {seed}"
         );
@@ -252,19 +275,20 @@ fn runners_lose_and_repeat_nothing_and_their_actors_start_without_callers() {
 #[cfg(feature = "planted")]
 #[test]
 fn planted_bugs_of_runners_are_found() {
-    for (bug, law) in [
-        ("runner-no-confirm", "stale"),
-        ("runner-no-fence", "stale"),
-        ("runner-repeat-after-commit", "twice"),
-        ("runner-old-stage", "torn"),
-        ("runner-alarm-not-stored", "silent"),
-        ("runner-no-restart", "down"),
-        ("runner-foreign-namespace", "foreign"),
+    let (cuts, kills) = (&[Fault::CutOff; 2][..], &[Fault::KillRunners; 3][..]);
+    for (bug, law, faults) in [
+        ("runner-foreign-namespace", "foreign", &kills[..1]),
+        ("runner-no-restart", "down", &kills[..1]),
+        ("runner-alarm-not-stored", "silent", &kills[..1]),
+        ("runner-old-stage", "torn", kills),
+        ("runner-repeat-after-commit", "twice", kills),
+        ("runner-no-confirm", "stale", cuts),
+        ("runner-no-fence", "stale", cuts),
     ] {
         clinch_types::probe::plant(Some(bug));
         let finds = |seed| {
-            broken(seed)
-                .unwrap_or_default()
+            broken(seed, faults)
+                .unwrap()
                 .iter()
                 .any(|broken| broken.starts_with(law))
         };

@@ -24,11 +24,11 @@ pub(crate) const NAME: &str = "tally";
 pub(crate) const DAEMON: &str = "daemon";
 const PAGE: usize = 4096;
 /// Time without a request after which an actor asks to sleep.
-const IDLE: Duration = Duration::from_millis(400);
+const IDLE: Duration = Duration::from_millis(1500);
 /// Time between a reminder and its alarm, in ms.
 const REMIND_MS: u64 = 3000;
 /// Time between two messages of one action, in which a fault can come.
-const WORK: Duration = Duration::from_millis(8);
+const WORK: Duration = Duration::from_millis(20);
 
 /// A request with its tunnel and path, or the command to stop.
 type Work = Option<([u8; 8], String)>;

@@ -237,7 +237,9 @@ async fn call(common: &Common, name: &str, rest: &[String]) -> Outcome {
         }
         error
     })?;
-    print(&output.to_string())
+    // RivetKit writes this for an action that returns nothing.
+    let is_undefined = output == json!(["$Undefined", 0]);
+    print(&if is_undefined { Value::Null } else { output }.to_string())
 }
 
 /// Splits `[KEY]... ACTION [ARGS]`. The last word is the arguments if it begins with `[`.

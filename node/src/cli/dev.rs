@@ -148,8 +148,11 @@ fn url(gateways: &[SocketAddr], v6: bool) -> Option<String> {
     gateways.iter().find(same).map(|g| format!("http://{g}"))
 }
 
-/// An example request, to paste into a shell.
-pub(super) fn curl(gateway: &str) -> String {
+/// An example request, to paste into a shell. `names` are those of the actors, if they are known.
+pub(super) fn example_call(gateway: &str, names: &[String]) -> String {
+    if !names.is_empty() && !names.iter().any(|name| name == "counter") {
+        return format!("clinch actors call NAME KEY ACTION '[]' --gateway {gateway}");
+    }
     format!(
         "curl -s '{gateway}/gateway/counter/action/increment?rvt-namespace=default&rvt-method=getOrCreate\
          &rvt-runner=default&rvt-key=my-counter' -H 'content-type: application/json' -d '{{\"args\":[3]}}'"
@@ -161,13 +164,12 @@ fn about(node: &crate::Node, dir: &Path, names: &[String]) -> String {
     let also = url(node.gateways(), true)
         .map(|v6| format!(" and {v6}"))
         .unwrap_or_default();
-    let (dir, names) = (dir.display(), names.join(", "));
+    let (try_it, dir, names) = (example_call(&main, names), dir.display(), names.join(", "));
     format!(
         "ready\n  gateway   {main}{also}\n  rust      {} with {dir}/certs/client-{}.pem\n  data      {dir}\n  \
-         actors    {names}\n  try       {}\nCtrl-C stops it.",
+         actors    {names}\n  try       {try_it}\nCtrl-C stops it.",
         node.address(),
         local::CLIENT,
-        curl(&main),
     )
 }
 

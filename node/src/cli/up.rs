@@ -127,11 +127,11 @@ async fn serve(
         cluster.add_regions(regions).await?;
         cluster.wait_ready(patience).await.unavailable()?;
     }
-    runners.start().await?;
+    let names = runners.start().await?;
     announce(&if args.json {
         ready_json(cluster, regions, runners)
     } else {
-        ready_text(cluster, regions)
+        ready_text(cluster, regions, &names)
     });
     tokio::select! {
         failed = runners.watch() => failed,
@@ -160,7 +160,7 @@ async fn report_ends(cluster: &LocalCluster, args: &Args) -> Outcome {
     Err(anyhow::anyhow!("all nodes have ended").into())
 }
 
-fn ready_text(cluster: &LocalCluster, regions: Option<&Regions>) -> String {
+fn ready_text(cluster: &LocalCluster, regions: Option<&Regions>, names: &[String]) -> String {
     let pids = cluster.pids();
     let nodes: Vec<String> = cluster
         .gateways()
@@ -171,7 +171,7 @@ fn ready_text(cluster: &LocalCluster, regions: Option<&Regions>) -> String {
         .gateways()
         .values()
         .next()
-        .map(|g| super::dev::curl(g))
+        .map(|g| super::dev::example_call(g, names))
         .unwrap_or_default();
     let regions = regions.map(regions_text).unwrap_or_default();
     format!(

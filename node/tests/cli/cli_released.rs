@@ -8,6 +8,8 @@
 //!
 //! Three directories have a counter and 100 KV entries of 60,000 bytes. `blobs.tar.gz` is of the second release (commit 90ea771), with
 //! all values in sled. `large-values.tar.gz` and `redb.tar.gz` have the formats of these names.
+//!
+//! `runners.tar.gz` has the TypeScript actors of `examples/orders`. `.ci/runners` reads their states with RivetKit.
 
 use std::path::Path;
 use std::process::Command;
@@ -54,6 +56,20 @@ fn data_directories_with_large_values_open_whole() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn a_data_directory_with_typescript_actors_opens_with_their_names_and_keys() {
+    for engine in ENGINES {
+        let (_dir, _node, gateway) = start("runners.tar.gz", engine);
+        let (status, pool) = curl(&[&format!("{gateway}/pools/default")]);
+        assert!(
+            status == 200 && pool.contains(r#""names":["order","shop"]"#),
+            "{pool}"
+        );
+        let listed = stdout_of(&["actors", "ls", "shop", "--gateway", &gateway]);
+        assert!(listed.contains("main"), "{listed}");
     }
 }
 

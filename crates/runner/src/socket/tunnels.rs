@@ -138,7 +138,10 @@ impl Tunnels {
         self.insert(downlink, Kind::Request { writes, collected }, first);
     }
 
-    pub(super) fn websocket(&mut self, downlink: Downlink, path: String, headers: Headers) {
+    pub(super) fn websocket(&mut self, downlink: Downlink, path: String, mut headers: Headers) {
+        if self.protocol == Protocol::V5 {
+            name_an_encoding(&mut headers);
+        }
         let open = Input::Open {
             to: self.to.clone(),
             path,
@@ -340,6 +343,17 @@ impl Tunnel {
             *acknowledged = *received;
             self.downlink.send(Down::Window(*received));
         }
+    }
+}
+
+/// RivetKit 2.0.33 never opens a WebSocket whose sub-protocols name no encoding.
+fn name_an_encoding(headers: &mut Headers) {
+    const NAME: &str = "sec-websocket-protocol";
+    const JSON: &str = "rivet_encoding.json";
+    match headers.iter_mut().find(|(name, _)| name == NAME) {
+        Some((_, offered)) if offered.contains("rivet_encoding.") => {}
+        Some((_, offered)) => offered.extend([", ", JSON]),
+        None => headers.push((NAME.into(), JSON.into())),
     }
 }
 

@@ -1,0 +1,581 @@
+// Tests durable.mjs with real runners. Each promise is also tried without the preload, where it
+// must break; otherwise its test would show nothing.
+//
+//   PROGRAM=/path/to/clinch RIVETKIT=/folder/with/node_modules PORT=21000 node test.mjs [WORDS]
+//
+// It uses the TCP ports PORT and PORT + 1, and the UDP port PORT + 1000. With WORDS, only the tests
+// whose name has them run. VERBOSE=1 shows what the processes print.
+
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { EventEmitter, once } from "node:events";
+import fs from "node:fs";
+import { createRequire } from "node:module";
+import os from "node:os";
+import path from "node:path";
+import readline from "node:readline";
+import { setTimeout as delay } from "node:timers/promises";
+import { Relay } from "./test-relay.mjs";
+
+const { PROGRAM, RIVETKIT, VERBOSE } = process.env;
+if (!PROGRAM || !RIVETKIT) throw new Error("Set PROGRAM and RIVETKIT; see the top of test.mjs.");
+const PORT = Number(process.env.PORT ?? 21000);
+/** How long an output gets to come early. */
+const EARLY_MS = 400;
+/** The same after a refusal. RivetKit needs up to a second to try a save again. */
+const REFUSED_MS = 2500;
+const TEST_MS = 12_000;
+
+process.env.RIVET_LOG_LEVEL ??= "silent";
+const require = createRequire(path.resolve(RIVETKIT, "index.js"));
+const client = require("rivetkit/client").createClient({ endpoint: `http://127.0.0.1:${PORT}` });
+const relay = new Relay(require("ws"), PORT).setMaxListeners(0);
+const folder = fs.mkdtempSync(path.join(os.tmpdir(), "clinch-preload-"));
+const PRELOAD = importOption(fs.readFileSync(new URL("durable.mjs", import.meta.url)));
+
+// ---- Processes ----
+
+const children = new Set();
+/** Emits each line that a runner prints. */
+const printed = new EventEmitter().setMaxListeners(0);
+
+function importOption(source) {
+  return `--import=data:text/javascript;base64,${Buffer.from(source).toString("base64")}`;
+}
+
+function start(command, args, env = {}) {
+  const child = spawn(command, args, { cwd: folder, env: { ...process.env, ...env } });
+  children.add(child);
+  child.lines = [];
+  child.ended = once(child, "close").finally(() => children.delete(child));
+  for (const input of [child.stdout, child.stderr]) {
+    readline.createInterface({ input }).on("line", (line) => {
+      if (VERBOSE) console.log(`  | ${line.slice(0, 400)}`);
+      child.lines.push(line);
+      printed.emit("line", line);
+    });
+  }
+  return child;
+}
+
+function startRunner(options, env = {}) {
+  return start(process.execPath, ["actors.mjs"], {
+    NODE_OPTIONS: options,
+    RIVET_ENDPOINT: `http://127.0.0.1:${PORT + 1}`,
+    RIVET_RUN_SERVICES: "0",
+    ...env,
+  });
+}
+
+async function connectRunner(options, env) {
+  const runner = startRunner(options, env);
+  const ended = runner.ended.then(() =>
+    assert.fail(`The runner ended: ${runner.lines.join("\n")}`),
+  );
+  await Promise.race([once(relay, "engine speaks"), ended]);
+  return runner;
+}
+
+async function kill(child) {
+  child.kill("SIGKILL");
+  await child.ended;
+}
+
+async function startCluster() {
+  fs.symlinkSync(path.resolve(RIVETKIT, "node_modules"), path.join(folder, "node_modules"));
+  fs.copyFileSync(new URL("test-actors.mjs", import.meta.url), path.join(folder, "actors.mjs"));
+  const ports = ["--port", `${PORT}`, "--listen-port", `${PORT + 1000}`];
+  const node = start(path.resolve(PROGRAM), ["dev", "--dir", "data", ...ports, "--json"]);
+  const ended = node.ended.then(() => assert.fail(`Clinch ended: ${node.lines.join("\n")}`));
+  await Promise.race([once(node.stdout, "data"), ended]);
+  await relay.listen(PORT + 1);
+}
+
+/** Resolves with the first line from now on that passes a check. */
+function line(check) {
+  return new Promise((resolve) => {
+    printed.on("line", function listener(text) {
+      if (!check(text)) return;
+      printed.off("line", listener);
+      resolve(text);
+    });
+  });
+}
+
+const reaches = (place, key) => line((text) => text === `at ${place} ${key}`);
+
+// ---- Running tests ----
+
+const results = { passed: 0, failed: 0 };
+const isChosen = (name) => name.includes(process.argv[2] ?? "");
+
+function limited(promise) {
+  const late = delay(TEST_MS).then(() => assert.fail(`no result after ${TEST_MS} ms`));
+  return Promise.race([promise, late]);
+}
+
+async function test(name, body) {
+  if (!isChosen(name)) return;
+  try {
+    await limited(body(name));
+    results.passed++;
+    console.log(`ok    ${name}`);
+  } catch (error) {
+    results.failed++;
+    console.log(`FAIL  ${name}: ${error.message}`);
+  }
+}
+
+/** Runs tests side by side. Each has its own actor, whose key is the test's name. */
+function testAll(prefix, cases, run) {
+  const named = Object.entries(cases).map(([name, body]) => [`${prefix}: ${name}`, body]);
+  return Promise.all(named.map(([name, body]) => test(name, () => run(body, keyOf(name)))));
+}
+
+const keyOf = (name) => name.replace(/\W+/g, "-");
+
+/** Starts an actor, and waits until it has made its first commits. */
+async function open(type, key) {
+  const handle = client[type].getOrCreate([key]);
+  await handle.read();
+  const id = await handle.resolve();
+  for (let commits = -1; commits !== relay.commits(id); await delay(150)) {
+    commits = relay.commits(id);
+  }
+  return { handle, id, key };
+}
+
+async function openWithCallee(key) {
+  return (await Promise.all([open("probe", key), open("callee", key)]))[0];
+}
+
+/** Connects, and subscribes to the event `event`. */
+async function connect(handle) {
+  const conn = handle.connect();
+  const events = [];
+  const event = new Promise((resolve) => conn.on("event", (...args) => resolve(events.push(args))));
+  await conn.read();
+  await conn.read();
+  return { conn, event, events };
+}
+
+const next = (socket, type) => new Promise((resolve) => socket.addEventListener(type, resolve));
+const ignore = () => {};
+
+async function rawSocket(handle) {
+  const socket = await handle.webSocket();
+  await next(socket, "message");
+  return socket;
+}
+
+// ---- Outputs ----
+//
+// Each of these prepares an actor. It returns the actor's id, and a function that causes a change
+// and resolves when an output that follows the change has arrived.
+
+const answerOf = (action) => async (key) => {
+  const { handle, id } = await open("probe", key);
+  return { id, cause: () => handle[action]() };
+};
+
+const eventOf = (action) => async (key) => {
+  const { handle, id } = await open("probe", key);
+  const { conn, event } = await connect(handle);
+  return { id, cause: () => (conn[action]().catch(ignore), event) };
+};
+
+const callOf = (action, prepare) => async (key) => {
+  const { handle, id } = await openWithCallee(key);
+  if (prepare) await handle[prepare]();
+  return { id, cause: () => (handle[action]().catch(ignore), reaches("callee", key)) };
+};
+
+const rawReply = (message, arrival) => async (key) => {
+  const { handle, id } = await open("probe", key);
+  const socket = await rawSocket(handle);
+  return { id, cause: () => (socket.send(message), arrival(socket, key)) };
+};
+
+const streamPart = (route, check) => async (key) => {
+  const { handle, id } = await open("probe", key);
+  const reader = (await handle.fetch(route)).body.getReader();
+  await reader.read();
+  return { id, cause: () => Promise.all([handle.proceed(), check(reader.read())]) };
+};
+
+/** The id of an actor that waits in a hook of its start. */
+async function startOf(key) {
+  return (await line((text) => text.startsWith("at start ") && text.endsWith(key))).split(" ")[2];
+}
+
+const afterWake = (arrival) => async (key) => {
+  const [{ handle, id }] = await Promise.all([open("waking", key), open("callee", key)]);
+  await Promise.all([reaches("sleep", key), handle.sleep()]);
+  await delay(300);
+  const [started, answer] = [startOf(key), handle.read()];
+  answer.catch(ignore);
+  await started;
+  return { id, cause: () => arrival(answer, key) };
+};
+
+const outputs = {
+  answer: answerOf("change"),
+  "answer after onBeforeActionResponse": answerOf("changeLater"),
+  "answer after a put that is not awaited": answerOf("put"),
+  "answer after a schedule that is not awaited": answerOf("schedule"),
+  async error(key) {
+    const { handle, id } = await open("probe", key);
+    return { id, cause: () => assert.rejects(handle.fail(), { message: "1" }) };
+  },
+  async "answer on a connection"(key) {
+    const { handle, id } = await open("probe", key);
+    const { conn } = await connect(handle);
+    return { id, cause: () => conn.change() };
+  },
+  async "read during a transaction with state"(key) {
+    const { handle, id } = await open("probe", key);
+    const cause = async () => {
+      handle.changeInTransaction().catch(ignore);
+      await reaches("transaction", key);
+      assert.equal(await handle.read(), 1);
+    };
+    return { id, cause };
+  },
+  broadcast: eventOf("broadcast"),
+  "broadcast from a timer": eventOf("broadcastLater"),
+  "event to the caller": eventOf("sendToCaller"),
+  "event to each connection": eventOf("sendToAll"),
+  async disconnect(key) {
+    const { handle, id } = await open("probe", key);
+    const { conn } = await connect(handle);
+    const closed = new Promise((resolve) => conn.onClose(resolve));
+    return { id, cause: () => (conn.hangUp().catch(ignore), closed.then(() => conn.dispose())) };
+  },
+  async "head of a raw response"(key) {
+    const { handle, id } = await open("probe", key);
+    return { id, cause: async () => assert.ok((await handle.fetch("head")).headers.has("count")) };
+  },
+  "chunk of a stream": streamPart("chunk", async (read) => assert.ok((await read).value)),
+  "end of a stream": streamPart("end", async (read) => assert.ok((await read).done)),
+  "error of a stream": streamPart("error", (read) => assert.rejects(read)),
+  "raw WebSocket message": rawReply("send", (socket) => next(socket, "message")),
+  "raw WebSocket close": rawReply("close", (socket) => next(socket, "close")),
+  "fetch from a listener": rawReply("fetch", (_, key) => once(relay, `outside ${key}`)),
+  async fetch(key) {
+    const { handle, id } = await open("probe", key);
+    return {
+      id,
+      cause: () => (handle.fetchChanged().catch(ignore), once(relay, `outside ${key}`)),
+    };
+  },
+  "call to an actor": callOf("callChanged"),
+  "call to an actor without a change": callOf("callOnly"),
+  "call through a connection": callOf("callConnected", "connectToCallee"),
+  async "opening of a connection"(key) {
+    const { id } = await open("probe", key);
+    const handle = client.probe.getOrCreate([key], { params: { change: true } });
+    return { id, cause: () => new Promise((resolve) => handle.connect().onOpen(resolve)) };
+  },
+  async "refusal of a caller"(key) {
+    const { id } = await open("probe", key);
+    const handle = client.probe.getOrCreate([key], { params: { refuse: true } });
+    return { id, cause: () => assert.rejects(handle.read(), { message: "1" }) };
+  },
+  async "answer after a change of connection state"(key) {
+    const { handle, id } = await open("hibernating", key);
+    const { conn } = await connect(handle);
+    return { id, cause: () => conn.change() };
+  },
+  "answer after onWake": afterWake(async (answer) => assert.equal(await answer, 1)),
+  "what onWake calls": afterWake((_, key) => reaches("callee", key)),
+};
+
+/** These also wait on a plain runner. */
+const outputsThatRivetKitHolds = {
+  async "answer after createState"(key) {
+    const [started, answer] = [startOf(key), client.creating.getOrCreate([key]).read()];
+    answer.catch(ignore);
+    return { id: await started, cause: async () => assert.equal(await answer, 1) };
+  },
+};
+
+async function comesEarly(prepare, key) {
+  const { id, cause } = await prepare(key);
+  relay.hold(id);
+  await cause().finally(() => relay.release(id));
+}
+
+async function waitsForCommit(prepare, key) {
+  const { id, cause } = await prepare(key);
+  relay.hold(id);
+  const waited = once(relay, `commit ${id}`).then(() => delay(EARLY_MS, "waited"));
+  const output = cause();
+  const first = await Promise.race([waited, output.then(() => "came early")]);
+  relay.release(id);
+  assert.equal(first, "waited");
+  await output;
+}
+
+/** The engine may repeat an action after a refusal. A later commit of the actor is held. */
+async function neverComes(prepare, key) {
+  const { id, cause } = await prepare(key);
+  relay.refuseNext(id);
+  relay.hold(id);
+  const waited = once(relay, `commit ${id}`).then(() => delay(REFUSED_MS, "waited"));
+  const came = cause().then(
+    () => "came",
+    () => waited,
+  );
+  assert.equal(await Promise.race([waited, came]), "waited");
+}
+
+const refused = ["answer", "error", "broadcast", "head of a raw response", "chunk of a stream"]
+  .concat("answer after a change of connection state", "answer after a put that is not awaited")
+  .concat("raw WebSocket message", "fetch", "call to an actor", "call to an actor without a change")
+  .map((name) => [name, outputs[name]]);
+
+// ---- What the preload must not cost or break ----
+
+const behaviour = {
+  async "reads and their fetches commit nothing"(key) {
+    const { handle, id } = await open("probe", key);
+    await handle.change();
+    const before = relay.commits(id);
+    relay.hold(id);
+    for (let i = 0; i < 5; i++) await Promise.all([handle.read(), handle.fetchOnly()]);
+    assert.equal(relay.commits(id), before);
+  },
+  async "concurrent calls share commits"(key) {
+    const { handle, id } = await open("probe", key);
+    const { conn } = await connect(handle);
+    const before = relay.commits(id);
+    const counts = await Promise.all(Array.from({ length: 50 }, () => conn.change()));
+    assert.equal(new Set(counts).size, 50);
+    assert.ok(relay.commits(id) - before < 25, `${relay.commits(id) - before} commits`);
+  },
+  async "events keep their order, and come before the answer"(key) {
+    const { conn, events } = await connect((await open("probe", key)).handle);
+    await conn.broadcastMany(100);
+    assert.deepEqual(
+      events.map(([, index]) => index),
+      [...Array(100).keys()],
+    );
+  },
+  async "a stalled reader blocks no call"(key) {
+    const { handle } = await open("probe", key);
+    const response = await handle.fetch("endless");
+    for (let chunks = -1; chunks !== (chunks = await handle.chunks());) await delay(300);
+    assert.ok((await handle.change()) > 1);
+    await response.body.cancel();
+  },
+  async "an event and an answer get out before a destruction"(key) {
+    const { handle } = await open("probe", key);
+    const { conn, event } = await connect(handle);
+    assert.equal(await handle.broadcastAndDestroy(), 2);
+    await event;
+    await conn.dispose();
+  },
+  async "an action that sleeps is answered"(key) {
+    const { handle } = await open("probe", key);
+    await handle.changeAndSleep();
+    assert.equal(await handle.read(), 1);
+  },
+  async "a schedule that sleeps runs once"(key) {
+    const { handle } = await open("probe", key);
+    await handle.plan("changeAndSleep");
+    await delay(1000);
+    await staysAt(handle, 1);
+  },
+  async "a call within a transaction does not wait for itself"(key) {
+    const { handle } = await openWithCallee(key);
+    assert.equal(await handle.callInTransaction(), 1);
+    const [, count] = await Promise.all([handle.callInOwnTransaction(), handle.change()]);
+    assert.ok(count > 1);
+  },
+  async "a call leaves no key and no table"(key) {
+    const { handle } = await openWithCallee(key);
+    await handle.callOnly();
+    assert.deepEqual(await handle.keysAndTables(), [[], []]);
+  },
+  async "an error of a broadcast is thrown, or logged if it was held"(key) {
+    const { handle, id } = await open("probe", key);
+    await handle.change();
+    await assert.rejects(handle.broadcastBadName(false));
+    const logged = line((text) => text.startsWith(`clinch: actor ${id}`));
+    await Promise.all([logged, handle.broadcastBadName(true)]);
+  },
+  async "an actor that holds too much is stopped"(key) {
+    const { handle, id } = await open("probe", key);
+    const logged = line((text) => text.includes(id) && text.includes("more than 64 MiB"));
+    await Promise.all([logged, assert.rejects(handle.flood())]);
+    await handle.read();
+  },
+};
+
+// ---- Kills ----
+//
+// Each of these brings an actor to the point where its runner is killed. It returns what to check
+// with the next runner.
+
+/** Waits for a count, and checks that it does not rise further. */
+async function staysAt(handle, count) {
+  while ((await handle.read()) < count) await delay(100);
+  await delay(EARLY_MS);
+  assert.equal(await handle.read(), count);
+}
+
+const countOf = (handle, durable, plain) => (isDurable) => {
+  return staysAt(handle, isDurable ? durable : plain);
+};
+
+const messageUntilKill = (type, body, durable, plain) => async (key) => {
+  const { handle } = await open(type, key);
+  await Promise.all([reaches("kill", key), handle.send("jobs", body)]);
+  return countOf(handle, durable, plain);
+};
+
+/** These end with other counts on a plain runner, which loses the work. */
+const losses = {
+  async "answered change"(key) {
+    const { handle } = await open("probe", key);
+    await handle.change();
+    return countOf(handle, 1, 0);
+  },
+  async "running schedule"(key) {
+    const { handle } = await open("probe", key);
+    await Promise.all([reaches("kill", key), handle.plan("changeAndDie")]);
+    return countOf(handle, 1, 0);
+  },
+  async "finished schedule"(key) {
+    const { handle } = await open("probe", key);
+    await handle.plan("change");
+    await staysAt(handle, 1);
+    return countOf(handle, 1, 0);
+  },
+  "message in work": messageUntilKill("taking", "die", 1, 0),
+  async "finished message"(key) {
+    const { handle } = await open("taking", key);
+    await handle.send("jobs", "work");
+    await staysAt(handle, 1);
+    return countOf(handle, 1, 0);
+  },
+  "completed message": messageUntilKill("completing", "last", 1, 0),
+  async "message whose sender has its result"(key) {
+    const { handle } = await open("completing", key);
+    assert.equal((await handle.send("jobs", "work", { wait: true })).response, "done");
+    return countOf(handle, 1, 0);
+  },
+};
+
+const kills = {
+  ...losses,
+  "completable message in work": messageUntilKill("completing", "die", 1),
+  "step of a workflow": messageUntilKill("steps", "work", 2),
+  async "cancelled schedule"(key) {
+    const { handle } = await open("probe", key);
+    await handle.planAndCancel();
+    return countOf(handle, 0);
+  },
+  async "action without a call is repeated"(key) {
+    const { handle } = await open("probe", key);
+    const answer = handle.die().catch((error) => error.code);
+    await reaches("kill", key);
+    return async () => assert.equal(await answer, "repeated");
+  },
+  async "action with a call is not repeated"(key) {
+    const { handle } = await openWithCallee(key);
+    const answer = handle.callAndDie().catch((error) => error.code);
+    await reaches("kill", key);
+    return async () => {
+      assert.equal(await answer, "request_timeout");
+      await staysAt(client.callee.getOrCreate([key]), 1);
+    };
+  },
+};
+
+/** Prepares all cases, replaces the runner, and checks them. */
+async function testKills(prefix, cases, runner, options) {
+  const checks = {};
+  for (const [name, prepare] of Object.entries(cases)) {
+    if (!isChosen(`${prefix}: ${name}`)) continue;
+    checks[name] = limited(prepare(keyOf(`${prefix}: ${name}`)));
+  }
+  await Promise.allSettled(Object.values(checks));
+  await kill(runner);
+  if (Object.keys(checks).length === 0) return;
+  const successor = await connectRunner(options);
+  await testAll(prefix, checks, async (check) => (await check)(options !== ""));
+  await kill(successor);
+}
+
+// ---- Loading ----
+
+/** Runs before the preload, and takes a method out of the native module. */
+const OTHER_VERSION = importOption(`
+  const dlopen = process.dlopen;
+  process.dlopen = (module, ...rest) => {
+    dlopen(module, ...rest);
+    delete module.exports.ActorContext?.prototype.requestSaveAndWait;
+  };`);
+
+const loading = {
+  async "a version that does not fit is refused in one sentence"() {
+    const runner = startRunner(`${OTHER_VERSION} ${PRELOAD}`);
+    assert.equal((await runner.ended)[0], 1);
+    const sentences = runner.lines.filter((text) => text.startsWith("clinch:"));
+    assert.equal(sentences.length, 1);
+    assert.match(sentences[0], /requestSaveAndWait.*3\.0\.0 or 2\.3\.19.*--no-preload/);
+  },
+  async "a program without RivetKit and its worker run as ever"() {
+    const program = `
+      const { Worker } = require("node:worker_threads");
+      new Worker("fetch('data:,text').then((r) => r.text()).then(console.log)", { eval: true });`;
+    const child = start(process.execPath, ["-e", program], { NODE_OPTIONS: PRELOAD });
+    assert.equal((await child.ended)[0], 0);
+    assert.deepEqual(child.lines, ["text"]);
+  },
+};
+
+/** Whether the engine lists the one runner as durable. */
+async function isListedAsDurable() {
+  const args = ["runners", "ls", "--gateway", `http://127.0.0.1:${PORT}`, "--json"];
+  const list = start(path.resolve(PROGRAM), args);
+  await list.ended;
+  return JSON.parse(list.lines.join("").match(/"durable":\s*(\w+)/)[1]);
+}
+
+async function main() {
+  await startCluster();
+  await testAll("loading", loading, (body) => body());
+
+  const plain = await connectRunner("", { TO_BE_KILLED: "1" });
+  await test("plain: is not listed as durable", async () =>
+    assert.ok(!(await isListedAsDurable())));
+  await testAll("plain, comes early", outputs, comesEarly);
+  await testKills("plain, lost in a kill", losses, plain, "");
+
+  // Loaded twice, as when one `clinch runner` starts another.
+  const twice = `${PRELOAD} --import=${new URL("durable.mjs", import.meta.url)}`;
+  const durable = await connectRunner(twice, { TO_BE_KILLED: "1" });
+  await test("durable: is listed as durable", async () => assert.ok(await isListedAsDurable()));
+  await testAll("durable, waits", { ...outputs, ...outputsThatRivetKitHolds }, waitsForCommit);
+  await testAll("durable", behaviour, (body, key) => body(key));
+  await testAll("durable, not after a refusal", Object.fromEntries(refused), neverComes);
+  await testKills("durable, after a kill", kills, durable, PRELOAD);
+}
+
+function finish(problem) {
+  if (problem) {
+    results.failed++;
+    console.log(`FAIL  ${problem.stack ?? problem}`);
+  }
+  for (const child of children) child.kill("SIGKILL");
+  fs.rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+  console.log(`${results.passed} passed, ${results.failed} failed`);
+  process.exit(results.failed > 0 ? 1 : 0);
+}
+
+for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => finish(`got ${signal}`));
+process.on("uncaughtException", finish);
+setTimeout(() => finish("the tests took too long"), 58_000);
+main().then(() => finish(), finish);

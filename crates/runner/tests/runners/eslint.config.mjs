@@ -1,0 +1,5 @@
+// For this folder and for the preload.
+import js from "@eslint/js";
+import globals from "globals";
+
+export default [js.configs.recommended, { languageOptions: { globals: globals.nodeBuiltin } }];

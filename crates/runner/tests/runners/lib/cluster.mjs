@@ -1,0 +1,211 @@
+// A cluster of real processes, and its runners. All of them end together with the test.
+import { execFile, spawn } from "node:child_process";
+import { appendFileSync, closeSync, mkdirSync, openSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { promisify } from "node:util";
+import { PATIENCE_MS, soon, until } from "./checks.mjs";
+import { Gateway } from "./gateway.mjs";
+
+/** Long Raft timings, so that a busy machine causes no elections. */
+const CALM = ["raft.heartbeat-ms=250", "raft.election-min-ms=1000", "raft.election-max-ms=2000"];
+/** The variables of the machine must not lead a runner or a command to another cluster. */
+const ENVIRONMENT = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(RIVET|RUST_BACKTRACE|CLINCH_(?!LOG$))/.test(name)));
+
+/** With fewer shards than nodes, a cluster would split one by itself. */
+export const SHARDS = 3;
+
+/** The number of an actor's shard in a new cluster, with its place in that shard as the fraction. An id has one of 1,024 slots. */
+export const placeOf = (actorId) => (parseInt(actorId.slice(4, 8), 16) * SHARDS) / 1024;
+
+const living = new Set();
+process.on("exit", () => living.forEach((one) => one.signal("SIGKILL")));
+for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => process.exit(1));
+
+/** A child of the test, or of `clinch up`. */
+class Process {
+	constructor(pid) {
+		this.pid = pid;
+		living.add(this);
+	}
+
+	get isAlive() {
+		try {
+			// The first process of a container may never collect orphans. A zombie has closed its files once its other threads have ended.
+			if (/^State:\tZ[^]*^Threads:\t1$/m.test(readFileSync(`/proc/${this.pid}/status`, "utf8"))) living.delete(this);
+		} catch {
+			living.delete(this);
+		}
+		return living.has(this);
+	}
+
+	signal(name) {
+		try {
+			if (this.isAlive) process.kill(this.pid, name);
+		} catch (error) {
+			if (error.code !== "ESRCH") throw error;
+		}
+	}
+
+	async end(signal) {
+		this.signal(signal);
+		await until(`the end of process ${this.pid} after ${signal}`, () => !this.isAlive, 20);
+	}
+}
+
+/** The command of a runner. */
+export function program({ rivetkit = "3.0.0", actors = "scenarios", serverless } = {}) {
+	const server = join(import.meta.dirname, "../server.mjs");
+	return [process.execPath, server, "--rivetkit", rivetkit, "--actors", actors, ...(serverless ? ["--serverless", String(serverless)] : [])];
+}
+
+export class Cluster {
+	/** Each has `id`, `gateway` and `process`. */
+	nodes = [];
+	/** Each has `node` and `process`. Those that have ended stay in the list. */
+	runners = [];
+	#supervisor;
+
+	/** Uses ten ports from `port` on, and those 1,000 above. */
+	constructor({ clinch, dir, port }) {
+		Object.assign(this, { clinch, dir, port, witnessFile: join(dir, "witness") });
+		mkdirSync(dir, { recursive: true });
+		appendFileSync(this.witnessFile, "");
+	}
+
+	/** `clinch up` with three nodes. `rest` are further arguments, such as the command of the runners. */
+	async up({ settings = [], rest = [] } = {}) {
+		const set = [...CALM, ...settings].flatMap((setting) => ["--set", setting]);
+		await this.#start(["up", "--nodes", 3, "--base-port", this.port, "--shards", SHARDS, "--ready-timeout", PATIENCE_MS / 1000, ...set], rest);
+	}
+
+	/** `clinch dev`. Without the command of a runner, it has its example actors. */
+	async dev(...rest) {
+		await this.#start(["dev", "--port", this.port, "--listen-port", this.port + 1000], rest);
+	}
+
+	async #start(command, rest) {
+		const child = this.#spawn(command[0], [...command, "--dir", join(this.dir, "cluster"), "--json", ...rest], { pipe: true });
+		this.#supervisor = new Process(child.pid);
+		const ready = new Promise((resolve, reject) => {
+			child.on("exit", (code) => reject(new Error(`clinch ${command[0]} has ended with ${code}: see ${this.dir}`)));
+			createInterface({ input: child.stdout }).on("line", (line) => {
+				const said = JSON.parse(line);
+				if (said.ready) {
+					const nodes = said.nodes ?? [{ node: 1, gateway: said.gateways[0], pid: said.pid }];
+					this.nodes = nodes.map(({ node, gateway, pid }) => ({ id: node, gateway: new Gateway(gateway), process: new Process(pid) }));
+					resolve();
+				}
+				for (const { node, pid } of said.runners ?? (said.runner ? [said.runner] : [])) {
+					this.runners.push({ node: this.node(node), process: new Process(pid) });
+				}
+			});
+		});
+		await soon(`clinch ${command[0]}`, ready);
+	}
+
+	#spawn(name, args, { pipe, variables } = {}) {
+		const log = openSync(join(this.dir, `${name}.log`), "a");
+		const env = { ...ENVIRONMENT, WITNESS: this.witnessFile, RIVETKIT_STORAGE_PATH: join(this.dir, "rivetkit"), ...variables };
+		const child = spawn(this.clinch, args.map(String), { cwd: this.dir, env, stdio: ["ignore", pipe ? "pipe" : log, log] });
+		closeSync(log);
+		return child;
+	}
+
+	/** Runs a command of `clinch` that must succeed, and returns what it has printed. */
+	async command(...args) {
+		const all = [...args.map(String), "--gateway", this.gateway.url];
+		return (await promisify(execFile)(this.clinch, all, { env: ENVIRONMENT, timeout: PATIENCE_MS })).stdout;
+	}
+
+	node(id) {
+		return this.nodes.find((node) => node.id === id);
+	}
+
+	/** The gateways of the nodes that run. */
+	get gateways() {
+		return this.nodes.filter((node) => node.process.isAlive && !node.isStarting).map((node) => node.gateway);
+	}
+
+	get gateway() {
+		return this.gateways.at(-1);
+	}
+
+	/** The node that owns an actor, if no shard was split. */
+	async ownerOf(name, key) {
+		const shard = Math.floor(placeOf(await this.gateway.idOf(name, key)));
+		return await until("an owner", async () => this.node((await this.gateway.must("GET", "/cluster")).shards[shard].owner));
+	}
+
+	/** Starts a node of `clinch up` again, on its data. */
+	async restart(node) {
+		const config = join(this.dir, `cluster/node-${node.id}/clinch.toml`);
+		node.isStarting = true;
+		node.process = new Process(this.#spawn(`node-${node.id}`, ["start", "--config", config]).pid);
+		await until(`node ${node.id} serving again`, () => node.gateway.must("GET", "/ready").then(() => true));
+		node.isStarting = false;
+	}
+
+	/** `clinch runner` at a node. Returns when all nodes list it; it then has its `key`. */
+	async startRunner(node, { rivetkit, variables, namespace = "default", token } = {}) {
+		const list = (gateway) => gateway.with({ namespace, token }).runners();
+		const known = (await list(node.gateway)).map(({ key }) => key);
+		const options = ["--endpoint", node.gateway.url, "--namespace", namespace, ...(token ? ["--token", token] : [])];
+		const child = this.#spawn(`runner-${this.runners.length}`, ["runner", ...options, "--", ...program({ rivetkit })], { variables });
+		const runner = { node, process: new Process(child.pid) };
+		this.runners.push(runner);
+		const isNew = (listed) => listed.node === node.id && !known.includes(listed.key);
+		runner.key = (await until("the new runner in the list", async () => (await list(node.gateway)).find(isNew))).key;
+		for (const gateway of this.gateways) {
+			await until(`the new runner at ${gateway.url}`, async () => (await list(gateway)).some(({ key }) => key === runner.key));
+		}
+		return runner;
+	}
+
+	/** Waits until each node lists just this many runners, which are all ready. */
+	async untilRunners(count) {
+		for (const gateway of this.gateways) {
+			await until(`${count} runners at ${gateway.url}`, async () => {
+				const runners = await gateway.runners();
+				return runners.length === count && runners.every(({ status }) => status === "ready");
+			});
+		}
+	}
+
+	/** The runner on which an actor runs. It is started if it does not. */
+	async runnerOf(name, key) {
+		const { pid } = await until("an answer", () => this.gateway.call(name, key, "servedBy"));
+		return await until(`runner ${pid} among those of the test`, () => this.runners.findLast((runner) => runner.process.pid === pid));
+	}
+
+	/** How often the actor with this key has written `what` into the witness file. */
+	seen(key, what) {
+		return readFileSync(this.witnessFile, "utf8").split(`${key} ${what}\n`).length - 1;
+	}
+
+	untilSeen(key, what, times = 1) {
+		return until(`"${key} ${what}" in the witness file`, () => this.seen(key, what) >= times, 10);
+	}
+
+	/** Waits until the actor with this key has fallen asleep as often as it has woken. */
+	untilAsleep(key) {
+		return until(`the sleep of ${key}`, () => this.seen(key, "sleeps") >= this.seen(key, "wakes"), 10);
+	}
+
+	/** Writes a line that the actor with this key reads. */
+	tell(key, what) {
+		appendFileSync(this.witnessFile, `${key} ${what}\n`);
+	}
+
+	/** Ends `clinch up` or `clinch dev` as an operator does, and then all that is left. */
+	async stop() {
+		await this.#supervisor.end("SIGTERM");
+		await this.kill();
+	}
+
+	/** Ends all processes at once. */
+	async kill() {
+		const all = [this.#supervisor, ...[...this.nodes, ...this.runners].map((one) => one.process)];
+		await Promise.all(all.map((one) => one?.end("SIGKILL")));
+	}
+}

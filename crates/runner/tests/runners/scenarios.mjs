@@ -1,0 +1,108 @@
+// Scenarios with real runners: kills, moves, the parts of an actor, and tenants. See README.md.
+//   node scenarios.mjs --clinch FILE --dir DIR [--port N] [--filter REGEX] [--kills N] [--transaction-mib N] [--jobs N] [--all] [--list]
+import { join, resolve } from "node:path";
+import { parseArgs } from "node:util";
+import { Score, inParallel } from "./lib/checks.mjs";
+import { Cluster } from "./lib/cluster.mjs";
+import { Ledger } from "./lib/ledger.mjs";
+import dev from "./scenarios/dev.mjs";
+import { orders, withRust } from "./scenarios/examples.mjs";
+import kills from "./scenarios/kills.mjs";
+import moves from "./scenarios/moves.mjs";
+import parts from "./scenarios/parts.mjs";
+import tenants from "./scenarios/tenants.mjs";
+import up from "./scenarios/up.mjs";
+
+const { values: opt } = parseArgs({
+	options: {
+		clinch: { type: "string" },
+		dir: { type: "string" },
+		port: { type: "string", default: "17520" },
+		filter: { type: "string", default: "" },
+		kills: { type: "string", default: "2" },
+		"transaction-mib": { type: "string", default: "8" },
+		jobs: { type: "string", default: "3" },
+		all: { type: "boolean", default: false },
+		list: { type: "boolean", default: false },
+	},
+});
+
+process.env.RIVET_LOG_LEVEL ??= "silent";
+// A client leaves promises unhandled while one of its connections is torn down.
+process.on("unhandledRejection", () => {});
+
+/** What a scenario gets. */
+class Scenario {
+	kills = Number(opt.kills);
+	transactionBytes = Number(opt["transaction-mib"]) << 20;
+	cleanups = [];
+
+	constructor(cluster) {
+		this.cluster = cluster;
+	}
+
+	/** Runs `cleanup` after the scenario, whatever its result. */
+	defer(cleanup) {
+		this.cleanups.unshift(cleanup);
+	}
+
+	ledger(actors) {
+		const ledger = new Ledger(this.cluster, actors);
+		this.defer(() => void ledger.stop());
+		return ledger;
+	}
+
+	/** A runner that lasts as long as the scenario. */
+	async runner(node, options) {
+		const runner = await this.cluster.startRunner(this.cluster.node(node), options);
+		this.defer(() => runner.process.end("SIGKILL"));
+		return runner;
+	}
+
+	async client(gateway, rivetkit = "3.0.0") {
+		const { createClient } = await import(`rivetkit-${rivetkit}/client`);
+		const client = createClient({ endpoint: gateway.url });
+		this.defer(() => void client.dispose());
+		return client;
+	}
+}
+
+function chosen(group) {
+	const all = Object.entries(group.scenarios).map(([name, body]) => ({ name: `${group.name} › ${name}`, body }));
+	return all.filter(({ name }) => new RegExp(opt.filter, "i").test(name));
+}
+
+/** The scenarios of a group run one after the other on one cluster. After a failure, the next one gets a new cluster. */
+async function runGroup(group, job) {
+	let cluster;
+	for (const [index, { name, body }] of chosen(group).entries()) {
+		const hasPassed = await score.run(name, async () => {
+			if (!cluster) {
+				const dir = resolve(join(opt.dir, `${group.name}-${index}`));
+				cluster = new Cluster({ clinch: resolve(opt.clinch), dir, port: Number(opt.port) + 10 * job });
+				await group.start(cluster);
+			}
+			const scenario = new Scenario(cluster);
+			try {
+				return await body(scenario);
+			} finally {
+				for (const cleanup of scenario.cleanups) await cleanup();
+			}
+		});
+		if (!hasPassed) {
+			await cluster.kill();
+			cluster = undefined;
+		}
+	}
+	await cluster?.kill();
+}
+
+// The longest first.
+const groups = [moves, kills, up, parts, dev, tenants, orders, withRust];
+const score = new Score();
+if (opt.list) {
+	for (const { name } of groups.flatMap(chosen)) console.log(name);
+} else {
+	await inParallel(groups, Number(opt.jobs), runGroup);
+	score.exit();
+}

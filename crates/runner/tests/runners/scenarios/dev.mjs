@@ -1,0 +1,26 @@
+// Plain `clinch dev`, which has an example actor `counter` in Rust.
+import { assert, unique } from "../lib/checks.mjs";
+
+const scenarios = {
+	async "a TypeScript actor wins over the example, also after a restart without its runner"(t) {
+		const [key, { cluster }] = [unique(), t];
+		assert.equal(await cluster.gateway.call("counter", key, "increment", 100), 100, "the count of the example");
+		const runner = await t.runner(1);
+		assert.equal(await cluster.runnerOf("counter", key), runner, "the runner");
+		assert.equal(await cluster.gateway.call("counter", key, "increment", 1), 1, "the count of the TypeScript actor");
+		assert.equal(await cluster.gateway.call("echo", key, "echo", "hello"), "hello", "the answer of another example");
+
+		await cluster.stop();
+		await cluster.dev();
+		const began = Date.now();
+		const { outcome, body } = await cluster.gateway.attempt("counter", key, "increment", 1);
+		assert.match(outcome, /^5\d\d guard\.no_runner$/, "a call without a runner");
+		assert.ok(Date.now() - began >= 15_000, `the call has waited for only ${Date.now() - began} ms`);
+		assert.match(body.message, /pool "default".*clinch runner/, "its message");
+
+		await t.runner(1);
+		assert.equal(await cluster.gateway.call("counter", key, "increment", 1), 2, "the count with the next runner");
+	},
+};
+
+export default { name: "dev", start: (cluster) => cluster.dev(), scenarios };

@@ -1,0 +1,51 @@
+// The examples of the guide: the orders on a data directory that an earlier build has written, and a Rust program with a runner.
+import { execFileSync } from "node:child_process";
+import { copyFileSync, mkdirSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { assert, unique, until } from "../lib/checks.mjs";
+
+const inRepository = (path) => join(process.env.REPOSITORY, path);
+
+export const orders = {
+	name: "orders",
+	async start(cluster) {
+		// Order 1 has reserved one of two lamps, and waits for its payment.
+		mkdirSync(join(cluster.dir, "cluster"));
+		execFileSync("tar", ["-xzf", inRepository("node/tests/released/runners.tar.gz"), "-C", join(cluster.dir, "cluster")]);
+		copyFileSync(inRepository("examples/orders/server.mjs"), join(cluster.dir, "server.mjs"));
+		await cluster.dev("--", process.execPath, "server.mjs");
+	},
+	scenarios: {
+		async "a stored workflow goes on, and its SQL rows are there"({ cluster }) {
+			const call = async (...words) => JSON.parse(await cluster.command("actors", "call", ...words));
+			const untilStatus = (order, status) => until(`order ${order} being ${status}`, async () => (await call("order", order, "status")) === status);
+			assert.equal(await call("order", 1, "status"), "reserved");
+			assert.deepEqual(await call("shop", "main", "stock"), [{ item: "lamp", count: 1 }]);
+			assert.equal(await call("order", 1, "pay"), null);
+			await untilStatus(1, "shipped");
+			await call("order", 2, "place", '["lamp"]');
+			await untilStatus(2, "reserved");
+			await call("order", 3, "place", '["lamp"]');
+			await untilStatus(3, "sold out");
+		},
+	},
+};
+
+export const withRust = {
+	name: "with-rust",
+	async start(cluster) {
+		cluster.clinch = join(dirname(cluster.clinch), "examples/with_typescript");
+		await cluster.up({ rest: ["--", process.execPath, join(import.meta.dirname, "../actors/with-rust.mjs")] });
+	},
+	scenarios: {
+		async "Rust and TypeScript actors call each other, and their errors arrive"({ cluster }) {
+			const key = unique();
+			for (const [index, gateway] of cluster.gateways.entries()) {
+				assert.equal(await gateway.call("report", "r", "count", key), index + 1, "the count that Rust has got");
+				assert.equal(await gateway.call("counter", key, "rename", `title ${index + 1}`), index ? `title ${index}` : "", "the title that TypeScript has got");
+			}
+			const { outcome, body } = await cluster.gateway.attempt("report", "r", "count", "closed");
+			assert.deepEqual([outcome, body.message], ["400 user.closed", "this counter is closed"]);
+		},
+	},
+};

@@ -1,0 +1,118 @@
+// Actors go from one runner to another. Each scenario starts its own runners with `clinch runner`.
+import { assert, soon, unique, until } from "../lib/checks.mjs";
+import { UNKNOWN } from "../lib/ledger.mjs";
+import { Socket } from "../lib/sockets.mjs";
+
+/** Actors under load run on a first runner. A second one starts, and after `move` it has them all. No call may fail. */
+async function takeOver(t, { first, second, move }) {
+	await t.cluster.untilRunners(0);
+	const old = await t.runner(1, first);
+	const ledger = t.ledger();
+	await ledger.start();
+	const next = await t.runner(2, second);
+	await move?.(old);
+	await ledger.progress("answers of the second runner", ({ pid }) => pid === next.process.pid);
+	return await ledger.verify();
+}
+
+/** `open` returns a function that uses a WebSocket, and returns the start and the runner that have answered. */
+async function hibernates(t, rivetkit, open) {
+	const { cluster } = t;
+	const key = unique();
+	await cluster.untilRunners(0);
+	const old = await t.runner(1, { rivetkit });
+	const use = await open(key);
+	const first = await use();
+	await cluster.gateway.call("hibernator", key, "rest");
+	await cluster.untilAsleep(key);
+	assert.notEqual((await use()).start, first.start, "the start after a sleep");
+	const next = await t.runner(2, { rivetkit });
+	await use();
+	await cluster.command("runners", "drain", old.key);
+	assert.equal((await use()).pid, next.process.pid, "the runner after a move");
+}
+
+function connection(t, rivetkit) {
+	return hibernates(t, rivetkit, async (key) => {
+		const client = await t.client(t.cluster.node(3).gateway, rivetkit);
+		const connected = client.hibernator.getOrCreate([key]).connect();
+		const [heard, answers] = [[], []];
+		let opens = 0;
+		connected.onOpen(() => opens++);
+		connected.on("announcement", (text) => heard.push(text));
+		return async () => {
+			const answer = await soon("an action over the connection", connected.call());
+			assert.equal(answer.calls, answers.push(answer), "calls in the state of the connection");
+			assert.equal(answer.connection, answers[0].connection, "the id of the connection");
+			await t.cluster.node(2).gateway.call("hibernator", key, "announce", answers.length);
+			await until("the event", () => heard.length >= answers.length);
+			assert.equal(heard, answers.map(({ calls }) => calls), "events");
+			assert.equal(opens, 1, "openings of the connection");
+			return answer;
+		};
+	});
+}
+
+const scenarios = {
+	"a higher version of RivetKit 3.0.0 takes over without a failed call": (t) =>
+		takeOver(t, { second: { variables: { RIVET_NODE_VERSION: "2" } } }),
+
+	"a higher version of RivetKit 2.3.19 takes over without a failed call": (t) =>
+		takeOver(t, { first: { rivetkit: "2.3.19" }, second: { rivetkit: "2.3.19", variables: { RIVET_ENVOY_VERSION: "2" } } }),
+
+	"`runners drain` fails no call": (t) =>
+		takeOver(t, {
+			async move(old) {
+				await t.cluster.command("runners", "drain", old.key.slice(0, 8));
+				const { runners } = JSON.parse(await t.cluster.command("runners", "ls", "--json"));
+				const { status, actors } = runners.find(({ key }) => key === old.key);
+				assert.equal({ status, actors }, { status: "draining", actors: 0 }, "the drained runner");
+			},
+		}),
+
+	"SIGTERM of a runner fails no call": (t) => takeOver(t, { move: (old) => old.process.end("SIGTERM") }),
+
+	async "a frozen runner is replaced, and then neither commits nor answers"(t) {
+		const { cluster } = t;
+		await cluster.untilRunners(0);
+		const frozen = await t.runner(1);
+		const ledger = t.ledger(1);
+		const [key] = ledger.keys;
+		await ledger.add(key);
+		const next = await t.runner(2);
+		const caught = ledger.add(key, "addAfterFreeze", frozen.process.pid);
+		await cluster.untilSeen(key, "waits");
+		frozen.process.signal("SIGSTOP");
+		await ledger.start();
+		frozen.process.signal("SIGCONT");
+		await cluster.untilSeen(key, "went on");
+		await cluster.untilRunners(2);
+		await ledger.progress();
+		await Promise.all([caught, ledger.stop()]);
+		const late = ledger.calls.slice(1).filter(({ pid }) => pid === frozen.process.pid);
+		assert.equal(late, [], "answers of the frozen runner");
+		// So that the state is read from the cluster, and not from the memory of a runner.
+		await next.process.end("SIGKILL");
+		return await ledger.verify([UNKNOWN]);
+	},
+
+	"a connection of RivetKit 3.0.0 hibernates over a sleep and a move": (t) => connection(t, "3.0.0"),
+
+	"a connection of RivetKit 2.3.19 hibernates over a sleep and a move": (t) => connection(t, "2.3.19"),
+
+	"a raw WebSocket hibernates over a sleep and a move": (t) =>
+		hibernates(t, "3.0.0", async (key) => {
+			const { gateway } = t.cluster.node(3);
+			const socket = await Socket.open(gateway, gateway.path("hibernator", key, "websocket/"));
+			t.defer(() => socket.ws.terminate());
+			let count = 0;
+			return async () => {
+				socket.ws.send(`message ${++count}`);
+				const answer = JSON.parse(await socket.next());
+				assert.equal([answer.data, answer.count], [`message ${count}`, count], "the answer and the count of messages");
+				return answer;
+			};
+		}),
+};
+
+export default { name: "moves", start: (cluster) => cluster.up(), scenarios };
