@@ -80,7 +80,9 @@ fn every_command_of_the_guides_has_the_flags_and_takes_the_values_that_are_shown
     for command in commands {
         let words = command
             .split_whitespace()
-            .take_while(|word| !matches!(*word, "#" | "|" | ">" | "--"));
+            .take_while(|word| !matches!(*word, "#" | "|" | ">" | "--"))
+            // A quoted value with blanks.
+            .take_while(|word| word.matches('\'').count() != 1);
         let is_given = |word: &&str| !word.chars().all(|c| c.is_ascii_uppercase() || "….".contains(c));
         // The words before `--help` are checked, and nothing is run.
         let args: Vec<&str> = words.take_while(is_given).chain(["--help"]).collect();

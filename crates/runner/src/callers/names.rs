@@ -78,7 +78,8 @@ impl Runners {
 
     async fn hosts_by_now(self: &Arc<Self>, namespace: &str, name: &str) -> Result<bool, CallError> {
         let (began, mut changes) = (Instant::now(), self.directory.changes());
-        let is_example = self.rust_types.contains(name);
+        // An example, or a type that only other nodes have.
+        let is_rust = self.rust_types.contains(name) || self.cluster.has_rust_type(name);
         loop {
             let pools = match self.is_enabled() {
                 true => self.pools.recent(namespace).await.map_err(super::not_executed)?,
@@ -89,7 +90,7 @@ impl Runners {
                 .any(|runner| runner.namespace == namespace && runner.runs(name));
             if is_there
                 || pools.names.contains(name)
-                || (!is_example && self.ask_serverless(namespace, &pools, name).await)
+                || (!is_rust && self.ask_serverless(namespace, &pools, name).await)
             {
                 return Ok(true);
             }
@@ -97,12 +98,12 @@ impl Runners {
             let expected = expected.filter(|_| !self.directory.any(|runner| runner.namespace == namespace));
             let until = expected
                 .unwrap_or(began)
-                .max(if is_example { began } else { began + UNKNOWN_WAIT });
+                .max(if is_rust { began } else { began + UNKNOWN_WAIT });
             if until <= Instant::now() || tokio::time::timeout_at(until, changes.changed()).await.is_err() {
                 break;
             }
         }
-        if is_example || self.cluster.has_rust_type(name) {
+        if is_rust {
             return Ok(false);
         }
         let message = format!(

@@ -20,7 +20,7 @@ export const orders = {
 			const call = async (...words) => JSON.parse(await cluster.command("actors", "call", ...words));
 			const untilStatus = (order, status) => until(`order ${order} being ${status}`, async () => (await call("order", order, "status")) === status);
 			assert.equal(await call("order", 1, "status"), "reserved");
-			assert.deepEqual(await call("shop", "main", "stock"), [{ item: "lamp", count: 1 }]);
+			assert.equal(await call("shop", "main", "stock"), [{ item: "lamp", count: 1 }]);
 			assert.equal(await call("order", 1, "pay"), null);
 			await untilStatus(1, "shipped");
 			await call("order", 2, "place", '["lamp"]');
@@ -45,7 +45,7 @@ export const withRust = {
 				assert.equal(await gateway.call("counter", key, "rename", `title ${index + 1}`), index ? `title ${index}` : "", "the title that TypeScript has got");
 			}
 			const { outcome, body } = await cluster.gateway.attempt("report", "r", "count", "closed");
-			assert.deepEqual([outcome, body.message], ["400 user.closed", "this counter is closed"]);
+			assert.equal([outcome, body.message], ["400 user.closed", "this counter is closed"]);
 		},
 	},
 };
