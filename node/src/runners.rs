@@ -5,9 +5,9 @@
 //! Not here: the runners themselves (`clinch-runner`).
 
 use clinch_actor::BoxFuture;
-use clinch_membership::{ClusterState, Command};
+use clinch_membership::{ClusterState, Command, NodeState};
 use clinch_runner::ClusterView;
-use clinch_types::{ActorError, Clock, code, group};
+use clinch_types::{ActorError, Clock, NodeId, code, group};
 use std::sync::Arc;
 
 use crate::control::{CHANGE_MAX, Control};
@@ -52,6 +52,16 @@ impl ClusterView for RunnersInCluster {
                 .propose(Command::admit_runners(self.clock.wall()), CHANGE_MAX);
             admitted.await.map_err(|error| unavailable(error.to_string()))
         })
+    }
+
+    fn is_drained(&self, node: NodeId) -> bool {
+        let is_drained = |state: Arc<ClusterState>| {
+            state
+                .nodes
+                .get(&node)
+                .is_some_and(|node| node.state == NodeState::Draining)
+        };
+        self.control.state().is_some_and(is_drained)
     }
 
     fn has_rust_type(&self, name: &str) -> bool {

@@ -39,6 +39,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn admit_runners(&self) -> BoxFuture<'_, Result<(), ActorError>>;
     /// Whether any node has a Rust actor type of this name.
     fn has_rust_type(&self, name: &str) -> bool;
+    /// Whether an operator has drained this node.
+    fn is_drained(&self, node: NodeId) -> bool;
 }
 
 /// Converts between the CBOR of Rust's calls and the protocol of RivetKit's clients.
@@ -271,7 +273,7 @@ impl Runners {
             .change(namespace, pool, PoolChange::SetServerless(serverless))
             .await?;
         // Its names win over those of example actors. If it does not answer yet, the first unknown name asks again.
-        self.ask_serverless(namespace, &pools, "").await;
+        drop(self.ask_serverless(namespace, &pools, "").await);
         Ok(pools)
     }
 

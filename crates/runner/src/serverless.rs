@@ -47,6 +47,16 @@ pub(crate) fn not_connected(pool: &str) -> String {
 pub(crate) struct Web(OnceLock<Client<HttpsConnector<HttpConnector>, Full<Bytes>>>);
 
 impl Web {
+    async fn names(&self, to: &Serverless) -> Result<Vec<String>, String> {
+        let metadata = json(self.send(to, "/metadata", &[], None).await?)
+            .await
+            .unwrap_or_default();
+        let names = metadata["actorNames"]
+            .as_object()
+            .ok_or("its serverless URL is not that of `registry.handler()`")?;
+        check_names(names.keys().cloned().collect())
+    }
+
     async fn send(
         &self,
         to: &Serverless,
@@ -147,35 +157,44 @@ impl Serverless {
 }
 
 impl Runners {
-    /// Asks the serverless runners of a namespace for their names, and stores them. Returns whether `name` is among them.
-    pub(crate) async fn ask_serverless(&self, namespace: &str, pools: &Pools, name: &str) -> bool {
+    /// Asks the serverless runners of a namespace for their names, and stores them. Returns whether `name` is among them. If it is not,
+    /// the error says which pool could not be asked.
+    pub(crate) async fn ask_serverless(
+        &self,
+        namespace: &str,
+        pools: &Pools,
+        name: &str,
+    ) -> Result<bool, String> {
+        let mut found = Ok(false);
         for (pool, to) in pools
             .pools
             .iter()
             .filter_map(|(name, pool)| Some((name, pool.serverless.as_ref()?)))
         {
-            let metadata = async { json(self.web.send(to, "/metadata", &[], None).await.ok()?).await };
-            let metadata = tokio::time::timeout(METADATA_MAX, Box::pin(metadata))
-                .await
-                .ok()
-                .flatten();
-            let names = metadata
-                .as_ref()
-                .and_then(|metadata| metadata["actorNames"].as_object());
-            let Some(Ok(names)) = names.map(|names| check_names(names.keys().cloned().collect())) else {
-                continue;
-            };
-            if names.iter().any(|name| !pools.names.contains(name))
-                && let Ok(pools) = self
-                    .pools
-                    .change(namespace, pool, PoolChange::Announce(names))
-                    .await
-                && pools.names.contains(name)
-            {
-                return true;
+            let names = tokio::time::timeout(METADATA_MAX, Box::pin(self.web.names(to))).await;
+            match names.unwrap_or_else(|_| {
+                Err(format!(
+                    "its serverless runner has not answered within {METADATA_MAX:?}"
+                ))
+            }) {
+                Ok(names) if names.iter().all(|name| pools.names.contains(name)) => {}
+                Ok(names) => {
+                    let changed = self
+                        .pools
+                        .change(namespace, pool, PoolChange::Announce(names))
+                        .await;
+                    if changed.is_ok_and(|pools| pools.names.contains(name)) {
+                        return Ok(true);
+                    }
+                }
+                Err(problem) => {
+                    found = Err(format!(
+                        "The actors of pool {pool:?} are not known, because {problem}"
+                    ))
+                }
             }
         }
-        false
+        found
     }
 
     /// Claims the next generation and asks the runner for it. Returns whether this call has got the generation.

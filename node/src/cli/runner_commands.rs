@@ -43,7 +43,7 @@ enum RunnersCommand {
 
 #[derive(Debug, clap::Args)]
 struct Of {
-    /// Namespace [default: `default`; for runners, all that the token may see]
+    /// Namespace [default: `default`; for runners and an admin token, all]
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
     #[command(flatten)]
@@ -292,6 +292,9 @@ pub(crate) async fn pools(args: &PoolsArgs) -> Outcome {
                 .client()?
                 .request(Method::PUT, &path_of(of, name), Some(&settings))
                 .await?;
+            if serverless.is_some() && answer["names"] == json!([]) {
+                say("note: the URL has named no actors yet. A call says why");
+            }
             of.show(&answer, &shown(std::slice::from_ref(&answer["pool"])))
         }
         PoolsCommand::Remove { name, of } => {

@@ -131,7 +131,7 @@ async fn serve(
     announce(&if args.json {
         ready_json(cluster, regions, runners)
     } else {
-        ready_text(cluster, regions, &names)
+        ready_text(cluster, regions, args.program.is_given().then_some(&names))
     });
     tokio::select! {
         failed = runners.watch() => failed,
@@ -160,7 +160,7 @@ async fn report_ends(cluster: &LocalCluster, args: &Args) -> Outcome {
     Err(anyhow::anyhow!("all nodes have ended").into())
 }
 
-fn ready_text(cluster: &LocalCluster, regions: Option<&Regions>, names: &[String]) -> String {
+fn ready_text(cluster: &LocalCluster, regions: Option<&Regions>, names: Option<&[String]>) -> String {
     let pids = cluster.pids();
     let nodes: Vec<String> = cluster
         .gateways()

@@ -315,7 +315,7 @@ impl Runners {
                 format!("runner {} is {}", runner.key, runner.status.name())
             }
             Some(runner) => format!(
-                "pool {:?} has one, and an actor stays in the pool that its first caller named",
+                "pool {:?} has one, and an actor stays in the pool that its first caller named, until `clinch actors destroy` removes it",
                 runner.pool
             ),
             None => "start one, as in `clinch runner -- node server.mjs`".to_owned(),

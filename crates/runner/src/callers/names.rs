@@ -80,6 +80,8 @@ impl Runners {
         let (began, mut changes) = (Instant::now(), self.directory.changes());
         // An example, or a type that only other nodes have.
         let is_rust = self.rust_types.contains(name) || self.cluster.has_rust_type(name);
+        let mut advice =
+            "For a TypeScript actor, start a runner, as in `clinch runner -- node server.mjs`".to_owned();
         loop {
             let pools = match self.is_enabled() {
                 true => self.pools.recent(namespace).await.map_err(super::not_executed)?,
@@ -88,11 +90,15 @@ impl Runners {
             let is_there = self
                 .directory
                 .any(|runner| runner.namespace == namespace && runner.runs(name));
-            if is_there
-                || pools.names.contains(name)
-                || (!is_rust && self.ask_serverless(namespace, &pools, name).await)
-            {
+            if is_there || pools.names.contains(name) {
                 return Ok(true);
+            }
+            if !is_rust {
+                match self.ask_serverless(namespace, &pools, name).await {
+                    Ok(true) => return Ok(true),
+                    Ok(false) => {}
+                    Err(problem) => advice = problem,
+                }
             }
             let expected = self.names.expected.get(&namespace.to_owned());
             let expected = expected.filter(|_| !self.directory.any(|runner| runner.namespace == namespace));
@@ -108,7 +114,7 @@ impl Runners {
         }
         let message = format!(
             "there is no actor type {name:?} in namespace {namespace:?}: the nodes have no Rust type of this name, and no runner has \
-             announced it. For a TypeScript actor, start a runner, as in `clinch runner -- node server.mjs`"
+             announced it. {advice}"
         );
         Err(ActorError::new(group::ACTOR, code::NOT_REGISTERED, message).into())
     }

@@ -23,13 +23,14 @@ pub(crate) struct Wanted<'a> {
 impl RunnerInfo {
     /// Whether a generation of such an actor may be started on it.
     pub(crate) fn takes(&self, namespace: &str, pool: &str, name: &str) -> bool {
-        let is_open = self.status == RunnerStatus::Ready && !self.is_serverless;
+        let is_open =
+            matches!(self.status, RunnerStatus::Ready | RunnerStatus::Reserve) && !self.is_serverless;
         is_open && self.namespace == namespace && self.pool == pool && self.runs(name)
     }
 }
 
 impl Wanted<'_> {
-    /// In the region of the actor if possible, then with the highest version, then with the fewest actors.
+    /// In the region of the actor if possible, then on a node that is not drained, then with the highest version, then with the fewest actors.
     pub(super) fn best<'r>(
         &self,
         runners: impl Iterator<Item = &'r mut RunnerInfo>,
@@ -40,7 +41,12 @@ impl Wanted<'_> {
                 true => runner.actors,
                 false => runner.actors.saturating_add(runner.actors / 4 + NEAR_BONUS),
             };
-            (runner.region != self.region, Reverse(runner.version), load)
+            (
+                runner.region != self.region,
+                runner.status == RunnerStatus::Reserve,
+                Reverse(runner.version),
+                load,
+            )
         })
     }
 }
@@ -90,6 +96,9 @@ mod tests {
         assert!(!wins(|other| other.actors = 90));
         assert!(wins(|other| other.actors = 70));
         assert!(wins(|other| (other.version, other.actors) = (2, 1000)));
+        assert!(!wins(
+            |other| (other.version, other.status) = (2, RunnerStatus::Reserve)
+        ));
         assert!(!wins(|other| (other.version, other.region) = (2, RegionId(1))));
     }
 

@@ -59,6 +59,8 @@ pub struct RunnerInfo {
 pub enum RunnerStatus {
     /// It does.
     Ready,
+    /// Its node is drained. It has actors only while no other runner can take them.
+    Reserve,
     /// Its actors leave: it stops, its node stops, or an operator has drained it.
     Draining,
     /// It does not answer pings.
@@ -70,6 +72,7 @@ impl RunnerStatus {
     pub fn name(self) -> &'static str {
         match self {
             Self::Ready => "ready",
+            Self::Reserve => "reserve",
             Self::Draining => "draining",
             Self::Silent => "silent",
         }

@@ -92,7 +92,7 @@ impl Sockets {
 /// Which actors leave a runner. Later cases include the earlier ones.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Leaving {
-    /// Those with these names, for which a newer runner is there.
+    /// Those with these names, for which a better runner is there.
     Names(Arc<BTreeSet<String>>),
     /// All, some at a time.
     Drained,
@@ -139,6 +139,7 @@ impl Socket {
         let status = match *self.leaving.borrow() {
             Leaving::Drained | Leaving::Stopping => RunnerStatus::Draining,
             Leaving::Names(_) if state.is_silent => RunnerStatus::Silent,
+            Leaving::Names(_) if self.is_reserve() => RunnerStatus::Reserve,
             Leaving::Names(_) => RunnerStatus::Ready,
         };
         RunnerInfo {
@@ -146,6 +147,11 @@ impl Socket {
             status,
             ..self.info.clone()
         }
+    }
+
+    /// The next serverless runner may connect to the same node, so those stay.
+    fn is_reserve(&self) -> bool {
+        !self.info.is_serverless && self.runners.cluster.is_drained(self.info.node)
     }
 
     fn place(&self) -> Place {

@@ -51,7 +51,7 @@ pub(super) async fn run(
         _ = write(sink, unsent) => gone(),
         close = ping(socket, &heard) => close,
         close = read(socket, messages, &heard) => close.unwrap_or_else(gone),
-        _ = Box::pin(watch_versions(socket)) => gone(),
+        _ = Box::pin(watch_other_runners(socket)) => gone(),
         _ = Box::pin(move_actors_away(socket)) => gone(),
     };
     socket.state.lock().close.get_or_insert(close).clone()
@@ -169,18 +169,24 @@ fn route(socket: &Arc<Socket>, message: FromRunner, share: Share) -> Option<ToRu
     None
 }
 
-/// Lets those actors leave for which the region has a runner with a higher version, if the pool drains on upgrade.
-async fn watch_versions(socket: &Socket) -> Option<()> {
+/// Lets those actors leave for which the region has a better runner: any, if this node is drained, or else one with a higher version, if
+/// the pool drains on upgrade.
+async fn watch_other_runners(socket: &Socket) -> Option<()> {
     let (runners, own) = (&socket.runners, &socket.info);
     let mut changes = runners.directory.changes();
     loop {
-        let newer = runners.directory.all(|other| {
+        let is_reserve = socket.is_reserve();
+        let better = runners.directory.all(|other| {
             let is_rival =
                 other.namespace == own.namespace && other.pool == own.pool && other.region == own.region;
-            is_rival && other.version > own.version && other.status == RunnerStatus::Ready
+            is_rival
+                && (is_reserve || other.version > own.version)
+                && other.socket != own.socket
+                && other.status == RunnerStatus::Ready
         });
-        let mut names = BTreeSet::from_iter(newer.into_iter().flat_map(|other| other.names));
+        let mut names = BTreeSet::from_iter(better.into_iter().flat_map(|other| other.names));
         if !names.is_empty()
+            && !is_reserve
             && let Ok(pools) = runners.pools.read(&own.namespace).await
             && pools
                 .pools

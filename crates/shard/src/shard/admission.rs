@@ -147,6 +147,7 @@ impl Shard {
                     _ => create,
                 };
                 let Some(create) = create.filter(|_| !if_active) else {
+                    let name = clinch_types::hosted::shown_name(&name);
                     let error = self.missing(if_active, format!("there is no actor {name} with key {key}"));
                     self.answer_after(self.commit.horizon(), open, Err(error.into()));
                     return Ok(());

@@ -64,7 +64,10 @@ impl Shard {
             None => {
                 let message = match target {
                     Target::Id(id) => format!("there is no actor {id}"),
-                    Target::Key { name, key, .. } => format!("there is no actor {name} with key {key}"),
+                    Target::Key { name, key, .. } => format!(
+                        "there is no actor {} with key {key}",
+                        clinch_types::hosted::shown_name(name)
+                    ),
                 };
                 Err(self.missing(false, message).into())
             }

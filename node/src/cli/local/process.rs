@@ -139,6 +139,11 @@ impl Process {
         self.signal_group(rustix::process::Signal::TERM);
     }
 
+    /// Kills all processes of its group.
+    pub(crate) fn kill_group(&self) {
+        self.signal_group(rustix::process::Signal::KILL);
+    }
+
     /// As [`Process::stop`], for all processes of its group.
     pub(crate) async fn stop_group(&self, patience: Duration) {
         use rustix::process::Signal;

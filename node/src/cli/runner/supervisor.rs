@@ -22,6 +22,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long the line `ready` waits for the runners, and how often it looks.
 const CONNECT_MAX: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(50);
+/// Time between two checks whether the node of a runner runs.
+const NODE_LOOK: Duration = Duration::from_secs(1);
 /// How long a runner may take to stop its actors.
 const STOP_MAX: Duration = Duration::from_secs(35);
 
@@ -37,6 +39,19 @@ struct Runner {
     node: NodeId,
     gateway: String,
     process: Mutex<Option<Arc<Process>>>,
+}
+
+impl Runner {
+    /// Returns when the port of its gateway is open, or when it is closed.
+    async fn until_node_is(&self, running: bool) {
+        loop {
+            tokio::time::sleep(NODE_LOOK).await;
+            let connected = tokio::net::TcpStream::connect(self.gateway.trim_start_matches("http://")).await;
+            if connected.is_ok() == running {
+                return;
+            }
+        }
+    }
 }
 
 impl Supervisor {
@@ -85,13 +100,21 @@ impl Supervisor {
         while processes.iter().all(|process| process.exited().is_none()) && !self.are_connected(&client).await
         {
             if Instant::now() >= deadline {
-                say(&format!(
-                    "note: no runner has connected within {CONNECT_MAX:?}. The program must call `registry.start()`; one that calls \
-                     `registry.serve()` or `registry.handler()` needs a web server and --serverless URL"
-                ));
+                say(&match self.serverless {
+                    Some(_) => format!(
+                        "note: the URL of --serverless has named no actors within {CONNECT_MAX:?}. A call says why"
+                    ),
+                    None => format!(
+                        "note: no runner has connected within {CONNECT_MAX:?}. The program must call `registry.start()`; one that calls \
+                         `registry.serve()` or `registry.handler()` needs a web server and --serverless URL"
+                    ),
+                });
                 break;
             }
             tokio::time::sleep(LOOK).await;
+        }
+        if processes.iter().any(|process| process.exited().is_some()) {
+            say("note: the program has ended, so only the nodes are ready");
         }
         let pool = client
             .request(Method::GET, "/pools/default", None)
@@ -144,20 +167,35 @@ impl Supervisor {
         let (node, mut pause, mut process) = (runner.node, PAUSE_MIN, runner.process.lock().clone());
         while let Some(running) = process {
             let began = Instant::now();
-            let status = running.wait().await;
+            let status = tokio::select! {
+                status = running.wait() => Some(status),
+                () = runner.until_node_is(false), if self.serverless.is_none() => None,
+            };
             running.end_group();
-            if status.success() {
-                say(&format!("the runner of node {node} has ended"));
-                break;
+            match status {
+                Some(status) if status.success() => {
+                    say(&format!("the runner of node {node} has ended"));
+                    break;
+                }
+                Some(status) => {
+                    if began.elapsed() >= PAUSE_MAX {
+                        pause = PAUSE_MIN;
+                    }
+                    say(&format!(
+                        "the runner of node {node} has ended ({status}); it starts again in {pause:?}"
+                    ));
+                    tokio::time::sleep(pause).await;
+                    pause = (pause * 2).min(PAUSE_MAX);
+                }
+                // It can save nothing, and would log an error for each attempt to connect.
+                None => {
+                    running.kill_group();
+                    say(&format!(
+                        "the runner of node {node} is stopped until its node runs again"
+                    ));
+                    runner.until_node_is(true).await;
+                }
             }
-            if began.elapsed() >= PAUSE_MAX {
-                pause = PAUSE_MIN;
-            }
-            say(&format!(
-                "the runner of node {node} has ended ({status}); it starts again in {pause:?}"
-            ));
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
             let started = self.spawn(runner)?;
             if self.is_json {
                 announce(&json!({ "runner": { "node": node, "pid": started.pid() } }).to_string());

@@ -113,6 +113,13 @@ const scenarios = {
 				return answer;
 			};
 		}),
+
+	// The last one, because it changes the cluster.
+	async "the drain of a node moves the actors of its runner, and fails no call"(t) {
+		// Three replicas need three nodes.
+		await t.cluster.command("set", "replicas", 1, "--no-wait");
+		return await takeOver(t, { move: () => t.cluster.command("drain", 1, "--no-wait") });
+	},
 };
 
 export default { name: "moves", start: (cluster) => cluster.up(), scenarios };

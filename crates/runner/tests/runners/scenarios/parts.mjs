@@ -145,6 +145,16 @@ const scenarios = {
 		await ledger.progress();
 		return await ledger.verify();
 	},
+
+	async "schedules that become due during saves do not hang their actor"({ cluster }) {
+		const [key, count] = [unique(), 200];
+		for (let set = 0; set < count; set++) {
+			const began = Date.now();
+			await cluster.gateway.call("alarm", key, "set", 50 + (set % 40));
+			assert.ok(Date.now() - began < 50_000, "the call has waited for RivetKit to give up a transaction");
+		}
+		await until("all rings", async () => (await cluster.gateway.call("alarm", key, "rings")) >= count);
+	},
 };
 
 export default { name: "parts", start, scenarios };

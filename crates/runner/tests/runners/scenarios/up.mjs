@@ -102,6 +102,14 @@ const scenarios = {
 		await ledger.progress();
 		return await ledger.verify();
 	},
+
+	async "the runner of a node that has ended is stopped, and comes back with the node"({ cluster }) {
+		const runner = cluster.runners.findLast(({ node }) => node === cluster.node(2));
+		await runner.node.process.end("SIGKILL");
+		await until("the end of its runner", () => !runner.process.isAlive);
+		await cluster.restart(runner.node);
+		await cluster.untilRunners(3);
+	},
 };
 
 export default { name: "up", start, scenarios };
