@@ -144,6 +144,8 @@ struct Call<'a> {
     without_runner: Option<Instant>,
     /// Whether it has waited for a serverless runner.
     has_waited: bool,
+    /// Whether a runner has ended while it ran this call.
+    was_interrupted: bool,
 }
 
 impl Call<'_> {
@@ -190,7 +192,7 @@ impl Call<'_> {
 
     /// The inner error says why the attempt has had no effect.
     async fn attempt(
-        &self,
+        &mut self,
         at: Whereabouts,
         last: Option<u32>,
         id: TunnelId,
@@ -208,6 +210,15 @@ impl Call<'_> {
         };
         match tokio::time::timeout_at(deadline, tunnel.next()).await {
             Ok(Down::Retry) => Ok(Err("it is moving to another runner".to_owned())),
+            // The call may be what ends its runners.
+            Ok(Down::Interrupted) if std::mem::replace(&mut self.was_interrupted, true) => {
+                Err(CallError::Perhaps {
+                    reason:
+                        "two runners have ended while they ran this call, so it is not sent to a third one"
+                            .to_owned(),
+                })
+            }
+            Ok(Down::Interrupted) => Ok(Err("its runner has ended".to_owned())),
             Ok(Down::Failed(error)) => Err(error),
             Ok(first) => Ok(Ok(Opened {
                 actor: at.id,
@@ -298,6 +309,7 @@ impl Runners {
             purpose,
             without_runner: None,
             has_waited: false,
+            was_interrupted: false,
         }
     }
 

@@ -325,7 +325,7 @@ impl Tunnels {
                 Kind::Request {
                     writes: Some(writes), ..
                 } if may_repeat && (writes == self.writes || planted!("runner-repeat-after-commit")) => {
-                    Down::Retry
+                    Down::Interrupted
                 }
                 Kind::Request { .. } | Kind::Response(..) => Down::perhaps(reason),
                 Kind::WebSocket { hibernates: true } if is_hibernating => Down::Asleep(self.to.1),

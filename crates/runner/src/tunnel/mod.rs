@@ -70,6 +70,8 @@ pub(crate) enum Up {
 pub(crate) enum Down {
     /// It has had no effect. The gateway looks for the actor again.
     Retry,
+    /// Its runner has ended while it ran, and has saved nothing of it. The gateway may send it again.
+    Interrupted,
     Failed(CallError),
     Done,
     Passed,
@@ -95,7 +97,12 @@ pub(crate) enum Down {
 impl Down {
     pub(crate) fn is_last(&self) -> bool {
         match self {
-            Self::Retry | Self::Failed(_) | Self::Done | Self::Close(_) | Self::Asleep(_) => true,
+            Self::Retry
+            | Self::Interrupted
+            | Self::Failed(_)
+            | Self::Done
+            | Self::Close(_)
+            | Self::Asleep(_) => true,
             Self::Response(head) => !head.has_chunks,
             Self::Chunk { is_last, .. } => *is_last,
             Self::Passed

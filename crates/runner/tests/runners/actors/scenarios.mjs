@@ -17,6 +17,10 @@ export async function buildActors({ actor, UserError, load }) {
 		state: { count: 0 },
 		onDestroy: (c) => witness(c, "destroyed"),
 		actions: {
+			crash: (c) => {
+				witness(c, "crashes");
+				process.kill(process.pid, "SIGKILL");
+			},
 			increment: (c, by) => {
 				c.state.count += by;
 				c.broadcast("newCount", c.state.count);

@@ -118,7 +118,8 @@ const scenarios = {
 	async "the drain of a node moves the actors of its runner, and fails no call"(t) {
 		// Three replicas need three nodes.
 		await t.cluster.command("set", "replicas", 1, "--no-wait");
-		return await takeOver(t, { move: () => t.cluster.command("drain", 1, "--no-wait") });
+		const drain = () => t.cluster.command("drain", 1, "--no-wait").then(() => true);
+		return await takeOver(t, { move: () => until("a drain, after the gateway has learned the setting", drain) });
 	},
 };
 

@@ -62,7 +62,7 @@ const scenarios = {
 		await gateway.call("counter", key, "increment", 7);
 		const inspector = `/gateway/${await gateway.idOf("counter", key)}/inspector`;
 		assert.equal((await gateway.must("GET", `${inspector}/state`)).state, { count: 7 }, "the state");
-		assert.equal((await gateway.must("GET", `${inspector}/rpcs`)).rpcs.sort(), ["increment", "servedBy"], "the actions");
+		assert.equal((await gateway.must("GET", `${inspector}/rpcs`)).rpcs.sort(), ["crash", "increment", "servedBy"], "the actions");
 		await gateway.must("PATCH", `${inspector}/state`, { state: { count: 40 } });
 		assert.equal((await gateway.must("POST", `${inspector}/action/increment`, { args: [1] })).output, 41, "an action of the inspector");
 		assert.equal(await gateway.call("counter", key, "increment", 1), 42, "the count");

@@ -103,6 +103,15 @@ const scenarios = {
 		return await ledger.verify();
 	},
 
+	async "a call that ends its runner is repeated once"({ cluster }) {
+		const key = unique();
+		await cluster.gateway.call("counter", key, "increment", 1);
+		const { outcome } = await cluster.gateway.attempt("counter", key, "crash");
+		assert.equal(outcome, "504 guard.request_timeout");
+		assert.ok(cluster.seen(key, "crashes") <= 2, "it has ended more than two runners");
+		await cluster.untilRunners(3);
+	},
+
 	async "the runner of a node that has ended is stopped, and comes back with the node"({ cluster }) {
 		const runner = cluster.runners.findLast(({ node }) => node === cluster.node(2));
 		await runner.node.process.end("SIGKILL");
