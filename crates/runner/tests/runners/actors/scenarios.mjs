@@ -58,7 +58,8 @@ export async function buildActors({ actor, UserError, load }) {
 
 	const alarm = actor({
 		state: { rings: 0 },
-		options: { sleepTimeout: 200 },
+		// With frequent saves of RivetKit, schedules become due during them.
+		options: { sleepTimeout: 200, stateSaveInterval: 5 },
 		onWake: (c) => witness(c, "wakes"),
 		onSleep: (c) => witness(c, "sleeps"),
 		actions: {
