@@ -7,78 +7,54 @@
 //! take effect only when the node commits the turn.
 //! Not here: running and committing turns (`node`), carrying calls (`node`, `client`), protocols (`gateway`).
 
-mod actor;
-mod args;
-mod body;
-mod caller;
 mod cbor;
-mod conn;
-mod connect;
-mod connection;
-mod ctx;
-mod effects;
-mod erased;
+mod context;
+mod define;
 mod error;
-mod event;
-mod fetch;
 mod handle;
-mod key;
-mod kv;
-mod life;
-mod meta;
-mod options;
-mod outcome;
-mod queue;
-mod region;
-mod registry;
-mod request;
-mod schedules;
-mod socket;
-mod timing;
-mod turn;
-mod typed;
-#[cfg(feature = "typescript")]
-mod typescript;
+mod raw_http;
 
-pub use actor::{
+pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to_vec as encode};
+pub use context::conn::{Access, CLOSE_REASON_MAX, Conn, ConnHooks, ConnSeat, Frame, Visit};
+pub use context::ctx::Ctx;
+pub use context::effects::{
+    Audience, ConnOp, EFFECTS_MAX, Effects, EventOut, FireInfo, RunOutcome, RunRecord, ScheduleEntry,
+    ScheduleId, ScheduleIdError, ScheduleOp, SendOut,
+};
+pub use context::kv::{KV_LIST_MAX, Kv, KvEntry};
+pub use context::life::{Life, LifeTask};
+pub use context::meta::ActorMeta;
+pub use context::queue::{
+    LEASE_DEFAULT, Leases, Message, MessageId, Queue, QueueHandle, QueueOp, Settle, Stored,
+};
+pub use context::region::Region;
+pub use context::schedules::Schedules;
+pub use context::timing::{CRON_MAX, EVERY_MIN, MissedTick, Timing};
+pub use context::turn::{Host, Origin, ReadState, SPANS, Spawn, Turn, TurnInit, UpdateState};
+pub use define::actor::{
     AccessFn, Actor, BeforeConnectFn, ConnFn, ConnStateFn, CreateFn, DefaultState, ExclusiveFn, HookFn,
     Input, InterleavedFn, MessageFn, MigrateFn, RequestFn, ResponseFn, RunFn, SharedFn, Spec, StateChangeFn,
     VarsFn, reply,
 };
-pub use args::{Args, ArgsWriter};
-pub use body::{Body, BodySender};
-pub use caller::{Answered, BoxFuture, Caller, OutgoingCall, OwnRequest};
-pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to_vec as encode};
-pub use conn::{Access, CLOSE_REASON_MAX, Conn, ConnHooks, ConnSeat, Frame, Visit};
-pub use connection::{ConnStatus, Connection, Events};
-pub use ctx::Ctx;
-pub use effects::{
-    Audience, ConnOp, EFFECTS_MAX, Effects, EventOut, FireInfo, RunOutcome, RunRecord, ScheduleEntry,
-    ScheduleId, ScheduleIdError, ScheduleOp, SendOut,
-};
-pub use erased::{ActionInfo, ActionKind, ActorType, Hook, StateArc};
+pub use define::args::{Args, ArgsWriter};
+pub use define::erased::{ActionInfo, ActionKind, ActorType, Hook, StateArc};
+pub use define::event::{Emits, EmittedBy, Event};
+pub use define::key::{FromKey, FromKeyPart, IntoKey, KeyPart, ShardedKey};
+pub use define::options::{ActorOptions, Durability, OptionsError};
+pub use define::registry::{Registry, RegistryError};
+pub use define::typed::TypeOf;
+#[cfg(feature = "typescript")]
+pub use define::typescript::{ActorTypes, InTypeScript, Signature, TellTypes, TypeScriptError, WideIntegers};
 pub use error::{ActionResult, BoxError, Error, IntoActionError, Result};
-pub use event::{Emits, EmittedBy, Event};
+pub use handle::caller::{Answered, BoxFuture, Caller, OutgoingCall, OwnRequest};
+pub use handle::connection::{ConnStatus, Connection, Events};
+pub use handle::socket::RawSocket;
 pub use handle::{Call, CallWithMeta, IDEMPOTENCY_KEY_MAX, IntoWallMs, RawHandle};
-pub use key::{FromKey, FromKeyPart, IntoKey, KeyPart, ShardedKey};
-pub use kv::{KV_LIST_MAX, Kv, KvEntry};
-pub use life::{Life, LifeTask};
-pub use meta::ActorMeta;
-pub use options::{ActorOptions, Durability, OptionsError};
-pub use queue::{LEASE_DEFAULT, Leases, Message, MessageId, Queue, QueueHandle, QueueOp, Settle, Stored};
-pub use region::Region;
-pub use registry::{Registry, RegistryError};
-pub use request::{HttpAnswer, HttpAsked, serve_request};
-pub use schedules::Schedules;
-pub use socket::RawSocket;
-pub use timing::{CRON_MAX, EVERY_MIN, MissedTick, Timing};
+pub use raw_http::body::{Body, BodySender};
+pub use raw_http::{HttpAnswer, HttpAsked, serve_request};
 /// The crate whose derive macro gives a type its TypeScript definition.
 #[cfg(feature = "typescript")]
 pub use ts_rs;
-pub use turn::{Host, Origin, ReadState, SPANS, Spawn, Turn, TurnInit, UpdateState};
-pub use typed::TypeOf;
-#[cfg(feature = "typescript")]
-pub use typescript::{ActorTypes, InTypeScript, Signature, TellTypes, TypeScriptError, WideIntegers};
 
 pub use clinch_macros::{ActorKey, Event, actor};
 pub use clinch_types::{ConnId, ConnKind, Consistency};
@@ -110,8 +86,8 @@ pub mod __private {
     pub use clinch_types::{Key, KeyError, RegionId};
     pub use serde::Serialize;
 
-    pub use crate::outcome::{CallYourResultTypeResult, Fallible};
-    pub use crate::request::{HttpAnswer, HttpAsked};
+    pub use crate::define::outcome::{CallYourResultTypeResult, Fallible};
+    pub use crate::raw_http::{HttpAnswer, HttpAsked};
     pub use crate::{
         Actor, ActorOptions, Any, Args, ArgsWriter, BoxFuture, Call, Conn, Connection, Durability, Emits,
         Error, Event, Frame, FromKey, FromKeyPart, Hook, IntoKey, KeyPart, RawHandle, Region, Spec, reply,

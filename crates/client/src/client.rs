@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use crate::request::Prepared;
+use crate::router::request::Prepared;
 use crate::router::{RoutedCall, Router, RouterConfig};
 
 /// A view of a cluster for applications: handles to actors. Cheap to clone.

@@ -4,26 +4,13 @@
 //! Not here: the programming model (`actor`), the wire protocol (`transport`), the server side of HTTP (`gateway`).
 
 mod client;
-mod cut_off;
-mod delivery;
 mod exchange;
-mod failure;
 mod feed_frame;
-mod feeds;
-mod homes;
 mod http;
-mod known;
-mod lanes;
-mod lookup;
 mod metric_names;
-mod raw;
 mod recent;
-mod request;
 mod router;
-mod routes;
 mod session;
-mod shared_homes;
-mod sweep;
 
 pub use client::{Client, ClientConfig, ClientError, Cluster};
 pub use clinch_actor::Answered;

@@ -250,7 +250,7 @@ pub trait Backend: Send + Sync + 'static {
     fn create_namespace_in(&self, name: String, region: String) -> BoxFuture<'_, Result<bool, ActorError>> {
         let text =
             format!("namespace {name:?} cannot be created in region {region:?}: there is one region here");
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// The name of the region to which a namespace is pinned. `None` if its actors may live in each region.
@@ -264,7 +264,7 @@ pub trait Backend: Send + Sync + 'static {
     /// `validation.invalid_input` with the reason and the remedy, `guard.service_unavailable` when the cluster cannot decide.
     fn change_copy(&self, namespace: String, _change: CopyChange) -> BoxFuture<'_, Result<(), ActorError>> {
         let text = format!("namespace {namespace:?} cannot have a copy: there is one region here");
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// As [`CopyChange::TakeOver`]. The answer names the region of the copy, and the time until which it has everything.
@@ -306,7 +306,7 @@ pub trait Backend: Send + Sync + 'static {
         _is_dry_run: bool,
     ) -> BoxFuture<'_, Result<serde_json::Value, ActorError>> {
         let text = format!("removing region {name:?} is not supported here");
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// How many bytes of a streamed response from this shard may wait in this process, if the shard is in another region.
@@ -320,7 +320,7 @@ pub trait Backend: Send + Sync + 'static {
     /// `validation.invalid_input` if the namespace has no copy.
     fn copy_of(&self, namespace: String) -> BoxFuture<'_, Result<serde_json::Value, ActorError>> {
         let text = format!("namespace {namespace:?} has no copy");
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// Lists what only a lost region has.
@@ -329,7 +329,7 @@ pub trait Backend: Send + Sync + 'static {
     /// `validation.invalid_input` if nothing was taken over from it, `guard.service_unavailable` while its nodes do not answer.
     fn diff(&self, query: DiffQuery) -> BoxFuture<'_, Result<DiffPage, ActorError>> {
         let text = format!("nothing of namespace {:?} was taken over", query.namespace);
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// Deletes some of what a lost region has. The answer has a `cursor` for the next request, which is null when nothing is left.
@@ -343,7 +343,7 @@ pub trait Backend: Send + Sync + 'static {
         _cursor: Option<String>,
     ) -> BoxFuture<'_, Result<serde_json::Value, ActorError>> {
         let text = format!("nothing of namespace {namespace:?} was taken over");
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// Gives a region shards on its nodes. Returns its number when the cluster has recorded it.
@@ -352,7 +352,7 @@ pub trait Backend: Send + Sync + 'static {
     /// `validation.invalid_input` with the reason and the remedy, `guard.service_unavailable` when the cluster cannot decide.
     fn add_region(&self, region: NewRegion) -> BoxFuture<'_, Result<RegionId, ActorError>> {
         let text = format!("adding region {:?} is not supported here", region.name);
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// Whether this namespace exists.
@@ -432,7 +432,7 @@ pub trait Backend: Send + Sync + 'static {
     /// `guard.service_unavailable` when the cluster cannot decide.
     fn change_node(&self, node: NodeId, change: NodeChange) -> BoxFuture<'_, Result<(), ActorError>> {
         let text = format!("{change:?} of node {node} is not supported here");
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// Begins to split a shard. Returns when the cluster has recorded it.
@@ -441,7 +441,7 @@ pub trait Backend: Send + Sync + 'static {
     /// `validation.invalid_input` when the shard cannot be split now, `guard.service_unavailable` when the cluster cannot decide.
     fn split_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(), ActorError>> {
         let text = format!("splitting shard {shard} is not supported here");
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// Sets the number of replicas of each shard. Returns when the cluster has recorded it.
@@ -450,7 +450,7 @@ pub trait Backend: Send + Sync + 'static {
     /// `guard.service_unavailable` when the cluster cannot decide.
     fn set_replicas(&self, replicas: u8) -> BoxFuture<'_, Result<(), ActorError>> {
         let text = format!("setting {replicas} replicas is not supported here");
-        Box::pin(async move { Err(ActorError::new("validation", "invalid_input", text)) })
+        unsupported(text)
     }
 
     /// All metrics of this node in the Prometheus text format.
@@ -470,4 +470,10 @@ pub trait Backend: Send + Sync + 'static {
     fn region_name(&self, region: RegionId) -> String {
         region.to_string()
     }
+}
+
+/// The answer of a backend that lacks a feature.
+fn unsupported<'a, T>(text: impl Into<String>) -> BoxFuture<'a, Result<T, ActorError>> {
+    let error = ActorError::new("validation", "invalid_input", text);
+    Box::pin(async move { Err(error) })
 }

@@ -11,7 +11,7 @@ use crate::codec::cbor::{self, CborError, Writer, from_json, json, rewrite};
 use crate::codec::frames::{Dialect, Encoding};
 use crate::codec::{bare, percent};
 use crate::http::address;
-use crate::routes::manager;
+use crate::routes::actor::manager;
 use crate::{call, socket};
 
 fn outcome<T, E: Display>(result: &Result<T, E>) -> String {

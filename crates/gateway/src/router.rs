@@ -28,10 +28,10 @@ use crate::http::error::HttpError;
 use crate::http::{cors, drain_body};
 use crate::limits::backlog::Backlogs;
 use crate::limits::per_address::Client;
-use crate::routes::{
-    action, copies, inspector, manager, namespaces, node, nodes, pools, queue, raw, regions, runners,
-    settings, shards, status,
-};
+use crate::routes::actor::{action, manager, queue, raw, status};
+use crate::routes::admin::{copies, namespaces, nodes, regions, settings, shards};
+use crate::routes::runners::pools;
+use crate::routes::{inspector, node, runners};
 use crate::state::{ConnectionContext, Gateway};
 use crate::{hosted, socket};
 

@@ -13,8 +13,8 @@ use futures_util::future::select_ok;
 use futures_util::{FutureExt, TryFutureExt};
 use openraft::async_runtime::WatchReceiver as _;
 
-use crate::dispatch::Replica;
 use crate::message::frame;
+use crate::replica::Replica;
 use crate::{Group, Raft, kinds};
 
 /// The way to the other replicas of a group.

@@ -10,20 +10,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_storage::messages::{self, Message};
 use clinch_storage::raft::{Snapshot, SnapshotMeta, Vote};
-use clinch_storage::wire::WireError;
 use clinch_storage::{GroupId, SnapshotData, SnapshotSink, Storage, TypeConfig};
 use clinch_transport::{InStream, Inbound, InboundStream, PeerId, Refusal, RefusalCode, Transport};
-use clinch_types::codec::CodecError;
 use clinch_types::{ClusterId, NodeId, codec, planted};
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::doubt::{self, Doubts, Gate};
 use crate::fast_election::Heard;
 use crate::heartbeats::{SILENT_BEATS, Unheard};
-use crate::message::split;
+use crate::message::{SnapshotHeader, split};
 use crate::rebuild::{self, Pulls};
+use crate::rejoin::{self, Doubts, Gate};
+use crate::replica::Replica;
 use crate::{Belonging, Claim, Claimant, Pace, Raft, Span, any_leader, kinds, respond, retire};
 use clinch_seams::Tasks;
 
@@ -33,31 +32,6 @@ type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
 type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
-
-/// Sent before the bytes of a snapshot.
-#[derive(Debug)]
-pub(crate) struct SnapshotHeader {
-    pub(crate) group: u32,
-    pub(crate) token: u128,
-    pub(crate) vote: Vote,
-    pub(crate) meta: SnapshotMeta,
-}
-
-impl SnapshotHeader {
-    pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
-        codec::encode_serde(&(self.group, self.token, self.vote.to_wire(), self.meta.to_wire()))
-    }
-
-    fn decode(bytes: &[u8]) -> Result<Self, WireError> {
-        let (group, token, vote, meta) = codec::decode_serde(bytes)?;
-        Ok(Self {
-            group,
-            token,
-            vote: Vote::from_wire(vote)?,
-            meta: SnapshotMeta::from_wire(meta)?,
-        })
-    }
-}
 
 /// The progress of an incoming snapshot.
 #[derive(Debug, Clone)]
@@ -82,15 +56,6 @@ const OUTCOME_KEPT: Duration = Duration::from_secs(60);
 #[derive(Clone)]
 pub struct RaftDispatcher {
     inner: Arc<Inner>,
-}
-
-/// This node's replica of a group.
-#[derive(Clone)]
-pub(crate) struct Replica {
-    pub(crate) raft: Raft,
-    pub(crate) unheard: Unheard,
-    pub(crate) transport: Transport,
-    pub(crate) span: Span,
 }
 
 struct Inner {
@@ -275,7 +240,7 @@ impl RaftDispatcher {
             return self
                 .inner
                 .tasks
-                .spawn_until_stop(doubt::answer(self.clone(), inbound));
+                .spawn_until_stop(rejoin::answer(self.clone(), inbound));
         }
         let Some((group, cluster, body)) = split(&inbound.body) else {
             return inbound.refuse(Refusal::new(

@@ -20,7 +20,7 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::doubt::Gate;
+use crate::rejoin::Gate;
 use crate::{Raft, RaftDispatcher, Replica, Span};
 
 /// Added to the lease. Messages of the groups arrive at different moments, and the last one counts.

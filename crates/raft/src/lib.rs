@@ -4,22 +4,23 @@
 //! Not here: the files of the log and of the state (`clinch-storage`), what each group replicates (`clinch`).
 
 mod any_leader;
+mod bandwidth;
 mod claim;
 mod config;
 mod delayed_commits;
 mod dispatch;
-mod doubt;
 mod fast_election;
 mod followed;
-mod given_up;
 mod group;
 mod heartbeats;
 pub mod kinds;
+mod lagging;
 mod log_ends;
 mod message;
 mod network;
-mod pace;
 mod rebuild;
+mod rejoin;
+mod replica;
 mod retire;
 mod slow_votes;
 mod stored;
@@ -27,17 +28,17 @@ mod stored;
 use clinch_transport::{Inbound, Responder};
 use clinch_types::codec;
 
+pub use bandwidth::Pace;
 pub use claim::{Belonging, Claim, Claimant};
 pub use config::{RaftConfig, Span};
 pub use dispatch::RaftDispatcher;
-pub(crate) use dispatch::Replica;
-pub use doubt::{Asked, Doubts, WeakDoubts, ask_all, recover};
 pub use fast_election::{Heard, keep as elect_fast};
-pub use given_up::GivenUp;
 pub use group::{Founding, Group, GroupParts, Raft, found_closed, open_group};
 pub use heartbeats::beat as send_heartbeats;
-pub use pace::Pace;
+pub use lagging::GivenUp;
 pub use rebuild::rebuild;
+pub use rejoin::{Asked, Doubts, WeakDoubts, ask_all, recover};
+pub(crate) use replica::Replica;
 pub use retire::retire;
 pub use stored::{STATE_KEY, keep_addresses, known_addresses, read_state, stored_state};
 

@@ -1,8 +1,12 @@
 //! The frame of the messages between the replicas of a group: the group number (4 bytes, little-endian), the low half of
-//! the cluster id (8 bytes), and the body.
+//! the cluster id (8 bytes), and the body. Also the header of a snapshot.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use clinch_storage::GroupId;
+use clinch_storage::messages::Message as _;
+use clinch_storage::raft::{SnapshotMeta, Vote};
+use clinch_storage::wire::WireError;
+use clinch_types::codec::{self, CodecError};
 
 pub(crate) fn frame(group: GroupId, cluster: u64, body: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(12 + body.len());
@@ -21,4 +25,29 @@ pub(crate) fn split(frame: &Bytes) -> Option<(GroupId, u64, Bytes)> {
         u64::from_le_bytes(*cluster),
         frame.slice(12..),
     ))
+}
+
+/// Sent before the bytes of a snapshot.
+#[derive(Debug)]
+pub(crate) struct SnapshotHeader {
+    pub(crate) group: u32,
+    pub(crate) token: u128,
+    pub(crate) vote: Vote,
+    pub(crate) meta: SnapshotMeta,
+}
+
+impl SnapshotHeader {
+    pub(crate) fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        codec::encode_serde(&(self.group, self.token, self.vote.to_wire(), self.meta.to_wire()))
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, WireError> {
+        let (group, token, vote, meta) = codec::decode_serde(bytes)?;
+        Ok(Self {
+            group,
+            token,
+            vote: Vote::from_wire(vote)?,
+            meta: SnapshotMeta::from_wire(meta)?,
+        })
+    }
 }

@@ -24,12 +24,11 @@ use openraft::raft::{
 };
 use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
 
+use crate::bandwidth::Pace;
 use crate::delayed_commits::commits_aboard;
-use crate::dispatch::SnapshotHeader;
 use crate::kinds;
 use crate::log_ends::LogEnds;
-use crate::message::frame;
-use crate::pace::Pace;
+use crate::message::{SnapshotHeader, frame};
 use crate::{GivenUp, Heard};
 use clinch_seams::NodeRng;
 

@@ -20,9 +20,10 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, oneshot};
 
-use crate::dispatch::{RaftDispatcher, Replica, SnapshotHeader};
-use crate::message::frame;
+use crate::dispatch::RaftDispatcher;
+use crate::message::{SnapshotHeader, frame};
 use crate::network::{open_snapshot, write_snapshot};
+use crate::replica::Replica;
 use crate::{GroupParts, kinds};
 
 /// Timeout of the request for a snapshot, and longest time until the snapshot begins to arrive.

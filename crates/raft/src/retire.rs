@@ -9,9 +9,9 @@ use clinch_transport::Class;
 use clinch_types::{NodeId, codec, planted};
 use openraft::ReadPolicy;
 
-use crate::dispatch::Replica;
 use crate::message::frame;
 use crate::rebuild::ANSWER_MAX;
+use crate::replica::Replica;
 use crate::{GroupParts, kinds};
 
 /// Asks the nodes at these addresses whether this node is a member of the group, and deletes its data if the leader says that it is

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::clients::Crew;
-use super::roles::Role;
+use super::clients::roles::Role;
 use crate::doors::Door;
 use crate::history::{Op, Outcome};
 

@@ -7,35 +7,24 @@
 //! Invariant: a run depends only on its seed and its options. It needs its own process for this.
 //! Not here: the laws ([`crate::checkers`]).
 
-mod at_rest;
 pub mod bugs;
-mod callers;
-mod changes;
 pub mod check;
 pub mod cli;
 mod clients;
-mod copies;
-mod crowd;
 mod ending;
 mod faults;
 mod fired;
-mod groups;
+mod laws;
 mod limits;
-mod listeners;
-mod lookers;
 mod nemesis;
 mod places;
 pub mod planted;
 mod prefix;
-mod programs;
 mod promotions;
 mod rates;
-mod records;
 pub mod report;
-mod roles;
 mod run;
 mod summary;
-mod visitors;
 
 pub use faults::Fault;
 pub use run::{Options, run};

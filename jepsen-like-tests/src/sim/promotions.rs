@@ -12,7 +12,7 @@ use clinch::simulate::Simulation;
 use serde_json::{Value, json};
 
 use super::Broken;
-use super::callers::request;
+use super::clients::callers::request;
 use super::run::RECOVERY_MAX;
 
 const LAW: &str = "A30 a promotion loses only what the copy says (G1)";

@@ -7,44 +7,28 @@
 // `println!` and `eprintln!` panic when the reader of the output has ended: use `terminal` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
-mod actor_commands;
 pub mod actors;
 mod ask;
-mod cert;
-mod cluster_commands;
-pub(crate) mod config_file;
+mod commands;
 mod demo;
-mod dev;
 mod doctor;
 mod exit;
 pub mod local;
-mod lost_commands;
-mod namespace_commands;
-mod node_commands;
 mod observe;
-mod region_commands;
 mod remote;
 mod runner;
-mod runner_commands;
-mod set_command;
-mod shard_commands;
-mod split_command;
-mod start;
-mod status_notes;
 mod terminal;
-#[cfg(feature = "typescript")]
-mod typescript;
-mod up;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use clinch_actor::Registry;
 
-pub use config_file::load as load_config;
+pub use crate::config::file::load as load_config;
+use commands::{cert, config, dev, namespaces, nodes, regions, runners, set, shard, start, status, up};
 use exit::{Outcome, ResultExt as _};
 
-use crate::signals::asked_to_end;
+use crate::platform::signals::asked_to_end;
 
 /// Durable, addressable actors: your binary is the cluster.
 #[derive(Debug, Parser)]
@@ -74,24 +58,24 @@ enum Command {
     Up(up::Args),
     Demo(demo::Args),
     Start(start::Args),
-    Config(config_file::Args),
-    Status(cluster_commands::StatusArgs),
-    Shards(cluster_commands::ShardsArgs),
-    Actors(actor_commands::Args),
-    Namespaces(namespace_commands::Args),
+    Config(config::Args),
+    Status(status::StatusArgs),
+    Shards(status::ShardsArgs),
+    Actors(commands::actors::Args),
+    Namespaces(namespaces::Args),
     Runner(runner::Args),
-    Runners(runner_commands::RunnersArgs),
-    Pools(runner_commands::PoolsArgs),
-    Regions(region_commands::Args),
-    Drain(node_commands::DrainArgs),
-    Remove(node_commands::RemoveArgs),
-    ReplaceDisk(node_commands::ReplaceDiskArgs),
-    Set(set_command::Args),
-    Shard(shard_commands::Args),
+    Runners(runners::RunnersArgs),
+    Pools(runners::PoolsArgs),
+    Regions(regions::Args),
+    Drain(nodes::DrainArgs),
+    Remove(nodes::RemoveArgs),
+    ReplaceDisk(nodes::ReplaceDiskArgs),
+    Set(set::Args),
+    Shard(shard::Args),
     Cert(cert::Args),
     Doctor(doctor::Args),
     #[cfg(feature = "typescript")]
-    Typescript(typescript::Args),
+    Typescript(commands::typescript::Args),
 }
 
 /// Runs the program with the arguments of this process and the example actors.
@@ -144,7 +128,7 @@ fn run(command: Command, registry: Registry) -> Outcome {
         Command::Dev(args) if args.verbose => "info,openraft=error",
         _ => "warn,openraft=error",
     })?;
-    config_file::warn_of_unread();
+    crate::config::file::warn_of_unread();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     // The future runs on the main thread, because child processes end together with the thread that started them.
     let outcome = runtime.block_on(spans.around(async {
@@ -153,24 +137,24 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Up(args) => Box::pin(up::run(args)).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,
             Command::Start(args) => Box::pin(start::run(args, registry)).await,
-            Command::Config(args) => config_file::run(&args),
-            Command::Status(args) => cluster_commands::status(&args).await,
-            Command::Shards(args) => cluster_commands::shards(&args).await,
-            Command::Actors(args) => actor_commands::run(&args).await,
-            Command::Namespaces(args) => namespace_commands::run(&args).await,
+            Command::Config(args) => config::run(&args),
+            Command::Status(args) => status::status(&args).await,
+            Command::Shards(args) => status::shards(&args).await,
+            Command::Actors(args) => commands::actors::run(&args).await,
+            Command::Namespaces(args) => namespaces::run(&args).await,
             Command::Runner(args) => runner::run(&args),
-            Command::Runners(args) => runner_commands::runners(&args).await,
-            Command::Pools(args) => runner_commands::pools(&args).await,
-            Command::Regions(args) => region_commands::run(&args).await,
-            Command::Drain(args) => node_commands::drain(&args).await,
-            Command::Remove(args) => node_commands::remove(&args).await,
-            Command::ReplaceDisk(args) => node_commands::replace_disk(&args).await,
-            Command::Set(args) => set_command::run(&args).await,
-            Command::Shard(args) => shard_commands::run(&args).await,
+            Command::Runners(args) => runners::runners(&args).await,
+            Command::Pools(args) => runners::pools(&args).await,
+            Command::Regions(args) => regions::run(&args).await,
+            Command::Drain(args) => nodes::drain(&args).await,
+            Command::Remove(args) => nodes::remove(&args).await,
+            Command::ReplaceDisk(args) => nodes::replace_disk(&args).await,
+            Command::Set(args) => set::run(&args).await,
+            Command::Shard(args) => shard::run(&args).await,
             Command::Cert(args) => cert::run(&args),
             Command::Doctor(args) => doctor::run(args).await,
             #[cfg(feature = "typescript")]
-            Command::Typescript(args) => typescript::run(&args, &registry),
+            Command::Typescript(args) => commands::typescript::run(&args, &registry),
         }
     }));
     // Remaining tasks, like a DNS lookup or the closing of a connection, must not delay the exit.

@@ -27,7 +27,7 @@ const SPANS_MAX: std::time::Duration = std::time::Duration::from_secs(3);
 /// The export of spans, if a collector is configured.
 pub(super) struct Spans {
     #[cfg(feature = "otlp")]
-    export: Option<crate::otlp::Export>,
+    export: Option<crate::telemetry::otlp::Export>,
 }
 
 /// Starts logging to stderr.
@@ -46,7 +46,7 @@ pub(super) fn begin(default: &str) -> Outcome<Spans> {
     }
     let all = tracing_subscriber::registry().with(log);
     #[cfg(feature = "otlp")]
-    if let Some((layer, export)) = crate::otlp::layer().usage()? {
+    if let Some((layer, export)) = crate::telemetry::otlp::layer().usage()? {
         all.with(layer).init();
         let export = Some(export);
         return Ok(Spans { export });

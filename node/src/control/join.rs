@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Control, ControlError};
-use crate::gateways::starting::note_stage;
+use crate::telemetry::start_stage::note_stage;
 use clinch_raft::kinds;
 
 /// The request of a node to join the cluster, or to return after a restart.

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::Control;
 use super::load::LoadMemory;
 use super::votes::Votes;
-use crate::tuning::ClusterTuning;
+use crate::config::tuning::ClusterTuning;
 use clinch_raft::kinds;
 
 /// Interval between two rounds of the leader's tasks.

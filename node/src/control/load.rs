@@ -1,7 +1,7 @@
 //! The control leader asks all nodes for the load of their shards. It lets two shards swap their leaders when one node is busier than
 //! the others, and splits a shard that is busy all the time.
 //!
-//! Not here: the rule (`clinch_membership::load`), the measurement (`crate::load`), the hand-over (`shards`).
+//! Not here: the rule (`clinch_membership::load`), the measurement (`crate::driver::load`), the hand-over (`shards`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use clinch_types::{NodeId, ShardId, codec};
 use tokio::time::Instant;
 
 use super::Control;
-use crate::metric_names::LEADER_SWAPS;
+use crate::telemetry::metric_names::LEADER_SWAPS;
 
 /// Requests for loads, and for sizes, per time over which the loads are averaged.
 pub(super) const REQUESTS: u32 = 6;

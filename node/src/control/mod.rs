@@ -13,9 +13,9 @@ mod regions;
 mod removed;
 mod rivals;
 mod roll_call;
-mod seats;
 mod span;
 mod split;
+mod voters;
 mod votes;
 
 use std::collections::BTreeSet;
@@ -43,9 +43,9 @@ pub(crate) use span::{follow_span, span_of};
 use clinch_raft::{Doubts, Group, GroupParts, STATE_KEY, kinds, read_state, respond};
 use clinch_seams::Tasks;
 
-use crate::load::Meters;
-use crate::sizes::Sizes;
-use crate::tuning::ClusterTuning;
+use crate::config::tuning::ClusterTuning;
+use crate::driver::load::Meters;
+use crate::driver::sizes::Sizes;
 
 /// Timeout of one request to the control leader.
 const ATTEMPT: Duration = Duration::from_secs(2);

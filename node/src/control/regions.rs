@@ -2,7 +2,7 @@
 //!
 //! Invariant: the cluster state gets a second region only when no node can misread it. A node that has said yes keeps earlier
 //! releases away from its data directory, and a new node is asked before it may join.
-//! Not here: where the shards go (`membership`), where an actor lives (`crate::homes`).
+//! Not here: where the shards go (`membership`), where an actor lives (`crate::rpc::regions`).
 
 use std::collections::BTreeSet;
 use std::io;

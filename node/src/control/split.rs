@@ -1,6 +1,6 @@
 //! Begins to split a shard: when an operator asks for it, when there are fewer shards than nodes, or when it has too much data.
 //!
-//! Not here: counting the data (`sizes`), splits of busy shards (`load`), the copy (`splitting`).
+//! Not here: counting the data (`replicas::sizes`), splits of busy shards (`load`), moving the records (`replicas::split`).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use clinch_types::{NodeId, ShardId, codec};
 
 use super::load::REQUESTS;
 use super::{ATTEMPT, CHANGE_MAX, Control, ControlError};
-use crate::tuning::ClusterTuning;
+use crate::config::tuning::ClusterTuning;
 
 impl Control {
     /// Begins to split a shard, if every node of the cluster can take part. Returns when the cluster has recorded it.

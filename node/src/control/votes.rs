@@ -11,7 +11,7 @@ use openraft::ChangeMembers;
 
 use super::Control;
 use super::leader::{VOTERS_MAX, voters_of};
-use super::seats::{self, Step};
+use super::voters::{self, Step};
 
 /// The votes as a round of the leader finds them.
 pub(super) struct Votes<'a> {
@@ -116,7 +116,7 @@ impl Control {
             state.is_for_shards(node) && node.state.keeps_replicas() && node.id.0 != leaving
         };
         let wanted = odd(state.nodes.values().filter(stays).count().min(VOTERS_MAX));
-        match seats::replace(self.inner.node.0, now, leaving, spare, wanted, answers) {
+        match voters::replace(self.inner.node.0, now, leaving, spare, wanted, answers) {
             Some(Step::Transfer(heir)) => raft.trigger().transfer_leader(heir).await?,
             Some(Step::Voters(next)) => {
                 tracing::info!(node = leaving, voters = ?next, "a node no longer votes in the control group");

@@ -7,8 +7,8 @@ use clinch_storage::{Driver, FileDisk, FileStore, Storage, StorageOptions};
 use tokio::sync::oneshot;
 
 use crate::config::NodeConfig;
-use crate::seams::PlatformStore;
-use crate::tuning::Tuning;
+use crate::config::tuning::Tuning;
+use crate::platform::PlatformStore;
 
 /// Opens the given store, or the files in `data-dir`. Files are opened on a thread, because a migration may take minutes, and the node
 /// must answer probes and signals meanwhile.

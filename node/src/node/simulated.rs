@@ -9,7 +9,7 @@ use clinch_membership::NodeChange;
 use clinch_types::{NodeId, ShardId};
 
 use super::Node;
-use crate::shard::ShardMsg;
+use crate::driver::ShardMsg;
 
 /// Buffer of a pipe of [`Node::dial`], in bytes: about as much as the buffers of a socket.
 const PIPE_BYTES: usize = 64 << 10;

@@ -3,8 +3,8 @@
 //! In `tests/released` are data directories of one node each, which was killed: twenty counters, a KV entry, a schedule that is long
 //! due and one that never will be. `first.tar.gz` is of the first release (commit cba1c21). `split.tar.gz` has layout 3: two shards
 //! were split, and some records of actors that have left are not deleted yet. `regions.tar.gz` has layout 4, two nodes in two regions, and
-//! an actor that has moved: `node/tests/nodes/regions.rs` opens it. `copies.tar.gz` has layout 5, and a namespace with a copy:
-//! `node/tests/nodes/copies.rs` opens it.
+//! an actor that has moved: `node/tests/nodes/regions/basics.rs` opens it. `copies.tar.gz` has layout 5, and a namespace with a copy:
+//! `node/tests/nodes/regions/copies.rs` opens it.
 //!
 //! Three directories have a counter and 100 KV entries of 60,000 bytes. `blobs.tar.gz` is of the second release (commit 90ea771), with
 //! all values in sled. `large-values.tar.gz` and `redb.tar.gz` have the formats of these names.

@@ -1,8 +1,9 @@
-//! Repository rules that no compiler checks: allowed dependencies between crates, the length of files, forbidden words.
+//! Repository rules that no compiler checks: allowed dependencies between crates and between the folders of a node, the length of files, forbidden words.
 //!
 //! Each rule is a pure function from content to findings. Only [`run()`] reads files.
 
 mod arrows;
+mod layers;
 mod sources;
 mod words;
 
@@ -44,6 +45,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         };
         findings.extend(words::check(path, &text));
         findings.extend(sources::check(path, &text));
+        findings.extend(layers::check(path, &text));
         notes.extend(sources::note(path, &text));
     }
     findings.extend(check_manifests(root)?);

@@ -19,7 +19,7 @@ use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
 use crate::http::flow::Flow;
 use crate::limits::per_actor;
-use crate::routes::raw;
+use crate::routes::actor::raw;
 use crate::state::Gateway;
 
 /// Longest body of an action or a message. The runner has its own limit, which its program may raise up to this one.

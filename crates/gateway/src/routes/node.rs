@@ -6,7 +6,8 @@ use http::header::{ACCEPT, USER_AGENT};
 use http::{Method, StatusCode};
 use serde_json::{Map, Value, json};
 
-use super::{openapi, pages};
+use super::inspector::pages;
+use super::openapi;
 use crate::http::address::{self, shown};
 use crate::http::error::HttpError;
 use crate::http::response::{JSON, TEXT, json_of, respond};

@@ -88,7 +88,7 @@ mod tests {
             };
             expected.insert(path);
         }
-        let parts = arms(include_str!("inspector.rs"), "match path {");
+        let parts = arms(include_str!("inspector/mod.rs"), "match path {");
         assert!(parts.contains("rpcs") && parts.contains("summary"), "{parts:?}");
         expected.extend(
             parts

@@ -6,7 +6,14 @@
 //!
 //! Invariant: every call is recorded in the history before it is sent.
 
+pub(crate) mod callers;
+pub(crate) mod crowd;
+pub(crate) mod listeners;
 mod repeating;
+pub(crate) mod roles;
+mod rust_connections;
+pub(crate) mod stale_readers;
+pub(crate) mod websockets;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,12 +30,12 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::Broken;
-use super::lookers::{Looker, Suspects};
-use super::programs::Program;
-use super::roles::Role;
 use crate::doors::{Direct, Door, Wire};
 use crate::history::{Answer, Op, Outcome};
 use crate::workload::Calls;
+use roles::Role;
+use rust_connections::Program;
+use stale_readers::{Looker, Suspects};
 
 /// The state that all clients of a run share.
 #[derive(Clone)]

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::Nemesis;
-use crate::sim::groups::{newest_view, state_of};
+use crate::sim::laws::groups::{newest_view, state_of};
 use crate::sim::{Broken, Fault};
 
 /// Number of nodes that are never removed: as many as a shard has replicas.

@@ -25,9 +25,9 @@ pub(super) use self::splits::splits_end;
 use self::wipes::Wipe;
 use super::Broken;
 use super::clients::Crew;
+use super::clients::stale_readers::Suspects;
 use super::faults::{Fault, Plan};
 use super::fired::Fired;
-use super::lookers::Suspects;
 use super::places::{self, Places};
 use crate::history::Recorder;
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::Nemesis;
 use crate::sim::Broken;
-use crate::sim::groups::newest_view;
+use crate::sim::laws::groups::newest_view;
 
 /// Interval between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom as _;
 use super::Nemesis;
 use super::operator::ids_of;
 use crate::sim::Broken;
-use crate::sim::groups::newest_view;
+use crate::sim::laws::groups::newest_view;
 
 /// Timeout for a split after the end of all faults, in simulated time.
 const SPLIT_MAX: Duration = Duration::from_secs(60);

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::Nemesis;
 use super::members::request;
-use crate::sim::groups::{ids, newest_view, state_of};
+use crate::sim::laws::groups::{ids, newest_view, state_of};
 
 /// Interval between two requests to give up a disk.
 const ASK_EVERY: Duration = Duration::from_millis(500);

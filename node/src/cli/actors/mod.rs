@@ -16,7 +16,7 @@ mod shop;
 
 use clinch_actor::Registry;
 
-use crate::runners::ExampleActors;
+use crate::node::runners::ExampleActors;
 
 pub use counter::{Counter, CounterHandle, NewCount};
 

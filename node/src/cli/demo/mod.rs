@@ -26,11 +26,11 @@ use self::faults::Outages;
 use self::ledger::Verdict;
 use self::load::Run;
 use self::report::Report;
-use super::config_file;
+use super::commands::start::EXAMPLE_ACTORS;
 use super::exit::{Failure, Outcome, ResultExt as _};
 use super::local::{LocalCluster, LocalOptions, Ports};
-use super::start::EXAMPLE_ACTORS;
 use super::terminal::{Progress, grouped, print, say};
+use crate::config::file as config_file;
 
 /// Timeout for a new cluster to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::Finding;
 use crate::cli::ask::{Answer, get};
-use crate::cli::cluster_commands::{is_orphan, items};
-use crate::cli::status_notes;
+use crate::cli::commands::status::{is_orphan, items};
+use crate::cli::commands::status_notes;
 
 /// Difference of two clocks above which `doctor` warns, in ms. Gateways report their time in whole seconds.
 const CLOCKS_APART_MS: i64 = 2_000;

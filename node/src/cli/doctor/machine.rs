@@ -11,7 +11,8 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::Finding;
-use crate::{NodeConfig, handles};
+use crate::NodeConfig;
+use crate::platform::open_files;
 
 const MIB: u64 = 1 << 20;
 /// Free memory below which the finding is a warning, and below which it is bad.
@@ -170,8 +171,8 @@ pub(super) fn limits(config: Option<&NodeConfig>) -> Vec<Finding> {
 fn files(config: Option<&NodeConfig>) -> Finding {
     const ABOUT: &str = "open files";
     let http = config.map(|config| config.http.clone()).unwrap_or_default();
-    let needed = handles::needed_for((http.max_connections + http.max_sockets) as u64);
-    match handles::limits() {
+    let needed = open_files::needed_for((http.max_connections + http.max_sockets) as u64);
+    match open_files::limits() {
         Ok((now, most)) => {
             let found =
                 format!("limit {now}, which the program may raise to {most}; a full gateway needs {needed}");

@@ -18,10 +18,12 @@ use clinch_types::{Clock, text};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::config_file::Settings;
 use super::exit::{Failure, Kind, Outcome};
+use super::remote;
 use super::terminal::print;
-use super::{config_file, remote};
+use crate::cli::commands::config_check;
+use crate::config::file as config_file;
+use crate::config::file::Settings;
 use crate::{NodeConfig, SystemClock};
 
 /// The gateway that is examined when neither a flag nor a configuration names one.
@@ -235,7 +237,7 @@ fn examine_config(path: &Path) -> (Option<Settings>, Vec<Finding>) {
             findings.push(Finding::bad(ABOUT, format!("{shown}: {error}"), advice));
         }
     }
-    let doubts = config_file::doubts(config).into_iter();
+    let doubts = config_check::doubts(config).into_iter();
     findings
         .extend(doubts.map(|doubt| Finding::warn(ABOUT, doubt, "run `clinch config check` for the details")));
     findings.push(examine_certificates(config));

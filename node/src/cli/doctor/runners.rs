@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::Finding;
 use crate::cli::ask::get;
-use crate::cli::cluster_commands::items;
+use crate::cli::commands::status::items;
 
 const ABOUT: &str = "runners";
 

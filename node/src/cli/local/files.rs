@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use clinch_transport::{CertBundle, ClusterCa, PeerId};
-use clinch_types::{Clock as _, NodeId, RegionId};
+use clinch_types::{NodeId, RegionId};
 use toml::Table;
 
 use super::ports::Place;
 use super::{CLIENT, LocalOptions, Regions};
-use crate::cli::config_file::{Settings, parse};
-use crate::{NodeConfig, SystemClock};
+use crate::NodeConfig;
+use crate::config::file::{Settings, merge, parse};
+use crate::node::certificates::{ensure_authority, ensure_client, ensure_node};
 
 /// The name of the cluster in its certificates.
 const NAME: &str = "local";
@@ -75,46 +75,6 @@ pub(crate) fn claim(dir: &Path, kind: Kind) -> anyhow::Result<()> {
         dir.display()
     );
     Ok(())
-}
-
-/// Loads the certificate authority of a folder, or creates it.
-pub(crate) fn ensure_authority(certs: &Path, cluster: &str) -> anyhow::Result<ClusterCa> {
-    let made = if certs.join("ca.key").exists() {
-        ClusterCa::load(certs)
-    } else {
-        ClusterCa::generate(cluster, SystemClock.wall()).and_then(|ca| ca.save(certs).map(|()| ca))
-    };
-    made.with_context(|| format!("certificate authority in {}", certs.display()))
-}
-
-pub(crate) fn ensure_node(certs: &Path, ca: &ClusterCa, node: NodeId) -> anyhow::Result<()> {
-    let issue = || ca.issue_node(node, &["127.0.0.1".into(), "::1".into(), "localhost".into()]);
-    ensure_bundle(certs, &format!("node-{node}"), &PeerId::Node(node), issue)
-}
-
-pub(crate) fn ensure_client(certs: &Path, ca: &ClusterCa, name: &str) -> anyhow::Result<()> {
-    ensure_bundle(
-        certs,
-        &format!("client-{name}"),
-        &PeerId::Client(name.into()),
-        || ca.issue_client(name),
-    )
-}
-
-fn ensure_bundle(
-    certs: &Path,
-    stem: &str,
-    peer: &PeerId,
-    issue: impl FnOnce() -> Result<CertBundle, clinch_transport::IdentityError>,
-) -> anyhow::Result<()> {
-    // The certificate is written last: if it exists, so does its key.
-    if certs.join(format!("{stem}.pem")).exists() {
-        CertBundle::load(certs, peer).with_context(|| format!("certificate of {peer}"))?;
-        return Ok(());
-    }
-    issue()
-        .and_then(|bundle| bundle.save(certs))
-        .with_context(|| format!("certificate for {peer}"))
 }
 
 /// Creates missing files, and returns the addresses of each node.
@@ -234,14 +194,4 @@ fn node_config(
         .and_then(Settings::validate)
         .with_context(|| format!("configuration of node {node}"))?;
     Ok((table, settings.node.region))
-}
-
-/// Merges the settings of `over` into `under`. Tables are merged, other values are replaced.
-pub(crate) fn merge(under: &mut Table, over: &Table) {
-    for (name, value) in over {
-        match (under.get_mut(name), value) {
-            (Some(toml::Value::Table(under)), toml::Value::Table(over)) => merge(under, over),
-            _ => drop(under.insert(name.clone(), value.clone())),
-        }
-    }
 }

@@ -29,7 +29,8 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 
-pub(crate) use files::{Kind, claim, ensure_authority, ensure_client, ensure_node, merge};
+pub use crate::node::certificates::CLIENT;
+pub(crate) use files::{Kind, claim};
 pub use ports::Ports;
 use process::{Process, Signal};
 pub use regions::Regions;
@@ -37,8 +38,6 @@ pub(crate) use regions::round_trip;
 
 /// Maximum number of nodes in a local cluster: their gateway ports must stay below their QUIC ports.
 pub const NODES_MAX: u32 = 100;
-/// The name of the client certificate in the folder of a local cluster.
-pub const CLIENT: &str = "local";
 /// How long a node may take to stop before it is killed.
 const STOP_MAX: Duration = Duration::from_secs(10);
 /// Timeout of one request for the state of the cluster.

@@ -1,6 +1,7 @@
 //! A cluster of nodes in one process, for tests: real sockets, real disks, real Raft.
 #![allow(unreachable_pub, reason = "used by the other modules of this test binary")]
 
+pub(crate) mod items;
 pub mod load;
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};

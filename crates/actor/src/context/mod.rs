@@ -1,0 +1,13 @@
+//! What a turn can use beside its state: KV, queues, schedules and connections, and the effects that it records.
+
+pub(crate) mod conn;
+pub(crate) mod ctx;
+pub(crate) mod effects;
+pub(crate) mod kv;
+pub(crate) mod life;
+pub(crate) mod meta;
+pub(crate) mod queue;
+pub(crate) mod region;
+pub(crate) mod schedules;
+pub(crate) mod timing;
+pub(crate) mod turn;

@@ -1,0 +1,486 @@
+//! One turn: the data that user code runs with, and the effects it records.
+//!
+//! Invariant: after [`Turn::take_effects`] nothing more is recorded. A context that outlives its turn (kept by a task
+//! of the application) gets an error, so its effects are not lost silently.
+//! Not here: running and committing turns (node).
+
+use std::any::{Any, TypeId};
+use std::ops::Bound;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use clinch_types::{ActorId, CallOp, Epoch, NodeId, RegionId, RequestId, WallMs, group};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::effects::EFFECTS_MAX;
+use crate::{
+    ActionKind, ActorMeta, BoxFuture, Caller, ConnOp, ConnSeat, Effects, Error, EventOut, FireInfo, Life,
+    QueueOp, Visit,
+};
+use crate::{RunRecord, ScheduleEntry, ScheduleId, ScheduleOp, SendOut, StateArc, Stored};
+
+/// Why a turn runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    /// A call.
+    Call,
+    /// A schedule that was due.
+    Schedule(ScheduleId),
+    /// A lifecycle hook.
+    Hook,
+    /// The creation of the actor.
+    Create,
+    /// The `run` hook or other background work.
+    Background,
+}
+
+/// A read of the state for [`Host::with_state`].
+pub type ReadState = Box<dyn FnOnce(StateArc) -> Box<dyn Any + Send> + Send>;
+
+/// A change of the state for [`Host::update_state`]. It runs in the turn it is given.
+pub type UpdateState =
+    Box<dyn FnOnce(&mut StateArc, &Arc<Turn>) -> Result<Box<dyn Any + Send>, Error> + Send>;
+
+/// Background work that starts when its turn has committed.
+pub struct Spawn {
+    /// Whether the actor stays awake while the work runs.
+    pub keep_awake: bool,
+    /// Creates the work, with a separate turn that has no deadline and records no effects.
+    pub start: Box<dyn FnOnce(Arc<Turn>) -> BoxFuture<'static, ()> + Send>,
+}
+
+/// The services that a node offers to running turns.
+pub trait Host: Send + Sync + 'static {
+    /// Wall time.
+    fn now(&self) -> WallMs;
+    /// Random bits from the node's seeded source.
+    fn random_u128(&self) -> u128;
+    /// One KV value as of the last executed turn. Contexts apply their turn's own writes on top.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn kv_get(&self, actor: ActorId, key: &[u8]) -> Result<Option<Bytes>, Error>;
+    /// At most `limit` KV entries with keys in the range, in key order or reversed, as of the last executed turn.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn kv_scan(
+        &self,
+        actor: ActorId,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        limit: usize,
+        reverse: bool,
+    ) -> Result<Vec<(Vec<u8>, Bytes)>, Error>;
+    /// The actor's schedules as of the last executed turn.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn schedules(&self, actor: ActorId) -> Result<Vec<ScheduleEntry>, Error>;
+    /// The messages of one of the actor's queues, in order: only committed ones, or as of the last executed turn.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn queue(&self, actor: ActorId, queue: &str, committed: bool) -> Result<Vec<Stored>, Error>;
+    /// The latest firings of a repeated schedule, newest first.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn schedule_history(&self, actor: ActorId, schedule: ScheduleId) -> Result<Vec<RunRecord>, Error>;
+    /// Starts background work. `turn` is the turn that requested it.
+    fn spawn(&self, turn: &Turn, spawn: Spawn);
+    /// This node's id.
+    fn node(&self) -> NodeId;
+    /// The ownership epoch of the actor's shard.
+    fn epoch(&self) -> Epoch;
+    /// The [`Caller`] for calls to other actors.
+    fn caller(&self) -> Arc<dyn Caller>;
+    /// The actor's open connections, ordered by id, as of the last executed turn.
+    fn conns(&self, actor: ActorId) -> Vec<Arc<ConnSeat>> {
+        let _unused = actor;
+        Vec::new()
+    }
+    /// Adds a span to the trace described by the headers of a request, if they describe one.
+    fn continue_trace(&self, span: &tracing::Span, headers: &[(String, String)]) {
+        let _unused = (span, headers);
+    }
+    /// Application data by its type.
+    fn data(&self, type_id: TypeId) -> Option<Arc<dyn Any + Send + Sync>>;
+    /// For background work that sends something out. Returns when everything the turn's actor has executed so far is
+    /// committed and the node still owns the actor.
+    ///
+    /// # Errors
+    /// When the node no longer owns the actor.
+    fn settled(&self, turn: &Arc<Turn>) -> BoxFuture<'static, Result<(), Error>>;
+    /// For interleaved actions: runs `f` as a shared read.
+    fn with_state(
+        &self,
+        actor: ActorId,
+        turn: Arc<Turn>,
+        f: ReadState,
+    ) -> BoxFuture<'static, Result<Box<dyn Any + Send>, Error>>;
+    /// For interleaved actions: runs `f` in a separate exclusive turn. The turn is committed when the future resolves.
+    fn update_state(
+        &self,
+        actor: ActorId,
+        turn: Arc<Turn>,
+        f: UpdateState,
+    ) -> BoxFuture<'static, Result<Box<dyn Any + Send>, Error>>;
+}
+
+/// The tracing target of the spans of actor code.
+pub const SPANS: &str = "clinch::turn";
+
+/// The arguments of [`Turn::new`].
+pub struct TurnInit {
+    /// The actor.
+    pub actor: Arc<ActorMeta>,
+    /// The name of the action or hook.
+    pub what: &'static str,
+    /// When the turn starts.
+    pub began: Instant,
+    /// The request id of the call.
+    pub request: RequestId,
+    /// The actors that wait for this turn, outermost first, without this actor.
+    pub chain: Vec<ActorId>,
+    /// Why the turn runs.
+    pub origin: Origin,
+    /// How the turn runs. Hooks and creation are [`ActionKind::Exclusive`].
+    pub kind: ActionKind,
+    /// The turn's deadline.
+    pub deadline: Option<Instant>,
+    /// The input as CBOR, for the turn that creates the actor. `on_create` reads it.
+    pub input: Option<Bytes>,
+    /// The node.
+    pub host: Arc<dyn Host>,
+    /// The activation.
+    pub life: Arc<Life>,
+    /// Details of the firing, for a turn that a schedule started.
+    pub fire: Option<FireInfo>,
+}
+
+/// The data of one turn. The node creates it and passes it to user code inside a context.
+pub struct Turn {
+    /// The actor.
+    pub actor: Arc<ActorMeta>,
+    /// The name of the action or hook.
+    pub what: &'static str,
+    /// When the turn started.
+    pub began: Instant,
+    /// The request id of the call.
+    pub request: RequestId,
+    /// The actors that wait for this turn, outermost first, without this actor.
+    pub chain: Vec<ActorId>,
+    /// Why the turn runs.
+    pub origin: Origin,
+    /// How the turn runs.
+    pub kind: ActionKind,
+    /// The turn's deadline.
+    pub deadline: Option<Instant>,
+    /// The input as CBOR, in the turn that creates the actor.
+    pub input: Option<Bytes>,
+    /// The node.
+    pub host: Arc<dyn Host>,
+    /// The activation.
+    pub life: Arc<Life>,
+    /// Details of the firing, for a turn that a schedule started.
+    pub fire: Option<FireInfo>,
+    /// Wall time at the start of the turn.
+    pub now: WallMs,
+    visit: OnceLock<Box<Visit>>,
+    payload: OnceLock<Bytes>,
+    arguments: AtomicUsize,
+    ledger: Mutex<Ledger>,
+}
+
+#[derive(Default)]
+struct Ledger {
+    effects: Effects,
+    /// Bytes recorded so far. A KV value that is replaced counts twice.
+    bytes: usize,
+    /// The first failure of an effect whose method returns no error. It fails the turn.
+    failure: Option<Error>,
+    spawns: Vec<Spawn>,
+    closed: bool,
+}
+
+/// One recorded effect.
+pub(crate) enum Effect {
+    Kv(Vec<u8>, Option<Bytes>),
+    Schedule(ScheduleOp),
+    Event(EventOut),
+    Send(SendOut),
+    Queue(QueueOp),
+    Conn(ConnOp),
+    Save,
+    Destroy,
+    Sleep,
+    /// Moves the actor to another region after the turn.
+    Move(RegionId),
+}
+
+impl Effect {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Kv(key, value) => key.len() + value.as_ref().map_or(0, Bytes::len),
+            Self::Schedule(ScheduleOp::Put(entry)) => entry.action.len() + entry.args.len() + 64,
+            Self::Schedule(ScheduleOp::Cancel(_)) => 16,
+            Self::Event(event) => event.name.len() + event.args.len(),
+            Self::Send(send) => match &send.op {
+                CallOp::Action { name, args } => name.len() + args.len() + 64,
+                CallOp::Push { queue, body, .. } => queue.len() + body.len() + 64,
+                // Other operations cannot be sent one way.
+                _ => 64,
+            },
+            Self::Queue(op) => op.bytes(),
+            Self::Conn(op) => match op {
+                ConnOp::State { state: bytes, .. } | ConnOp::Message { data: bytes, .. } => bytes.len() + 16,
+                ConnOp::Close { reason, .. } => reason.len() + 16,
+            },
+            Self::Destroy | Self::Sleep | Self::Save | Self::Move(_) => 0,
+        }
+    }
+}
+
+impl Turn {
+    /// Starts a turn now.
+    pub fn new(init: TurnInit) -> Arc<Self> {
+        let TurnInit {
+            actor,
+            what,
+            began,
+            request,
+            chain,
+            origin,
+            kind,
+            deadline,
+            input,
+            host,
+            life,
+            fire,
+        } = init;
+        let now = host.now();
+        let ledger = Mutex::default();
+        Arc::new(Self {
+            actor,
+            what,
+            began,
+            request,
+            chain,
+            origin,
+            kind,
+            deadline,
+            input,
+            host,
+            life,
+            fire,
+            now,
+            visit: OnceLock::new(),
+            payload: OnceLock::new(),
+            arguments: AtomicUsize::new(0),
+            ledger,
+        })
+    }
+
+    /// Sets the client behind this turn, before the turn runs. Only the first call has an effect.
+    pub fn set_visit(&self, visit: Visit) {
+        // A turn has one client: a second call would be a bug of the node.
+        drop(self.visit.set(Box::new(visit)));
+    }
+
+    /// Sets the input bytes of the turn, before the turn runs. Only the first call has an effect.
+    pub fn set_payload(&self, payload: Bytes) {
+        // A second call would be a bug of the node.
+        drop(self.payload.set(payload));
+    }
+
+    /// The input bytes of the turn: arguments, a message, or the input of a new actor.
+    pub fn payload(&self) -> &[u8] {
+        let payload = self.payload.get().or(self.input.as_ref());
+        payload.map_or(&[], |payload| &payload[..])
+    }
+
+    /// The client behind the turn, if there is one.
+    pub fn visit(&self) -> Option<&Visit> {
+        self.visit.get().map(|visit| &**visit)
+    }
+
+    pub(crate) fn set_argument_count(&self, count: usize) {
+        self.arguments.store(count, Ordering::Relaxed);
+    }
+
+    pub(crate) fn argument_count(&self) -> usize {
+        self.arguments.load(Ordering::Relaxed)
+    }
+
+    /// Closes the turn and returns its effects.
+    pub fn take_effects(&self) -> Effects {
+        let mut ledger = self.ledger.lock();
+        ledger.closed = true;
+        std::mem::take(&mut ledger.effects)
+    }
+
+    /// Whether the turn has recorded anything that the node must act on.
+    pub fn asks_for_something(&self) -> bool {
+        let ledger = self.ledger.lock();
+        !ledger.effects.is_empty() || ledger.effects.sleep || !ledger.spawns.is_empty()
+    }
+
+    /// Takes the background work to start. Call it after [`Turn::take_effects`].
+    pub fn take_spawns(&self) -> Vec<Spawn> {
+        std::mem::take(&mut self.ledger.lock().spawns)
+    }
+
+    /// Starts background work: at once in an interleaved action, otherwise when this turn has committed.
+    pub(crate) fn spawn(&self, spawn: Spawn) {
+        if self.kind == ActionKind::Interleaved {
+            return self.host.spawn(self, spawn);
+        }
+        let mut ledger = self.ledger.lock();
+        if ledger.closed {
+            tracing::warn!(actor = %self.actor.id, "background work spawned after the end of its turn is not started");
+            return;
+        }
+        ledger.spawns.push(spawn);
+    }
+
+    /// The call chain for calls made by this turn: the actors that wait for this turn, and this actor if it is blocked
+    /// by the call.
+    ///
+    /// An interleaved action does not block its actor, so a call to its own actor is no deadlock.
+    pub fn outgoing_chain(&self) -> Vec<ActorId> {
+        let mut chain = self.chain.clone();
+        match self.kind {
+            ActionKind::Exclusive | ActionKind::Shared => chain.push(self.actor.id),
+            ActionKind::Interleaved => {}
+        }
+        chain
+    }
+
+    /// A tracing span with the turn's fields, for everything logged while it runs.
+    pub fn span(&self) -> tracing::Span {
+        tracing::info_span!(
+            "turn",
+            actor = %self.actor.id,
+            name = %self.actor.name,
+            key = %self.actor.key,
+            request = %self.request,
+            shard = %self.actor.shard,
+        )
+    }
+
+    /// The span of one piece of actor code in this turn, for profiling and tracing. It is only created if a subscriber
+    /// is interested in its target.
+    pub(crate) fn code_span(&self, code: &str) -> tracing::Span {
+        use tracing::field::Empty;
+        let visit = self.visit();
+        let span = tracing::debug_span!(
+            target: SPANS,
+            "turn",
+            otel.name = %format_args!("{}.{code}", self.actor.name),
+            otel.kind = if visit.is_some() { "server" } else { "internal" },
+            otel.status_code = Empty,
+            error.type = Empty,
+            actor.id = %self.actor.id,
+            actor.name = %self.actor.name,
+            actor.key = %self.actor.key,
+            code,
+            request = %self.request,
+            shard = %self.actor.shard,
+            epoch = %self.host.epoch(),
+            node = %self.host.node(),
+        );
+        if !span.is_disabled()
+            && let Some(visit) = visit
+        {
+            self.host.continue_trace(&span, visit.headers());
+        }
+        span
+    }
+
+    /// Whether this is background work itself, not an update that the work makes.
+    fn is_beside(&self) -> bool {
+        self.origin == Origin::Background && self.kind == ActionKind::Interleaved
+    }
+
+    pub(crate) fn record(&self, effect: Effect) -> Result<(), Error> {
+        self.record_all(vec![effect])
+    }
+
+    /// Records all effects or none.
+    pub(crate) fn record_all(&self, all: Vec<Effect>) -> Result<(), Error> {
+        if self.is_beside() {
+            let message =
+                "background work has effects only inside `c.update` or `c.try_update`, which run a turn";
+            return Err(Error::new(group::ACTOR, "no_turn", message));
+        }
+        let mut ledger = self.ledger.lock();
+        if ledger.closed {
+            return Err(Error::new(
+                group::ACTOR,
+                "turn_ended",
+                "the turn of this context has ended",
+            ));
+        }
+        let bytes = all
+            .iter()
+            .map(Effect::bytes)
+            .fold(ledger.bytes, usize::saturating_add);
+        if bytes > EFFECTS_MAX {
+            let message =
+                format!("the effects of one turn have {bytes} bytes, at most {EFFECTS_MAX} are allowed");
+            return Err(Error::new(group::ACTOR, "turn_too_large", message));
+        }
+        ledger.bytes = bytes;
+        for effect in all {
+            match effect {
+                Effect::Kv(key, value) => drop(ledger.effects.kv.insert(key, value)),
+                Effect::Schedule(op) => ledger.effects.schedules.push(op),
+                Effect::Event(event) => ledger.effects.events.push(event),
+                Effect::Send(send) => ledger.effects.sends.push(send),
+                Effect::Queue(op) => ledger.effects.queue.push(op),
+                Effect::Conn(op) => ledger.effects.conns.push(op),
+                Effect::Save => ledger.effects.save = true,
+                Effect::Destroy => ledger.effects.destroy = true,
+                Effect::Sleep => ledger.effects.sleep = true,
+                Effect::Move(region) => ledger.effects.move_to = Some(region),
+            }
+        }
+        Ok(())
+    }
+
+    /// For effects whose method returns nothing: an error fails the turn.
+    pub(crate) fn record_or_fail(&self, effect: Result<Effect, Error>) {
+        if let Err(error) = effect.and_then(|effect| self.record(effect)) {
+            let mut ledger = self.ledger.lock();
+            if ledger.closed || self.is_beside() {
+                tracing::warn!(actor = %self.actor.id, %error, "an effect outside of a turn is dropped");
+            }
+            ledger.failure.get_or_insert(error);
+        }
+    }
+
+    /// Reads the effects recorded so far.
+    pub(crate) fn peek<T>(&self, look: impl FnOnce(&Effects) -> T) -> T {
+        look(&self.ledger.lock().effects)
+    }
+
+    /// The final check of a turn whose user code succeeded: fails if an effect failed, or if a read has effects.
+    pub(crate) fn verdict(&self, what: &str) -> Result<(), Error> {
+        let mut ledger = self.ledger.lock();
+        if let Some(error) = ledger.failure.take() {
+            return Err(error);
+        }
+        if self.kind == ActionKind::Shared && !(ledger.effects.is_empty() && ledger.spawns.is_empty()) {
+            ledger.effects = Effects::default();
+            ledger.spawns.clear();
+            let message = format!(
+                "{what} takes `&self`, so it only reads: take `&mut self` to write, schedule or broadcast"
+            );
+            return Err(Error::new(group::ACTOR, "read_only", message));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! The interface between typed handles and the code that carries their calls: the node's router, the Rust client, a
+//! test.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clinch_types::{
+    ActorId, CallOp, CallReply, ConnId, Consistency, Door, PlainCall, RegionId, RequestId, Target,
+};
+
+use crate::{Body, Error};
+
+/// A boxed future.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The outcome of a raw HTTP request: the reply, and the body of the response if it is streamed.
+pub type Answered = (CallReply, Option<Body>);
+
+/// Carries calls to their actors.
+pub trait Caller: Send + Sync + 'static {
+    /// Returns the reply or an error; never waits without bound. Retries happen inside, all under one request id.
+    fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>>;
+
+    /// As [`Caller::call`], for an action without options. Callers that send it over the network save its conversion.
+    fn call_plain(
+        &self,
+        call: PlainCall,
+        timeout: Option<Duration>,
+    ) -> BoxFuture<'static, Result<CallReply, Error>> {
+        self.call(OutgoingCall::plain(call, timeout))
+    }
+
+    /// As [`Caller::call`] for a raw HTTP request. `body` is the request's body if it is streamed; the result has the
+    /// response's body if that is streamed. Callers that cannot stream bodies return `actor.not_supported`.
+    fn exchange(
+        &self,
+        call: OutgoingCall,
+        body: Option<Body>,
+    ) -> BoxFuture<'static, Result<Answered, Error>> {
+        drop((call, body));
+        Box::pin(std::future::ready(Err(crate::handle::fetch::no_exchanges())))
+    }
+
+    /// The number of the region with this name. `None` in a cluster with one region.
+    ///
+    /// # Errors
+    /// When the cluster has no region with this name.
+    fn region(&self, _name: &str) -> Result<Option<RegionId>, Error> {
+        Ok(None)
+    }
+
+    /// A new connection id that is unique and cannot be guessed. `None` if the caller supports no connections.
+    fn draw_conn(&self) -> Option<ConnId> {
+        None
+    }
+}
+
+/// One call, as a handle passes it to its [`Caller`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OutgoingCall {
+    /// The actor to call.
+    pub target: Target,
+    /// The operation.
+    pub op: CallOp,
+    /// The maximum wait. `None` is the default of the [`Caller`].
+    pub timeout: Option<Duration>,
+    /// The user's name for this request. The answer is remembered for the long deduplication window.
+    pub idempotency_key: Option<String>,
+    /// How fresh a read must be.
+    pub consistency: Consistency,
+    /// Whether the call fails if the actor is asleep.
+    pub if_active: bool,
+    /// The actors that wait for this call, outermost first. Detects deadlocks.
+    pub chain: Vec<ActorId>,
+    /// CBOR of the connection parameters.
+    pub params: Option<Bytes>,
+    /// The request id, where the caller stores it itself to repeat the call after a restart. `None` draws a new one.
+    pub request: Option<OwnRequest>,
+    /// How the call reaches the actor, when it opens a connection or travels over one.
+    pub door: Option<Box<Door>>,
+}
+
+impl OutgoingCall {
+    /// A call with every option at its default.
+    pub fn new(target: Target, op: CallOp) -> Self {
+        Self {
+            target,
+            op,
+            timeout: None,
+            idempotency_key: None,
+            consistency: Consistency::default(),
+            if_active: false,
+            chain: Vec::new(),
+            params: None,
+            request: None,
+            door: None,
+        }
+    }
+
+    /// The general form of an action without options.
+    pub fn plain(call: PlainCall, timeout: Option<Duration>) -> Self {
+        let (target, op) = call.into_parts();
+        Self {
+            timeout,
+            ..Self::new(target, op)
+        }
+    }
+}
+
+/// A request id that its caller stores itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OwnRequest {
+    /// The id.
+    pub id: RequestId,
+    /// All requests of the session with lower numbers are settled.
+    pub acked_below: u64,
+}

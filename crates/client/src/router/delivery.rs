@@ -1,0 +1,215 @@
+//! The attempts of a call: straight to an owner that is known, or after a search for its shard and region.
+//!
+//! Invariant: a first attempt that fails continues in the retry loop, under the same request id.
+//! Nearly all calls end with their first attempt. Everything else is boxed, so that their futures are small.
+//! Not here: the retry loop (`router`), the search in regions (`homes`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clinch_actor::OutgoingCall;
+use clinch_types::{
+    CallError, CallOp, CallReply, CallRequest, HomingSlot, NodeId, PlainCall, ShardId, Slot, kind, planted,
+};
+use tokio::time::Instant;
+
+use super::call::Patience;
+use super::failure::Failure;
+use super::ordering::Place;
+use super::regions::homes::Search;
+use super::request::{Prepared, To, encode, encode_for, kind_for};
+use super::{LocalShards, RoutedCall, Router};
+
+/// The result of one attempt.
+type Attempt = Result<CallReply, Failure>;
+
+impl Router {
+    /// Delivers a request that has its id.
+    pub(crate) async fn deliver(
+        &self,
+        request: &mut CallRequest,
+        now: Instant,
+        (deadline, patience): (Instant, Patience),
+    ) -> Result<CallReply, CallError> {
+        request.check()?;
+        self.keep_fresh(now);
+        request.homing = HomingSlot::default();
+        let has_conn = request.door.as_ref().is_some_and(|door| door.conn.is_some());
+        let may_be_direct = !has_conn && !matches!(request.op, CallOp::Poll { .. });
+        let Some((shard, node)) = self.known_way(request.target.slot()).filter(|_| may_be_direct) else {
+            return Box::pin(self.search_and_send(request, (deadline, patience))).await;
+        };
+        let first = match self.local_at(node) {
+            Some(local) => local.call(request.clone(), deadline).await.map_err(Failure::from),
+            None => {
+                let left = deadline.saturating_duration_since(now);
+                self.remote(node, kind_for(shard, request), encode_for(shard, request), left)
+                    .await
+            }
+        };
+        match self.if_final(shard, node, first) {
+            Ok(reply) => Ok(reply),
+            Err(first) => Box::pin(self.go_on(request, (deadline, patience), (shard, node), first)).await,
+        }
+    }
+
+    /// As [`Router::call`], for an action of a handle without options.
+    pub(crate) async fn call_plain(
+        &self,
+        call: PlainCall,
+        timeout: Option<Duration>,
+    ) -> Result<CallReply, CallError> {
+        let general = |call| RoutedCall::of(OutgoingCall::plain(call, timeout));
+        let is_remote = |(_, node): &(ShardId, NodeId)| self.local_at(*node).is_none();
+        let Some((shard, node)) = self.known_way(call.slot()).filter(is_remote) else {
+            return Box::pin(self.call(general(call))).await;
+        };
+        let (now, limit) = (Instant::now(), self.time_limit(timeout));
+        self.keep_fresh(now);
+        let (ticket, floor) = self.inner.session.open();
+        let body = encode(&call.request(ticket.request(), floor));
+        let first = self.remote(node, kind::CALL, body, limit).await;
+        match self.if_final(shard, node, first) {
+            Ok(reply) => Ok(reply),
+            Err(first) => {
+                Box::pin(async {
+                    let mut call = Prepared::from(general(call));
+                    (call.request.request, call.request.acked_below) = (ticket.request(), floor);
+                    self.go_on(&call.request, (now + limit, call.patience), (shard, node), first)
+                        .await
+                })
+                .await
+            }
+        }
+    }
+
+    /// The shard and the node of the first attempt, if the call needs no search.
+    fn known_way(&self, slot: Slot) -> Option<(ShardId, NodeId)> {
+        let way = self.inner.known.only_way(slot);
+        way.filter(|(shard, node)| shard.is_in_first_region() && !self.is_cut_off(*node))
+    }
+
+    fn local_at(&self, node: NodeId) -> Option<&Arc<dyn LocalShards>> {
+        self.inner.local.as_ref().filter(|local| local.node() == node)
+    }
+
+    /// The reply of a first attempt, if nothing is left to do.
+    fn if_final(&self, shard: ShardId, node: NodeId, first: Attempt) -> Result<CallReply, Box<Attempt>> {
+        if first.is_ok() {
+            self.inner.known.answered(shard, node);
+        }
+        match first {
+            Ok(reply) if !is_carried(shard, &reply) => Ok(reply),
+            other => Err(Box::new(other)),
+        }
+    }
+
+    /// Continues a call after a first attempt that is not final.
+    async fn go_on(
+        &self,
+        request: &CallRequest,
+        (deadline, patience): (Instant, Patience),
+        (shard, node): (ShardId, NodeId),
+        first: Box<Attempt>,
+    ) -> Result<CallReply, CallError> {
+        let reply = match *first {
+            Ok(reply) => reply,
+            Err(failure) => {
+                let (to, failed) = (To::actor(shard, request), Some((node, failure)));
+                self.send_to(to, request, (deadline, patience), &mut None, failed)
+                    .await?
+            }
+        };
+        if is_carried(shard, &reply) {
+            Box::pin(self.learn_homes(deadline)).await;
+        }
+        Ok(reply)
+    }
+
+    async fn search_and_send(
+        &self,
+        request: &mut CallRequest,
+        (deadline, patience): (Instant, Patience),
+    ) -> Result<CallReply, CallError> {
+        let conn = request.door.as_ref().and_then(|door| door.conn);
+        let mut place = conn.map(|conn| self.inner.lanes.enter(conn));
+        let shard = self.shard_of(&request.target, deadline).await?;
+        let Some(search) = self.search(request)? else {
+            let to = To::actor(shard, request);
+            let reply = self
+                .send_to(to, request, (deadline, patience), &mut place, None)
+                .await?;
+            if is_carried(shard, &reply) {
+                Box::pin(self.learn_homes(deadline)).await;
+            }
+            return Ok(reply);
+        };
+        Box::pin(self.send_along(search, shard, request, (deadline, patience), &mut place)).await
+    }
+
+    /// Sends a call from region to region, until one has the answer. `shard` is that of the first region.
+    pub(crate) async fn send_along(
+        &self,
+        mut search: Search,
+        shard: ShardId,
+        request: &mut CallRequest,
+        (deadline, patience): (Instant, Patience),
+        place: &mut Option<Place<'_>>,
+    ) -> Result<CallReply, CallError> {
+        loop {
+            let to = self.stop_of(&search, shard, request);
+            let patience = (deadline, search.patience(patience));
+            let called = self.send_to(to, request, patience, place, None).await;
+            if let Some(result) = self.follow(&mut search, request, called, deadline).await {
+                return result;
+            }
+        }
+    }
+
+    /// Sends a call to the owner of a shard, with retries. `failed` is the first attempt, if it is over.
+    fn send_to(
+        &self,
+        to: To<'_>,
+        request: &CallRequest,
+        (deadline, patience): (Instant, Patience),
+        place: &mut Option<Place<'_>>,
+        failed: Option<(NodeId, Failure)>,
+    ) -> impl Future<Output = Result<CallReply, CallError>> {
+        // Encoded once: every remote attempt sends the same bytes.
+        let mut encoded: Option<(u8, Bytes)> = None;
+        self.route(to, (deadline, patience), place, failed, move |node, shard| {
+            let kind = kind_for(shard, request);
+            let local = self.local_at(node);
+            let body = match (&local, &encoded) {
+                (Some(_), _) => Bytes::new(),
+                (None, Some((known, body))) if *known == kind => body.clone(),
+                (None, _) => encoded.insert((kind, encode_for(shard, request))).1.clone(),
+            };
+            let body = if planted!("retry-under-new-id") {
+                let mut anew = request.clone();
+                anew.request = self.inner.session.open().0.request();
+                encode_for(shard, &anew)
+            } else {
+                body
+            };
+            async move {
+                if let Some(local) = local {
+                    return local.call(request.clone(), deadline).await.map_err(Failure::from);
+                }
+                if let Some(poll) = self.far_poll(node, request)
+                    && let Some(answer) = Box::pin(self.poll_feed(node, poll, deadline)).await
+                {
+                    return answer;
+                }
+                let left = deadline.saturating_duration_since(Instant::now());
+                self.remote(node, kind, body, left).await
+            }
+        })
+    }
+}
+
+/// Whether a node has carried the call to another region. With newer routes, the next call goes there at once.
+fn is_carried(shard: ShardId, reply: &CallReply) -> bool {
+    shard.is_in_first_region() && !reply.meta.shard.is_in_first_region()
+}

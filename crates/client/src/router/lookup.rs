@@ -1,0 +1,58 @@
+//! Finds an actor by its id, without waking it.
+//!
+//! Not here: lists of all actors of a shard (`router`).
+
+use std::time::Duration;
+
+use clinch_types::{
+    ActorId, ActorLook, ActorView, CallError, CallOp, RegionId, ShardId, Target, code, codec, group,
+};
+use tokio::time::Instant;
+
+use super::request::Prepared;
+use super::{RoutedCall, Router};
+
+impl Router {
+    /// The actor with this id. `None` only if its owner says that there is none. `home` is the only region that can have it, if the caller
+    /// knows one.
+    ///
+    /// # Errors
+    /// As [`Router::call`], but never [`CallError::Perhaps`]: the call has no effect.
+    pub async fn look(
+        &self,
+        id: ActorId,
+        home: Option<RegionId>,
+        timeout: Duration,
+    ) -> Result<Option<ActorView>, CallError> {
+        let mut call = Prepared::from(RoutedCall {
+            timeout: Some(timeout),
+            ..RoutedCall::new(Target::Id(id), CallOp::Look)
+        });
+        let shard = self.shard_in(&call.request.target, home).unwrap_or(ShardId(0));
+        let answer = match home {
+            None => self.call_prepared(&mut call).await,
+            Some(home) => {
+                let (deadline, _ticket) = self.begin(&mut call, Instant::now());
+                let search = self.search_in(home, id, &mut call.request);
+                self.send_along(
+                    search,
+                    shard,
+                    &mut call.request,
+                    (deadline, call.patience),
+                    &mut None,
+                )
+                .await
+            }
+        };
+        let unavailable = |reason: String| CallError::Unavailable { shard, reason };
+        match answer {
+            Ok(reply) => match codec::decode::<ActorLook>(&reply.output) {
+                Ok(look) => Ok(Some(look.view)),
+                Err(error) => Err(unavailable(format!("the answer cannot be decoded: {error}"))),
+            },
+            Err(CallError::Failed(error)) if error.is(group::ACTOR, code::NOT_FOUND) => Ok(None),
+            Err(CallError::Perhaps { reason }) => Err(unavailable(reason)),
+            Err(error) => Err(error),
+        }
+    }
+}

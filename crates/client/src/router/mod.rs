@@ -1,0 +1,378 @@
+//! The router: sends a call to the owner of its shard, and follows the owner when it changes.
+//!
+//! Invariant: a retry keeps the request id. If any attempt may have been executed, the error is `Perhaps`. Routes are
+//! hints: answers correct a wrong route, without polling.
+//! Not here: the content of calls (`actor`), the choice of owners (the shards), the attempts of calls (`delivery`) and of raw HTTP
+//! requests (`raw`).
+
+mod call;
+mod delivery;
+mod failure;
+mod lookup;
+mod ordering;
+mod owners;
+mod raw;
+mod regions;
+pub(crate) mod request;
+mod routes;
+mod unreachable;
+
+use std::future::Future;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+pub use clinch_actor::BoxFuture;
+use clinch_transport::{Class, Transport};
+use clinch_types::{
+    CallError, CallReply, CallRequest, ConnId, ListReply, ListRequest, NodeId, Reaction, RegionId, RouteMap,
+    SessionId, ShardId, ViewReply, codec, hash_128, kind,
+};
+use parking_lot::RwLock;
+use tokio::time::Instant;
+
+use crate::exchange::FarUploads;
+use crate::metric_names::CALL_RETRIES;
+use crate::session::{Session, Ticket};
+use call::Patience;
+pub use call::{LocalShards, RoutedCall, RouterConfig};
+use failure::{Failure, NOT_SUPPORTED, of_shard};
+use ordering::{Lanes, Place, Waited};
+use owners::KnownOwners;
+use regions::feeds::Feeds;
+use regions::homes::KnownHomes;
+use request::{Prepared, To, encode};
+use unreachable::Missing;
+
+/// Longer timeouts count as this one, so that a deadline cannot overflow.
+const TIMEOUT_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+/// Routes calls. Cheap to clone.
+#[derive(Clone)]
+pub struct Router {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    config: RouterConfig,
+    transport: Transport,
+    session: Session,
+    /// For calls to other regions. A call that waits there would otherwise keep the records of all answers in this region.
+    far: Session,
+    far_uploads: FarUploads,
+    local: Option<Arc<dyn LocalShards>>,
+    /// Addresses for requesting the routes while no node is known.
+    seeds: Vec<String>,
+    /// The region of a client that has chosen one.
+    region: Option<RegionId>,
+    /// The first seed that has answered. A client without a choice is in its region.
+    first_node: OnceLock<NodeId>,
+    known: KnownOwners,
+    homes: KnownHomes,
+    refreshing: tokio::sync::Mutex<()>,
+    /// When newer routes were last requested.
+    renewed: RwLock<Option<Instant>>,
+    lanes: Lanes,
+    feeds: Feeds,
+}
+
+impl Router {
+    /// A router over a running transport. `seeds` are the addresses for requesting the routes while none are known.
+    pub fn new(
+        config: RouterConfig,
+        transport: Transport,
+        session: SessionId,
+        local: Option<Arc<dyn LocalShards>>,
+        seeds: Vec<String>,
+    ) -> Self {
+        Self::in_region(config, transport, session, (local, seeds), None)
+    }
+
+    /// As [`Router::new`], for a client whose new actors live in `region`.
+    pub(crate) fn in_region(
+        config: RouterConfig,
+        transport: Transport,
+        session: SessionId,
+        (local, seeds): (Option<Arc<dyn LocalShards>>, Vec<String>),
+        region: Option<RegionId>,
+    ) -> Self {
+        let known = KnownOwners::new(config.suspect_for);
+        Self {
+            inner: Arc::new(Inner {
+                config,
+                transport,
+                session: Session::new(session),
+                far: Session::new(SessionId(hash_128(&[b"far", &session.0.to_be_bytes()]))),
+                far_uploads: FarUploads::new(),
+                local,
+                seeds,
+                region,
+                first_node: OnceLock::new(),
+                known,
+                homes: KnownHomes::default(),
+                refreshing: tokio::sync::Mutex::new(()),
+                renewed: RwLock::new(None),
+                lanes: Lanes::default(),
+                feeds: Feeds::default(),
+            }),
+        }
+    }
+
+    /// The current routes.
+    pub fn routes(&self) -> Arc<RouteMap> {
+        self.inner.known.routes()
+    }
+
+    /// The last known owner of a shard.
+    pub fn owner(&self, shard: ShardId) -> Option<NodeId> {
+        self.inner.known.owner(shard)
+    }
+
+    /// Draws a new connection id. It is unique, and cannot be guessed without the session's id.
+    pub fn draw_conn(&self) -> ConnId {
+        let drawn = self.inner.session.open().0.request();
+        let (session, number) = (drawn.session.0.to_be_bytes(), drawn.seq.to_be_bytes());
+        ConnId(hash_128(&[b"connection", &session, &number]))
+    }
+
+    /// Sends a call to the owner of its shard and returns the reply, within the call's timeout.
+    ///
+    /// # Errors
+    /// [`CallError::Perhaps`] when the timeout passed after an attempt that may have been executed. Otherwise the
+    /// definite answer, or the reason why the last attempt failed.
+    pub fn call(&self, call: RoutedCall) -> impl Future<Output = Result<CallReply, CallError>> {
+        let mut call = Prepared::from(call);
+        async move { self.call_prepared(&mut call).await }
+    }
+
+    /// As [`Router::call`]. The request is borrowed, so that the futures of a call hold only one copy of it.
+    pub(crate) async fn call_prepared(&self, call: &mut Prepared) -> Result<CallReply, CallError> {
+        let now = Instant::now();
+        let (deadline, _ticket) = self.begin(call, now);
+        self.deliver(&mut call.request, now, (deadline, call.patience))
+            .await
+    }
+
+    /// As [`Router::call`], for a request that has an id: a node carries it for a client of an earlier release.
+    ///
+    /// # Errors
+    /// As [`Router::call`].
+    pub async fn send(
+        &self,
+        mut request: CallRequest,
+        deadline: Instant,
+        is_patient: bool,
+    ) -> Result<CallReply, CallError> {
+        self.deliver(&mut request, Instant::now(), (deadline, Patience::of(is_patient)))
+            .await
+    }
+
+    /// How long a call with this timeout may take.
+    pub(crate) fn time_limit(&self, timeout: Option<Duration>) -> Duration {
+        timeout.unwrap_or(self.inner.config.call_timeout).min(TIMEOUT_MAX)
+    }
+
+    /// Gives a call its request id, and returns its deadline. The ticket must be held until the answer is there.
+    pub(crate) fn begin(&self, call: &mut Prepared, now: Instant) -> (Instant, Option<Ticket<'_>>) {
+        let deadline = now + self.time_limit(call.timeout);
+        let ticket = call.needs_id.then(|| {
+            let (ticket, floor) = match self.is_far(&call.request.target) {
+                true => self.inner.far.open(),
+                false => self.inner.session.open(),
+            };
+            (call.request.request, call.request.acked_below) = (ticket.request(), floor);
+            ticket
+        });
+        (deadline, ticket)
+    }
+
+    /// Lists the actors of one shard. An owner of an earlier release only reports whether each actor is awake.
+    ///
+    /// # Errors
+    /// As [`Router::call`].
+    pub async fn list(&self, request: ListRequest, timeout: Duration) -> Result<ViewReply, CallError> {
+        let deadline = Instant::now() + timeout;
+        let body = encode(&request);
+        let to = To {
+            shard: request.shard,
+            target: None,
+            region: None,
+            pinned: None,
+            perhaps: None,
+        };
+        self.route(to, (deadline, Patience::Short), &mut None, None, |node, _| {
+            let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
+            let (request, body) = (request.clone(), body.clone());
+            async move {
+                if let Some(local) = local {
+                    return local.list(request, deadline).await.map_err(Failure::from);
+                }
+                let left = || deadline.saturating_duration_since(Instant::now());
+                match self.remote(node, kind::VIEWS, body.clone(), left()).await {
+                    Err(failure) if failure.reason == NOT_SUPPORTED => {
+                        let listed = self.remote::<ListReply>(node, kind::LIST, body, left());
+                        listed.await.map(ViewReply::from)
+                    }
+                    viewed => viewed,
+                }
+            }
+        })
+        .await
+    }
+
+    /// Calls one node and waits as long as it shows signs of life. The transport watches for them.
+    pub(crate) async fn remote<T: codec::Decode<()>>(
+        &self,
+        node: NodeId,
+        kind: u8,
+        body: Bytes,
+        left: Duration,
+    ) -> Result<T, Failure> {
+        let answer = self
+            .inner
+            .transport
+            .call(node, Class::Action, kind, body, left)
+            .await;
+        let answer = answer.map_err(|error| Failure::of_transport(&self.inner.known, node, error))?;
+        match codec::decode::<Result<T, CallError>>(&answer) {
+            Ok(result) => result.map_err(Failure::from),
+            Err(error) => Err(Failure::from(CallError::Perhaps {
+                reason: format!("node {node} sent an answer that cannot be decoded: {error}"),
+            })),
+        }
+    }
+
+    /// The retry loop of all calls. `failed` is the first attempt, if it is over.
+    pub(crate) async fn route<T, F, Fut>(
+        &self,
+        to: To<'_>,
+        (deadline, patience): (Instant, Patience),
+        place: &mut Option<Place<'_>>,
+        mut failed: Option<(NodeId, Failure)>,
+        mut attempt: F,
+    ) -> Result<T, CallError>
+    where
+        F: FnMut(NodeId, ShardId) -> Fut,
+        Fut: Future<Output = Result<T, Failure>>,
+    {
+        let mut pause = self.inner.config.pause_min;
+        let mut tried = 0usize;
+        let mut perhaps: Option<String> = None;
+        let mut hint = failed.as_ref().map(|(node, _)| *node);
+        let mut missing = Missing::new(patience);
+        loop {
+            let shard = to.shard(tried, &self.inner.known);
+            let node = hint.take().or_else(|| self.pick(shard, tried));
+            // The first attempt follows the earlier calls of the connection. The cache may have lost their owner for a
+            // moment, and these calls may take long.
+            let before = place.as_ref().filter(|_| tried == 0).and_then(Place::follows);
+            let node = before
+                .filter(|node| to.may_be_at(*node, &self.inner.known))
+                .or(node);
+            if let (Some(place), Some(node)) = (place.as_mut(), node)
+                && !place.goes_to(node)
+            {
+                let again = Instant::now() + self.inner.config.pause_max;
+                match Box::pin(place.wait(node, again.min(deadline))).await {
+                    Waited::Goes => {}
+                    Waited::AskAgain if Instant::now() < deadline => continue,
+                    Waited::AskAgain => {
+                        let reason = "timed out behind earlier calls of the same connection".into();
+                        let error = CallError::Unavailable { shard, reason };
+                        return Err(perhaps.map_or(error, |reason| CallError::Perhaps { reason }));
+                    }
+                }
+            }
+            tried += 1;
+            let failure = match node {
+                None => Failure::from(CallError::Unavailable {
+                    shard,
+                    reason: "no known node holds a replica".into(),
+                }),
+                // The transport dials such a node all the time, so the call does not have to wait for an attempt.
+                Some(node) if failed.is_none() && self.is_cut_off(node) => self.not_connected(node),
+                Some(node) => {
+                    let result = match failed.take() {
+                        Some((_, failure)) => Err(failure),
+                        None => attempt(node, shard).await,
+                    };
+                    match result {
+                        Ok(value) => {
+                            self.inner.known.answered(shard, node);
+                            return Ok(value);
+                        }
+                        Err(failure) => {
+                            if let Some(place) = place {
+                                place.comes_back();
+                            }
+                            hint = self.hint(shard, node, &failure.error);
+                            failure
+                        }
+                    }
+                }
+            };
+            Box::pin(self.renew_routes(node, &failure, deadline)).await;
+            let may_be_known = failure.reason == NOT_SUPPORTED
+                && self.inner.known.may_be_newer_elsewhere(shard, node, tried);
+            let silent = node.filter(|_| failure.may_be_silence());
+            let error = of_shard(failure.error, shard, may_be_known);
+            if error.reaction() == Reaction::Final {
+                return Err(to.final_error(perhaps, error));
+            }
+            metrics::counter!(CALL_RETRIES, "reason" => failure.reason).increment(1);
+            tracing::debug!(%shard, asked = ?node, ?error, tried, "retrying a call");
+            if let CallError::Perhaps { reason } = &error {
+                perhaps = Some(reason.clone());
+            }
+            // A hint is followed without a pause, except at every third attempt: two nodes may name each other as
+            // owner.
+            let follows_hint = hint.is_some() && !tried.is_multiple_of(3);
+            let pause_now = if follows_hint { Duration::ZERO } else { pause };
+            let mut is_late = Instant::now() + pause_now >= deadline;
+            if !is_late && !pause_now.is_zero() {
+                Box::pin(tokio::time::sleep(pause_now)).await;
+                pause = (pause * 2).min(self.inner.config.pause_max);
+                // The pause may have taken longer than requested. An attempt without time left would only replace a
+                // clear error by `Perhaps`.
+                is_late = Instant::now() >= deadline;
+            }
+            let error = match self.long_missing(shard, silent, &mut missing) {
+                Some(reason) => {
+                    is_late = true;
+                    perhaps = perhaps.map(|before| format!("{before}; {reason}"));
+                    CallError::Unavailable { shard, reason }
+                }
+                None => error,
+            };
+            if is_late || (silent.is_some() && to.successor(&self.inner.known).is_some()) {
+                // The error of the node may not say which replicas are missing.
+                return Err(perhaps.map_or(error, |reason| CallError::Perhaps {
+                    reason: format!("shard {shard}: {reason}"),
+                }));
+            }
+        }
+    }
+
+    pub(crate) fn pick(&self, shard: ShardId, tried: usize) -> Option<NodeId> {
+        let here = self.inner.local.as_ref().map(|local| local.node());
+        let is_up = |node| here == Some(node) || self.inner.transport.is_up(node);
+        self.inner.known.pick(shard, tried, here, is_up)
+    }
+
+    /// The next node to ask according to an error. Also corrects the cached owner.
+    fn hint(&self, shard: ShardId, node: NodeId, error: &CallError) -> Option<NodeId> {
+        match error {
+            CallError::Moved { owner, .. } => {
+                // A replica may still name an owner that has just failed: do not call that one again.
+                let next = owner.filter(|o| *o != node && !self.inner.known.is_suspect(*o));
+                self.inner.known.learn(shard, next);
+                next
+            }
+            CallError::Unavailable { .. } | CallError::Perhaps { .. } => {
+                self.inner.known.learn(shard, None);
+                None
+            }
+            CallError::Overloaded { .. } | CallError::Failed(_) | CallError::Deadlock { .. } => None,
+        }
+    }
+}

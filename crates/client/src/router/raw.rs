@@ -1,0 +1,152 @@
+//! Raw HTTP requests: routed as calls are, with their bodies beside them.
+//!
+//! Not here: the frames on the wire (`exchange`), the retries (`router`).
+
+use bytes::Bytes;
+use clinch_actor::{Answered, Body};
+use clinch_transport::TransportError;
+use clinch_types::{CallError, CallRequest, NodeId, kind};
+use tokio::time::Instant;
+
+use super::call::Patience;
+use super::failure::Failure;
+use super::request::{Prepared, To, encode_for, is_aimed};
+use super::{RoutedCall, Router};
+use crate::exchange::{Offer, Wire};
+
+impl Router {
+    /// Sends a raw HTTP request to its actor, with its body if that is streamed. Returns the response with its body.
+    /// The timeout applies until the head of the response arrives.
+    ///
+    /// Like every call, a request is retried under its request id, until a node has read from its body. From then on
+    /// the caller decides what to do about a failure.
+    ///
+    /// # Errors
+    /// As [`Router::call`]. A request that cannot be retried fails with [`CallError::Failed`] and the error that
+    /// applications see.
+    pub async fn exchange(&self, call: RoutedCall, body: Option<Body>) -> Result<Answered, CallError> {
+        let mut call = Prepared::from(call);
+        let (deadline, _ticket) = self.begin(&mut call, Instant::now());
+        self.deliver_exchange(call.request, body, deadline, call.patience)
+            .await
+    }
+
+    /// As [`Router::exchange`], for a request that has an id.
+    ///
+    /// # Errors
+    /// As [`Router::exchange`].
+    pub async fn send_exchange(
+        &self,
+        request: CallRequest,
+        body: Option<Body>,
+        deadline: Instant,
+        is_patient: bool,
+    ) -> Result<Answered, CallError> {
+        self.deliver_exchange(request, body, deadline, Patience::of(is_patient))
+            .await
+    }
+
+    async fn deliver_exchange(
+        &self,
+        mut request: CallRequest,
+        body: Option<Body>,
+        deadline: Instant,
+        patience: Patience,
+    ) -> Result<Answered, CallError> {
+        request.check()?;
+        let shard = self.shard_of(&request.target, deadline).await?;
+        let offer = body.map(Offer::new);
+        let Some(mut search) = self.search(&mut request)? else {
+            return self
+                .exchange_with(To::actor(shard, &request), &request, (deadline, patience), offer)
+                .await;
+        };
+        loop {
+            let to = self.stop_of(&search, shard, &request);
+            let patience = (deadline, search.patience(patience));
+            let called = self.exchange_with(to, &request, patience, offer.clone()).await;
+            if let Some(result) = self.follow(&mut search, &mut request, called, deadline).await {
+                return result;
+            }
+        }
+    }
+
+    /// Sends a raw HTTP request to the owner of a shard.
+    async fn exchange_with(
+        &self,
+        to: To<'_>,
+        request: &CallRequest,
+        (deadline, patience): (Instant, Patience),
+        offer: Option<Offer>,
+    ) -> Result<Answered, CallError> {
+        self.route(to, (deadline, patience), &mut None, None, |node, shard| {
+            let kind = if is_aimed(request, shard) {
+                kind::AIMED_HTTP
+            } else {
+                kind::HTTP
+            };
+            let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
+            let (request, encoded, offer) = (request.clone(), encode_for(shard, request), offer.clone());
+            async move {
+                let answered = match local {
+                    Some(local) => {
+                        let body = offer.as_ref().map(Offer::body);
+                        let answered = local.exchange(request, body, deadline).await;
+                        answered.map_err(Failure::from)
+                    }
+                    None => {
+                        let header = (kind, encoded);
+                        self.remote_exchange(node, header, offer.clone(), deadline).await
+                    }
+                };
+                answered.map_err(|failure| match offer {
+                    Some(offer) if offer.is_touched() => {
+                        Failure::from(CallError::Failed(failure.error.into_actor_error()))
+                    }
+                    _ => failure,
+                })
+            }
+        })
+        .await
+    }
+
+    async fn remote_exchange(
+        &self,
+        node: NodeId,
+        (kind, request): (u8, Bytes),
+        offer: Option<Offer>,
+        deadline: Instant,
+    ) -> Result<Answered, Failure> {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let transport = &self.inner.transport;
+        let exchange = transport.exchange(node, kind, request, left).await;
+        let exchange = exchange.map_err(|error| match error {
+            TransportError::Overloaded { what, limit, .. } => Failure::from(CallError::Overloaded {
+                what: format!("{what} towards node {node}"),
+                limit: limit as u64,
+            }),
+            error => Failure::of_transport(&self.inner.known, node, error),
+        })?;
+        let silence = exchange.silence();
+        let (out, input) = exchange.split();
+        let perhaps = |reason: String| {
+            Failure::from(CallError::Perhaps {
+                reason: format!("node {node}: {reason}"),
+            })
+        };
+        let far = transport.is_far(node).then(|| self.inner.far_uploads.clone());
+        let head = tokio::select! {
+            biased;
+            head = Wire::new(out, input, offer, far).head() => head,
+            () = silence => Err("no sign of life".into()),
+            () = tokio::time::sleep_until(deadline) => return Err(perhaps("no answer before the timeout".into())),
+        };
+        match head {
+            Ok(outcome) => outcome.map_err(Failure::from),
+            Err(reason) => {
+                self.inner.known.suspect(node);
+                Err(perhaps(reason))
+            }
+        }
+    }
+}

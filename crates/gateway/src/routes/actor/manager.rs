@@ -1,0 +1,560 @@
+//! `/actors`, the manager API: finds, creates, lists and destroys actors, and returns the tokens of their inspectors.
+//! JSON in both directions.
+//!
+//! Older clients look an actor up here before every action, so a look-up by key is one call to its owner and no
+//! listing. Unknown parameters and members are ignored, because client generations differ in them.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::Response;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use clinch_types::hosted::{is_hosted, shown_name};
+use clinch_types::{ActorId, ActorInfo, ActorStatus, CallError, CallOp, Key, Target, code, group, limits};
+use http::Method;
+use http::header::{HeaderMap, USER_AGENT};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::status::{self, Crash, status_of};
+use crate::access;
+use crate::backend::{GatewayCall, ListQuery, Listing, Scope};
+use crate::call::{self, bearer};
+use crate::codec::cbor::from_json;
+use crate::codec::percent;
+use crate::hosted;
+use crate::http::address::{self, Create, actor_id, checked_name, key_error, shown};
+use crate::http::body::MANAGER_MAX;
+use crate::http::error::HttpError;
+use crate::http::response::{JSON, json_of, respond};
+use crate::routes::inspector;
+use crate::routes::node::actor_names;
+use crate::state::Gateway;
+
+const DEFAULT_NAMESPACE: &str = "default";
+/// The pool that listings show. The record of an actor does not have its own.
+const POOL: &str = "default";
+/// Timeout of a move to another region. The actor first ends what it does.
+const MOVE_MAX: Duration = Duration::from_secs(100);
+/// Actors in a page, unless the request has a limit.
+const PAGE: u32 = 100;
+
+/// Answers every path that begins with `/actors`.
+pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
+    let path = request.uri().path();
+    let query = Query::read(request.uri().query().unwrap_or_default())?;
+    match path {
+        "/actors" => match *request.method() {
+            Method::GET | Method::HEAD => list(gateway, request.headers(), query).await,
+            Method::PUT | Method::POST => create(gateway, request, &query.namespace).await,
+            _ => Err(HttpError::method("api", "GET, HEAD, PUT, POST")),
+        },
+        "/actors/names" => match *request.method() {
+            Method::GET | Method::HEAD => names(gateway, request.headers(), &query.namespace).await,
+            _ => Err(HttpError::method("api", "GET, HEAD")),
+        },
+        _ => {
+            access::by_hand(gateway, &request)?;
+            let rest = path.strip_prefix("/actors/").unwrap_or_default();
+            match rest.split('/').collect::<Vec<_>>()[..] {
+                [id] if !id.is_empty() => match *request.method() {
+                    Method::DELETE => destroy(gateway, request.headers(), id, query.namespace).await,
+                    _ => Err(HttpError::method("api", "DELETE")),
+                },
+                [id, "move"] => match *request.method() {
+                    Method::POST => move_to(gateway, request.headers(), id, query).await,
+                    _ => Err(HttpError::method("api", "POST")),
+                },
+                [id, "kv", "keys", key] => match *request.method() {
+                    Method::GET | Method::HEAD => {
+                        let actor = named(gateway, request.headers(), id, query.namespace).await?;
+                        inspector::token(gateway, &actor, &address::decoded(key, "path")?).await
+                    }
+                    _ => Err(HttpError::method("api", "GET, HEAD")),
+                },
+                _ => Err(HttpError::no_api(&shown(path))),
+            }
+        }
+    }
+}
+
+/// The query parameters that this API knows.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Query {
+    namespace: String,
+    name: Option<String>,
+    region: Option<String>,
+    key: Option<String>,
+    ids: Option<String>,
+    cursor: Option<String>,
+    limit: Option<String>,
+}
+
+impl Query {
+    fn read(query: &str) -> Result<Self, HttpError> {
+        let mut all = Self {
+            namespace: DEFAULT_NAMESPACE.to_owned(),
+            ..Self::default()
+        };
+        for part in query.split('&') {
+            let (name, value) = part.split_once('=').unwrap_or((part, ""));
+            let place = match name {
+                "namespace" => {
+                    all.namespace = decoded(name, value)?;
+                    continue;
+                }
+                "name" => &mut all.name,
+                "region" => &mut all.region,
+                "key" => &mut all.key,
+                "actor_ids" => &mut all.ids,
+                "cursor" => &mut all.cursor,
+                "limit" => &mut all.limit,
+                _ => continue,
+            };
+            *place = Some(decoded(name, value)?);
+        }
+        Ok(all)
+    }
+
+    fn limit(&self) -> Result<u32, HttpError> {
+        let Some(text) = &self.limit else {
+            return Ok(PAGE);
+        };
+        match text.parse() {
+            Ok(limit) if (1..=limits::LIST_MAX).contains(&limit) => Ok(limit),
+            _ => Err(HttpError::invalid_input(format!(
+                "limit is {}, it must be 1 to {}",
+                shown(text),
+                limits::LIST_MAX
+            ))),
+        }
+    }
+}
+
+fn decoded(name: &str, value: &str) -> Result<String, HttpError> {
+    percent::form(value)
+        .map(Cow::into_owned)
+        .map_err(|e| HttpError::bad_request(format!("{e} in the parameter {name}")))
+}
+
+fn admit(gateway: &Gateway, headers: &HeaderMap, scope: Scope, namespace: &str) -> Result<(), HttpError> {
+    gateway
+        .backend
+        .authorize(bearer(headers), scope, Some(namespace))?;
+    call::known_namespace(gateway, namespace)
+}
+
+async fn list(gateway: &Gateway, headers: &HeaderMap, query: Query) -> Result<Response, HttpError> {
+    // Looking an actor up by its key or id is part of calling it. Listing the actors of others needs more rights.
+    let scope = match (&query.ids, &query.key) {
+        (None, None) => Scope::Secret,
+        _ => Scope::Publishable,
+    };
+    admit(gateway, headers, scope, &query.namespace)?;
+    let limit = query.limit()?;
+    if let Some(text) = &query.ids {
+        let (ids, count) = ids(text);
+        if count > limits::LIST_MAX as usize {
+            return Err(HttpError::invalid_input(format!(
+                "{count} actor ids, at most {} are allowed",
+                limits::LIST_MAX
+            )));
+        }
+        // To the backend an empty list of ids means all actors.
+        if ids.is_empty() {
+            return Ok(page(gateway, &Listing::default()));
+        }
+        let mut query = ListQuery {
+            ids,
+            limit: limits::LIST_MAX,
+            ..query.listing()
+        };
+        if let Some(name) = query.name.take() {
+            query.name =
+                Some(hosted::stored_name(gateway, &query.namespace, checked_name(&name)?, false).await?);
+        }
+        return listing(gateway, query).await;
+    }
+    let name = query
+        .name
+        .as_deref()
+        .filter(|name| !name.is_empty())
+        .ok_or_else(|| HttpError::invalid_input("Name is required when not using actor_ids."))?;
+    let name = hosted::stored_name(gateway, &query.namespace, checked_name(name)?, false).await?;
+    match &query.key {
+        Some(key) => {
+            let target = Target::Key {
+                namespace: query.namespace.clone(),
+                name,
+                key: Key::parse(key).map_err(key_error)?,
+                create: None,
+            };
+            let actors = match status_of(gateway, target, None).await {
+                Ok(status) => vec![status.view],
+                Err(error) if error.is_missing_actor() => Vec::new(),
+                Err(error) => return Err(error),
+            };
+            let found = Listing {
+                actors,
+                ..Listing::default()
+            };
+            Ok(page(gateway, &found))
+        }
+        None => {
+            let region = call::region(gateway, query.region.as_deref())?;
+            let query = ListQuery {
+                name: Some(name),
+                region,
+                limit,
+                ..query.listing()
+            };
+            listing(gateway, query).await
+        }
+    }
+}
+
+impl Query {
+    fn listing(self) -> ListQuery {
+        ListQuery {
+            namespace: self.namespace,
+            name: self.name.filter(|name| !name.is_empty()),
+            region: None,
+            ids: Vec::new(),
+            cursor: self.cursor.filter(|cursor| !cursor.is_empty()),
+            limit: PAGE,
+        }
+    }
+}
+
+/// The valid ids in a list, and the number of all. An invalid id is left out, like one without an actor.
+fn ids(text: &str) -> (Vec<ActorId>, usize) {
+    let mut ids: Vec<ActorId> = text.split(',').filter_map(|id| id.trim().parse().ok()).collect();
+    ids.sort_unstable();
+    ids.dedup();
+    (ids, text.split(',').count())
+}
+
+async fn listing(gateway: &Gateway, query: ListQuery) -> Result<Response, HttpError> {
+    let _permit = gateway.admit()?;
+    Ok(page(gateway, &gateway.backend.list(query).await?))
+}
+
+async fn names(gateway: &Gateway, headers: &HeaderMap, namespace: &str) -> Result<Response, HttpError> {
+    admit(gateway, headers, Scope::Publishable, namespace)?;
+    let mut names = actor_names(gateway);
+    if let Some(runners) = gateway.backend.runners() {
+        let hosted = runners.hosted_names(namespace).await?.into_iter();
+        names.extend(hosted.map(|name| (name, json!({"metadata": {}}))));
+    }
+    Ok(json_of(&json!({"names": names, "pagination": {"cursor": null}})))
+}
+
+/// The body of PUT and POST.
+#[derive(Deserialize)]
+struct CreateBody {
+    name: String,
+    key: Option<String>,
+    input: Option<String>,
+    datacenter: Option<String>,
+    /// The pool, under the names of RivetKit 3 and 2.
+    pool: Option<String>,
+    runner_name_selector: Option<String>,
+}
+
+/// Reads a query and the body of a creation, for the fuzzer.
+#[cfg(feature = "fuzzing")]
+pub(crate) fn read(query: &str, body: &[u8]) -> String {
+    let outcome = |result: Result<(), HttpError>| match result {
+        Ok(()) => "read".to_owned(),
+        Err(error) => format!("{}.{}", error.error().group, error.error().code),
+    };
+    let parameters = Query::read(query).and_then(|query| query.limit().map(drop));
+    let creation = match from_json::read::<CreateBody>(body) {
+        Ok(body) => {
+            let input = body
+                .input
+                .map_or(Ok(()), |text| decode_input(&text, &HeaderMap::new()).map(drop));
+            let key = Key::parse(&body.key.unwrap_or_default())
+                .map(drop)
+                .map_err(key_error);
+            outcome(input.and(key).and(checked_name(&body.name).map(drop)))
+        }
+        Err(error) => error.to_string(),
+    };
+    format!("{}; {creation}", outcome(parameters))
+}
+
+async fn create(gateway: &Gateway, request: Request, namespace: &str) -> Result<Response, HttpError> {
+    admit(gateway, request.headers(), Scope::Publishable, namespace)?;
+    let (parts, body) = request.into_parts();
+    let body = gateway.bodies.read(body, MANAGER_MAX).await?;
+    let wanted: CreateBody = from_json::read(&body.bytes)
+        .map_err(|e| HttpError::bad_request(format!("Request is invalid: {e}")))?;
+    if wanted.name.is_empty() {
+        return Err(HttpError::invalid_input("the name is empty"));
+    }
+    let input = wanted.input.map(|text| decode_input(&text, &parts.headers));
+    let (input, input_as_sent) = input.transpose()?.unzip();
+    let for_hosted = Create {
+        input_as_sent: input_as_sent.flatten(),
+        pool: wanted.pool.or(wanted.runner_name_selector),
+        ..Create::default()
+    };
+    let create = Create {
+        input,
+        region: wanted.datacenter,
+        ..Create::default()
+    };
+    let mut spec = call::spec(gateway, create)?;
+    let name = hosted::stored_name(gateway, namespace, checked_name(&wanted.name)?, true).await?;
+    if is_hosted(&name) {
+        spec = hosted::creation(spec, &for_hosted)?;
+    }
+    let fresh = parts.method == Method::POST;
+    let key = match wanted.key {
+        // A new actor without a key gets a random one. Its creator finds it by the id or the key in the response.
+        None if fresh => Key::new([format!("{:032x}", gateway.backend.draw())]),
+        key => Key::parse(&key.unwrap_or_default()),
+    };
+    let target = Target::Key {
+        namespace: namespace.to_owned(),
+        name,
+        key: key.map_err(key_error)?,
+        create: Some(spec),
+    };
+    let mut call = GatewayCall::resolve(target, None, gateway.config.call_timeout());
+    if fresh {
+        call.op = CallOp::Create;
+    }
+    let reply = call::send(gateway, call).await?;
+    let info: ActorInfo = status::decoded(&reply.output)?;
+    let actor = Actor::of(gateway, &info, None);
+    if fresh {
+        return Ok(json_of(&json!({"actor": actor})));
+    }
+    Ok(json_of(&json!({"actor": actor, "created": reply.meta.created})))
+}
+
+/// Reads an input: CBOR in standard base64. Clients before 2.3 write no markers, so what looks like one is a value of
+/// the user.
+fn decode_input(text: &str, headers: &HeaderMap) -> Result<address::Input, HttpError> {
+    let bytes = STANDARD
+        .decode(text)
+        .map_err(|e| HttpError::bad_request(format!("input is not base64: {e}")))?;
+    let old = headers.get(USER_AGENT).is_some_and(|agent| {
+        [&b"RivetKit/2.0."[..], b"RivetKit/2.1.", b"RivetKit/2.2."]
+            .iter()
+            .any(|prefix| agent.as_bytes().starts_with(prefix))
+    });
+    address::input_of(bytes, !old).map_err(|e| HttpError::bad_request(format!("input: {e}")))
+}
+
+/// The actor with the id in the path, for callers who may list the actors of its namespace.
+async fn named(
+    gateway: &Gateway,
+    headers: &HeaderMap,
+    id: &str,
+    namespace: String,
+) -> Result<ActorInfo, HttpError> {
+    admit(gateway, headers, Scope::Secret, &namespace)?;
+    let id = actor_id(&address::decoded(id, "path")?)?;
+    // An id does not tell its namespace, and the caller was checked for this one only.
+    let found = gateway
+        .backend
+        .list(ListQuery {
+            namespace,
+            ids: vec![id],
+            limit: 1,
+            ..ListQuery::default()
+        })
+        .await?;
+    found
+        .actors
+        .into_iter()
+        .next()
+        .map(|view| view.info)
+        .ok_or_else(|| {
+            let message = format!("There is no actor {id} in this namespace.");
+            HttpError::new(group::ACTOR, code::NOT_FOUND, message)
+        })
+}
+
+async fn destroy(
+    gateway: &Gateway,
+    headers: &HeaderMap,
+    id: &str,
+    namespace: String,
+) -> Result<Response, HttpError> {
+    let ActorInfo { id, name, .. } = named(gateway, headers, id, namespace).await?;
+    if let Some(runners) = gateway.backend.runners().filter(|_| is_hosted(&name))
+        && let Some(actor) = runners.hosted_by_id(id).await?
+    {
+        call::with_permit(gateway, gateway.config.call_timeout(), runners.destroy(&actor)).await?;
+        return Ok(json_of(&json!({})));
+    }
+    let token = bearer(headers).map(str::to_owned);
+    let mut call = GatewayCall::resolve(Target::Id(id), token, gateway.config.call_timeout());
+    call.op = CallOp::Destroy;
+    call::send(gateway, call).await?;
+    Ok(json_of(&json!({})))
+}
+
+/// Moves an actor to another region. The response leaves when it is there.
+async fn move_to(
+    gateway: &Gateway,
+    headers: &HeaderMap,
+    id: &str,
+    query: Query,
+) -> Result<Response, HttpError> {
+    admit(gateway, headers, Scope::Secret, &query.namespace)?;
+    let region = call::region(gateway, query.region.as_deref())?;
+    let region = region.ok_or_else(|| HttpError::invalid_input("the parameter region is missing"))?;
+    let id = named(gateway, headers, id, query.namespace).await?.id;
+    let token = bearer(headers).map(str::to_owned);
+    let mut call = GatewayCall::resolve(Target::Id(id), token.clone(), MOVE_MAX);
+    call.op = CallOp::Move { region };
+    call::send(gateway, call).await?;
+    // The new region learns from a call that the actor has left the old one.
+    let region = gateway.backend.region_name(region);
+    status_of(gateway, Target::Id(id), token).await.map_err(|error| {
+        let reason = format!(
+            "actor {id} has left, but region {region} has not confirmed it: {}",
+            error.error()
+        );
+        CallError::Perhaps { reason }
+    })?;
+    Ok(json_of(&json!({ "actor_id": id.to_string(), "region": region })))
+}
+
+/// An actor as clients and dashboards see it. The namespace and the pool are there twice, because clients before 3.0
+/// use other names. Times are Unix milliseconds.
+#[derive(Serialize)]
+struct Actor<'a> {
+    actor_id: ActorId,
+    name: &'a str,
+    key: String,
+    namespace: &'a str,
+    namespace_id: &'a str,
+    datacenter: String,
+    pool: &'static str,
+    runner_name_selector: &'static str,
+    crash_policy: &'static str,
+    create_ts: u64,
+    start_ts: Option<u64>,
+    pending_allocation_ts: Option<u64>,
+    connectable_ts: Option<u64>,
+    sleep_ts: Option<u64>,
+    reschedule_ts: Option<u64>,
+    destroy_ts: Option<u64>,
+    /// Left out in the response to a creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    status: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    crash: Option<Crash<'a>>,
+}
+
+impl<'a> Actor<'a> {
+    fn of(gateway: &Gateway, info: &'a ActorInfo, status: Option<&'a ActorStatus>) -> Self {
+        Self {
+            status: status.map(ActorStatus::name),
+            crash: status.and_then(Crash::of),
+            actor_id: info.id,
+            name: shown_name(&info.name),
+            key: info.key.to_string(),
+            namespace: &info.namespace,
+            namespace_id: &info.namespace,
+            datacenter: gateway.backend.region_name(info.region),
+            pool: POOL,
+            runner_name_selector: POOL,
+            crash_policy: "sleep",
+            create_ts: info.created.0,
+            // These times are not recorded.
+            start_ts: None,
+            pending_allocation_ts: None,
+            connectable_ts: None,
+            sleep_ts: None,
+            reschedule_ts: None,
+            destroy_ts: None,
+        }
+    }
+}
+
+fn page(gateway: &Gateway, listing: &Listing) -> Response {
+    #[derive(Serialize)]
+    struct Page<'a> {
+        actors: Vec<Actor<'a>>,
+        pagination: Pagination<'a>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        warnings: Option<Value>,
+    }
+    #[derive(Serialize)]
+    struct Pagination<'a> {
+        cursor: Option<&'a str>,
+    }
+    let actors = listing.actors.iter();
+    let page = Page {
+        actors: actors
+            .map(|view| Actor::of(gateway, &view.info, Some(&view.status)))
+            .collect(),
+        pagination: Pagination {
+            cursor: listing.cursor.as_deref(),
+        },
+        warnings: (!listing.warnings.is_empty()).then(|| status::warnings_of(&listing.warnings)),
+    };
+    let body = serde_json::to_vec(&page).expect("texts, numbers and ids are always JSON");
+    respond(JSON, body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_are_form_decoded_and_unknown_ones_ignored() {
+        let query = Query::read("namespace=a+b&name=counter&key=room%2Fa%5C%2Fb&x=%zz&limit=7").unwrap();
+        assert_eq!(
+            (query.namespace.as_str(), query.name.as_deref()),
+            ("a b", Some("counter"))
+        );
+        assert_eq!(query.key.as_deref(), Some(r"room/a\/b"));
+        assert_eq!(query.limit().unwrap(), 7);
+        assert_eq!(Query::read("").unwrap().namespace, "default");
+        assert!(Query::read("key=%zz").unwrap_err().is("api", "bad_request"));
+        for limit in ["0", "1001", "x", "-1"] {
+            let query = Query::read(&format!("limit={limit}")).unwrap();
+            assert!(query.limit().unwrap_err().is("validation", "invalid_input"));
+        }
+    }
+
+    #[test]
+    fn an_invalid_id_is_left_out_of_a_list_of_ids() {
+        let id = "000703ff0123456789abcdef00112233";
+        assert_eq!(ids(&format!("{id}, x,,{id}")), (vec![id.parse().unwrap()], 4));
+    }
+
+    #[test]
+    fn markers_in_an_input_count_only_for_clients_that_write_them() {
+        let agent =
+            |text: &'static str| HeaderMap::from_iter([(USER_AGENT, http::HeaderValue::from_static(text))]);
+        // ["$Undefined", 0]
+        let input = STANDARD.encode(b"\x82\x6a$Undefined\0");
+        let (decoded, as_sent) = decode_input(&input, &agent("RivetKit/2.3.19")).unwrap();
+        assert_eq!((decoded, as_sent.map(|sent| sent.len())), (vec![0xf7], Some(13)));
+        assert_eq!(
+            decode_input(&input, &agent("RivetKit/2.0.33")).unwrap().0.len(),
+            13
+        );
+        assert!(
+            decode_input("*", &HeaderMap::new())
+                .unwrap_err()
+                .is("api", "bad_request")
+        );
+        assert!(
+            decode_input("gg==", &HeaderMap::new())
+                .unwrap_err()
+                .is("api", "bad_request")
+        );
+    }
+}

@@ -1,0 +1,430 @@
+//! This node as its gateway sees it: the backend that connects the HTTP API to the router and the cluster state.
+//!
+//! Not here: paths, parameters and encodings (`clinch-gateway`).
+
+pub(crate) mod auth;
+pub(crate) mod copies;
+mod inspector_tokens;
+mod listing;
+mod regions;
+pub(crate) mod starting;
+pub(crate) mod status;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use clinch_actor::{Body, Registry};
+use clinch_client::{Recent, RoutedCall, Router};
+use clinch_gateway::{
+    Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, ListQuery, Listing, NewRegion,
+    Promotion, Scope, StreamBody,
+};
+use clinch_membership::{ClusterState, Command, NodeChange, NodeState, Setting};
+use clinch_runner::Runners;
+use clinch_transport::Transport;
+use clinch_types::{
+    ActorError, ActorId, ActorLook, CallError, CallOp, CallReply, Clock, NodeId, RegionId, RequestId,
+    ShardId, Target, code, codec, group,
+};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+pub(crate) use crate::control::CHANGE_MAX;
+use crate::control::{Control, ControlError};
+use crate::driver::Owners;
+use crate::rpc::Leaving;
+use crate::telemetry::scrape::Metrics;
+use auth::Tokens;
+use clinch_raft::RaftDispatcher;
+use clinch_seams::NodeRng;
+use clinch_storage::Engine;
+use status::{Advertised, Others, Traffic};
+
+/// After the store of this node has failed, pending calls may still be answered by other nodes for this time. It is
+/// longer than an election, and shorter than the time that a stopping gateway waits for pending requests.
+const OTHERS_MAX: Duration = Duration::from_secs(3);
+
+/// Number of actors whose namespace is remembered.
+pub(crate) const NAMESPACES_MAX: usize = 10_000;
+
+/// The error for a request that cannot be carried out as it is.
+fn invalid(text: String) -> ActorError {
+    ActorError::new("validation", "invalid_input", text)
+}
+
+/// Serves the requests of the gateway from this node.
+pub(crate) struct NodeBackend {
+    pub(crate) node: NodeId,
+    pub(crate) router: Router,
+    pub(crate) registry: Registry,
+    pub(crate) runners: Arc<Runners>,
+    pub(crate) control: Control,
+    pub(crate) owners: Owners,
+    pub(crate) tokens: Tokens,
+    /// The namespaces of actors that were called by id with a token for one namespace. They never change.
+    pub(crate) namespaces: Recent<ActorId, Arc<str>>,
+    pub(crate) rng: Arc<NodeRng>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) metrics: Metrics,
+    pub(crate) leaving: Arc<Leaving>,
+    /// The error of the store, after it has failed.
+    pub(crate) store_failed: watch::Receiver<Option<Arc<str>>>,
+    pub(crate) engine: Option<Engine>,
+    /// Whether a call has found the shards placed. They stay so.
+    pub(crate) is_formed: AtomicBool,
+    pub(crate) raft: RaftDispatcher,
+    pub(crate) transport: Transport,
+    pub(crate) heartbeat: Duration,
+    pub(crate) others: Mutex<Others>,
+    pub(crate) traffic: Traffic,
+    pub(crate) advertised: Advertised,
+}
+
+/// The error for a caller whose change of the cluster state was not made, or perhaps not.
+pub(crate) fn refused(error: ControlError) -> ActorError {
+    let (group, code) = match &error {
+        ControlError::Rejected(_) => ("validation", "invalid_input"),
+        ControlError::Unavailable(why) if why.ends_with("Nothing was changed") => {
+            (group::GUARD, code::SERVICE_UNAVAILABLE)
+        }
+        ControlError::Unavailable(_) | ControlError::PerhapsDone(_) => (group::GUARD, code::REQUEST_TIMEOUT),
+    };
+    ActorError::new(group, code, error.to_string())
+}
+
+/// The error for callers of a node that ends because its store has failed.
+pub(crate) fn gives_up(reason: &str) -> String {
+    format!("this node ends because of a fatal error: {reason}")
+}
+
+impl NodeBackend {
+    /// Adds the problem of this node to the error of a call, if there is one that explains it.
+    fn explained(&self, error: CallError) -> CallError {
+        let failed = self.store_failed.borrow().as_deref().map(gives_up);
+        let Some(why) = failed.or_else(|| self.raft.doubts().explanation()) else {
+            return error;
+        };
+        match error {
+            CallError::Unavailable { shard, reason } => CallError::Unavailable {
+                shard,
+                reason: format!("{reason}; {why}"),
+            },
+            CallError::Perhaps { reason } => CallError::Perhaps {
+                reason: format!("{reason}; {why}"),
+            },
+            definite => definite,
+        }
+    }
+
+    /// Waits until the store has failed and [`OTHERS_MAX`] has passed. Returns the error for pending calls.
+    async fn given_up(&self) -> String {
+        let mut failed = self.store_failed.clone();
+        let reason = failed
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|r| r.clone());
+        let Some(reason) = reason else {
+            // The node stops normally.
+            return std::future::pending().await;
+        };
+        tokio::time::sleep(OTHERS_MAX).await;
+        gives_up(&reason)
+    }
+
+    /// Aggregates the samples of histograms regularly. Otherwise they would accumulate until the next request of
+    /// `/metrics`.
+    pub(crate) async fn keep_metrics(&self) {
+        loop {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            self.metrics.run_upkeep();
+        }
+    }
+
+    /// Adds to the nodes of `GET /cluster` what their states do not say.
+    fn with_absences(&self, state: &ClusterState, mut cluster: Value) -> Value {
+        let lacking = self.raft.doubts().nodes();
+        let shown = cluster["nodes"].as_array_mut().into_iter().flatten();
+        for (shown, node) in shown.zip(state.nodes.values()) {
+            if matches!(node.state, NodeState::Draining | NodeState::Joining) {
+                shown["answers"] = json!(!self.control.is_absent(node.id));
+            } else if shown["state"] == "up" && self.control.is_absent(node.id) && lacking.contains(&node.id)
+            {
+                // A process without the node's data has its address.
+                shown["state"] = json!("unreachable");
+            }
+            if node.is_disk_given_up() {
+                shown["diskGivenUp"] = json!(true);
+            }
+        }
+        cluster
+    }
+
+    /// Checks a call by actor id with a token for one namespace: the actor must be in that namespace.
+    async fn check_namespace(&self, call: &GatewayCall) -> Result<(), CallError> {
+        let (Target::Id(id), Some(allowed)) = (&call.target, self.tokens.namespace_of(call.token.as_deref()))
+        else {
+            return Ok(());
+        };
+        // `Look` does not wake the actor: a call without permission must have no effect.
+        let namespace = match self.namespaces.get(id) {
+            Some(known) => known,
+            None => {
+                let look = RoutedCall::new(Target::Id(*id), CallOp::Look);
+                let reply = Box::pin(self.router.call(look)).await?;
+                let look = codec::decode::<ActorLook>(&reply.output).map_err(|_| missing(*id))?;
+                let namespace: Arc<str> = look.view.info.namespace.into();
+                self.namespaces.insert(*id, namespace.clone());
+                namespace
+            }
+        };
+        if *namespace == *allowed {
+            Ok(())
+        } else {
+            Err(missing(*id))
+        }
+    }
+}
+
+fn missing(id: ActorId) -> CallError {
+    ActorError::new(group::ACTOR, code::NOT_FOUND, format!("there is no actor {id}")).into()
+}
+
+fn routed(call: GatewayCall) -> RoutedCall {
+    RoutedCall {
+        door: call.door,
+        timeout: Some(call.timeout),
+        if_active: call.if_active,
+        params: call.params.map(Into::into),
+        trace: call.trace,
+        ..RoutedCall::new(call.target, call.op)
+    }
+}
+
+impl Backend for NodeBackend {
+    fn call(&self, call: GatewayCall) -> BoxFuture<'_, Result<CallReply, CallError>> {
+        Box::pin(async move {
+            self.until_formed(call.timeout).await?;
+            self.check_namespace(&call).await?;
+            // `Poll` needs no deduplication because it has no effect, and it may wait for long.
+            let request = matches!(call.op, CallOp::Poll { .. }).then(|| (RequestId::default(), 0));
+            tokio::select! {
+                biased;
+                answer = self.router.call(RoutedCall { request, ..routed(call) }) => answer.map_err(|error| self.explained(error)),
+                reason = self.given_up() => Err(CallError::Perhaps { reason }),
+            }
+        })
+    }
+
+    fn exchange(
+        &self,
+        call: GatewayCall,
+        body: Option<StreamBody>,
+    ) -> BoxFuture<'_, Result<(CallReply, Option<StreamBody>), CallError>> {
+        Box::pin(async move {
+            self.until_formed(call.timeout).await?;
+            self.check_namespace(&call).await?;
+            let exchange = self.router.exchange(routed(call), body.map(Body::new));
+            let (reply, answer) = tokio::select! {
+                biased;
+                answered = exchange => answered.map_err(|error| self.explained(error))?,
+                reason = self.given_up() => return Err(CallError::Perhaps { reason }),
+            };
+            Ok((reply, answer.map(StreamBody::new)))
+        })
+    }
+
+    fn draw(&self) -> u128 {
+        self.rng.u128()
+    }
+
+    fn list(&self, query: ListQuery) -> BoxFuture<'_, Result<Listing, CallError>> {
+        Box::pin(self.list_all(query))
+    }
+
+    fn actor_names(&self) -> Vec<String> {
+        self.registry.types().map(|t| t.name().to_owned()).collect()
+    }
+
+    fn actions(&self, actor: &str) -> Vec<String> {
+        let kind = self.registry.get(actor);
+        let actions = kind.map(|kind| {
+            kind.actions()
+                .iter()
+                .map(|action| action.name.to_owned())
+                .collect()
+        });
+        actions.unwrap_or_default()
+    }
+
+    fn namespace_exists(&self, namespace: &str) -> bool {
+        self.control
+            .state()
+            .is_some_and(|s| s.namespaces.contains_key(namespace))
+    }
+
+    fn namespaces(&self) -> Vec<String> {
+        self.control
+            .state()
+            .map_or_else(Vec::new, |s| s.namespaces.keys().cloned().collect())
+    }
+
+    fn create_namespace(&self, name: String) -> BoxFuture<'_, Result<bool, ActorError>> {
+        Box::pin(self.make_namespace(name))
+    }
+
+    fn create_namespace_in(&self, name: String, region: String) -> BoxFuture<'_, Result<bool, ActorError>> {
+        Box::pin(self.make_namespace_in(name, region))
+    }
+
+    fn home_of(&self, namespace: &str) -> Option<String> {
+        let state = self.control.state()?;
+        Some(state.name_of(state.pinned_to(namespace)?))
+    }
+
+    fn change_copy(&self, namespace: String, change: CopyChange) -> BoxFuture<'_, Result<(), ActorError>> {
+        Box::pin(self.change_the_copy(namespace, change))
+    }
+
+    fn promote(&self, promotion: Promotion) -> BoxFuture<'_, Result<Value, ActorError>> {
+        Box::pin(self.promote_copy(promotion))
+    }
+
+    fn force_no_copy(&self, namespace: String) -> BoxFuture<'_, Result<(), ActorError>> {
+        Box::pin(self.set_copy(namespace, None))
+    }
+
+    fn remove_region(&self, name: String, is_dry_run: bool) -> BoxFuture<'_, Result<Value, ActorError>> {
+        Box::pin(self.give_up_region(name, is_dry_run))
+    }
+
+    fn far_window(&self, shard: ShardId) -> Option<usize> {
+        let is_far = self.control.region()? != self.control.state()?.region_of(shard);
+        is_far.then_some(clinch_transport::FAR_STREAM as usize)
+    }
+
+    fn copy_of(&self, namespace: String) -> BoxFuture<'_, Result<Value, ActorError>> {
+        Box::pin(self.copy_seen(namespace))
+    }
+
+    fn diff(&self, query: DiffQuery) -> BoxFuture<'_, Result<DiffPage, ActorError>> {
+        Box::pin(self.diff_page(query))
+    }
+
+    fn discard(
+        &self,
+        namespace: String,
+        from: String,
+        cursor: Option<String>,
+    ) -> BoxFuture<'_, Result<Value, ActorError>> {
+        Box::pin(async move {
+            let discarded = self.discard_some(&namespace, &from, cursor.as_deref()).await;
+            discarded.map_err(|error| match error.is(group::GUARD, code::SERVICE_UNAVAILABLE) {
+                true => {
+                    let message = format!("{}. Some records may be deleted already", error.message);
+                    ActorError::new(group::GUARD, code::REQUEST_TIMEOUT, message)
+                }
+                false => error,
+            })
+        })
+    }
+
+    fn add_region(&self, region: NewRegion) -> BoxFuture<'_, Result<RegionId, ActorError>> {
+        Box::pin(self.new_region(region))
+    }
+
+    fn region(&self, name: &str) -> Option<RegionId> {
+        match self.control.state() {
+            Some(state) => state.region_named(name),
+            None => name.parse().ok().map(RegionId),
+        }
+    }
+
+    fn region_names(&self) -> Vec<String> {
+        let state = self.control.state();
+        state.map_or_else(Vec::new, |state| state.region_names())
+    }
+
+    fn region_name(&self, region: RegionId) -> String {
+        let state = self.control.state();
+        state.map_or_else(|| region.to_string(), |state| state.name_of(region))
+    }
+
+    fn authorize(
+        &self,
+        token: Option<&str>,
+        scope: Scope,
+        namespace: Option<&str>,
+    ) -> Result<(), ActorError> {
+        self.tokens.authorize(token, scope, namespace)
+    }
+
+    fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
+        self.tokens.authorize_runner(token, namespace)
+    }
+
+    fn runners(&self) -> Option<&Arc<Runners>> {
+        Some(&self.runners)
+    }
+
+    fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
+        self.tokens.authorize_metrics(token)
+    }
+
+    fn inspector_token(&self, actor: ActorId) -> BoxFuture<'_, Result<[u8; 32], ActorError>> {
+        Box::pin(self.token_of(actor))
+    }
+
+    fn opens_inspector(&self, actor: ActorId, token: &[u8; 32]) -> bool {
+        self.opens(actor, token)
+    }
+
+    fn ready(&self) -> Result<(), String> {
+        self.check_ready().map_err(|problem| self.with_causes(problem))
+    }
+
+    fn takes_traffic(&self) -> Result<(), String> {
+        self.traffic
+            .check(self)
+            .map_err(|problem| self.with_causes(problem))
+    }
+
+    fn waits_for(&self) -> Option<String> {
+        // Every request asks this, and the first look takes no lock.
+        let waits = !self.traffic.has_begun() && self.control.state().is_none();
+        waits.then(|| self.with_causes(self.lacks_state()))
+    }
+
+    fn status(&self) -> Value {
+        match self.control.state() {
+            Some(state) => self.with_absences(&state, self.seen(&state)),
+            None => json!({ "node": self.node, "formed": false }),
+        }
+    }
+
+    fn prepare_status(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            tokio::join!(self.learn_owners(), self.control.glance());
+        })
+    }
+
+    fn change_node(&self, node: NodeId, change: NodeChange) -> BoxFuture<'_, Result<(), ActorError>> {
+        Box::pin(async move { self.control.change_node(node, change).await.map_err(refused) })
+    }
+
+    fn split_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(), ActorError>> {
+        Box::pin(async move { self.control.split(shard).await.map_err(refused) })
+    }
+
+    fn set_replicas(&self, replicas: u8) -> BoxFuture<'_, Result<(), ActorError>> {
+        let setting = Setting::Replicas(replicas);
+        let set = self.control.propose(Command::SetSetting { setting }, CHANGE_MAX);
+        Box::pin(async move { set.await.map_err(refused) })
+    }
+
+    fn metrics(&self) -> String {
+        self.metrics.render(&self.gauges())
+    }
+}

@@ -1,0 +1,386 @@
+//! What a node reports about itself and its cluster: `GET /cluster`, and whether it is ready.
+//!
+//! Not here: the routes (gateway), calls and listings (`super`).
+
+mod advertised;
+mod traffic;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clinch_membership::{ClusterState, NodeRecord, NodeState, ShardPlacement};
+use clinch_raft::kinds;
+use clinch_storage::GroupId;
+use clinch_transport::{Class, TransportError};
+use clinch_types::{CallError, Epoch, NodeId, RouteMap, ShardId, codec, kind, planted};
+use serde_json::{Value, json};
+
+pub(crate) use self::advertised::Advertised;
+pub(crate) use self::traffic::Traffic;
+use super::{NodeBackend, gives_up};
+use crate::driver::group_of;
+use crate::telemetry::scrape;
+
+/// How long the status of the cluster waits for the owners that other nodes know.
+const ROUTES_MAX: Duration = Duration::from_millis(500);
+
+/// Interval at which a node asks others what the cluster state does not say, and the timeout of the questions.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// How long a call waits for the nodes that a new cluster expects.
+const FORMING_MAX: Duration = Duration::from_secs(10);
+
+const STOPPING: &str = "this node is stopping";
+
+/// What other nodes have answered.
+#[derive(Default)]
+pub(crate) struct Others {
+    /// Those that live. `None` as long as the control group has a majority: then the cluster state says it.
+    answering: Option<BTreeSet<NodeId>>,
+    /// The groups with a replica here whose leaders reach no majority.
+    stuck: BTreeSet<u32>,
+}
+
+impl NodeBackend {
+    /// Asks the leaders of large groups whether they reach a majority, and which nodes live while the control group cannot record it.
+    pub(crate) async fn watch_nodes(&self) {
+        loop {
+            tokio::time::sleep(ASK_EVERY).await;
+            let stuck = self.stuck_now().await;
+            self.others.lock().stuck = stuck;
+            let state = self.control.state().filter(|_| self.is_stuck());
+            let answering = match state {
+                Some(state) => Some(self.answering_now(&state).await),
+                None => None,
+            };
+            self.others.lock().answering = answering;
+            // The answer depends on earlier ones, also if nobody has asked for them.
+            let _noted = self.traffic.check(self);
+        }
+    }
+
+    /// The groups that this node follows, and whose leaders say that they reach no majority.
+    async fn stuck_now(&self) -> BTreeSet<u32> {
+        let followed = self.raft.followed(self.node).into_iter();
+        let asked = followed.map(|(leader, groups)| async move {
+            let asked = self
+                .transport
+                .call(leader, Class::Control, kinds::SILENT, Bytes::new(), ASK_EVERY);
+            let silent: BTreeSet<u32> = codec::decode(&asked.await.ok()?).ok()?;
+            Some(&groups & &silent)
+        });
+        let stuck = futures_util::future::join_all(asked).await;
+        stuck.into_iter().flatten().flatten().collect()
+    }
+
+    /// The groups of this node without a leader that reaches a majority.
+    fn silent_groups(&self) -> BTreeSet<u32> {
+        let silent = self.raft.silent(self.node, self.heartbeat).into_iter();
+        silent.chain(self.others.lock().stuck.iter().copied()).collect()
+    }
+
+    async fn answering_now(&self, state: &ClusterState) -> BTreeSet<NodeId> {
+        let others = state.nodes.values().map(|node| (node.id, node.state));
+        let others = others.filter(|(node, state)| *node != self.node && !state.is_gone());
+        let asked = others.map(|(node, _)| async move {
+            let status = self
+                .transport
+                .call(node, Class::Control, kinds::STATUS, Bytes::new(), ASK_EVERY);
+            // A node that refuses the question lives, too.
+            let lives = matches!(status.await, Ok(_) | Err(TransportError::Refused { .. }));
+            lives.then_some(node)
+        });
+        futures_util::future::join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    /// Whether a node lives, as far as this one knows.
+    fn lives(&self, node: &NodeRecord) -> bool {
+        let is_recorded = node.state != NodeState::Down && !node.state.is_gone();
+        let others = self.others.lock();
+        let answers = others
+            .answering
+            .as_ref()
+            .is_none_or(|nodes| nodes.contains(&node.id));
+        is_recorded && (answers || node.id == self.node)
+    }
+
+    /// The shards of this region without an owner: a local replica hears none, or most of their voters do not live.
+    pub(crate) fn silent(&self) -> BTreeSet<ShardId> {
+        let Some(state) = self.control.state() else {
+            return BTreeSet::new();
+        };
+        let silent = self.silent_groups();
+        // A replica without a vote may hear nothing: it is new, or another node has replaced this one.
+        let hears_none = |shard: ShardId, at: &ShardPlacement| {
+            at.votes_on(self.node) && silent.contains(&group_of(shard).0)
+        };
+        let region = state.nodes.get(&self.node).map(|node| node.region);
+        let is_lost = |shard: ShardId, at: &ShardPlacement| {
+            Some(state.region_of(shard)) == region && self.lacks_majority(&state, at)
+        };
+        let shards = state.shards.iter().map(|(shard, at)| (*shard, at));
+        let silent = shards.filter(|(shard, at)| hears_none(*shard, at) || is_lost(*shard, at));
+        silent.map(|(shard, _)| shard).collect()
+    }
+
+    /// Whether most voters of a shard do not live.
+    fn lacks_majority(&self, state: &ClusterState, at: &ShardPlacement) -> bool {
+        let is_there = |node: &&NodeId| state.nodes.get(node).is_some_and(|node| self.lives(node));
+        // The voters of a new shard are recorded a moment after it has begun to serve.
+        let voters = if at.actual.is_empty() {
+            &at.desired
+        } else {
+            &at.actual
+        };
+        !voters.is_empty() && voters.iter().filter(is_there).count() * 2 <= voters.len()
+    }
+
+    /// The shards of all regions that this node cannot serve.
+    fn ownerless(&self, state: &ClusterState) -> BTreeSet<ShardId> {
+        let (silent, owners) = (self.silent(), self.owners.all());
+        let shards = state.shards.iter().filter(|(shard, at)| {
+            let is_unknown = at.votes_on(self.node) && !owners.contains_key(shard);
+            let is_ownerless = is_unknown || silent.contains(shard) || self.lacks_majority(state, at);
+            is_ownerless && !state.is_shard_given_up(**shard)
+        });
+        shards.map(|(shard, _)| *shard).collect()
+    }
+
+    /// The metrics that say how this node sees its cluster now, in the text format.
+    pub(crate) fn gauges(&self) -> String {
+        let mut text = scrape::gauge(scrape::READY, self.traffic.check(self).is_ok().into());
+        let (runners, hosted) = self.runners.load();
+        text += &scrape::gauge(scrape::RUNNERS, runners);
+        text += &scrape::gauge(scrape::HOSTED_ACTORS, hosted);
+        if let Some(state) = self.control.state() {
+            let nodes = state.nodes.values().filter(|node| !node.state.is_gone());
+            text += &scrape::gauge(scrape::NODES, nodes.clone().count());
+            text += &scrape::gauge(scrape::NODES_DOWN, nodes.filter(|node| !self.lives(node)).count());
+            let shards = state
+                .shards
+                .keys()
+                .filter(|shard| !state.is_shard_given_up(**shard));
+            text += &scrape::gauge(scrape::SHARDS, shards.count());
+            text += &scrape::gauge(scrape::SHARDS_WITHOUT_OWNER, self.ownerless(&state).len());
+        }
+        text
+    }
+
+    /// Learns who owns the shards without a local replica, from nodes that have one.
+    pub(crate) async fn learn_owners(&self) {
+        let Some(state) = self.control.state() else { return };
+        let answers = |node: &NodeId| {
+            let is_there = state.nodes.get(node).is_some_and(|node| self.lives(node));
+            is_there && (self.transport.is_up(*node) || !self.transport.is_far(*node))
+        };
+        let elsewhere = state.shards.values().filter(|at| !at.holds(self.node));
+        let asked = elsewhere.filter_map(|at| {
+            let mut replicas = std::iter::once(&at.leader).chain(&at.actual);
+            replicas.find(|node| answers(node)).copied()
+        });
+        let asked: BTreeSet<NodeId> = asked.collect();
+        let routes = asked.into_iter().map(|node| async move {
+            let asked = self
+                .transport
+                .call(node, Class::Control, kind::ROUTES, Bytes::new(), ROUTES_MAX);
+            codec::decode::<RouteMap>(&asked.await.ok()?).ok()
+        });
+        for map in futures_util::future::join_all(routes).await.into_iter().flatten() {
+            for (shard, route) in map.shards {
+                let is_here = state.shards.get(&shard).is_none_or(|at| at.holds(self.node));
+                if let Some(owner) = route.owner.filter(|_| !is_here) {
+                    self.router.learn_owner(shard, owner);
+                }
+            }
+        }
+    }
+
+    /// Whether the control group has no majority. Then it cannot record nodes as down.
+    fn is_stuck(&self) -> bool {
+        self.silent_groups().contains(&GroupId::CONTROL.0)
+    }
+
+    /// The response of `GET /cluster`: the cluster as this node knows it.
+    pub(crate) fn seen(&self, state: &ClusterState) -> Value {
+        let (silent, owners) = (self.silent(), self.owners.all());
+        // The owner of a shard without a local replica is the one that answered the last call.
+        let owner = |shard: &ShardId, placement: &ShardPlacement| {
+            if silent.contains(shard) {
+                None
+            } else if placement.holds(self.node) {
+                let owner = owners.get(shard);
+                owner.map(|(owner, epoch)| (*owner, Some(*epoch)))
+            } else {
+                let owner = self.router.owner(*shard);
+                let owner = owner.filter(|owner| state.nodes.get(owner).is_some_and(|node| self.lives(node)));
+                owner.map(|owner| (owner, None))
+            }
+        };
+        let owned: BTreeMap<ShardId, (NodeId, Option<Epoch>)> = state
+            .shards
+            .iter()
+            .filter_map(|(id, placement)| Some((*id, owner(id, placement)?)))
+            .collect();
+        let shown = |n: &NodeRecord| {
+            if n.state == NodeState::Up && !self.lives(n) {
+                "unreachable".to_owned()
+            } else {
+                n.state.to_string()
+            }
+        };
+        let nodes: Vec<Value> = state
+            .nodes
+            .values()
+            .map(|n| {
+                json!({
+                    "id": n.id, "state": shown(n), "incarnation": n.incarnation, "address": n.address,
+                    "gateway": n.gateway, "zone": n.zone, "region": n.region, "codeVersion": n.code_version,
+                    "capacity": n.capacity,
+                    "replicas": state.shards_on(n.id).filter(|shard| !state.is_shard_given_up(*shard)).count(),
+                    "owned": owned.values().filter(|(owner, _)| *owner == n.id).count(),
+                })
+            })
+            .collect();
+        let shards: Vec<Value> = state
+            .shards
+            .iter()
+            .filter(|(id, _)| !state.is_shard_given_up(**id))
+            .map(|(id, placement)| {
+                let owner = owned.get(id);
+                json!({
+                    "id": id, "replicas": placement.desired, "voters": placement.actual, "preferred": placement.leader,
+                    "owner": owner.map(|(node, _)| node), "epoch": owner.and_then(|(_, epoch)| *epoch),
+                    "here": placement.holds(self.node), "available": !silent.contains(id),
+                })
+            })
+            .collect();
+        json!({
+            "node": self.node, "formed": state.is_placed(), "cluster": state.cluster.to_string(), "name": state.name,
+            "split": state.split().map(|split| json!({ "from": split.from, "to": split.to })),
+            "version": state.version, "nodes": nodes, "shards": shards, "problem": self.raft.doubts().explanation(),
+            "regions": self.regions_seen(state), "control": self.votes_seen(state), "replicas": state.settings.replicas,
+            "engine": self.engine.map(|engine| engine.to_string()),
+        })
+    }
+
+    /// What a node without the cluster state waits for.
+    pub(crate) fn lacks_state(&self) -> String {
+        format!(
+            "this node is not part of a cluster yet: it waits for the cluster state. If this lasts, check that most nodes run, and that \
+             they can reach this one at {} (UDP; the setting `advertise`)",
+            self.advertised.address
+        )
+    }
+
+    /// Adds the problems of this node that may be the cause of another one.
+    pub(crate) fn with_causes(&self, problem: String) -> String {
+        let causes = [self.raft.doubts().explanation(), self.advertised.problem()];
+        causes
+            .iter()
+            .flatten()
+            .fold(problem, |text, cause| format!("{text}; {cause}"))
+    }
+
+    /// The cluster state, or the reason why this node does not take part in its cluster.
+    fn check_running(&self) -> Result<Arc<ClusterState>, String> {
+        if let Some(reason) = &*self.store_failed.borrow() {
+            return Err(gives_up(reason));
+        }
+        if self.leaving.is_me() || self.traffic.is_stopping() {
+            return Err(STOPPING.into());
+        }
+        self.control.state().ok_or_else(|| self.lacks_state())
+    }
+
+    /// Lets a call wait for a new cluster, but not for its whole timeout.
+    pub(crate) async fn until_formed(&self, timeout: Duration) -> Result<(), CallError> {
+        if self.is_formed.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut states = self.control.watch();
+        let placed = states.wait_for(|state| state.as_ref().is_some_and(|state| state.is_placed()));
+        // Boxed, or the future of every call would have room for it.
+        if Box::pin(tokio::time::timeout(timeout.min(FORMING_MAX), placed))
+            .await
+            .is_ok()
+        {
+            self.is_formed.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
+        let reason = match self.control.state() {
+            Some(state) => format!(
+                "{}. Start the other nodes (`cluster.expect-nodes`)",
+                not_placed(&state)
+            ),
+            None => self.lacks_state(),
+        };
+        let shard = ShardId(0);
+        Err(CallError::Unavailable { shard, reason })
+    }
+
+    /// The reason why this node cannot serve every shard, as the error.
+    pub(crate) fn check_ready(&self) -> Result<(), String> {
+        let state = self.check_running()?;
+        if !state.is_placed() {
+            return Err(not_placed(&state));
+        }
+        if !self.control.is_formed(&state) {
+            return Err("not all nodes have joined the control group yet".into());
+        }
+        let owners = self.owners.all();
+        // This node learns the owner of a shard without a local replica only with the first call to it.
+        let orphans: Vec<String> = state
+            .shards
+            .iter()
+            .filter(|(_, p)| planted!("ready-wants-all") || p.votes_on(self.node))
+            .map(|(shard, _)| shard)
+            .filter(|shard| !owners.contains_key(shard))
+            .map(ToString::to_string)
+            .collect();
+        if !orphans.is_empty() {
+            return Err(format!("no owner is known for shards {}", orphans.join(", ")));
+        }
+        let has_others = state
+            .nodes
+            .values()
+            .any(|node| node.id != self.node && !node.state.is_gone());
+        if has_others
+            && self
+                .others
+                .lock()
+                .answering
+                .as_ref()
+                .is_some_and(BTreeSet::is_empty)
+        {
+            return Err("no other node of the cluster answers".into());
+        }
+        // An owner that has failed stays recorded until the next one takes over.
+        let silent = self.silent();
+        let lost: Vec<String> = state
+            .shards
+            .keys()
+            .filter(|s| silent.contains(s))
+            .map(ToString::to_string)
+            .collect();
+        if lost.is_empty() {
+            Ok(())
+        } else {
+            Err(format!(
+                "shards {} have no owner: no majority of their replicas can be reached",
+                lost.join(", ")
+            ))
+        }
+    }
+}
+
+fn not_placed(state: &ClusterState) -> String {
+    let (have, want) = (state.placeable().count(), state.settings.expect_nodes);
+    format!("the shards are not placed yet: {have} of {want} nodes that can have shards are up")
+}

@@ -1,0 +1,381 @@
+//! `clinch actors`: listing, finding, calling and destroying actors through a gateway.
+
+use clap::Subcommand;
+use clinch_client::percent_encode;
+use clinch_types::text::visible;
+use clinch_types::{ActorId, Clock as _, Key, code, group, limits};
+use http::Method;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use crate::SystemClock;
+use crate::cli::exit::{Failure, Outcome, ResultExt as _};
+use crate::cli::remote::Remote;
+use crate::cli::terminal::{print, say, table};
+
+/// List, find, call and destroy actors
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: ActorsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ActorsCommand {
+    /// List the actors of a type
+    #[command(after_help = "Example:\n  clinch actors ls counter --limit 20")]
+    Ls {
+        /// The actor type
+        name: String,
+        /// Only actors that live in this region
+        #[arg(long, value_name = "NAME")]
+        region: Option<String>,
+        /// Maximum number of actors to list
+        #[arg(long, default_value_t = 100)]
+        limit: usize,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Find one actor by its key
+    #[command(after_help = "Example:\n  clinch actors get room europe lobby")]
+    Get {
+        /// The actor type
+        name: String,
+        /// The parts of the key
+        key: Vec<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Call an action; an actor that does not exist is created
+    #[command(
+        after_help = "Examples:\n  clinch actors call counter my-counter increment '[3]'\n  \
+                      clinch actors call counter my-counter getCount\n\n\
+                      The parts of the key go between the actor type and the action. The arguments are a JSON array \
+                      and may be left out. The result is printed as JSON."
+    )]
+    Call {
+        /// The actor type
+        name: String,
+        /// The parts of the key, the action, and its arguments as a JSON array
+        #[arg(value_name = "[KEY]... ACTION [ARGS]", required = true)]
+        rest: Vec<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Move an actor to another region
+    #[command(
+        after_help = "The actor takes along all that it has. Its calls wait meanwhile, and its connections are opened again.\n\nExample:\n  \
+                      clinch actors move 000003ff0123456789abcdef00112233 --region us"
+    )]
+    Move {
+        /// The actor's id, as `clinch actors ls` shows it
+        id: ActorId,
+        /// Name of the region
+        #[arg(long, value_name = "NAME")]
+        region: String,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Destroy an actor and delete its data permanently
+    #[command(after_help = "Example:\n  clinch actors destroy 000003ff0123456789abcdef00112233")]
+    Destroy {
+        /// The actor's id, as `clinch actors ls` shows it
+        id: ActorId,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+struct Common {
+    #[command(flatten)]
+    remote: Remote,
+    /// The namespace of the actors
+    #[arg(long, default_value = "default")]
+    namespace: String,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Common {
+    async fn ask(&self, method: Method, path: &str, body: Option<&Value>) -> Outcome<Value> {
+        Ok(self.remote.client()?.request(method, path, body).await?)
+    }
+
+    fn print(&self, list: &Listed) -> Outcome {
+        print(&if self.json {
+            list.as_json().to_string()
+        } else {
+            actors_text(&list.actors, &list.warnings, SystemClock.wall().0)
+        })
+    }
+}
+
+/// Actors as a gateway lists them.
+#[derive(Default)]
+struct Listed {
+    actors: Vec<Value>,
+    warnings: Vec<Value>,
+    /// Whether the gateway has more actors than the list shows.
+    is_cut: bool,
+}
+
+impl Listed {
+    fn as_json(&self) -> Value {
+        let mut all = json!({ "actors": self.actors });
+        if !self.warnings.is_empty() {
+            all["warnings"] = self.warnings.clone().into();
+        }
+        if self.is_cut {
+            all["more"] = true.into();
+        }
+        all
+    }
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    match &args.command {
+        ActorsCommand::Ls {
+            name,
+            region,
+            limit,
+            common,
+        } => ls(common, name, region.as_deref(), *limit).await,
+        ActorsCommand::Get { name, key, common } => get(common, name, key).await,
+        ActorsCommand::Call { name, rest, common } => call(common, name, rest).await,
+        ActorsCommand::Move { id, region, common } => {
+            let (namespace, name) = (percent_encode(&common.namespace), percent_encode(region));
+            let path = format!("/actors/{id}/move?namespace={namespace}&region={name}");
+            let answer = common.ask(Method::POST, &path, None).await?;
+            print(&if common.json {
+                answer.to_string()
+            } else {
+                format!("{id} is in region {} now", visible(region))
+            })
+        }
+        ActorsCommand::Destroy { id, common } => {
+            let path = format!("/actors/{id}?namespace={}", percent_encode(&common.namespace));
+            common.ask(Method::DELETE, &path, None).await?;
+            print(&if common.json {
+                json!({ "destroyed": id }).to_string()
+            } else {
+                format!("{id} destroyed")
+            })
+        }
+    }
+}
+
+async fn ls(common: &Common, name: &str, region: Option<&str>, limit: usize) -> Outcome {
+    let region = region.map_or_else(String::new, |region| {
+        format!("&region={}", percent_encode(region))
+    });
+    let mut list = Listed::default();
+    let mut cursor = String::new();
+    loop {
+        // One more than the limit, to find out whether the list is truncated.
+        let page = (limit - list.actors.len())
+            .saturating_add(1)
+            .min(limits::LIST_MAX as usize);
+        let path = format!(
+            "/actors?namespace={}&name={}&limit={page}&cursor={}{region}",
+            percent_encode(&common.namespace),
+            percent_encode(name),
+            percent_encode(&cursor),
+        );
+        let mut answer = common.ask(Method::GET, &path, None).await?;
+        if let Some(Value::Array(page)) = answer.get_mut("actors").map(Value::take) {
+            list.actors.extend(page);
+        }
+        if let Some(Value::Array(received)) = answer.get_mut("warnings").map(Value::take) {
+            let new = |warning: &Value| list.warnings.iter().all(|known| known["code"] != warning["code"]);
+            let received: Vec<Value> = received.into_iter().filter(new).collect();
+            list.warnings.extend(received);
+        }
+        match answer.pointer("/pagination/cursor").and_then(Value::as_str) {
+            Some(next) if next != cursor && list.actors.len() <= limit => cursor = next.to_owned(),
+            _ => break,
+        }
+    }
+    list.is_cut = list.actors.len() > limit;
+    list.actors.truncate(limit);
+    common.print(&list)?;
+    if list.is_cut {
+        say(&format!(
+            "only the first {limit} actors are shown, there are more: raise --limit to see them"
+        ));
+    }
+    Ok(())
+}
+
+async fn get(common: &Common, name: &str, key: &[String]) -> Outcome {
+    let key = Key::new(key).usage()?;
+    let path = format!(
+        "/actors?namespace={}&name={}&key={}",
+        percent_encode(&common.namespace),
+        percent_encode(name),
+        percent_encode(&key.to_string()),
+    );
+    let answer = common.ask(Method::GET, &path, None).await?;
+    match answer.get("actors").and_then(Value::as_array).map(Vec::as_slice) {
+        Some([]) | None => Err(Failure::failed(format!("there is no {name} with the key {key}"))),
+        Some(actors) => common.print(&Listed {
+            actors: actors.to_vec(),
+            ..Listed::default()
+        }),
+    }
+}
+
+async fn call(common: &Common, name: &str, rest: &[String]) -> Outcome {
+    let (key, action, args) = split_call(rest)?;
+    let client = common.remote.client()?.in_namespace(&common.namespace);
+    let output = client.call_with_text(name, key, action, args).await;
+    let output = output.map_err(|mut error| {
+        let has_args = rest.len() > key.len() + 1;
+        if error.is(group::ACTOR, code::ACTION_NOT_FOUND) && !has_args {
+            error.message += ". The last word is read as the action. Arguments go in brackets behind it, as in: increment '[5]'";
+        }
+        error
+    })?;
+    // RivetKit writes this for an action that returns nothing.
+    let is_undefined = output == json!(["$Undefined", 0]);
+    print(&if is_undefined { Value::Null } else { output }.to_string())
+}
+
+/// Splits `[KEY]... ACTION [ARGS]`. The last word is the arguments if it begins with `[`.
+///
+/// The arguments are passed on as text: parsed as numbers, long integers would lose digits.
+fn split_call(rest: &[String]) -> Outcome<(&[String], &str, &str)> {
+    let (front, args) = match rest {
+        [front @ .., last] if last.trim_start().starts_with('[') => {
+            serde_json::from_str::<IgnoredAny>(last).map_err(|error| {
+                Failure::usage(format!(
+                    "the arguments {last} are not a valid JSON array: {error}"
+                ))
+            })?;
+            (front, last.as_str())
+        }
+        all => (all, "[]"),
+    };
+    match front {
+        [key @ .., action] => Ok((key, action, args)),
+        [] => Err(Failure::usage(
+            "the action is missing: clinch actors call NAME [KEY]... ACTION [ARGS]",
+        )),
+    }
+}
+
+fn actors_text(actors: &[Value], warnings: &[Value], now_ms: u64) -> String {
+    let text = |actor: &Value, name: &str| actor.get(name).and_then(Value::as_str).unwrap_or("-").to_owned();
+    // In a cluster with one region, the name of that is a number.
+    let has_regions = actors
+        .iter()
+        .any(|actor| text(actor, "datacenter").parse::<u16>().is_err());
+    let rows: Vec<Vec<String>> = actors
+        .iter()
+        .map(|actor| {
+            let created = actor.get("create_ts").and_then(Value::as_u64);
+            let age = created.map_or_else(|| "-".into(), |created| age(now_ms.saturating_sub(created)));
+            let mut row = vec![
+                text(actor, "actor_id"),
+                text(actor, "name"),
+                text(actor, "key"),
+                age,
+                status_text(actor, now_ms),
+            ];
+            row.extend(has_regions.then(|| text(actor, "datacenter")));
+            row
+        })
+        .collect();
+    let mut titles = vec!["ID", "NAME", "KEY", "AGE", "STATUS"];
+    titles.extend(has_regions.then_some("REGION"));
+    let mut shown = table(&titles, &rows);
+    for warning in warnings {
+        shown.push_str(&format!("\nwarning: {}", visible(&text(warning, "message"))));
+    }
+    shown
+}
+
+/// The status of an actor. For a crashed actor also the error, since when it fails, and when the next attempt follows.
+fn status_text(actor: &Value, now_ms: u64) -> String {
+    let Some(status) = actor.get("status").and_then(Value::as_str) else {
+        // Gateways of earlier releases do not send a status.
+        return "-".to_owned();
+    };
+    let Some(crash) = actor.get("crash").filter(|crash| crash.is_object()) else {
+        return status.to_owned();
+    };
+    let text = |name: &str| crash.get(name).and_then(Value::as_str).unwrap_or("-");
+    let number = |name: &str| crash.get(name).and_then(Value::as_u64);
+    let since = number("since_ts").map_or_else(|| "-".into(), |since| age(now_ms.saturating_sub(since)));
+    let next = match number("next_try_ts") {
+        Some(next) => format!("next try in {}", age(next.saturating_sub(now_ms))),
+        None => "next try with the next call".to_owned(),
+    };
+    format!(
+        "{status}: {}.{}, {} in a row for {since}, {next}",
+        text("group"),
+        text("code"),
+        number("failures").unwrap_or(1)
+    )
+}
+
+/// A duration in its largest unit.
+fn age(ms: u64) -> String {
+    let seconds = ms / 1000;
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3600 => format!("{}m", seconds / 60),
+        3600..86_400 => format!("{}h", seconds / 3600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn split(rest: &[&str]) -> Outcome<(Vec<String>, String, String)> {
+        let rest: Vec<String> = rest.iter().map(|part| (*part).to_owned()).collect();
+        split_call(&rest).map(|(key, action, args)| (key.to_vec(), action.to_owned(), args.to_owned()))
+    }
+
+    #[test]
+    fn a_call_is_a_key_an_action_and_perhaps_arguments() {
+        let (key, action, args) = split(&["a", "b", "increment", "[18446744073709551617]"]).unwrap();
+        assert_eq!(
+            (key, action.as_str(), args.as_str()),
+            (
+                vec!["a".into(), "b".into()],
+                "increment",
+                "[18446744073709551617]"
+            )
+        );
+        let (key, action, args) = split(&["getCount"]).unwrap();
+        assert_eq!((key.len(), action.as_str(), args.as_str()), (0, "getCount", "[]"));
+        assert!(split(&["increment", "[3"]).is_err());
+        assert!(split(&["[3]"]).is_err());
+    }
+
+    #[test]
+    fn a_status_says_why_an_actor_is_not_well_and_when_it_is_tried_again() {
+        let crashed = |next: Value| {
+            let crash = json!({"group": "user", "code": "no_deal", "failures": 3, "since_ts": 1000,
+                "next_try_ts": next});
+            status_text(&json!({"status": "crashed", "crash": crash}), 61_500)
+        };
+        let why = "crashed: user.no_deal, 3 in a row for 1m, next try";
+        assert_eq!(crashed(Value::Null), format!("{why} with the next call"));
+        assert_eq!(crashed(json!(63_500)), format!("{why} in 2s"));
+        assert_eq!(status_text(&json!({"status": "sleeping"}), 0), "sleeping");
+        assert_eq!(status_text(&json!({}), 0), "-");
+    }
+
+    #[test]
+    fn ages_are_shown_in_their_largest_unit() {
+        assert_eq!(
+            [900, 61_000, 7_200_000, 200_000_000].map(age),
+            ["0s", "1m", "2h", "2d"]
+        );
+    }
+}

@@ -1,0 +1,114 @@
+//! `clinch cert`: creates the certificate authority of a cluster, and the certificates of its nodes and clients.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Subcommand};
+use clinch_transport::ClusterCa;
+use clinch_types::{Clock as _, NodeId};
+use serde_json::json;
+
+use crate::SystemClock;
+use crate::cli::exit::{Failure, Outcome, ResultExt as _};
+use crate::cli::terminal::print;
+use crate::config::file as config_file;
+
+/// Create the certificates of a cluster
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: CertCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum CertCommand {
+    /// Create the certificate authority of a new cluster
+    #[command(after_help = "Example:\n  clinch cert init --dir ./certs --cluster shop\n\n\
+                            Keep ca.key secret and off the nodes: it can issue certificates for new cluster members.")]
+    Init {
+        /// Folder to write ca.pem and ca.key to
+        #[arg(long, value_name = "DIR", value_parser = config_file::path_argument())]
+        dir: PathBuf,
+        /// Name of the cluster
+        #[arg(long, value_name = "NAME")]
+        cluster: String,
+        /// Print as JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Create the certificate of a node or a client
+    #[command(
+        group = ArgGroup::new("who").required(true).args(["node", "client"]),
+        after_help = "Examples:\n  clinch cert issue --dir ./certs --node 1 --host 10.0.0.1\n  \
+                      clinch cert issue --dir ./certs --client web --out ./web-certs"
+    )]
+    Issue {
+        /// Folder with ca.pem and ca.key
+        #[arg(long, value_name = "DIR", value_parser = config_file::path_argument())]
+        dir: PathBuf,
+        /// Id of the node; an id is never reused, not even after its node is gone
+        #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u64).range(1..))]
+        node: Option<u64>,
+        /// Name of the client
+        #[arg(long, value_name = "NAME")]
+        client: Option<String>,
+        /// Host name or address of the node, for information only; may be repeated
+        #[arg(long, value_name = "HOST", requires = "node")]
+        host: Vec<String>,
+        /// Folder to write the certificate to; default: the folder of --dir
+        #[arg(long, value_name = "DIR", value_parser = config_file::path_argument())]
+        out: Option<PathBuf>,
+        /// Print as JSON
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+pub(crate) fn run(args: &Args) -> Outcome {
+    match &args.command {
+        CertCommand::Init { dir, cluster, json } => {
+            if dir.join("ca.key").exists() {
+                // Overwriting the authority would lock every member out of its cluster for good.
+                return Err(Failure::failed(format!(
+                    "{} holds an authority already: ca.key",
+                    dir.display()
+                )));
+            }
+            let ca = ClusterCa::generate(cluster, SystemClock.wall()).usage()?;
+            ca.save(dir).map_err(anyhow::Error::new)?;
+            let files = ["ca.pem", "ca.key"].map(|name| dir.join(name).display().to_string());
+            made(*json, &format!("authority of cluster {cluster}"), &files)
+        }
+        CertCommand::Issue {
+            dir,
+            node,
+            client,
+            host,
+            out,
+            json,
+        } => {
+            let ca = ClusterCa::load(dir).map_err(anyhow::Error::new)?;
+            let (bundle, stem) = match (node, client) {
+                (Some(node), _) => (ca.issue_node(NodeId(*node), host), format!("node-{node}")),
+                (None, Some(name)) => (ca.issue_client(name), format!("client-{name}")),
+                (None, None) => return Err(Failure::usage("give either --node ID or --client NAME")),
+            };
+            let bundle = bundle.map_err(anyhow::Error::new)?;
+            let out = out.as_ref().unwrap_or(dir);
+            bundle.save(out).map_err(anyhow::Error::new)?;
+            let files = ["pem", "key"].map(|end| out.join(format!("{stem}.{end}")).display().to_string());
+            made(
+                *json,
+                &format!("certificate of {} in cluster {}", bundle.peer(), ca.cluster()),
+                &files,
+            )
+        }
+    }
+}
+
+fn made(as_json: bool, what: &str, files: &[String]) -> Outcome {
+    if as_json {
+        print(&json!({"made": what, "files": files}).to_string())
+    } else {
+        print(&format!("{what}: {}", files.join(", ")))
+    }
+}

@@ -1,0 +1,21 @@
+//! The commands, one file for each command or group of commands. `demo`, `doctor` and `runner` have folders of their own.
+
+pub(crate) mod actors;
+pub(crate) mod cert;
+pub(crate) mod config;
+pub(crate) mod config_check;
+pub(crate) mod dev;
+mod lost;
+pub(crate) mod namespaces;
+pub(crate) mod nodes;
+pub(crate) mod regions;
+pub(crate) mod runners;
+pub(crate) mod set;
+pub(crate) mod shard;
+mod split;
+pub(crate) mod start;
+pub(crate) mod status;
+pub(crate) mod status_notes;
+#[cfg(feature = "typescript")]
+pub(crate) mod typescript;
+pub(crate) mod up;

@@ -1,0 +1,215 @@
+//! `clinch namespaces`: listing and creating namespaces, and their copies in other regions.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use clinch_client::percent_encode;
+use clinch_types::text::visible;
+use clinch_types::{Clock as _, WallMs};
+use http::Method;
+use serde_json::{Value, json};
+
+use super::status::cell;
+use crate::SystemClock;
+use crate::cli::exit::Outcome;
+use crate::cli::remote::Common;
+use crate::cli::terminal::print;
+
+/// List, create and copy namespaces
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: NamespacesCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum NamespacesCommand {
+    /// List namespaces
+    Ls {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Create a namespace, if it does not exist
+    #[command(
+        after_help = "In a cluster with several regions, an actor lives near its first caller. A namespace with a region has all its actors there, for ever.\n\nExamples:\n  clinch namespaces create shop\n  clinch namespaces create shop \
+                      --region us"
+    )]
+    Create {
+        /// Name: letters, digits, `-`, `_` and `.`, at most 64 characters
+        name: String,
+        /// Region in which all its actors live
+        #[arg(long, value_name = "NAME")]
+        region: Option<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Keep a copy of a namespace in another region
+    #[command(
+        after_help = "The copy is always a little behind. `clinch namespaces copy shop` says how much, and `clinch regions promote` lets it take over. If the actors of the namespace may live in both regions of the cluster, each region keeps a copy of what is in the other one. With more regions, only a namespace with a region of its own can have a copy. Earlier releases cannot open the data directories afterwards.\n\nExamples:\n  clinch namespaces set shop --copy us\n  clinch namespaces set shop --no-copy"
+    )]
+    Set {
+        /// Name of the namespace
+        name: String,
+        /// Region of the copy
+        #[arg(long, value_name = "REGION", required_unless_present = "no_copy")]
+        copy: Option<String>,
+        /// Keep no copy
+        #[arg(long, conflicts_with = "copy")]
+        no_copy: bool,
+        /// Drop the copy although the region of its actors does not answer
+        #[arg(long, conflicts_with = "copy")]
+        data_is_not_needed: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Show how old the copy of a namespace is
+    Copy {
+        /// Name of the namespace
+        name: String,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+/// Sets or drops the copy of a namespace.
+async fn set(name: &str, region: Option<&str>, data_is_not_needed: bool, common: &Common) -> Outcome {
+    let (client, path) = (common.remote.client()?, copy_path(name));
+    let answer = match region {
+        Some(region) => {
+            client
+                .request(Method::PUT, &path, Some(&json!({ "region": region })))
+                .await?
+        }
+        None => {
+            client
+                .request(
+                    Method::DELETE,
+                    &format!("{path}?force={data_is_not_needed}"),
+                    None,
+                )
+                .await?
+        }
+    };
+    let Some(region) = region.filter(|_| !common.json) else {
+        return print(&if common.json {
+            answer.to_string()
+        } else {
+            format!("{name} has no copy")
+        });
+    };
+    let copy = client.request(Method::GET, &path, None).await?;
+    let done = match regions_of(&copy)[..] {
+        [_] => format!("{name} is copied to region {region}"),
+        _ => format!("each region gets a copy of what the other one has of {name}"),
+    };
+    print(&warnings_of(&copy).fold(done, |text, warning| format!("{text}\n{warning}")))
+}
+
+/// Names the copies that could not take over, because the region of their actors has the majority of the votes.
+fn warnings_of(answer: &Value) -> impl Iterator<Item = String> {
+    let helpless = copies_in(answer)
+        .iter()
+        .filter(|copy| copy["sourceHasMajority"] == true);
+    helpless.map(|copy| {
+        let (region, source) = (cell(&copy["region"]), cell(&copy["source"]));
+        format!(
+            "region {region} cannot take over while the cluster runs, because region {source} has the majority of the votes: start a \
+             node in a third region, `capacity = 0` is enough"
+        )
+    })
+}
+
+/// The path of the copy of a namespace.
+pub(super) fn copy_path(name: &str) -> String {
+    format!("/namespaces/{}/copy", percent_encode(name))
+}
+
+/// The copies of a namespace. If its actors may live in both regions, each region has a copy of what is in the other one.
+fn copies_in(answer: &Value) -> &[Value] {
+    // An earlier release names only one.
+    let copies = answer["copies"].as_array();
+    copies.map_or(std::slice::from_ref(answer), Vec::as_slice)
+}
+
+/// The regions that have these copies.
+fn regions_of(answer: &Value) -> Vec<String> {
+    let copies = copies_in(answer).iter();
+    let regions = copies.filter_map(|copy| copy["region"].as_str());
+    regions.map(|region| visible(region).into_owned()).collect()
+}
+
+/// How old a copy is, as a sentence.
+pub(super) fn copy_text(copy: &Value, now: WallMs) -> String {
+    let region = visible(copy["region"].as_str().unwrap_or_default()).into_owned();
+    match copy["complete"].as_u64() {
+        Some(at) => {
+            let behind = Duration::from_millis(now.0.saturating_sub(at)).as_secs_f64();
+            format!("the copy in region {region} has everything until {behind:.1} s ago")
+        }
+        None => match copy["problem"].as_str() {
+            Some(problem) => format!(
+                "the age of the copy in region {region} is not known: {}",
+                visible(problem)
+            ),
+            None => format!("the copy in region {region} is not complete yet"),
+        },
+    }
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    match &args.command {
+        NamespacesCommand::Ls { common } => {
+            let answer = common
+                .remote
+                .client()?
+                .request(Method::GET, "/namespaces", None)
+                .await?;
+            let names = answer["namespaces"].as_array().into_iter().flatten();
+            let named =
+                names.filter_map(|one| Some((visible(one["name"].as_str()?), one["region"].as_str())));
+            let names: Vec<String> = named
+                .map(|(name, region)| match region {
+                    Some(region) => format!("{name}  (region {})", visible(region)),
+                    None => name.into_owned(),
+                })
+                .collect();
+            print(&if common.json {
+                answer.to_string()
+            } else {
+                names.join("\n")
+            })
+        }
+        NamespacesCommand::Set {
+            name,
+            copy,
+            data_is_not_needed,
+            common,
+            ..
+        } => set(name, copy.as_deref(), *data_is_not_needed, common).await,
+        NamespacesCommand::Copy { name, common } => {
+            let client = common.remote.client()?;
+            let copy = client.request(Method::GET, &copy_path(name), None).await?;
+            print(&if common.json {
+                copy.to_string()
+            } else {
+                let lines = copies_in(&copy)
+                    .iter()
+                    .map(|copy| copy_text(copy, SystemClock.wall()));
+                lines.chain(warnings_of(&copy)).collect::<Vec<_>>().join("\n")
+            })
+        }
+        NamespacesCommand::Create { name, region, common } => {
+            let mut body = json!({ "name": name });
+            if let Some(region) = region {
+                body["region"] = json!(region);
+            }
+            let client = common.remote.client()?;
+            let answer = client.request(Method::PUT, "/namespaces", Some(&body)).await?;
+            print(&match (common.json, &answer["created"]) {
+                (true, _) => answer.to_string(),
+                (false, Value::Bool(true)) => format!("{name} created"),
+                (false, _) => format!("{name} already exists"),
+            })
+        }
+    }
+}

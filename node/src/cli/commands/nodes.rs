@@ -1,0 +1,280 @@
+//! `clinch drain` and `clinch remove` take a node out of a running cluster. `clinch replace-disk` brings one back that has lost its
+//! disk.
+
+use std::time::Duration;
+
+use http::Method;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::status::items;
+use super::status_notes;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::remote::Common;
+use crate::cli::terminal::{print, say};
+
+/// How often the progress of a drain is checked.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// After this time without a moved replica, a drain says what it may be waiting for.
+const STILL: Duration = Duration::from_secs(15);
+
+/// Move all replicas of a node to other nodes
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The node serves calls meanwhile. The command waits until the node has no replicas left. Ctrl-C ends the \
+                  waiting, not the drain.\n\nExample:\n  clinch drain 3 && clinch remove 3"
+)]
+pub(crate) struct DrainArgs {
+    /// Number of the node
+    node: u64,
+    /// End the drain: the node keeps the replicas that it still has
+    #[arg(long)]
+    undo: bool,
+    /// Do not wait until the node has no replicas left
+    #[arg(long, conflicts_with = "undo")]
+    no_wait: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Remove a node from the cluster for good
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  clinch remove 3          # after `clinch drain 3`\n  clinch remove 3 --dead   # it will never return"
+)]
+pub(crate) struct RemoveArgs {
+    /// Number of the node
+    node: u64,
+    /// The node does not answer and will never return: other nodes get its replicas at once
+    #[arg(long)]
+    dead: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Let a node that has lost its disk come back with an empty one
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Start the node with an empty data directory, under its old number, and run this command, in any order. The node gets \
+                  its data from the others, while calls go on.\n\nThe old disk is given up for good. Run the command only if no \
+                  process uses that disk any more: two processes under one number would endanger what the cluster has \
+                  stored.\n\nExample:\n  clinch replace-disk 2"
+)]
+pub(crate) struct ReplaceDiskArgs {
+    /// Number of the node
+    node: u64,
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Common {
+    async fn change(&self, node: u64, change: &str) -> Outcome {
+        let path = format!("/cluster/nodes/{node}/{change}");
+        self.remote.client()?.request(Method::POST, &path, None).await?;
+        Ok(())
+    }
+
+    fn print(&self, node: u64, state: &str, text: &str) -> Outcome {
+        print(&if self.json {
+            json!({ "node": node, "state": state }).to_string()
+        } else {
+            text.to_owned()
+        })
+    }
+}
+
+pub(crate) async fn drain(args: &DrainArgs) -> Outcome {
+    let DrainArgs { node, common, .. } = args;
+    if args.undo {
+        common.change(*node, "keep").await?;
+        let text =
+            format!("node {node} stays: it keeps the replicas that it still has, and gets its share again");
+        return common.print(*node, "up", &text);
+    }
+    common.change(*node, "drain").await?;
+    if args.no_wait {
+        let text = format!("node {node} is being drained; `clinch status` shows its replicas");
+        return common.print(*node, "draining", &text);
+    }
+    let client = common.remote.client()?;
+    let mut progress = Progress::new(format!("node {node}"), "replicas left");
+    loop {
+        let cluster = client.request(Method::GET, "/cluster", None).await?;
+        let record = node_in(&cluster, *node);
+        let state = record
+            .and_then(|record| record["state"].as_str())
+            .unwrap_or_default();
+        let left = record
+            .and_then(|record| record["replicas"].as_u64())
+            .unwrap_or_default();
+        if state == "up" {
+            return Err(Failure::failed(format!(
+                "the drain of node {node} was ended by another command"
+            )));
+        }
+        if state == "left" || state == "replaced" {
+            return common.print(
+                *node,
+                "removed",
+                &format!("node {node} was removed by another command"),
+            );
+        }
+        if left == 0 {
+            let text = format!(
+                "node {node} has no replicas left; `clinch remove {node}` takes it out of the cluster"
+            );
+            return common.print(*node, "drained", &text);
+        }
+        progress.show(left, &cluster)?;
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Shows on the terminal how far a change has come, and what it may be waiting for.
+pub(super) struct Progress {
+    subject: String,
+    unit: &'static str,
+    shown: Option<u64>,
+    most: u64,
+    since: Instant,
+}
+
+impl Progress {
+    /// For lines like `SUBJECT: 5 of 12 UNIT`.
+    pub(super) fn new(subject: String, unit: &'static str) -> Self {
+        Self {
+            subject,
+            unit,
+            shown: None,
+            most: 0,
+            since: Instant::now(),
+        }
+    }
+
+    /// Prints a line if the number has changed, or has stood still for long.
+    ///
+    /// # Errors
+    /// As [`Progress::watch`].
+    pub(super) fn show(&mut self, left: u64, cluster: &Value) -> Outcome {
+        self.most = left.max(self.most);
+        if self.shown == Some(left) {
+            return self.watch("no replica has moved", cluster);
+        }
+        say(&format!(
+            "{}: {left} of {} {}",
+            self.subject, self.most, self.unit
+        ));
+        (self.shown, self.since) = (Some(left), Instant::now());
+        Ok(())
+    }
+
+    /// Prints what has not happened, and why, if that has lasted for long.
+    ///
+    /// # Errors
+    /// When a majority is missing then: only an operator can help.
+    pub(super) fn watch(&mut self, missing: &str, cluster: &Value) -> Outcome {
+        if self.since.elapsed() <= STILL {
+            return Ok(());
+        }
+        let still = format!("{}: {missing} for {} s", self.subject, STILL.as_secs());
+        if let Some(note) = status_notes::no_majority(cluster) {
+            return Err(Failure::failed(format!(
+                "{still}. The change is recorded, and goes on with a majority. Now {note}"
+            )));
+        }
+        say(&format!("{still}{}", waits_for(cluster)));
+        self.since = Instant::now();
+        Ok(())
+    }
+}
+
+/// What a change may be waiting for.
+fn waits_for(cluster: &Value) -> String {
+    let nodes = || items(&cluster["nodes"]).iter();
+    let is_down = |node: &&Value| {
+        !status_notes::is_there(node) && node["state"] != "left" && node["state"] != "replaced"
+    };
+    let down: Vec<String> = nodes()
+        .filter(is_down)
+        .map(|node| node["id"].to_string())
+        .collect();
+    let mut drained = nodes().filter(|node| node["state"] == "draining");
+    let room = match drained.find(|node| status_notes::lacks_room(cluster, node)) {
+        Some(node) => format!(
+            ". Too few nodes are up for the replicas of node {0}: start another one, or run `clinch drain {0} --undo`",
+            node["id"]
+        ),
+        None if down.is_empty() => ". The logs of the nodes say more".to_owned(),
+        None => String::new(),
+    };
+    if down.is_empty() {
+        return room;
+    }
+    format!(
+        ", and these nodes are down: {}. Start them, or run `clinch remove NODE --dead` for those that will never return{room}",
+        down.join(", ")
+    )
+}
+
+pub(crate) async fn remove(args: &RemoveArgs) -> Outcome {
+    let change = if args.dead { "remove-dead" } else { "remove" };
+    args.common.change(args.node, change).await?;
+    let given_up = if args.dead {
+        given_up_with(args.node, &args.common).await
+    } else {
+        None
+    };
+    let text = if let Some(region) = given_up {
+        format!(
+            "node {} is removed, and region {region} is given up with its last node: its actors are lost, unless a copy has taken over",
+            args.node
+        )
+    } else if args.dead {
+        format!(
+            "node {} is removed; other nodes get its replicas, as far as there are nodes without them. Its data directory and its \
+             number can never be used again. The other replicas have everything that was acknowledged",
+            args.node
+        )
+    } else {
+        format!(
+            "node {} is removed; if its process still runs, it ends",
+            args.node
+        )
+    };
+    args.common.print(args.node, "removed", &text)
+}
+
+/// The region of a removed node, if it has no nodes any more. `None` also if the cluster does not say.
+async fn given_up_with(node: u64, common: &Common) -> Option<String> {
+    let cluster = common
+        .remote
+        .client()
+        .ok()?
+        .request(Method::GET, "/cluster", None)
+        .await
+        .ok()?;
+    let id = &node_in(&cluster, node)?["region"];
+    let region = cluster["regions"]
+        .as_array()?
+        .iter()
+        .find(|region| region["id"] == *id && region["givenUp"] == true)?;
+    Some(super::status::cell(&region["name"]))
+}
+
+pub(crate) async fn replace_disk(args: &ReplaceDiskArgs) -> Outcome {
+    let node = args.node;
+    args.common.change(node, "replace-disk").await?;
+    let text = format!(
+        "the old disk of node {node} is given up; the node gets its data from the others as soon as it runs with an empty data \
+         directory. `clinch status` shows it as up when it has them. The other replicas have everything that was acknowledged"
+    );
+    args.common.print(node, "disk-given-up", &text)
+}
+
+fn node_in(cluster: &Value, node: u64) -> Option<&Value> {
+    cluster["nodes"]
+        .as_array()?
+        .iter()
+        .find(|record| record["id"] == node)
+}

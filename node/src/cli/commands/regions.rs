@@ -1,0 +1,322 @@
+//! `clinch regions`: the regions of a cluster, and giving one shards of its own, and replacing or giving up a lost one.
+
+use clap::Subcommand;
+use clinch_client::percent_encode;
+use clinch_types::Clock as _;
+use clinch_types::text::visible;
+use http::Method;
+use serde_json::{Value, json};
+
+use super::lost::{diff, discard};
+use super::namespaces::{copy_path, copy_text};
+use super::status::{cell, items};
+use super::status_notes;
+use crate::SystemClock;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::remote::Common;
+use crate::cli::terminal::{print, table};
+
+/// List regions, give a region shards of its own, and replace a lost one
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: RegionsCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum RegionsCommand {
+    /// List regions with their nodes and shards
+    Ls {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Give the nodes of a region shards of their own
+    #[command(
+        after_help = "Start the nodes first, with a number of their own in the setting `region`. All nodes of the cluster must answer, and \
+                      run this release: earlier ones cannot open the data directories afterwards. From then \
+                      on, a new actor lives in the region of its first caller.\n\nExample:\n  clinch regions add us"
+    )]
+    Add {
+        /// Name: lower-case letters, digits and hyphens, at most 32
+        name: String,
+        /// Number of the region in the settings of its nodes, if several regions have no shards
+        #[arg(long, value_name = "NUMBER")]
+        number: Option<u16>,
+        /// Name of the region that the cluster began with; counts when the second region is added
+        #[arg(long, value_name = "NAME", default_value = "first")]
+        first: String,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Let the copy of a namespace take over, because its region is lost
+    #[command(
+        after_help = "The command says what may be missing, and changes nothing without --region-is-off. It is refused while a node of the lost region answers, and while the copy is not complete or its region does not answer. Give the flag only if no node of the lost region runs any more: nothing can stop nodes that are cut off, and they would serve the same actors. Nodes that come back later do not serve the namespace.\n\nExample:\n  clinch regions promote --from eu --to us --namespace shop"
+    )]
+    Promote {
+        /// The lost region
+        #[arg(long, value_name = "REGION")]
+        from: String,
+        /// The region with the copy
+        #[arg(long, value_name = "REGION")]
+        to: String,
+        /// The namespace
+        #[arg(long, value_name = "NAME")]
+        namespace: String,
+        /// No node of the lost region runs any more
+        #[arg(long)]
+        region_is_off: bool,
+        /// Take the copy although it is not complete: actors may be missing, or have only a part of their data
+        #[arg(long)]
+        incomplete_copy: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Give up a region that is lost for good, and remove all its nodes
+    #[command(
+        after_help = "Let the copies of its namespaces take over first. The command says what is lost, and changes nothing without --data-is-not-needed. It is refused while a node of the region answers. The number of the region is never used again, its name can be.\n\nExample:\n  clinch regions remove eu"
+    )]
+    Remove {
+        /// The lost region
+        name: String,
+        /// No node of the region will ever run again: its actors are lost, unless a copy has taken over
+        #[arg(long)]
+        data_is_not_needed: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// List what only a lost region has, after the copy has taken over
+    #[command(
+        after_help = "Start the nodes of the lost region first, with their data directories. They do not serve the namespace any more. The list has each actor that they changed, created or destroyed after the last moment that the copy had. With --json, each actor is a line.\n\nExamples:\n  clinch regions diff --from eu --namespace shop\n  clinch regions diff --from eu --namespace shop --states --json"
+    )]
+    Diff {
+        #[command(flatten)]
+        lost: Lost,
+        /// Show what the lost region has of each actor: state, KV entries, queue messages and schedules
+        #[arg(long)]
+        states: bool,
+    },
+    /// Delete what a lost region has of a namespace, so that it can get a copy again
+    #[command(
+        after_help = "The command says how many actors have changes that no other region has, and deletes nothing without --data-is-not-needed. If it is interrupted, repeat it.\n\nExample:\n  clinch regions discard --from eu --namespace shop"
+    )]
+    Discard {
+        #[command(flatten)]
+        lost: Lost,
+        /// Delete the old data of the namespace: they are not needed
+        #[arg(long)]
+        data_is_not_needed: bool,
+    },
+}
+
+/// What `diff` and `discard` are about.
+#[derive(Debug, clap::Args)]
+pub(super) struct Lost {
+    /// The region that was lost
+    #[arg(long, value_name = "REGION")]
+    pub(super) from: String,
+    /// The namespace
+    #[arg(long, value_name = "NAME")]
+    pub(super) namespace: String,
+    #[command(flatten)]
+    pub(super) common: Common,
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    match &args.command {
+        RegionsCommand::Ls { common } => {
+            let cluster = common
+                .remote
+                .client()?
+                .request(Method::GET, "/cluster", None)
+                .await?;
+            let none = Value::Array(Vec::new());
+            let regions = cluster.get("regions").unwrap_or(&none);
+            print(&if common.json {
+                regions.to_string()
+            } else {
+                let notes = status_notes::of_regions(&cluster).into_iter();
+                notes.fold(regions_text(regions), |text, note| format!("{text}\n{note}"))
+            })
+        }
+        RegionsCommand::Promote {
+            from,
+            to,
+            namespace,
+            region_is_off,
+            incomplete_copy,
+            common,
+        } => promote((from, to, namespace), (*region_is_off, *incomplete_copy), common).await,
+        RegionsCommand::Remove {
+            name,
+            data_is_not_needed,
+            common,
+        } => remove(name, *data_is_not_needed, common).await,
+        RegionsCommand::Diff { lost, states } => diff(lost, *states).await,
+        RegionsCommand::Discard {
+            lost,
+            data_is_not_needed,
+        } => discard(lost, *data_is_not_needed).await,
+        RegionsCommand::Add {
+            name,
+            number,
+            first,
+            common,
+        } => {
+            let mut body = json!({ "name": name, "first": first });
+            if let Some(number) = number {
+                body["number"] = json!(number);
+            }
+            let client = common.remote.client()?;
+            let answer = client
+                .request(Method::POST, "/cluster/regions", Some(&body))
+                .await?;
+            print(&if common.json {
+                answer.to_string()
+            } else {
+                format!(
+                    "region {name} has shards of its own now: new actors live in the region of their first caller"
+                )
+            })
+        }
+    }
+}
+
+async fn promote(
+    (from, to, namespace): (&str, &str, &str),
+    (region_is_off, incomplete): (bool, bool),
+    common: &Common,
+) -> Outcome {
+    if from == to {
+        return Err(Failure::usage(format!(
+            "region {from} cannot take over from itself: --to is the region with the copy"
+        )));
+    }
+    let (client, path) = (common.remote.client()?, copy_path(namespace));
+    let query = format!("{path}?lost={}&incomplete={incomplete}", percent_encode(from));
+    let copy = client.request(Method::GET, &query, None).await?;
+    if copy["repeated"].is_null() {
+        return Err(Failure::failed(
+            "this gateway runs an earlier release, which does not check a promotion: use --gateway with a node of this release, or the program of that node",
+        ));
+    }
+    let (home, is_repeated) = (cell(&copy["region"]), copy["repeated"] == true);
+    let said = match (home == to, is_repeated) {
+        (_, true) => format!(
+            "{namespace} was taken over from region {from} already, and lives in region {home}: nothing was changed"
+        ),
+        (false, false) => {
+            format!("region {to} has no copy of what region {from} has of {namespace}: the copy is in {home}")
+        }
+        (true, false) => copy_text(&copy, SystemClock.wall()),
+    };
+    if home != to {
+        return Err(Failure::usage(said));
+    }
+    if is_repeated {
+        return print(&if common.json { copy.to_string() } else { said });
+    }
+    let lost = match copy["complete"].is_null() {
+        true => "Actors may be missing, or have only a part of their data".to_owned(),
+        false => format!("What region {from} has acknowledged since then is not in it"),
+    };
+    if !region_is_off {
+        return Err(Failure::usage(format!(
+            "{said}. {lost}. If no node of region {from} runs any more, repeat the command with --region-is-off"
+        )));
+    }
+    let body = json!({ "lost": from, "incomplete": incomplete });
+    let copy = client.request(Method::POST, &path, Some(&body)).await?;
+    print(&if common.json {
+        copy.to_string()
+    } else {
+        format!("{said}. Region {to} takes {namespace} over with that. {lost}")
+    })
+}
+
+async fn remove(name: &str, data_is_not_needed: bool, common: &Common) -> Outcome {
+    let path = format!(
+        "/cluster/regions?name={}&dry-run={}",
+        percent_encode(name),
+        !data_is_not_needed
+    );
+    let answer = common
+        .remote
+        .client()?
+        .request(Method::DELETE, &path, None)
+        .await?;
+    let text = match (items(&answer["nodes"]), data_is_not_needed) {
+        ([], _) => format!("region {name} was given up already"),
+        (_, true) => format!("region {name} is given up:\n{}", losses_text(&answer)),
+        (_, false) => {
+            return Err(Failure::usage(format!(
+                "nothing was changed. If region {name} is given up:\n{}\nIf it is lost for good, repeat the command with --data-is-not-needed",
+                losses_text(&answer)
+            )));
+        }
+    };
+    print(&if common.json { answer.to_string() } else { text })
+}
+
+/// What is lost with a region, a line for each kind.
+fn losses_text(answer: &Value) -> String {
+    let kinds = [
+        ("nodes", "these nodes are removed, and must never start again"),
+        ("emptied", "these namespaces lose all their actors"),
+        (
+            "spread",
+            "these namespaces lose the actors that live in the region",
+        ),
+        ("uncopied", "these namespaces lose their copy"),
+    ];
+    let kinds = kinds
+        .into_iter()
+        .filter(|(kind, _)| !items(&answer[kind]).is_empty());
+    let lines = kinds.map(|(kind, text)| format!("  {text}: {}", cell(&answer[kind])));
+    let set_back = items(&answer["setBack"]).iter().map(|back| {
+        let (namespace, region) = (cell(&back["namespace"]), cell(&back["region"]));
+        format!("  namespace {namespace} goes back to the old data that region {region} has")
+    });
+    lines.chain(set_back).collect::<Vec<_>>().join("\n")
+}
+
+fn regions_text(regions: &Value) -> String {
+    let regions = regions.as_array().map_or(&[][..], Vec::as_slice);
+    let list = |value: &Value| {
+        let items = value.as_array().into_iter().flatten();
+        items.map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    };
+    let row = |region: &Value| {
+        let shards = region["shards"].as_array().map_or(0, Vec::len);
+        vec![
+            visible(region["name"].as_str().unwrap_or_default()).into_owned(),
+            region["id"].to_string(),
+            match shards {
+                0 if region["givenUp"] == true => "none: given up".to_owned(),
+                0 => "none: gateways".to_owned(),
+                count => count.to_string(),
+            },
+            list(&region["nodes"]),
+        ]
+    };
+    let rows: Vec<Vec<String>> = regions.iter().map(row).collect();
+    table(&["REGION", "NUMBER", "SHARDS", "NODES"], &rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_region_without_shards_says_that_its_nodes_are_gateways() {
+        let text = regions_text(&json!([
+            {"id": 0, "name": "eu", "nodes": [1, 2, 3], "shards": [0, 1]},
+            {"id": 1, "name": "1", "nodes": [4], "shards": []},
+        ]));
+        let lines: Vec<&str> = text.lines().collect();
+        assert!(
+            lines[1].starts_with("eu") && lines[1].ends_with("1, 2, 3"),
+            "{text}"
+        );
+        assert!(lines[2].contains("none: gateways"), "{text}");
+    }
+}

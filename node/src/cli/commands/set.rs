@@ -1,0 +1,123 @@
+//! `clinch set replicas`: changes the number of replicas of each shard in a running cluster.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use clinch_membership::limits;
+use http::Method;
+use serde_json::{Value, json};
+
+use super::nodes::Progress;
+use super::status::items;
+use super::status_notes::counted;
+use crate::cli::exit::Outcome;
+use crate::cli::remote::Common;
+use crate::cli::terminal::{print, say};
+
+/// How often the command asks whether the replicas are in place.
+const LOOK: Duration = Duration::from_millis(500);
+
+/// Change a setting of the running cluster
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: SetCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum SetCommand {
+    /// Set the number of replicas of each shard
+    #[command(
+        after_help = "Replicas are made or deleted while calls go on. Three tolerate the loss of one node, five of two, one of none. The \
+                      command waits until they are in place, if there are enough nodes. Ctrl-C ends the waiting, not the \
+                      change.\n\nExample:\n  clinch set replicas 5"
+    )]
+    Replicas {
+        /// Number of replicas
+        #[arg(value_parser = clap::value_parser!(u8).range(1..=i64::from(limits::REPLICAS_MAX)))]
+        number: u8,
+        /// Do not wait until the replicas are in place
+        #[arg(long)]
+        no_wait: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    let SetCommand::Replicas {
+        number,
+        no_wait,
+        common,
+    } = &args.command;
+    let client = common.remote.client()?;
+    let body = json!({ "replicas": number });
+    client
+        .request(Method::PUT, "/cluster/settings", Some(&body))
+        .await?;
+    if *number == 1 && !common.json {
+        say("the other replicas are deleted: from then on, a lost disk loses the actors of its shards");
+    }
+    let wanted = usize::from(*number);
+    let mut progress = Progress::new("shards".into(), "to change");
+    let (left, later, is_formed) = loop {
+        let cluster = client.request(Method::GET, "/cluster", None).await?;
+        let (left, later) = unfinished(&cluster, wanted);
+        if left == 0 || *no_wait {
+            break (left, later, cluster["formed"] != false);
+        }
+        progress.show(left as u64, &cluster)?;
+        tokio::time::sleep(LOOK).await;
+    };
+    let replicas = counted(wanted, "replica");
+    print(&match (left, later) {
+        _ if common.json => json!({ "replicas": number, "done": is_formed && left + later == 0 }).to_string(),
+        _ if !is_formed => {
+            format!("the cluster is not formed yet: its shards get {replicas} when it has {number} nodes")
+        }
+        (0, 0) => format!("each shard has {replicas}"),
+        (0, _) => format!("shards get {replicas} when their region has {number} nodes: start further nodes"),
+        _ => format!("shards get {replicas}; `clinch shards` shows the progress"),
+    })
+}
+
+/// The shards without this number of replicas: those that can get it now, and those whose region has too few nodes.
+fn unfinished(cluster: &Value, wanted: usize) -> (usize, usize) {
+    let can_hold = |id: &&Value| {
+        let node = items(&cluster["nodes"]).iter().find(|node| node["id"] == **id);
+        node.is_some_and(|node| {
+            !matches!(node["state"].as_str(), Some("draining" | "left" | "replaced")) && node["capacity"] != 0
+        })
+    };
+    let (mut now, mut later) = (0, 0);
+    for region in items(&cluster["regions"]) {
+        let is_there = |shard: &&Value| items(&region["shards"]).contains(&shard["id"]);
+        let shards = items(&cluster["shards"]).iter().filter(is_there);
+        let count = shards
+            .filter(|shard| items(&shard["voters"]).len() != wanted)
+            .count();
+        if items(&region["nodes"]).iter().filter(can_hold).count() >= wanted {
+            now += count;
+        } else {
+            later += count;
+        }
+    }
+    (now, later)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_does_not_wait_for_a_region_with_too_few_nodes() {
+        let nodes = (1..=6).map(|id| json!({ "id": id, "state": "up", "capacity": u64::from(id != 6) }));
+        let cluster = json!({
+            "nodes": nodes.collect::<Vec<_>>(),
+            "regions": [{"nodes": [1, 2, 3], "shards": [0, 1]}, {"nodes": [4, 5, 6], "shards": [7]}],
+            "shards": [{"id": 0, "voters": [1]}, {"id": 1, "voters": [1, 2, 3]}, {"id": 7, "voters": [4]}],
+        });
+        assert_eq!(unfinished(&cluster, 3), (1, 1));
+        assert_eq!(unfinished(&cluster, 1), (1, 0));
+    }
+}

@@ -1,0 +1,62 @@
+//! `clinch shard split`: gives half of the actors of a shard to a new one.
+
+use std::time::Duration;
+
+use http::Method;
+use serde_json::json;
+
+use super::nodes::Progress;
+use crate::cli::exit::Outcome;
+use crate::cli::remote::Common;
+use crate::cli::terminal::print;
+
+/// How often the command asks whether the split has ended.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// Split a shard, so that more processors and nodes can serve its actors
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Half of the actors go to a new shard, while they are served. The command waits until the split has ended. Ctrl-C ends \
+                  the waiting, not the split. `clinch shards` shows the shards.\n\nExample:\n  clinch shard split 7"
+)]
+pub(crate) struct SplitArgs {
+    /// Number of the shard
+    shard: u32,
+    /// Do not wait until the split has ended
+    #[arg(long)]
+    no_wait: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn run(args: &SplitArgs) -> Outcome {
+    let SplitArgs { shard, common, .. } = args;
+    let client = common.remote.client()?;
+    let path = format!("/cluster/shards/{shard}/split");
+    client.request(Method::POST, &path, None).await?;
+    let mut new = None;
+    let mut progress = Progress::new(format!("shard {shard}"), "splits");
+    let is_done = loop {
+        let cluster = client.request(Method::GET, "/cluster", None).await?;
+        let split = cluster.get("split").filter(|split| split["from"] == *shard);
+        match split {
+            Some(split) => new = split["to"].as_u64(),
+            None => break true,
+        }
+        if args.no_wait {
+            break false;
+        }
+        progress.watch("the split has not ended", &cluster)?;
+        tokio::time::sleep(LOOK).await;
+    };
+    print(&if common.json {
+        json!({ "shard": shard, "new": new, "done": is_done }).to_string()
+    } else {
+        let new = new.map_or_else(|| "a new shard".to_owned(), |new| format!("shard {new}"));
+        if is_done {
+            format!("shard {shard} is split: half of its slots are in {new}")
+        } else {
+            format!("shard {shard} is being split: half of its slots go to {new}")
+        }
+    })
+}

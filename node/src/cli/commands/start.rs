@@ -1,0 +1,112 @@
+//! `clinch start`: runs one node from a configuration file until a signal stops it.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use clinch_actor::Registry;
+use clinch_transport::DelayedSockets;
+use clinch_types::text;
+
+use crate::RunNode as _;
+use crate::cli::actors;
+use crate::cli::commands::config_check;
+use crate::cli::exit::{Failure, Kind, Outcome, ResultExt as _};
+use crate::config::file::{self as config_file, Settings};
+use crate::node::shutdown::is_removal;
+use crate::platform::Platform;
+use crate::platform::signals::Signals;
+
+/// The flag for nodes of `clinch demo`: the demo calls an example actor, not the actors of the program.
+pub(crate) const EXAMPLE_ACTORS: &str = "--example-actors";
+
+/// The flag for nodes of `clinch up -- COMMAND`, which serve no example actors.
+pub(crate) const WITH_RUNNERS: &str = "--with-runners";
+
+/// Run one node from a configuration file
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Example:\n  clinch start --config /etc/clinch/clinch.toml --join 10.0.0.1:7420",
+    after_long_help = format!(
+        "Example:\n  clinch start --config /etc/clinch/clinch.toml --join 10.0.0.1:7420\n\n{}",
+        config_file::variables_help()
+    )
+)]
+pub(crate) struct Args {
+    /// Configuration file (TOML); relative paths in it are relative to its folder
+    #[arg(long, value_name = "FILE", value_parser = config_file::path_argument())]
+    config: PathBuf,
+    /// Node through which to join the cluster, instead of those in the file; may be repeated
+    #[arg(long, value_name = "HOST:PORT")]
+    join: Vec<String>,
+    /// Serve the example actors instead of the program's own
+    #[arg(long, hide = true)]
+    example_actors: bool,
+    /// Serve no example actors
+    #[arg(long, hide = true)]
+    with_runners: bool,
+    /// Address of a node in another region, to which packets are delayed; may be repeated
+    #[arg(long, hide = true)]
+    far: Vec<SocketAddr>,
+    /// Round trip to these addresses in ms
+    #[arg(long, hide = true, default_value_t = 0)]
+    far_ms: u64,
+}
+
+pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
+    let mut signals = Signals::listen()?;
+    let Some(loaded) = signals
+        .unless_stopped(async { config_file::load_all(&args.config) })
+        .await?
+    else {
+        return Ok(());
+    };
+    let Settings {
+        node: mut config,
+        tuning,
+    } = loaded.usage()?;
+    if !args.join.is_empty() {
+        config.cluster.join = args
+            .join
+            .iter()
+            .map(|address| text::setting(address).to_owned())
+            .collect();
+    }
+    let config = config
+        .validate()
+        .with_context(|| args.config.display().to_string())
+        .usage()?;
+    let tuning = tuning
+        .validate()
+        .with_context(|| args.config.display().to_string())
+        .usage()?;
+    for doubt in config_check::doubts(&config) {
+        tracing::warn!("{doubt}");
+    }
+    let registry = if args.example_actors {
+        actors::registry()
+    } else if args.with_runners {
+        actors::without_examples(own)
+    } else {
+        own
+    };
+    let mut platform = Platform::default();
+    if !args.far.is_empty() {
+        let (far, round_trip) = (args.far.into_iter().collect(), Duration::from_millis(args.far_ms));
+        platform.sockets = Arc::new(DelayedSockets::new(
+            platform.sockets,
+            far,
+            round_trip,
+            config.node.0,
+        ));
+    }
+    let id = config.node;
+    let node = registry.node(config).tuning(tuning).platform(platform);
+    node.run_until(signals).await.map_err(|error| {
+        let is_removed = is_removal(id, &format!("{error:#}"));
+        let kind = if is_removed { Kind::Removed } else { Kind::Failed };
+        Failure { kind, error }
+    })
+}

@@ -1,0 +1,386 @@
+//! What an operator should know about a cluster, as sentences: what is under way, what is missing, and the remedy.
+//!
+//! The input is the response of `GET /cluster`. A node of an earlier release leaves fields out, and then there are fewer notes.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde_json::Value;
+
+use super::status::{cell, items};
+use crate::control::{majority_advice, nodes_that};
+
+/// Number of replicas from which a shard survives the loss of one.
+const REPLICAS_SAFE: u64 = 3;
+
+/// A fact about the cluster, and what it means for the operator.
+pub(crate) struct Note {
+    pub(crate) found: String,
+    pub(crate) advice: String,
+}
+
+impl Note {
+    fn new(found: String, advice: impl Into<String>) -> Self {
+        let advice = advice.into();
+        Self { found, advice }
+    }
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.found, self.advice)
+    }
+}
+
+/// All notes, one for each line.
+pub(crate) fn all(cluster: &Value) -> Vec<String> {
+    let mut notes = Vec::from_iter(no_majority(cluster));
+    notes.extend(of_regions(cluster));
+    if items(&cluster["regions"]).len() < 2 {
+        notes.extend(no_loss(cluster, "the cluster", |_| true));
+    }
+    notes.extend(of_nodes(cluster));
+    notes.extend(lacking(cluster));
+    notes.extend(split(&cluster["split"]));
+    let notes = notes.iter().map(ToString::to_string);
+    let problem = cluster["problem"].as_str().map(str::to_owned);
+    notes
+        .chain(copies(items(&cluster["shards"])))
+        .chain(problem)
+        .collect()
+}
+
+/// The notes about the regions of a cluster that has several.
+pub(crate) fn of_regions(cluster: &Value) -> Vec<Note> {
+    let regions = items(&cluster["regions"]);
+    if regions.len() < 2 {
+        return Vec::new();
+    }
+    let name = |region: &Value| format!("region {}", cell(&region["name"]));
+    let silent = silent_regions(cluster).into_iter().map(|region| {
+        if items(&cluster["control"]["cannotLose"]).contains(&region["name"]) {
+            return Note::new(
+                format!("{} does not answer", name(region)),
+                "it is cut off and serves its own actors, or it is lost. It has most votes, so no copy can take over while the cluster \
+                 runs. If it is lost for good, stop all nodes, and run `clinch shard recover` on a node of another region",
+            );
+        }
+        Note::new(
+            format!("{} does not answer", name(region)),
+            "it is cut off and serves its own actors, or it is lost. If it is lost for good, `clinch regions promote` lets the copies \
+             of its namespaces take over, if there are any, and `clinch regions remove` gives it up",
+        )
+    });
+    let small = regions.iter().filter_map(|region| {
+        let shards = items(&region["shards"]);
+        no_loss(cluster, &name(region), |id| shards.contains(id))
+    });
+    silent.chain(small).chain(votes(cluster)).collect()
+}
+
+/// The regions with shards of which no node answers. What happens there is not known here.
+pub(crate) fn silent_regions(cluster: &Value) -> Vec<&Value> {
+    let answers = |id: &Value| {
+        let node = items(&cluster["nodes"]).iter().find(|node| node["id"] == *id);
+        node.is_some_and(|node| node["state"] != "down" && node["state"] != "unreachable")
+    };
+    let is_silent = |region: &&Value| {
+        !items(&region["shards"]).is_empty() && !items(&region["nodes"]).iter().any(answers)
+    };
+    items(&cluster["regions"]).iter().filter(is_silent).collect()
+}
+
+/// Says that the loss of one node stops some of the shards for whose id `has` is true.
+fn no_loss(cluster: &Value, name: &str, has: impl Fn(&Value) -> bool) -> Option<Note> {
+    let shards = items(&cluster["shards"]).iter().filter(|shard| has(&shard["id"]));
+    let fewest = shards.map(|shard| items(&shard["replicas"]).len()).min()?;
+    // The setting of a cluster with one node is raised when a second one joins.
+    let is_set = cluster["replicas"].as_u64()? < REPLICAS_SAFE && items(&cluster["nodes"]).len() > 1;
+    let remedy = match is_set {
+        true => "With three nodes, `clinch set replicas 3` gives them three",
+        false => "They get three when it has three nodes",
+    };
+    ((fewest as u64) < REPLICAS_SAFE).then(|| {
+        Note::new(
+            format!("{name} tolerates no loss of a node"),
+            format!("its shards have {}. {remedy}", counted(fewest, "replica")),
+        )
+    })
+}
+
+/// Whether a node of `GET /cluster` answers.
+pub(crate) fn is_there(node: &Value) -> bool {
+    matches!(node["state"].as_str(), Some("up" | "joining" | "draining")) && node["answers"] != false
+}
+
+/// The voters that do not answer, if the others are no majority.
+fn missing_of(cluster: &Value, voters: &Value) -> BTreeSet<u64> {
+    let nodes = items(&cluster["nodes"]).iter();
+    let missing = nodes.filter(|node| items(voters).contains(&node["id"]) && !is_there(node));
+    let missing: BTreeSet<u64> = missing.filter_map(|node| node["id"].as_u64()).collect();
+    if missing.len() * 2 >= items(voters).len() {
+        missing
+    } else {
+        BTreeSet::new()
+    }
+}
+
+/// The shards without a majority, each with its missing voters. Those of regions that do not answer are not known here.
+fn stuck_shards(cluster: &Value) -> Vec<(String, BTreeSet<u64>)> {
+    let silent = silent_regions(cluster);
+    let is_known = |shard: &&Value| {
+        !silent
+            .iter()
+            .any(|region| items(&region["shards"]).contains(&shard["id"]))
+    };
+    let shards = items(&cluster["shards"]).iter().filter(is_known);
+    let shards = shards.map(|shard| (cell(&shard["id"]), missing_of(cluster, &shard["voters"])));
+    shards.filter(|(_, missing)| !missing.is_empty()).collect()
+}
+
+/// Says that the control group or some shards have no majority.
+pub(crate) fn no_majority(cluster: &Value) -> Option<Note> {
+    let control = missing_of(cluster, &cluster["control"]["voters"]);
+    let (shards, nodes): (Vec<String>, Vec<BTreeSet<u64>>) = stuck_shards(cluster).into_iter().unzip();
+    let what = match (control.is_empty(), &shards[..]) {
+        (false, _) => "the cluster has no majority and cannot be changed".to_owned(),
+        (true, []) => return None,
+        (true, [shard]) => format!("shard {shard} has no majority of its replicas"),
+        (true, _) => format!("shards {} have no majority of their replicas", shards.join(", ")),
+    };
+    let missing: BTreeSet<u64> = nodes.into_iter().flatten().chain(control).collect();
+    let mut advice = majority_advice(&cluster["node"], items(&cluster["regions"]).len() > 1);
+    advice[..1].make_ascii_lowercase();
+    let cause = nodes_that(missing, "does not answer", "do not answer");
+    Some(Note::new(format!("{what}, because {cause}"), advice))
+}
+
+/// Whether too few nodes are up to take the replicas of this one.
+pub(crate) fn lacks_room(cluster: &Value, node: &Value) -> bool {
+    let can_hold = |other: &&Value| {
+        other["state"] == "up" && other["capacity"] != 0 && other["region"] == node["region"]
+    };
+    let room = items(&cluster["nodes"]).iter().filter(can_hold).count();
+    let shards = items(&cluster["shards"]).iter();
+    let mut held = shards.filter(|shard| items(&shard["voters"]).contains(&node["id"]));
+    held.next().is_some()
+        && cluster["replicas"]
+            .as_u64()
+            .is_some_and(|replicas| replicas > room as u64)
+}
+
+/// The nodes that join, are being drained, or are down with replicas.
+pub(crate) fn of_nodes(cluster: &Value) -> Vec<Note> {
+    // No command helps then, and another note says what does.
+    if !missing_of(cluster, &cluster["control"]["voters"]).is_empty() {
+        return Vec::new();
+    }
+    let needed: BTreeSet<u64> = stuck_shards(cluster)
+        .into_iter()
+        .flat_map(|(_, nodes)| nodes)
+        .collect();
+    let silent = silent_regions(cluster);
+    let is_cut_off = |id: &Value| silent.iter().any(|region| items(&region["nodes"]).contains(id));
+    let note = |node: &Value| {
+        let (id, count) = (&node["id"], usize::try_from(node["replicas"].as_u64()?).ok()?);
+        let replicas = counted(count, "replica");
+        if needed.contains(&id.as_u64()?) {
+            return None;
+        }
+        Some(match (node["state"].as_str()?, count) {
+            ("draining", 0) => Note::new(
+                format!("node {id} is drained"),
+                format!("`clinch remove {id}` takes it out of the cluster"),
+            ),
+            ("draining", _) if !is_there(node) => Note::new(
+                format!("node {id} is being drained and does not answer"),
+                format!(
+                    "{replicas} left. Start it, or run `clinch remove {id} --dead` if it will never return"
+                ),
+            ),
+            ("draining", _) if lacks_room(cluster, node) => Note::new(
+                format!("node {id} is being drained, but too few other nodes are up"),
+                format!("{replicas} left. Start another node, or run `clinch drain {id} --undo`"),
+            ),
+            ("down", _) if node["diskGivenUp"] == true => Note::new(
+                format!("node {id} is down, and its disk is given up"),
+                format!(
+                    "start it with an empty data directory, or run `clinch remove {id} --dead` if it will never return"
+                ),
+            ),
+            ("joining", _) if is_there(node) => Note::new(
+                format!("node {id} is getting its data"),
+                "stop no other node until it is up",
+            ),
+            ("down", 0) if !is_cut_off(id) => Note::new(
+                format!("node {id} is down without replicas"),
+                format!("start it, or run `clinch remove {id} --dead` if it will never return"),
+            ),
+            ("draining", _) => Note::new(format!("node {id} is being drained"), format!("{replicas} left")),
+            ("down", 1..) if !is_cut_off(id) => Note::new(
+                format!("node {id} is down with {replicas}"),
+                format!(
+                    "start it. Otherwise a node without them gets them after `cluster.replace-after-s`, or after `clinch remove {id} --dead`"
+                ),
+            ),
+            _ => return None,
+        })
+    };
+    items(&cluster["nodes"]).iter().filter_map(note).collect()
+}
+
+/// How many shards lack replicas because nodes were removed.
+fn lacking(cluster: &Value) -> Option<Note> {
+    let nodes = items(&cluster["nodes"]).iter();
+    let gone = nodes.filter(|node| node["state"] == "left" || node["state"] == "replaced");
+    let gone: Vec<&Value> = gone.map(|node| &node["id"]).collect();
+    let lacks = |shard: &&Value| items(&shard["voters"]).iter().any(|voter| gone.contains(&voter));
+    let lacking = items(&cluster["shards"]).iter().filter(lacks).count();
+    (lacking > 0).then(|| {
+        Note::new(
+            match lacking {
+                1 => "1 shard has a replica on a node that was removed".to_owned(),
+                _ => format!("{lacking} shards have a replica on a node that was removed"),
+            },
+            "another node gets it. Start one if all nodes have a replica already",
+        )
+    })
+}
+
+fn split(split: &Value) -> Option<Note> {
+    (!split.is_null()).then(|| {
+        Note::new(
+            format!("shard {} is being split", cell(&split["from"])),
+            format!("half of its slots go to shard {}", cell(&split["to"])),
+        )
+    })
+}
+
+/// The regions without which the cluster cannot change.
+fn votes(cluster: &Value) -> Option<Note> {
+    let needed = &cluster["control"]["cannotLose"];
+    (!items(needed).is_empty()).then(|| {
+        Note::new(
+            format!(
+                "without region {}, calls go on, but no node, namespace or region can be added or replaced",
+                cell(needed)
+            ),
+            "start a node in a third region, `capacity = 0` is enough",
+        )
+    })
+}
+
+/// Which replicas are being made.
+fn copies(shards: &[Value]) -> Option<String> {
+    let ids = |list: &Value| -> BTreeSet<u64> { items(list).iter().filter_map(Value::as_u64).collect() };
+    let new = shards
+        .iter()
+        .map(|shard| (ids(&shard["replicas"]), ids(&shard["voters"])));
+    // Before the group of a shard has formed, nothing is copied.
+    let new = new.filter(|(_, voters)| !voters.is_empty());
+    let new: Vec<BTreeSet<u64>> = new.map(|(replicas, voters)| &replicas - &voters).collect();
+    let count = new.iter().filter(|nodes| !nodes.is_empty()).count();
+    let nodes: BTreeSet<u64> = new.into_iter().flatten().collect();
+    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    let (shards, nodes) = (
+        counted(count, "shard"),
+        if names.len() == 1 { "node" } else { "nodes" },
+    );
+    (count > 0).then(|| format!("{shards} being copied to {nodes} {}", names.join(", ")))
+}
+
+/// A number with its noun: `1 shard`, `2 shards`.
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    match count {
+        1 => format!("1 {noun}"),
+        _ => format!("{count} {noun}s"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn shards_that_get_further_replicas_are_counted() {
+        let shard =
+            |replicas: &[u64], voters: &[u64]| json!({"id": 0, "replicas": replicas, "voters": voters});
+        assert_eq!(
+            copies(&[shard(&[1, 2], &[]), shard(&[1, 2, 3], &[1, 2, 3])]),
+            None
+        );
+        assert_eq!(
+            copies(&[shard(&[1, 2, 3], &[1]), shard(&[1, 2, 3], &[1, 2, 3])]).as_deref(),
+            Some("1 shard being copied to nodes 2, 3")
+        );
+        assert_eq!(
+            copies(&[shard(&[1, 3, 4], &[1, 2, 3]), shard(&[1, 3, 4], &[1, 2, 3])]).as_deref(),
+            Some("2 shards being copied to node 4")
+        );
+    }
+
+    fn node(id: u64, state: &str, replicas: u64) -> Value {
+        json!({ "id": id, "state": state, "replicas": replicas })
+    }
+
+    #[test]
+    fn a_cluster_or_a_region_with_one_replica_says_that_it_tolerates_no_loss() {
+        let mut cluster = json!({
+            "replicas": 1, "nodes": [node(1, "up", 1)], "shards": [{"id": 0, "replicas": [1]}],
+        });
+        let alone = "the cluster tolerates no loss of a node: its shards have 1 replica. They get three when it has three nodes";
+        assert_eq!(all(&cluster), [alone]);
+        cluster["nodes"] = (1..=4).map(|id| node(id, "up", 1)).collect();
+        assert!(all(&cluster)[0].contains("`clinch set replicas 3`"));
+        cluster["replicas"] = json!(3);
+        cluster["shards"] = json!([{"id": 0, "replicas": [1, 2, 3]}, {"id": 7, "replicas": [4]}]);
+        cluster["regions"] = json!([{"name": "eu", "nodes": [1, 2, 3], "shards": [0]},
+                                    {"name": "ap", "nodes": [4], "shards": [7]}]);
+        assert_eq!(all(&cluster), [alone.replace("the cluster", "region ap")]);
+    }
+
+    #[test]
+    fn nodes_that_are_drained_or_down_are_named_with_the_next_step() {
+        let nodes = [
+            (1, "draining", 2),
+            (2, "draining", 0),
+            (3, "down", 1),
+            (4, "down", 0),
+        ];
+        let nodes = nodes.map(|(id, state, replicas)| node(id, state, replicas));
+        let notes = all(&json!({ "nodes": nodes }));
+        assert_eq!(notes.len(), 4, "{notes:?}");
+        assert_eq!(notes[0], "node 1 is being drained: 2 replicas left");
+        assert!(notes[1].contains("`clinch remove 2`"), "{notes:?}");
+        assert!(notes[2].contains("`clinch remove 3 --dead`"), "{notes:?}");
+    }
+
+    #[test]
+    fn no_command_is_advised_that_needs_a_missing_majority() {
+        let mut cluster = json!({
+            "node": 1, "control": {"voters": [1, 2, 3, 4, 5]},
+            "nodes": [node(1, "up", 1), node(2, "up", 0), node(3, "up", 0), node(4, "down", 1), node(5, "draining", 1)],
+            "shards": [{"id": 7, "replicas": [1, 4, 5], "voters": [1, 4, 5]}],
+        });
+        assert!(all(&cluster)[0].contains("`clinch remove 4 --dead`"));
+        cluster["nodes"][4]["answers"] = json!(false);
+        let only_note = |cluster: &Value, begins: &str| {
+            let notes = all(cluster);
+            assert!(
+                matches!(&notes[..], [note] if note.starts_with(begins) && note.contains("shard recover")),
+                "{notes:?}"
+            );
+        };
+        only_note(
+            &cluster,
+            "shard 7 has no majority of its replicas, because nodes 4, 5 do not answer",
+        );
+        cluster["nodes"][2]["state"] = json!("unreachable");
+        only_note(
+            &cluster,
+            "the cluster has no majority and cannot be changed, because nodes 3, 4, 5",
+        );
+    }
+}

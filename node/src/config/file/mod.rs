@@ -1,0 +1,351 @@
+//! A node's configuration: a TOML file, overridden by `CLINCH_*` variables, then validated as a whole.
+
+#[cfg(test)]
+mod any_text;
+mod errors;
+mod paths;
+mod variables;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use clinch_types::text;
+use toml::{Table, Value};
+
+use crate::{NodeConfig, Tuning};
+use errors::convert;
+pub(crate) use errors::{Mistake, parse};
+pub(crate) use paths::argument as path_argument;
+use variables::{Kind, OVERRIDES, variable};
+pub(crate) use variables::{variables_help, warn_of_unread};
+
+/// Parses `SECTION.SETTING=VALUE` of the command line to a table with one setting. A word needs no quotes.
+pub(crate) fn setting(text: &str) -> Result<Table, String> {
+    let as_word = |error| {
+        let (name, word) = text.split_once('=').unwrap_or_default();
+        let (name, word) = (name.trim(), Value::from(word.trim()));
+        if OVERRIDES.contains(&(name, Kind::Word)) {
+            toml::from_str(&format!("{name}={word}"))
+        } else {
+            Err(error)
+        }
+    };
+    toml::from_str(text).or_else(as_word).map_err(|error| {
+        format!(
+            "expected SECTION.SETTING=VALUE, as in raft.heartbeat-ms=100: {}",
+            error.message()
+        )
+    })
+}
+
+/// Merges the settings of the command line; later ones override earlier ones.
+pub(crate) fn settings(all: &[Table]) -> Table {
+    let mut table = Table::new();
+    all.iter().for_each(|one| merge(&mut table, one));
+    table
+}
+
+/// Merges the settings of `over` into `under`. Tables are merged, other values are replaced.
+pub(crate) fn merge(under: &mut Table, over: &Table) {
+    for (name, value) in over {
+        match (under.get_mut(name), value) {
+            (Some(toml::Value::Table(under)), toml::Value::Table(over)) => merge(under, over),
+            _ => drop(under.insert(name.clone(), value.clone())),
+        }
+    }
+}
+
+/// The settings of a node, from its file and the variables.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Settings {
+    pub(crate) node: NodeConfig,
+    pub(crate) tuning: Tuning,
+}
+
+impl Settings {
+    /// Converts a table to the settings of a node.
+    ///
+    /// # Errors
+    /// The setting that is wrong, and the cause.
+    pub(crate) fn of(mut table: Table) -> Result<Self, Mistake> {
+        let region = take_region(&mut table);
+        let tuning: Tuning = convert(take_tuning(&mut table))?;
+        Ok(Self {
+            tuning: Tuning { region, ..tuning },
+            node: convert(table)?,
+        })
+    }
+
+    /// Checks every value, and the rules between settings.
+    pub(crate) fn validate(self) -> anyhow::Result<Self> {
+        Ok(Self {
+            node: self.node.validate()?,
+            tuning: self.tuning.validate()?,
+        })
+    }
+
+    /// All settings as JSON, in the structure of the file.
+    pub(crate) fn to_json(&self) -> serde_json::Result<serde_json::Value> {
+        let (mut all, tuning) = (
+            serde_json::to_value(&self.node)?,
+            serde_json::to_value(&self.tuning)?,
+        );
+        for (section, settings) in tuning.as_object().into_iter().flatten() {
+            match (all[section].as_object_mut(), settings.as_object()) {
+                (Some(section), Some(settings)) => section.extend(settings.clone()),
+                _ => all[section] = settings.clone(),
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// Reads a node's configuration file and applies the `CLINCH_*` variables of this process. Relative paths in the file
+/// are relative to its folder. The result is not validated yet: flags may still change it.
+///
+/// # Errors
+/// When the file cannot be read, is not valid TOML, has an unknown key or a value of the wrong type.
+pub fn load(path: &Path) -> anyhow::Result<NodeConfig> {
+    Ok(load_all(path)?.node)
+}
+
+/// Like [`load`], with the settings that are not part of [`NodeConfig`].
+pub(crate) fn load_all(path: &Path) -> anyhow::Result<Settings> {
+    read(path).with_context(|| path.display().to_string())
+}
+
+/// Like [`load_all`], but errors do not name the file.
+pub(crate) fn read(path: &Path) -> anyhow::Result<Settings> {
+    let bytes = std::fs::read(path)?;
+    let folder = std::path::absolute(path)?
+        .parent()
+        .map_or_else(|| PathBuf::from("/"), Path::to_path_buf);
+    assemble(text::decode(&bytes)?, &folder, &variables::of_this_process()?)
+}
+
+/// Builds the settings from the text of a file in `folder` and from variables.
+pub(crate) fn assemble(
+    text: &str,
+    folder: &Path,
+    environment: &BTreeMap<String, String>,
+) -> anyhow::Result<Settings> {
+    let mut table: Table = parse(text)?;
+    // Parsed once more from the text, so that errors name the line and column: a table does not have them.
+    let from_file = if take_tuning(&mut table.clone()).is_empty() && take_region(&mut table.clone()).is_none()
+    {
+        parse::<NodeConfig>(text).map(drop)
+    } else {
+        Ok(())
+    };
+    place(&mut table, "", &["data-dir", "cert-dir"], folder)?;
+    if let Some(Value::Table(http)) = table.get_mut("http") {
+        place(http, "http.", &["cert", "key"], folder)?;
+    }
+    let mut overridden = Vec::new();
+    for (path, kind) in OVERRIDES {
+        let name = variable(path);
+        let Some(typed) = environment.get(&name) else {
+            continue;
+        };
+        let value = match kind {
+            // Relative to the working directory.
+            Kind::Path if !text::setting(typed).is_empty() => {
+                Some(paths::resolve(&name, typed, Path::new(""))?.into())
+            }
+            _ => variables::parse(*kind, typed).with_context(|| name.clone())?,
+        };
+        if let Some(value) = value {
+            set(&mut table, path, value).with_context(|| format!("{name} sets {path}"))?;
+            overridden.push(*path);
+        }
+    }
+    if let (Err(error), true) = (from_file, overridden.is_empty()) {
+        return Err(error.into());
+    }
+    let blame = |error: Mistake| {
+        let said = error.to_string();
+        let is_about = |path: &&&str| {
+            said.strip_prefix(**path)
+                .is_some_and(|rest| rest.starts_with(':'))
+        };
+        match overridden.iter().find(is_about) {
+            Some(path) => anyhow::Error::new(error).context(variable(path)),
+            None => error.into(),
+        }
+    };
+    let mut settings = Settings::of(table).map_err(blame)?;
+    let node = &mut settings.node;
+    for address in node.advertise.iter_mut().chain(&mut node.cluster.join) {
+        *address = text::setting(address).to_owned();
+    }
+    Ok(settings)
+}
+
+/// Sections that have settings of [`NodeConfig`], too.
+const SHARED: [&str; 4] = ["cluster", "http", "raft", "storage"];
+
+/// Removes the region from the table if it is a name, and returns it.
+fn take_region(table: &mut Table) -> Option<String> {
+    let name = table.get("region")?.as_str().map(str::to_owned)?;
+    table.remove("region");
+    Some(name)
+}
+
+/// Removes the settings of [`Tuning`] from the table and returns them.
+fn take_tuning(table: &mut Table) -> Table {
+    let mut taken = Table::new();
+    let all = Table::try_from(Tuning::default()).expect("settings are a table of tables");
+    for (section, known) in all {
+        if !SHARED.contains(&section.as_str()) {
+            taken.extend(table.remove_entry(&section));
+            continue;
+        }
+        let Some(Value::Table(given)) = table.get_mut(&section) else {
+            continue;
+        };
+        let names = known.as_table().into_iter().flat_map(Table::keys);
+        let ours: Table = names.filter_map(|name| given.remove_entry(name)).collect();
+        if !ours.is_empty() {
+            taken.insert(section, ours.into());
+        }
+    }
+    taken
+}
+
+/// Resolves paths of the file relative to its folder.
+fn place(table: &mut Table, section: &str, names: &[&str], folder: &Path) -> anyhow::Result<()> {
+    for name in names {
+        if let Some(Value::String(path)) = table.get_mut(*name) {
+            *path = paths::resolve(&format!("{section}{name}"), path, folder)?;
+        }
+    }
+    Ok(())
+}
+
+fn set(table: &mut Table, path: &str, value: Value) -> anyhow::Result<()> {
+    let Some((section, name)) = path.split_once('.') else {
+        table.insert(path.to_owned(), value);
+        return Ok(());
+    };
+    let inner = table.entry(section).or_insert_with(|| Table::new().into());
+    let inner = inner
+        .as_table_mut()
+        .with_context(|| format!("`{section}` in the file must be a table"))?;
+    inner.insert(name.to_owned(), value);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "node = 1\ndata-dir = \"data\"\ncert-dir = \"/certs\"\nlisten = \"127.0.0.1:7420\"\n\
+                        [cluster]\nbootstrap = true\n";
+
+    fn with(pairs: &[(&str, &str)]) -> anyhow::Result<Settings> {
+        let environment = pairs
+            .iter()
+            .map(|(k, v)| ((*k).to_owned(), (*v).to_owned()))
+            .collect();
+        assemble(FILE, Path::new("/etc/clinch"), &environment)
+    }
+
+    #[test]
+    fn folders_in_a_file_are_relative_to_it() {
+        let config = with(&[]).unwrap().node;
+        assert_eq!(config.data_dir, Path::new("/etc/clinch/data"));
+        assert_eq!(config.cert_dir, Path::new("/certs"));
+    }
+
+    #[test]
+    fn a_region_may_be_a_name_in_the_file() {
+        let settings = assemble(
+            &format!("region = \"us\"\n{FILE}"),
+            Path::new("/"),
+            &BTreeMap::new(),
+        );
+        assert_eq!(settings.unwrap().tuning.region.as_deref(), Some("us"));
+    }
+
+    #[test]
+    fn every_variable_lands_in_its_setting() {
+        for (path, kind) in OVERRIDES {
+            let (text, seen) = match (*path, kind) {
+                ("listen", _) => ("127.0.0.1:9", "127.0.0.1:9"),
+                ("gateway", _) => ("127.0.0.1:8, 127.0.0.1:9", "127.0.0.1:9"),
+                ("http.trusted-proxies", _) => ("::1, 10.0.0.0/8", "10.0.0.0/8"),
+                ("storage.engine", _) => ("Redb", "redb"),
+                (_, Kind::Flag) => ("false", "false"),
+                (_, Kind::Number) => ("77", "77"),
+                _ => ("some", "some"),
+            };
+            let config = with(&[(&variable(path), text)]).unwrap_or_else(|e| panic!("{path}: {e:#}"));
+            let json = config.to_json().unwrap();
+            let place = format!("/{}", path.replace('.', "/"));
+            assert!(
+                json.pointer(&place).unwrap().to_string().contains(seen),
+                "{path}: {json}"
+            );
+        }
+    }
+
+    #[test]
+    fn further_settings_stand_in_the_same_sections() {
+        let text = format!("{FILE}[raft]\nheartbeat-ms = 90\nleases = false\n[storage]\nlog-mib = 128\n");
+        let settings = assemble(&text, Path::new("/"), &BTreeMap::new()).unwrap();
+        assert_eq!(settings.node.raft.heartbeat_ms, 90);
+        assert!(!settings.tuning.raft.leases);
+        assert_eq!(settings.tuning.storage.log_mib, 128);
+        assert_eq!(setting("storage.engine=redb"), setting("storage.engine = 'redb'"));
+        let error = assemble(&format!("{text}leases = 1\n"), Path::new("/"), &BTreeMap::new());
+        assert!(error.unwrap_err().to_string().contains("leases"));
+        let moves = |line| {
+            assemble(
+                &format!("{FILE}[moves]\n{line}\n"),
+                Path::new("/"),
+                &BTreeMap::new(),
+            )
+        };
+        assert_eq!(moves("bandwidth-mib = 8").unwrap().tuning.moves.bandwidth_mib, 8);
+        let error = format!("{:#}", moves("speed = 8").unwrap_err());
+        assert!(
+            error.contains("speed") && error.contains("bandwidth-mib"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn settings_of_a_command_line_are_merged() {
+        let given = [
+            "raft.heartbeat-ms=100",
+            "raft.election-min-ms = 300",
+            "zone=\"a\"",
+        ];
+        let table = settings(&given.map(|text| setting(text).unwrap()));
+        assert_eq!(table["raft"]["heartbeat-ms"].as_integer(), Some(100));
+        assert_eq!(table["raft"]["election-min-ms"].as_integer(), Some(300));
+        assert_eq!(table["zone"].as_str(), Some("a"));
+        assert!(setting("fast").is_err() && setting("zone=a").is_err());
+    }
+
+    #[test]
+    fn a_bad_variable_is_refused_by_name() {
+        let error = format!("{:#}", with(&[("CLINCH_NODE", "one")]).unwrap_err());
+        assert!(
+            error.contains("CLINCH_NODE") && error.contains("\"one\""),
+            "{error}"
+        );
+        let error = format!("{:#}", with(&[("CLINCH_CLUSTER_BOOTSTRAP", "yes")]).unwrap_err());
+        assert!(error.contains("CLINCH_CLUSTER_BOOTSTRAP"), "{error}");
+    }
+
+    #[test]
+    fn a_mistake_in_a_file_is_shown_with_its_place() {
+        let text = format!("{FILE}nonsense = 3\n");
+        let error = assemble(&text, Path::new("/"), &BTreeMap::new())
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("nonsense") && error.contains("line"), "{error}");
+    }
+}

@@ -1,0 +1,226 @@
+//! Settings that are not part of [`NodeConfig`](crate::NodeConfig).
+//!
+//! Programs construct `NodeConfig` field by field, so a new field would break them. New settings therefore go here.
+//! They are in the same configuration file, and programs start from [`Tuning::default`].
+
+use std::time::Duration;
+
+use clinch_gateway::Network;
+use clinch_storage::Engine;
+use serde::{Deserialize, Serialize};
+
+use super::ConfigError;
+
+/// Additional settings of a node.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct Tuning {
+    /// The name of the node's region, instead of its number in `NodeConfig::region`. In the file, both are the setting `region`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
+    /// Additional settings of the section `cluster`.
+    pub cluster: ClusterTuning,
+    /// Additional settings of the section `http`.
+    pub http: HttpTuning,
+    /// Settings of the section `moves`.
+    pub moves: MovesTuning,
+    /// Additional settings of the section `raft`.
+    pub raft: RaftTuning,
+    /// Settings of the section `runners`.
+    pub runners: RunnersTuning,
+    /// Additional settings of the section `storage`.
+    pub storage: StorageTuning,
+}
+
+/// Additional settings of the section `cluster`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct ClusterTuning {
+    /// Time in seconds after which a node that does not answer is replaced: other nodes get its replicas, if there are any
+    /// without. Default: 300.
+    pub replace_after_s: u64,
+    /// MiB of data above which a shard is split, if the data are spread over many actors. Default: 4,096.
+    pub split_above_mib: u64,
+    /// Time over which the loads of shards are averaged, before their leaderships follow them. Their sizes are asked for six times in this
+    /// time. Not a setting: tests shorten it.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub load_average: Duration,
+}
+
+/// Additional settings of the section `http`, for a gateway behind a load balancer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct HttpTuning {
+    /// Addresses and networks of proxies whose `X-Forwarded-For` names the client, for the limits of an address. Default: none.
+    pub trusted_proxies: Vec<Network>,
+    /// Time in ms for which a node answers `/ready` with 503 and still serves, before it stops on SIGTERM. Default: 5,000.
+    pub stop_delay_ms: u64,
+}
+
+/// Settings of the section `moves`: how replicas are copied to other nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct MovesTuning {
+    /// MiB per second of snapshots that this node sends at most, and as many that it receives. Default: 32.
+    pub bandwidth_mib: u64,
+}
+
+/// Additional settings of the section `raft`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct RaftTuning {
+    /// Whether an owner may answer reads without asking the other replicas, for 320 ms after a majority confirmed it.
+    /// Turn it off on virtual machines whose host may pause them without their clock noticing, as for snapshots and
+    /// live migration. Each read then asks a majority. Default: true.
+    pub leases: bool,
+}
+
+/// Settings of the section `runners`: the processes that run TypeScript actors.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct RunnersTuning {
+    /// Whether this node refuses runners without the preload, which may lose the last second of an actor's state. Default: false.
+    pub require_durable: bool,
+}
+
+/// Additional settings of the section `storage`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct StorageTuning {
+    /// Maximum size of the log on disk, over all shards, in MiB. Near this limit, a replica that is too far behind gets
+    /// a snapshot instead of the log. Default: 2,048.
+    pub log_mib: u64,
+    /// The database under the state store. Default: [`StorageEngine::Auto`].
+    pub engine: StorageEngine,
+}
+
+/// The values of `storage.engine`. A data directory that is in redb stays there, whatever the setting says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum StorageEngine {
+    /// sled on ext4, XFS and tmpfs; redb on all other file systems.
+    Auto,
+    /// sled. The node does not start where a power cut could damage it.
+    Sled,
+    /// redb. Data in sled are copied at the next start.
+    Redb,
+}
+
+impl StorageEngine {
+    /// The engine that the setting demands.
+    pub(crate) fn wanted(self) -> Option<Engine> {
+        match self {
+            Self::Auto => None,
+            Self::Sled => Some(Engine::Sled),
+            Self::Redb => Some(Engine::Redb),
+        }
+    }
+}
+
+impl Default for ClusterTuning {
+    fn default() -> Self {
+        Self {
+            replace_after_s: 300,
+            split_above_mib: 4096,
+            load_average: Duration::from_secs(60),
+        }
+    }
+}
+
+impl Default for HttpTuning {
+    fn default() -> Self {
+        Self {
+            trusted_proxies: Vec::new(),
+            stop_delay_ms: 5000,
+        }
+    }
+}
+
+impl Default for MovesTuning {
+    fn default() -> Self {
+        Self { bandwidth_mib: 32 }
+    }
+}
+
+impl Default for RaftTuning {
+    fn default() -> Self {
+        Self { leases: true }
+    }
+}
+
+impl Default for StorageTuning {
+    fn default() -> Self {
+        Self {
+            log_mib: 2048,
+            engine: StorageEngine::Auto,
+        }
+    }
+}
+
+impl Tuning {
+    /// Checks every value.
+    ///
+    /// # Errors
+    /// Names the setting, its value and the allowed range.
+    pub fn validate(self) -> Result<Self, ConfigError> {
+        for (name, value, min, max) in [
+            ("storage.log-mib", self.storage.log_mib, 64, 1 << 20),
+            (
+                "cluster.replace-after-s",
+                self.cluster.replace_after_s,
+                1,
+                30 * 24 * 3600,
+            ),
+            (
+                "cluster.split-above-mib",
+                self.cluster.split_above_mib,
+                1,
+                1 << 20,
+            ),
+            ("http.stop-delay-ms", self.http.stop_delay_ms, 0, 600_000),
+            ("moves.bandwidth-mib", self.moves.bandwidth_mib, 1, 1 << 20),
+        ] {
+            if !(min..=max).contains(&value) {
+                return Err(ConfigError::Range {
+                    name,
+                    value,
+                    min,
+                    max,
+                });
+            }
+        }
+        Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_cannot_hold_a_few_segments_is_refused_by_name() {
+        let mut tuning = Tuning::default().validate().expect("the defaults are valid");
+        tuning.storage.log_mib = 8;
+        let error = tuning.validate().expect_err("too small").to_string();
+        assert!(
+            error.contains("storage.log-mib") && error.contains("64"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn a_file_with_settings_of_the_cluster_does_not_change_how_loads_are_averaged() {
+        let tuning: Tuning = serde_json::from_str(r#"{"cluster": {"replace-after-s": 7}}"#).expect("valid");
+        assert_eq!(tuning.cluster.replace_after_s, 7);
+        assert_eq!(tuning.cluster.load_average, ClusterTuning::default().load_average);
+    }
+}

@@ -1,0 +1,214 @@
+//! Hands a shard to another owner, while this node still leads it.
+//!
+//! New calls are parked and the lease is not trusted. When the executed turns are committed, the leadership is
+//! transferred, and waiting callers ask the next owner.
+//! Invariant: after the transfer was requested, no call is admitted here in this term. openraft refuses every proposal
+//! until another replica leads, even if the transfer fails.
+//! Not here: the choice of the next owner (`replicas`, `node::shutdown`).
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use clinch_shard::{Prefetched, Shard};
+use clinch_types::{ActorId, CallError, Epoch, NodeId, fp, planted};
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::{Role, ShardTask};
+
+/// How long new calls wait for the work that this owner has begun. A turn that takes longer may take an hour, and other
+/// callers must not wait for it.
+const DRAIN_MAX: Duration = Duration::from_millis(500);
+/// Timeout of the transfer.
+const TRANSFER_MAX: Duration = Duration::from_secs(2);
+/// Pause after a hand-over that was given up, because such a hand-over delays calls for nothing. The pause doubles with
+/// each further one of the same ownership.
+const AGAIN_MIN: Duration = Duration::from_secs(2);
+const AGAIN_MAX: Duration = Duration::from_secs(60);
+
+/// Decides when the next hand-over may be tried, after earlier ones were given up.
+#[derive(Debug, Default)]
+pub(super) struct Again {
+    failures: u32,
+    at: Option<Instant>,
+}
+
+impl Again {
+    pub(super) fn is_due(&self) -> bool {
+        self.at.is_none_or(|at| at <= Instant::now())
+    }
+
+    pub(super) fn failed(&mut self) {
+        let pause = AGAIN_MIN
+            .saturating_mul(1 << self.failures.min(16))
+            .min(AGAIN_MAX);
+        self.failures += 1;
+        self.at = Some(Instant::now() + pause);
+    }
+}
+
+/// A hand-over under way.
+pub(super) struct HandOver {
+    to: NodeId,
+    /// The deadline of the current stage.
+    until: Instant,
+    /// Whether the transfer was requested.
+    is_asked: bool,
+    /// Whether the node is about to stop. The transfer is then requested even if turns have not ended in time.
+    is_leaving: bool,
+    /// Signals that the actors are asleep that had work to do before.
+    resting: Option<oneshot::Receiver<()>>,
+}
+
+impl HandOver {
+    /// The next owner, once the transfer to it was requested.
+    pub(super) fn heir(&self) -> Option<NodeId> {
+        self.is_asked.then_some(self.to)
+    }
+
+    /// Whether a call must be admitted during the hand-over, because an actor of this shard waits for its answer.
+    pub(super) fn lets_in(&self, owner: &Shard, chain: &[ActorId]) -> bool {
+        !self.is_asked && chain.iter().any(|id| owner.is_busy(*id))
+    }
+
+    /// Whether actors are still being put to sleep.
+    fn is_resting(&mut self) -> bool {
+        let resting = self.resting.as_mut();
+        resting.is_some_and(|done| done.try_recv() == Err(oneshot::error::TryRecvError::Empty))
+    }
+}
+
+impl ShardTask {
+    /// Begins to hand the shard over, if this node owns it and no other hand-over is under way. With `leaving`, the
+    /// actors are put to sleep first, and turns that do not end in time are abandoned: their callers ask the next
+    /// owner.
+    pub(super) fn begin_hand_over(&mut self, to: NodeId, leaving: bool) {
+        // A replica without a vote cannot lead. After a transfer to it, this owner would refuse every write until its restart.
+        let membership = self.server.borrow_watched().membership_config.clone();
+        if !membership.voter_ids().any(|voter| voter == to.0) {
+            return;
+        }
+        if self.is_empty && matches!(self.role, Role::Recovering { .. }) {
+            // Nothing is served, so nothing has to end before.
+            let raft = self.raft.clone();
+            self.context.shard.tasks.spawn_until_stop(async move {
+                if let Err(error) = raft.trigger().transfer_leader(to.0).await {
+                    tracing::debug!(%error, "the hand-over of an empty shard could not be started");
+                }
+            });
+        }
+        if leaving {
+            self.cancel_give_away();
+        }
+        let Role::Owner { owner, .. } = &mut self.role else {
+            return;
+        };
+        if self.hand_over.is_some() || self.giving.is_some() || !leaving && !self.again.is_due() {
+            return;
+        }
+        if !planted!("lease-through-transfer") && !planted!("served-on") {
+            self.lease_void = Some(owner.term());
+        }
+        let resting = leaving.then(|| {
+            let (done, resting) = oneshot::channel();
+            owner.rest(done);
+            resting
+        });
+        // From here on new calls are parked. The lease is not trusted either, because `as_leader()` does not know of a
+        // transfer.
+        self.hand_over = Some(HandOver {
+            to,
+            until: Instant::now() + DRAIN_MAX,
+            is_asked: false,
+            is_leaving: leaving,
+            resting,
+        });
+    }
+
+    /// Requests the transfer when everything that this owner has begun has ended. Returns whether the hand-over was
+    /// given up. In that case, the parked calls have been admitted here, or answered with an error.
+    pub(super) async fn continue_hand_over(&mut self) -> bool {
+        let (Some(hand_over), Role::Owner { owner, .. }) = (&mut self.hand_over, &mut self.role) else {
+            return false;
+        };
+        let is_late = hand_over.until <= Instant::now();
+        if !hand_over.is_asked {
+            owner.save_all();
+            // Senders that wait until their message is processed do not count as work: they may wait for long, and ask
+            // the next owner.
+            let ends = owner.has_work();
+            if ends || hand_over.is_resting() {
+                match (is_late, hand_over.is_leaving) {
+                    (false, _) => return false,
+                    (true, false) => {
+                        self.again.failed();
+                        self.give_up_hand_over();
+                        return true;
+                    }
+                    (true, true) => tracing::warn!(
+                        shard = %self.context.shard.id,
+                        "some work of actors did not end in time and is abandoned: its callers ask the next owner"
+                    ),
+                }
+            }
+            hand_over.is_asked = true;
+            hand_over.until = Instant::now() + TRANSFER_MAX;
+            let to = hand_over.to;
+            tracing::info!(shard = %self.context.shard.id, %to, "handing the shard over");
+            fp!("shard.before_transfer");
+            if let Err(error) = self.raft.trigger().transfer_leader(to.0).await {
+                tracing::warn!(shard = %self.context.shard.id, %error, "the hand-over could not be started");
+                self.end_hand_over();
+            } else if planted!("served-on") {
+                self.end_hand_over();
+            }
+        } else if is_late {
+            let to = hand_over.to;
+            self.give_up_shard(to);
+        }
+        self.hand_over.is_none()
+    }
+
+    /// Gives up the shard, because the transfer has failed and cannot be undone. Callers ask other nodes, while the
+    /// replicas elect an owner.
+    fn give_up_shard(&mut self, to: NodeId) {
+        tracing::warn!(
+            shard = %self.context.shard.id, %to,
+            "the shard could not be handed over within {TRANSFER_MAX:?}: its replicas elect another owner"
+        );
+        let moved = CallError::Moved {
+            shard: self.context.shard.id,
+            owner: Some(to),
+            epoch: Epoch(self.server.borrow_watched().vote.leader_id.term),
+            map_version: self.context.map_version.load(Ordering::Relaxed),
+        };
+        self.lose(Some(to));
+        for (_, _, reply) in std::mem::take(&mut self.parked) {
+            reply.send(Err(moved.clone()));
+        }
+    }
+
+    fn give_up_hand_over(&mut self) {
+        tracing::info!(shard = %self.context.shard.id, "the shard is not handed over, because its turns take too long");
+        self.end_hand_over();
+    }
+
+    fn end_hand_over(&mut self) {
+        self.hand_over = None;
+        self.admit_parked();
+    }
+
+    /// Sends the parked calls to another node.
+    pub(super) fn refuse_parked(&mut self) {
+        for (_, _, reply) in std::mem::take(&mut self.parked) {
+            reply.send(Err(self.moved()));
+        }
+    }
+
+    pub(super) fn admit_parked(&mut self) {
+        for (request, deadline, reply) in std::mem::take(&mut self.parked) {
+            self.call(request, Prefetched::default(), deadline, reply);
+        }
+    }
+}

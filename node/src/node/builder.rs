@@ -1,0 +1,159 @@
+//! [`NodeBuilder`]: actor types, settings and platform of a node before its start.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use clinch_actor::Registry;
+use clinch_seams::Tasks;
+
+use super::Node;
+use super::listeners::Gateways;
+use super::local::LocalNode;
+use super::region_name::Named;
+use super::shutdown::is_removal;
+use crate::api::auth::Tokens;
+use crate::api::starting::Starting;
+use crate::config::NodeConfig;
+use crate::config::tuning::Tuning;
+use crate::platform::Platform;
+use crate::platform::signals::{AskedBy, Signals};
+use crate::telemetry::scrape::Metrics;
+use crate::telemetry::start_stage::{Stage, note_stage};
+
+/// Turns a registry into a node.
+pub trait RunNode {
+    /// A node with this configuration and these actor types.
+    fn node(self, config: NodeConfig) -> NodeBuilder;
+
+    /// Starts a single node without a configuration, for tests. It has a real disk and a real log. Its data are deleted
+    /// when the node ends.
+    ///
+    /// # Errors
+    /// As [`NodeBuilder::start`].
+    fn start_local(self) -> impl Future<Output = anyhow::Result<LocalNode>> + Send;
+
+    /// Like [`RunNode::start_local`], but keeps the data in `dir`: the next start continues with them.
+    ///
+    /// # Errors
+    /// As [`NodeBuilder::start`].
+    fn start_in(self, dir: impl AsRef<Path> + Send)
+    -> impl Future<Output = anyhow::Result<LocalNode>> + Send;
+}
+
+impl RunNode for Registry {
+    fn node(self, config: NodeConfig) -> NodeBuilder {
+        NodeBuilder {
+            registry: self,
+            config,
+            tuning: Tuning::default(),
+            platform: Platform::default(),
+        }
+    }
+
+    async fn start_local(self) -> anyhow::Result<LocalNode> {
+        LocalNode::start(None, |config| self.node(config)).await
+    }
+
+    async fn start_in(self, dir: impl AsRef<Path> + Send) -> anyhow::Result<LocalNode> {
+        LocalNode::start(Some(dir.as_ref()), |config| self.node(config)).await
+    }
+}
+
+/// A node before its start.
+pub struct NodeBuilder {
+    registry: Registry,
+    config: NodeConfig,
+    tuning: Tuning,
+    platform: Platform,
+}
+
+impl NodeBuilder {
+    /// Sets the settings that are not part of [`NodeConfig`].
+    #[must_use]
+    pub fn tuning(mut self, tuning: Tuning) -> Self {
+        self.tuning = tuning;
+        self
+    }
+
+    /// Starts the node on this platform instead of the operating system, for simulations.
+    #[must_use]
+    pub fn platform(mut self, platform: Platform) -> Self {
+        self.platform = platform;
+        self
+    }
+
+    /// Starts the node. Returns when it is a member of its cluster; [`Node::ready`] waits until it can serve. Meanwhile its gateway
+    /// answers `/health`, and says what the node waits for. Dropping the future ends the start.
+    ///
+    /// # Errors
+    /// When the configuration, the data directory, the certificates or the addresses are wrong, or when the cluster
+    /// does not admit the node.
+    pub async fn start(mut self) -> anyhow::Result<Node> {
+        self.registry.check()?;
+        self.config = self.config.validate()?;
+        self.tuning = self.tuning.validate()?;
+        let (stage, door) = (Stage::default(), Tasks::default());
+        let closes_gateways = door.stop().clone().drop_guard();
+        let starting = Starting {
+            stage: stage.clone(),
+            tokens: Tokens::new(self.config.tokens.clone()),
+            registry: self.registry.clone(),
+            metrics: Metrics::of_process()?,
+        };
+        let clock = self.platform.clock.clone();
+        let gateways = Gateways::open(&self.config, &self.tuning, starting, clock, door.clone())?;
+        let started = stage.follow(Box::pin(self.start_behind(gateways))).await;
+        match started {
+            Ok(_) => drop(closes_gateways.disarm()),
+            // The caller may use the ports again at once.
+            Err(_) => door.end().await,
+        }
+        started
+    }
+
+    async fn start_behind(self, gateways: Gateways) -> anyhow::Result<Node> {
+        let (mut config, tuning) = (self.config, self.tuning);
+        let Some(name) = &tuning.region else {
+            return Node::start(Arc::new(config), &tuning, self.registry, self.platform, gateways).await;
+        };
+        note_stage(format!(
+            "it asks {} for the number of region {name:?}",
+            config.cluster.join.join(", ")
+        ));
+        let region = Named::find(name, &config, &self.platform).await?;
+        config.region = region.number;
+        let node = Node::start(Arc::new(config), &tuning, self.registry, self.platform, gateways).await?;
+        region.keep(node.storage())?;
+        Ok(node)
+    }
+
+    /// Starts the node and runs it until a signal stops the process (SIGINT, SIGTERM, or SIGHUP of a terminal that
+    /// closes) or the store fails. After SIGTERM it first waits as [`Node::announce_stop`] does, unless a second signal comes.
+    ///
+    /// # Errors
+    /// As [`NodeBuilder::start`], and the fatal error of a running node.
+    pub async fn run(self) -> anyhow::Result<()> {
+        self.run_until(Signals::listen()?).await
+    }
+
+    pub(crate) async fn run_until(self, mut signals: Signals) -> anyhow::Result<()> {
+        let Some(node) = signals.unless_stopped(self.start()).await?.transpose()? else {
+            return Ok(());
+        };
+        let (waits, result) = tokio::select! {
+            by = signals.next() => (by == AskedBy::Supervisor, Ok(())),
+            reason = node.failed() => {
+                let error = anyhow::anyhow!("this node ends because of a fatal error: {reason}");
+                (is_removal(node.id(), &reason), Err(error))
+            }
+        };
+        if waits {
+            tokio::select! {
+                () = node.announce_stop() => {}
+                _ = signals.next() => {}
+            }
+        }
+        node.stop().await;
+        result
+    }
+}

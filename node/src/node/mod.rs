@@ -1,0 +1,534 @@
+//! A node: connects all its parts, and starts and stops them in order.
+//!
+//! Not here: the parts themselves, the settings (`config`), the command line (`cli`).
+
+pub(crate) mod builder;
+pub(crate) mod certificates;
+mod identity;
+mod join;
+pub(crate) mod listeners;
+pub(crate) mod local;
+mod opening;
+pub(crate) mod recover;
+pub(crate) mod region_name;
+pub(crate) mod runners;
+pub(crate) mod shutdown;
+#[cfg(feature = "simulate")]
+mod simulated;
+
+use std::any::TypeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use anyhow::Context;
+use clinch_actor::{Caller, Registry};
+use clinch_client::{Cluster, Recent, Router, RouterConfig};
+use clinch_gateway::GatewayConfig;
+use clinch_runner::Runners;
+use clinch_storage::{Driver, Storage};
+use clinch_transport::{Transport, TransportConfig};
+use clinch_types::{NodeId, SessionId, hash_128};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::opening::open_files;
+use self::opening::open_storage;
+use crate::api::auth::Tokens;
+use crate::api::status::{Advertised, Traffic};
+use crate::api::{NAMESPACES_MAX, NodeBackend};
+use crate::config::NodeConfig;
+use crate::config::tuning::Tuning;
+use crate::control::{Control, end_if_removed};
+use crate::driver::CopyTimes;
+use crate::driver::{Awake, Owners};
+use crate::platform::Platform;
+use crate::replicas::Shards;
+use crate::replicas::checkpoint::Checkpoints;
+use crate::replicas::purge::Purges;
+use crate::replicas::unopened::Closed;
+use crate::rpc::local::LocalDispatcher;
+use crate::rpc::{Dispatcher, Here};
+use crate::telemetry::scrape::Metrics;
+use crate::telemetry::start_stage::note_stage;
+use clinch_raft::{
+    Doubts, GivenUp, GroupParts, Pace, RaftDispatcher, ask_all, elect_fast, recover, send_heartbeats,
+};
+use clinch_seams::{NodeRng, Tasks};
+use clinch_shard::{EventHub, Watchdog, listen_for_crashes};
+use identity::Identity;
+use join::enter_cluster;
+use listeners::Gateways;
+use runners::{ExampleActors, RunnersInCluster};
+use shutdown::Shutdown;
+
+/// Timeout of each stage of a stop. After it, the next stage begins anyway.
+const STOP_STAGE_MAX: Duration = Duration::from_secs(10);
+
+/// How often [`Node::ready`] looks again.
+const READY_LOOK: Duration = Duration::from_millis(50);
+
+/// A running node.
+pub struct Node {
+    id: NodeId,
+    parts: Parts,
+    gateways: Vec<SocketAddr>,
+    http: GatewayConfig,
+    stop_delay: Duration,
+    address: SocketAddr,
+    /// The tasks, in the order in which they are stopped: gateway, shards and control group, network.
+    door: Tasks,
+    work: Tasks,
+    network: Tasks,
+}
+
+struct Parts {
+    cluster: Cluster,
+    control: Control,
+    backend: Arc<NodeBackend>,
+    /// The gateways inside the web servers of applications.
+    embedded: Mutex<Vec<clinch_gateway::Embedded>>,
+    storage: Storage,
+    events: Arc<EventHub>,
+    raft: RaftDispatcher,
+    dispatcher: Arc<Dispatcher>,
+    checkpoints: Checkpoints,
+    shutdown: Shutdown,
+    /// The reason why the node must end, if there is one other than a failure of its store.
+    refused: watch::Sender<Option<String>>,
+}
+
+impl Node {
+    #[expect(
+        clippy::too_many_lines,
+        reason = "the wiring of all parts, in the order they depend on each other"
+    )]
+    pub(crate) async fn start(
+        config: Arc<NodeConfig>,
+        tuning: &Tuning,
+        registry: Registry,
+        platform: Platform,
+        gateways: Gateways,
+    ) -> anyhow::Result<Self> {
+        let stop = CancellationToken::new();
+        let (work, network) = (Tasks::under(&stop), Tasks::under(&stop));
+        let ends_failed_start = stop.drop_guard();
+        let simulated = platform.seed.is_some();
+        let (rng, clock) = (Arc::new(NodeRng::new(platform.seed)), platform.clock);
+        let metrics = Metrics::of_process()?;
+        note_stage("it reads its data directory");
+        let (storage, driver) = open_storage(&config, tuning, platform.store).await?;
+        let mut identity = Identity::load(&storage, config.node, &rng)?;
+        recover::remind(&storage);
+        let restarted = !storage.groups().is_empty();
+        let is_copy = storage.is_copy()?;
+        if is_copy {
+            identity.outrun(&storage, &*clock)?;
+        }
+        let doubts = Doubts::open(&storage, config.node, is_copy)?;
+        let certificate = match platform.identity {
+            Some(identity) => identity,
+            None => certificates::load(&config, &*clock)?,
+        };
+        // Until the cluster has admitted a node with an empty data directory, the node does not count as up.
+        let is_admitted = identity.cluster.is_some() || config.cluster.bootstrap;
+        let shown = Some(identity.incarnation).filter(|_| is_admitted);
+        let dispatcher = Dispatcher::new(
+            shown,
+            work.clone(),
+            Here::new(&config, &storage, &clock),
+            storage.clone(),
+        );
+        let transport = Transport::start(
+            TransportConfig {
+                rng_seed: simulated.then(|| rng.seed()),
+                certificate_clock: simulated.then(|| clock.clone()),
+                ..TransportConfig::default()
+            },
+            certificate,
+            platform.sockets,
+            Some(config.listen),
+            dispatcher.clone(),
+            network.tracker().clone(),
+            network.stop().clone(),
+        )
+        .with_context(|| format!("listening on {} (UDP)", config.listen))?;
+        let address = transport.local_addr()?;
+        let pace = Pace::new(tuning.moves.bandwidth_mib << 20);
+        let raft = RaftDispatcher::new(storage.clone(), work.clone(), doubts, pace);
+        let given_up = GivenUp::default();
+        let parts = GroupParts {
+            node: config.node,
+            config: config.raft.clone(),
+            storage: storage.clone(),
+            transport: transport.clone(),
+            rng: rng.clone(),
+            dispatcher: raft.clone(),
+            given_up: given_up.clone(),
+        };
+        if let Some(cluster) = identity.cluster {
+            raft.set_cluster(cluster);
+        }
+        dispatcher.put_raft(raft.clone());
+        let mut silent = BTreeSet::new();
+        if restarted {
+            // The node has forgotten which leases it granted before the restart. They must expire before it may vote.
+            // Meanwhile the other nodes report what they know about this one.
+            note_stage("it asks the other nodes what they know about it");
+            let (seeds, lease) = (&config.cluster.join, config.raft.lease());
+            let asked = ask_all(&raft, &transport, seeds, identity.incarnation, lease).await?;
+            if asked.is_outdated {
+                identity.outrun(&storage, &*clock)?;
+                dispatcher.put_incarnation(identity.incarnation);
+            }
+            silent = asked.silent;
+        }
+        let refused = watch::channel(None).0;
+        let recovery = recover(
+            raft.clone(),
+            transport.clone(),
+            silent,
+            identity.incarnation,
+            refused.clone(),
+        );
+        work.spawn_until_stop(recovery);
+        work.spawn_until_stop(elect_fast(raft.clone(), config.node, config.raft.lease()));
+        let heartbeat = Duration::from_millis(config.raft.heartbeat_ms);
+        work.spawn_until_stop(send_heartbeats(raft.clone(), heartbeat));
+        note_stage("it enters its cluster");
+        let control = enter_cluster(
+            &config,
+            tuning,
+            &mut identity,
+            &registry,
+            &parts,
+            &transport,
+            &work,
+            &storage,
+            &clock,
+            &refused,
+        )
+        .await?;
+        dispatcher.put_incarnation(identity.incarnation);
+        dispatcher.put_control(control.clone());
+        let (disk, start) = (identity.storage_id, identity.incarnation);
+        work.spawn_until_stop(end_if_removed(control.clone(), disk, start, refused.clone()));
+
+        let local = Arc::new(LocalDispatcher::new(&dispatcher, raft.doubts()));
+        let session = SessionId(rng.u128());
+        let router = Router::new(
+            RouterConfig::default(),
+            transport.clone(),
+            session,
+            Some(local),
+            Vec::new(),
+        );
+        dispatcher.put_router(router.clone());
+        let for_runners = clinch_runner::Parts {
+            node: config.node,
+            region: config.region,
+            router: router.clone(),
+            transport: transport.clone(),
+            tasks: work.clone(),
+            rng: rng.clone(),
+            clock: clock.clone(),
+            cluster: Box::new(RunnersInCluster {
+                control: control.clone(),
+                clock: clock.clone(),
+            }),
+            codec: clinch_gateway::ACTION_CODEC,
+            has_examples: registry.data_of(TypeId::of::<ExampleActors>()).is_some(),
+            requires_durable: tuning.runners.require_durable,
+        };
+        let seed = hash_128(&[b"runners", &session.0.to_be_bytes()]);
+        let (runners, registry) = Runners::start_with(for_runners, &registry, seed);
+        dispatcher.put_runners(&runners);
+        let cluster = Cluster::new(router.clone(), "default");
+        let caller: Arc<dyn Caller> = Arc::new(cluster.clone());
+        let (events, owners) = (Arc::new(EventHub::default()), Owners::default());
+        let (groups, threads) = (Arc::new(Mutex::new(BTreeMap::new())), Watchdog::default());
+        let shards = Shards {
+            closed: Closed::new(parts.clone(), control.clone(), work.clone()),
+            config: config.clone(),
+            parts,
+            registry: registry.clone(),
+            caller,
+            clock: clock.clone(),
+            awake: Awake::new(clock.clone(), tuning.raft.leases),
+            rng: rng.clone(),
+            events: events.clone(),
+            tasks: work.clone(),
+            dispatcher: dispatcher.clone(),
+            router: router.clone(),
+            control: control.clone(),
+            owners: owners.clone(),
+            groups: groups.clone(),
+            fatal: refused.clone(),
+            map_version: Arc::new(AtomicU64::new(0)),
+            threads: threads.clone(),
+            copy_times: CopyTimes::default(),
+        };
+        shards.start();
+        threads.watch(driver, &work)?;
+        if driver == Driver::Thread {
+            listen_for_crashes()?;
+        }
+        let every = Duration::from_millis(config.storage.checkpoint_ms);
+        let shutdown = Shutdown {
+            node: config.node,
+            incarnation: identity.incarnation,
+            control: control.clone(),
+            transport: transport.clone(),
+            dispatcher: dispatcher.clone(),
+            groups: groups.clone(),
+            store_failed: storage.poisoned(),
+        };
+        let purges = Purges {
+            storage: storage.clone(),
+            control: control.clone(),
+            groups,
+            given_up,
+        };
+        let checkpoints = crate::replicas::checkpoint::start(purges, driver, every, &work)?;
+        let tokens = Tokens::new(config.tokens.clone());
+        let backend = Arc::new(NodeBackend {
+            node: config.node,
+            router,
+            registry,
+            runners,
+            control: control.clone(),
+            owners,
+            tokens,
+            namespaces: Recent::new(NAMESPACES_MAX),
+            rng,
+            clock,
+            metrics,
+            leaving: dispatcher.leaving().clone(),
+            store_failed: storage.poisoned(),
+            engine: storage.engine(),
+            is_formed: false.into(),
+            raft: raft.clone(),
+            transport,
+            heartbeat,
+            others: Mutex::default(),
+            traffic: Traffic::default(),
+            advertised: Advertised::new(config.advertised()),
+        });
+        let (gateways, door) = gateways.serve(&config, &backend);
+        ends_failed_start.disarm();
+        if config.advertise.is_some() {
+            let node = backend.clone();
+            work.spawn_until_stop(async move { node.advertised.watch(&node.transport).await });
+        }
+        let upkeep = backend.clone();
+        work.spawn_until_stop(async move { upkeep.keep_metrics().await });
+        let watch = backend.clone();
+        work.spawn_until_stop(async move { watch.watch_nodes().await });
+        tracing::info!(node = %config.node, %address, ?gateways, incarnation = %identity.incarnation, "node started");
+        let id = config.node;
+        let parts = Parts {
+            cluster,
+            control,
+            backend,
+            embedded: Mutex::default(),
+            storage,
+            events,
+            raft,
+            dispatcher,
+            checkpoints,
+            shutdown,
+            refused,
+        };
+        Ok(Self {
+            id,
+            parts,
+            gateways,
+            http: config.http.clone(),
+            stop_delay: Duration::from_millis(tuning.http.stop_delay_ms),
+            address,
+            door,
+            work,
+            network,
+        })
+    }
+
+    /// The id of this node.
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
+
+    pub(crate) fn storage(&self) -> &Storage {
+        &self.parts.storage
+    }
+
+    /// A client of the cluster, to call actors.
+    pub fn cluster(&self) -> &Cluster {
+        &self.parts.cluster
+    }
+
+    /// The committed events of actors that this node owns.
+    pub fn events(&self) -> &EventHub {
+        &self.parts.events
+    }
+
+    /// The addresses on which the gateway of this node listens.
+    pub fn gateways(&self) -> &[SocketAddr] {
+        &self.gateways
+    }
+
+    /// The address on which this node listens for other nodes and Rust clients.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The gateway of this node as a router for the web server of an application. Mount it under a path of its own, as
+    /// with `Router::nest("/api/actors", node.router())`. Clients use that path as the address of the gateway.
+    ///
+    /// The router has the settings in `http` of the configuration, except those for addresses and connections (`cert`,
+    /// `max-connections`, `max-requests-per-second-..`, `max-in-flight-per-actor`). Tokens protect it in the same way
+    /// as the gateway's own ports. Its sockets close when the node stops. From then on it answers 503.
+    pub fn router(&self) -> clinch_gateway::Router {
+        let (stop, tracker) = (self.door.stop().clone(), self.door.tracker().clone());
+        let (router, gateway) =
+            clinch_gateway::embedded(self.parts.backend.clone(), self.http.clone(), stop, tracker);
+        let mut embedded = self.parts.embedded.lock();
+        embedded.retain(clinch_gateway::Embedded::is_used);
+        embedded.push(gateway);
+        router
+    }
+
+    /// The state of the cluster as this node sees it, as JSON.
+    pub fn status(&self) -> serde_json::Value {
+        use clinch_gateway::Backend;
+        self.parts.backend.status()
+    }
+
+    /// Waits until the node is ready: all shards are placed, and each shard with a replica on this node has an owner.
+    ///
+    /// # Errors
+    /// When the timeout expires. The error says what is missing.
+    pub async fn ready(&self, timeout: Duration) -> anyhow::Result<()> {
+        use clinch_gateway::Backend;
+        let deadline = tokio::time::Instant::now() + timeout;
+        let mut states = self.parts.control.watch();
+        let mut owners = self.parts.backend.owners.changes();
+        loop {
+            let problem = match self.parts.backend.ready() {
+                Ok(()) => return Ok(()),
+                Err(problem) => problem,
+            };
+            tokio::select! {
+                changed = states.changed() => changed?,
+                changed = owners.changed() => changed?,
+                // A group may gain members or lose its majority, which changes neither the state nor an owner.
+                () = tokio::time::sleep(READY_LOOK) => {}
+                () = tokio::time::sleep_until(deadline) => anyhow::bail!("not ready after {timeout:?}: {problem}"),
+            }
+        }
+    }
+
+    /// Waits until the node must end, and returns the reason: for example, its store has failed, or the cluster refuses
+    /// it.
+    pub async fn failed(&self) -> String {
+        let mut poisoned = self.parts.storage.poisoned();
+        let mut refused = self.parts.refused.subscribe();
+        tokio::select! {
+            // A failure of the store also ends the Raft groups. So the store is checked first.
+            biased;
+            reason = poisoned.wait_for(Option::is_some) => match reason {
+                Ok(reason) => reason.as_deref().unwrap_or_default().to_owned(),
+                Err(_) => "the store is closed".into(),
+            },
+            reason = refused.wait_for(Option::is_some) => match reason {
+                Ok(reason) => reason.clone().unwrap_or_default(),
+                Err(_) => "the node is stopping".into(),
+            },
+        }
+    }
+
+    /// Tells load balancers that this node is about to stop: `/ready` answers 503 from now on, and calls are still served. Returns
+    /// when it has done so for `http.stop-delay-ms`, or at once if the node has no gateway. Call [`Node::stop`] next.
+    pub async fn announce_stop(&self) {
+        let has_gateway = !self.gateways.is_empty() || !self.parts.embedded.lock().is_empty();
+        let delay = if has_gateway {
+            self.stop_delay
+        } else {
+            Duration::ZERO
+        };
+        let backend = &self.parts.backend;
+        backend.traffic.end(backend, delay).await;
+    }
+
+    /// Stops the node from front to back. First it stops the actors of its runners and hands its shards to nodes that stay, while it still answers calls.
+    /// Then it accepts no new requests, and stops the shards, the network and the disk. A node that is alone, or stops
+    /// together with all others, has no node to hand its shards to, and does not wait. Each stage has a timeout of ten
+    /// seconds, after which the next one begins.
+    ///
+    /// After the return, another process may use the data directory. It may use the address as well when every
+    /// [`Cluster`] and handle of this node is dropped.
+    pub async fn stop(self) {
+        let stages = [
+            (
+                "runners",
+                Box::pin(self.parts.backend.runners.stop())
+                    as std::pin::Pin<Box<dyn Future<Output = ()> + Send + '_>>,
+            ),
+            ("hand-over", Box::pin(self.parts.shutdown.run())),
+            ("gateway", Box::pin(self.door.end())),
+            ("actors", Box::pin(self.parts.dispatcher.rest())),
+            ("shards", Box::pin(self.work.end())),
+        ];
+        for (name, stage) in stages {
+            if tokio::time::timeout(STOP_STAGE_MAX, stage).await.is_err() {
+                tracing::warn!(
+                    stage = name,
+                    "a stage of the shutdown did not end in time: the shutdown goes on without it"
+                );
+            }
+        }
+        for raft in self.parts.raft.close_all() {
+            if let Err(error) = raft.shutdown().await {
+                tracing::warn!(%error, "a group did not stop cleanly");
+            }
+        }
+        if tokio::time::timeout(STOP_STAGE_MAX, self.network.end())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                stage = "network",
+                "a stage of the shutdown did not end in time: the shutdown goes on without it"
+            );
+        }
+        self.parts.dispatcher.close();
+        let Parts {
+            checkpoints,
+            storage,
+            cluster,
+            control,
+            backend,
+            embedded,
+            events,
+            raft,
+            dispatcher,
+            shutdown,
+            refused,
+        } = self.parts;
+        embedded.lock().iter().for_each(clinch_gateway::Embedded::close);
+        checkpoints.ended().await;
+        let closed = storage.closed();
+        drop((
+            storage, cluster, control, backend, events, raft, dispatcher, shutdown, refused,
+        ));
+        // The thread of the log releases the directory when it has reached the end of its queue.
+        if tokio::time::timeout(STOP_STAGE_MAX, closed).await.is_err() {
+            tracing::warn!(
+                stage = "disk",
+                "a stage of the shutdown did not end in time: the shutdown goes on without it"
+            );
+        }
+    }
+}

@@ -1,0 +1,384 @@
+//! The replicas of one node: opens them as the cluster state asks, updates the routes, and hands shards to their
+//! preferred leaders.
+//!
+//! Not here: the task of one shard (`driver`), the placement of shards (`membership`), the hand-over at a stop
+//! (`node::shutdown`).
+
+pub(crate) mod checkpoint;
+pub(crate) mod copies;
+mod members;
+pub(crate) mod purge;
+mod reopen;
+pub(crate) mod sizes;
+mod split;
+pub(crate) mod unopened;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use clinch_actor::{Caller, Registry};
+use clinch_client::Router;
+use clinch_membership::{ClusterState, Command, NodeRecord, NodeState};
+use clinch_raft::{Group, GroupParts, open_group};
+use clinch_seams::{NodeRng, Tasks};
+use clinch_shard::{Context, CrashNotes, EventHub, Replicas, Watchdog};
+use clinch_transport::Transport;
+use clinch_types::{Clock, NodeId, ShardId, fp};
+use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::config::NodeConfig;
+use crate::control::Control;
+use crate::driver::{Awake, CopyTimes, Owners, ShardContext, ShardEnds, ShardMsg, ShardTask, group_of};
+use crate::rpc::Dispatcher;
+use reopen::{Reopen, Replica};
+use unopened::{Closed, keeps};
+
+/// Interval at which a node checks whether its shards have their preferred leaders.
+const BALANCE: Duration = Duration::from_secs(1);
+/// Maximum number of shards handed over per interval. Each hand-over pauses the actors of the shard for a moment.
+const HAND_OFFS: usize = 2;
+/// Maximum number of log entries that the next leader may lack.
+const LAG_MAX: u64 = 16;
+
+/// The parts of a node that its shards need.
+pub(crate) struct Shards {
+    pub(crate) closed: Closed,
+    pub(crate) config: Arc<NodeConfig>,
+    pub(crate) parts: GroupParts,
+    pub(crate) registry: Registry,
+    pub(crate) caller: Arc<dyn Caller>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) awake: Awake,
+    pub(crate) rng: Arc<NodeRng>,
+    pub(crate) events: Arc<EventHub>,
+    pub(crate) tasks: Tasks,
+    pub(crate) dispatcher: Arc<Dispatcher>,
+    pub(crate) router: Router,
+    pub(crate) control: Control,
+    pub(crate) owners: Owners,
+    pub(crate) groups: Arc<Mutex<BTreeMap<ShardId, Group>>>,
+    pub(crate) fatal: watch::Sender<Option<String>>,
+    pub(crate) map_version: Arc<AtomicU64>,
+    pub(crate) threads: Watchdog,
+    pub(crate) copy_times: CopyTimes,
+}
+
+impl Shards {
+    /// Starts the tasks that follow the cluster state. They run until the node stops.
+    pub(crate) fn start(self) {
+        let shards = Arc::new(self);
+        shards.dispatcher.put_copies(Arc::<Self>::downgrade(&shards));
+        let keeper = shards.clone();
+        shards.tasks.spawn_until_stop(async move { keeper.keep().await });
+        let splitter = shards.clone();
+        shards
+            .tasks
+            .spawn_until_stop(async move { splitter.split().await });
+        let counter = shards.clone();
+        shards
+            .tasks
+            .spawn_until_stop(async move { counter.count().await });
+        let grower = shards.clone();
+        shards.tasks.spawn_until_stop(async move { grower.grow().await });
+        let copier = shards.clone();
+        shards.tasks.spawn_until_stop(copier.copy());
+        let balancer = shards.clone();
+        shards
+            .tasks
+            .spawn_until_stop(async move { balancer.balance().await });
+    }
+
+    /// Opens replicas as the cluster state asks, and updates the routes of the router.
+    async fn keep(&self) {
+        let mut states = self.control.watch();
+        let mut owners = self.owners.changes();
+        let (mut freed, mut is_first) = (self.closed.freed(), true);
+        let mut empty = BTreeSet::new();
+        loop {
+            let state = states.borrow_and_update().clone();
+            owners.mark_unchanged();
+            freed.mark_unchanged();
+            if let Some(state) = state {
+                let mine: Vec<ShardId> = state
+                    .shards
+                    .iter()
+                    .filter(|(_, p)| keeps(p, self.config.node))
+                    .map(|(id, _)| *id)
+                    .collect();
+                self.close_others(&mine);
+                if std::mem::take(&mut is_first) {
+                    self.closed.clear_others();
+                }
+                let mut are_open = state.is_placed();
+                if state.is_split()
+                    && let Err(error) = self.parts.storage.mark_split()
+                {
+                    tracing::error!(%error, "the layout of the data directory cannot be written");
+                }
+                for id in mine {
+                    if self.groups.lock().contains_key(&id) {
+                        continue;
+                    }
+                    if !self.closed.may_open(id) {
+                        are_open = false;
+                        continue;
+                    }
+                    if let Err(error) = self.open(id, &state).await {
+                        tracing::error!(shard = %id, %error, "a replica cannot be opened");
+                        are_open = false;
+                    } else if !state.has_slots(id) {
+                        empty.insert(id);
+                    }
+                }
+                if are_open {
+                    self.parts.dispatcher.doubts().all_opened();
+                }
+                metrics::gauge!(REPLICAS).set(state.shards_on(self.config.node).count() as f64);
+                self.map_version.store(state.version, Ordering::Relaxed);
+                let mut homes = state.homes();
+                // The cluster has recorded this start, so the state is not older than it.
+                let me = state.nodes.get(&self.config.node);
+                homes.copies.may_be_old = me.is_none_or(|me| me.incarnation != self.dispatcher.incarnation());
+                self.router.set_maps(state.route_map(&self.owners.all()), homes);
+                for id in empty.extract_if(.., |id| state.has_slots(*id)) {
+                    if let Some(shard) = self.dispatcher.shard(id) {
+                        // An error means that the replica is being closed.
+                        let _closed = shard.tx.send(ShardMsg::Filled).await;
+                    }
+                }
+            }
+            tokio::select! {
+                changed = states.changed() => if changed.is_err() { return },
+                changed = owners.changed() => if changed.is_err() { return },
+                changed = freed.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Closes the replicas of shards that other nodes have taken over.
+    fn close_others(&self, mine: &[ShardId]) {
+        let mut groups = self.groups.lock();
+        for (id, _) in groups.extract_if(.., |id, _| !mine.contains(id)) {
+            tracing::info!(shard = %id, "this node has no replica of a shard any more");
+            self.closed.begin(id);
+            // The task of the shard ends with its last handle.
+            self.dispatcher.remove_shard(id);
+        }
+    }
+
+    async fn open(&self, id: ShardId, state: &Arc<ClusterState>) -> anyhow::Result<()> {
+        fp!("shards.before_open");
+        let group = open_group(&self.parts, group_of(id), self.closed.take_span(id)).await?;
+        let (ended_tx, ended) = mpsc::channel(1024);
+        let (asked_tx, asked) = mpsc::channel(1024);
+        let noted = group.clone();
+        let crash_notes = CrashNotes::new(move |batch, timeout| {
+            let group = noted.clone();
+            Box::pin(async move { group.write_through_any_leader(batch, timeout).await })
+        });
+        let (router, transport) = (self.router.clone(), self.parts.transport.clone());
+        let regions = self.router.clone();
+        let node = self.config.node;
+        let shard = Context {
+            id,
+            cluster: state.cluster,
+            node,
+            region: self.config.region,
+            proposer: self.config.proposer.clone(),
+            expose_errors: self.config.expose_errors,
+            reader: group.reader.clone(),
+            registry: self.registry.clone(),
+            caller: self.caller.clone(),
+            clock: self.clock.clone(),
+            rng: self.rng.clone(),
+            events: self.events.clone(),
+            tasks: self.tasks.clone(),
+            ended: ended_tx,
+            asked: asked_tx,
+            thread: self.threads.enter(crash_notes.clone()),
+            crash_notes,
+            regions: Box::new(move || regions.maps().1),
+            replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
+            continue_trace,
+            turns: AtomicU64::new(1),
+        };
+        let context = ShardContext {
+            shard: Arc::new(shard),
+            config: self.config.clone(),
+            transport: self.parts.transport.clone(),
+            awake: self.awake.clone(),
+            copy_times: self.copy_times.clone(),
+            router: self.router.clone(),
+            fatal: self.fatal.clone(),
+            map_version: self.map_version.clone(),
+        };
+        let ends = ShardEnds { ended, asked };
+        let is_empty = !state.has_slots(id);
+        let (task, handle) = ShardTask::new(context, ends, group.raft.clone(), self.owners.clone(), is_empty);
+        let (parts, owners, closed) = (self.parts.clone(), self.owners.clone(), self.closed.clone());
+        let (tasks, meters) = (self.tasks.clone(), self.control.meters().clone());
+        let (reopen, mut reason) = oneshot::channel();
+        self.tasks.spawn(async move {
+            meters.run(id, owners.clone(), task.run()).await;
+            if !tasks.stop().is_cancelled() {
+                // The replica was closed.
+                tasks.spawn_until_stop(async move {
+                    owners.set(id, None);
+                    parts.dispatcher.close(group_of(id)).await;
+                    reason.close();
+                    if let Ok(reason) = reason.try_recv() {
+                        closed.prepare(id, reason).await;
+                    }
+                    closed.clear(id).await;
+                });
+            }
+        });
+        self.dispatcher.put_shard(handle);
+        self.groups.lock().insert(id, group.clone());
+        self.watch(id, group, state.clone(), reopen);
+        Ok(())
+    }
+
+    /// Creates the group of a replica if it is new, and closes the replica when it has to be opened again. `reopen` gets the reason.
+    fn watch(
+        &self,
+        id: ShardId,
+        group: Group,
+        state: Arc<ClusterState>,
+        mut reopen: oneshot::Sender<Reopen>,
+    ) {
+        let replica = Replica {
+            id,
+            group,
+            parts: self.parts.clone(),
+            control: self.control.clone(),
+            incarnation: self.dispatcher.incarnation(),
+        };
+        let (groups, closed, dispatcher) =
+            (self.groups.clone(), self.closed.clone(), self.dispatcher.clone());
+        self.tasks.spawn_until_stop(async move {
+            let reason = tokio::select! {
+                biased;
+                () = reopen.closed() => return,
+                reason = replica.watch(state) => reason,
+            };
+            // Under the lock, so that no later replica of the shard is closed.
+            let mut groups = groups.lock();
+            if reopen.send(reason).is_ok() && groups.remove(&id).is_some() {
+                closed.begin(id);
+                dispatcher.remove_shard(id);
+            }
+        });
+    }
+
+    /// Adds replicas to the groups that this node leads, as the cluster state asks.
+    async fn grow(&self) {
+        loop {
+            tokio::time::sleep(BALANCE).await;
+            let Some(state) = self.control.state() else {
+                continue;
+            };
+            for (id, to) in members::adjust(self.config.node, &state, &self.open_groups()).await {
+                self.hand_over(id, to);
+            }
+        }
+    }
+
+    /// Asks the task of a shard to hand it over. If its queue is full, the next interval tries again.
+    fn hand_over(&self, id: ShardId, to: NodeId) {
+        if let Some(shard) = self.dispatcher.shard(id) {
+            drop(shard.tx.try_send(ShardMsg::HandOff { to, leaving: false }));
+        }
+    }
+
+    pub(crate) fn open_groups(&self) -> Vec<(ShardId, Group)> {
+        self.groups.lock().iter().map(|(i, g)| (*i, g.clone())).collect()
+    }
+
+    /// Hands shards to their preferred leaders, and records the voters of their groups in the cluster state.
+    async fn balance(&self) {
+        loop {
+            tokio::time::sleep(BALANCE).await;
+            let Some(state) = self.control.state() else {
+                continue;
+            };
+            let mut handed = 0;
+            let split = state.split();
+            for (id, group) in self.open_groups() {
+                let Some(placement) = state.shards.get(&id) else {
+                    continue;
+                };
+                let metrics = group.raft.metrics().borrow_watched().clone();
+                if metrics.current_leader != Some(self.config.node.0) {
+                    continue;
+                }
+                // Between two sets of voters, none of them is recorded.
+                let membership = metrics.committed_membership_config.membership();
+                let is_uniform = membership.get_joint_config().len() == 1;
+                let voters: BTreeSet<u64> = membership.voter_ids().filter(|_| is_uniform).collect();
+                let voters: Vec<NodeId> = voters.into_iter().map(NodeId).collect();
+                // The owner of a shard that is split writes the copy to the new shard, so it leads that, too.
+                let to = match split.filter(|split| split.to == id) {
+                    Some(split) => self.owners.of(split.from).unwrap_or(self.config.node),
+                    None => placement.leader,
+                };
+                let may_lead = voters.contains(&to);
+                if voters != placement.actual && !voters.is_empty() {
+                    let command = Command::SetActual { shard: id, voters };
+                    if let Err(error) = self.control.propose(command, BALANCE).await {
+                        tracing::debug!(shard = %id, %error, "the voters of a shard could not be recorded");
+                    }
+                }
+                let mine = state.nodes.get(&self.config.node).map_or(0, |n| n.code_version);
+                // Older code may be unable to read what newer code has written.
+                let is_fit = |n: &NodeRecord| {
+                    n.state == NodeState::Up && n.code_version >= mine && !self.dispatcher.leaving().has(n)
+                };
+                let fit = !self.dispatcher.leaving().is_me() && state.nodes.get(&to).is_some_and(is_fit);
+                if to == self.config.node || !fit || !may_lead || handed == HAND_OFFS {
+                    continue;
+                }
+                let matched = metrics
+                    .replication
+                    .as_ref()
+                    .and_then(|r| r.get(&to.0))
+                    .and_then(|m| m.as_ref());
+                let last = metrics.last_log_index.unwrap_or(0);
+                if matched.is_none_or(|m| m.index + LAG_MAX < last) {
+                    continue;
+                }
+                handed += 1;
+                self.hand_over(id, to);
+            }
+        }
+    }
+}
+
+fn replicas_of(shard: ShardId, me: NodeId, router: &Router, transport: &Transport) -> Replicas {
+    let routes = router.routes();
+    let replicas = routes.shards.get(&shard).map_or(&[][..], |route| &route.replicas);
+    let up = replicas.iter().filter_map(|&node| {
+        if node == me {
+            // It has started since it crashed, if it did.
+            Some((node, Duration::ZERO))
+        } else {
+            Some((node, transport.up_for(node)?))
+        }
+    });
+    Replicas {
+        up: up.collect(),
+        all: replicas.len(),
+    }
+}
+
+use crate::telemetry::metric_names::REPLICAS;
+#[cfg(feature = "otlp")]
+use crate::telemetry::otlp::continue_trace;
+
+/// Does nothing: without the feature `otlp`, no spans are exported.
+#[cfg(not(feature = "otlp"))]
+fn continue_trace(_: &tracing::Span, _: &[(String, String)]) {}

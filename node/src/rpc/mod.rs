@@ -1,0 +1,473 @@
+//! Receives all requests, exchanges and streams of other nodes and clients, and passes each to the part of the node
+//! that handles it.
+//!
+//! Not here: the Raft messages of each group (`clinch-raft`), the tasks of the shards (`driver`), calls of this node's router
+//! (`local`).
+
+mod feeds;
+mod leaving;
+pub(crate) mod local;
+mod raw_http;
+pub(crate) mod regions;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use clinch_client::Router;
+use clinch_runner::Runners;
+use clinch_shard::ReplyTo;
+use clinch_storage::Storage;
+use clinch_transport::{Handler, Inbound, InboundExchange, InboundStream, PeerId, Refusal, RefusalCode};
+use clinch_types::codec::CodecError;
+use clinch_types::{
+    ActorError, CallError, CallOp, CallRequest, Epoch, Homing, HomingSlot, Incarnation, ListRequest, NodeId,
+    ShardId, Target, code, codec, group, kind,
+};
+use tokio::time::Instant;
+
+use crate::control::{Control, Removed};
+use crate::driver::{ListTo, RemoteCall, ShardHandle};
+use clinch_raft::{RaftDispatcher, kinds, respond};
+use clinch_seams::Tasks;
+pub(crate) use leaving::Leaving;
+pub(crate) use regions::Here;
+use regions::Way;
+
+/// Timeout of a call from the network whose caller sets no deadline.
+const DEADLINE_DEFAULT: Duration = Duration::from_secs(70);
+
+/// Answers other nodes about the copies of namespaces.
+pub(crate) trait CopyService: Send + Sync {
+    /// Answers a node that keeps a copy, asks for the ages of the copies here, or deletes what a lost region has.
+    fn request(&self, inbound: Inbound);
+    /// Answers a node that asks for records.
+    fn exchange(&self, inbound: InboundExchange);
+}
+
+/// The dispatcher of a node. Its parts are added as they start. Requests for a part that is missing are refused.
+pub(crate) struct Dispatcher {
+    me: Weak<Self>,
+    tasks: Tasks,
+    node: NodeId,
+    incarnation: AtomicU64,
+    leaving: Arc<Leaving>,
+    here: Here,
+    removed: Removed,
+    /// Requests read them without a lock.
+    parts: ArcSwap<Parts>,
+}
+
+/// The parts that handle requests.
+#[derive(Clone, Default)]
+struct Parts {
+    handles: BTreeMap<ShardId, ShardHandle>,
+    raft: Option<RaftDispatcher>,
+    control: Option<Control>,
+    router: Option<Router>,
+    runners: Option<Arc<Runners>>,
+    storage: Option<Storage>,
+    copies: Option<Weak<dyn CopyService>>,
+    /// Whether the node has stopped.
+    is_closed: bool,
+}
+
+impl Dispatcher {
+    /// Creates a dispatcher without parts that handle requests. The node has no `incarnation` until it is admitted. `tasks` run the
+    /// exchanges.
+    pub(crate) fn new(
+        incarnation: Option<Incarnation>,
+        tasks: Tasks,
+        here: Here,
+        storage: Storage,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|me| Self {
+            me: me.clone(),
+            tasks,
+            node: here.node,
+            incarnation: AtomicU64::new(incarnation.unwrap_or_default().0),
+            leaving: Arc::default(),
+            here,
+            removed: Removed::read(&storage),
+            parts: ArcSwap::from_pointee(Parts {
+                storage: Some(storage),
+                ..Parts::default()
+            }),
+        })
+    }
+
+    /// This node, and its region.
+    pub(crate) fn here(&self) -> &Here {
+        &self.here
+    }
+
+    /// The tasks of this node.
+    pub(crate) fn tasks(&self) -> &Tasks {
+        &self.tasks
+    }
+
+    /// The nodes that are about to stop.
+    pub(crate) fn leaving(&self) -> &Arc<Leaving> {
+        &self.leaving
+    }
+
+    /// Replaces the incarnation, after `Identity::outrun`.
+    pub(crate) fn put_incarnation(&self, incarnation: Incarnation) {
+        self.incarnation.store(incarnation.0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        Incarnation(self.incarnation.load(Ordering::Relaxed))
+    }
+
+    /// Replaces the parts. `change` runs again if another change came first.
+    fn change(&self, change: impl Fn(&mut Parts)) {
+        self.parts.rcu(|old| {
+            let mut new = Parts::clone(old);
+            change(&mut new);
+            new
+        });
+    }
+
+    pub(crate) fn put_copies(&self, copies: Weak<dyn CopyService>) {
+        self.change(|parts| parts.copies = Some(copies.clone()));
+    }
+
+    pub(crate) fn put_raft(&self, raft: RaftDispatcher) {
+        self.change(|parts| parts.raft = Some(raft.clone()));
+    }
+
+    pub(crate) fn put_control(&self, control: Control) {
+        self.change(|parts| parts.control = Some(control.clone()));
+        self.tasks.spawn_until_stop(self.removed.clone().follow(control));
+    }
+
+    pub(crate) fn put_router(&self, router: Router) {
+        self.change(|parts| parts.router = Some(router.clone()));
+    }
+
+    pub(crate) fn put_runners(&self, runners: &Arc<Runners>) {
+        self.change(|parts| parts.runners = Some(runners.clone()));
+    }
+
+    /// Removes all parts. From then on calls are refused, and the store can be closed.
+    pub(crate) fn close(&self) {
+        self.parts.store(Arc::new(Parts {
+            is_closed: true,
+            ..Parts::default()
+        }));
+    }
+
+    pub(crate) fn put_shard(&self, shard: ShardHandle) {
+        self.change(|parts| drop(parts.handles.insert(shard.id, shard.clone())));
+    }
+
+    pub(crate) fn remove_shard(&self, shard: ShardId) {
+        self.change(|parts| drop(parts.handles.remove(&shard)));
+    }
+
+    /// Puts those actors of this node to sleep that have work to do before it stops.
+    pub(crate) async fn rest(&self) {
+        let shards = self.shards();
+        futures_util::future::join_all(shards.iter().map(ShardHandle::rest)).await;
+    }
+
+    pub(crate) fn shards(&self) -> Vec<ShardHandle> {
+        self.parts.load().handles.values().cloned().collect()
+    }
+
+    pub(crate) fn shard(&self, id: ShardId) -> Option<ShardHandle> {
+        self.parts.load().handles.get(&id).cloned()
+    }
+
+    /// Passes a call to the task of its shard, if this node has a replica of the shard.
+    pub(crate) fn route(&self, request: Box<CallRequest>, deadline: Instant, reply: ReplyTo, way: Way) {
+        let parts = self.parts.load();
+        if parts.is_closed {
+            // This error is not retried: the handle of the caller belongs to the stopped node, and cannot reach another
+            // one.
+            let message = "the node of this handle has stopped";
+            let error = ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message);
+            return reply.send(Err(error.into()));
+        }
+        if let Some(router) = self.carrier(&request, way) {
+            return self
+                .tasks
+                .spawn_until_stop(regions::carry(router, request, deadline, reply));
+        }
+        let region = (way == Way::Aimed || request.homing.0.is_some()).then_some(self.here.region);
+        let router = parts.router.as_ref();
+        let shard = router.and_then(|router| router.shard_in(&request.target, region));
+        let Some((router, shard)) = router.zip(shard) else {
+            let reason = "this node is not part of a formed cluster yet".into();
+            return reply.send(Err(CallError::Unavailable {
+                shard: ShardId(0),
+                reason,
+            }));
+        };
+        if self.here.must_ask(&request, shard, way)
+            && let (Some(control), Some(me)) = (self.control(), self.me.upgrade())
+            && !regions::is_settled(&control, &request)
+        {
+            let settled = regions::settle(me, control, self.here.clone(), request, deadline, reply);
+            return self.tasks.spawn_until_stop(settled);
+        }
+        if let Some(handle) = parts.handles.get(&shard) {
+            return handle.call(request, deadline, reply);
+        }
+        let map = router.routes();
+        let known = map.shards.get(&shard);
+        let owner = known.and_then(|s| s.owner).filter(|o| *o != self.node);
+        let epoch = known.map_or(Epoch(0), |s| s.epoch);
+        reply.send(Err(CallError::Moved {
+            shard,
+            owner,
+            epoch,
+            map_version: map.version,
+        }));
+    }
+
+    fn control(&self) -> Option<Control> {
+        self.parts.load().control.clone()
+    }
+
+    /// The router that carries a request to the region of its actor, if its sender does not know regions.
+    pub(crate) fn carrier(&self, request: &CallRequest, way: Way) -> Option<Router> {
+        if way != Way::Plain || !self.here.may_have_regions() {
+            return None;
+        }
+        let router = self.parts.load().router.clone()?;
+        let (_, homes) = router.maps();
+        // An actor that was created here may have moved.
+        let is_near = matches!(&request.target, Target::Key { namespace, .. }
+            if homes.pinned.get(namespace) == Some(&self.here.region));
+        (homes.are_several() && !is_near).then_some(router)
+    }
+
+    fn call_from_network(&self, inbound: Inbound, way: Way) {
+        match read_call(&inbound.from, &inbound.body, way) {
+            Ok(request) => {
+                let deadline = inbound
+                    .deadline
+                    .unwrap_or_else(|| Instant::now() + DEADLINE_DEFAULT);
+                let reply = ReplyTo::Remote(Box::new(RemoteCall(inbound.responder)));
+                self.route(Box::new(request), deadline, reply, way);
+            }
+            Err(refusal) => inbound.refuse(refusal),
+        }
+    }
+
+    fn list_from_network(&self, inbound: Inbound, to: impl FnOnce(Inbound) -> ListTo) {
+        match codec::decode::<ListRequest>(&inbound.body) {
+            Ok(request) => match self.shard(request.shard) {
+                Some(handle) => handle.list(request, to(inbound)),
+                None => to(inbound).send(Err(self.moved(request.shard))),
+            },
+            Err(error) => inbound.refuse(Refusal::new(
+                RefusalCode::Invalid,
+                format!("a listing that cannot be read: {error}"),
+            )),
+        }
+    }
+
+    /// Serves an exchange until it ends, or its sender is removed from the cluster.
+    fn serve(&self, from: PeerId, exchange: impl Future<Output = ()> + Send + 'static) {
+        let removed = self.removed.clone();
+        self.tasks.spawn_until_stop(async move {
+            tokio::select! {
+                biased;
+                () = exchange => {}
+                () = removed.until(&from) => {}
+            }
+        });
+    }
+
+    pub(crate) fn moved(&self, shard: ShardId) -> CallError {
+        CallError::Moved {
+            shard,
+            owner: None,
+            epoch: Epoch(0),
+            map_version: 0,
+        }
+    }
+}
+
+impl Handler for Dispatcher {
+    fn request(&self, inbound: Inbound) {
+        if let Err(refusal) = self.removed.admit(&inbound.from, inbound.kind) {
+            return inbound.refuse(refusal);
+        }
+        match inbound.kind {
+            // Requests for a status have a kind of their own, so that earlier releases refuse them as unknown.
+            kind::CALL | kind::LOOK => self.call_from_network(inbound, Way::Plain),
+            kind::AIMED => self.call_from_network(inbound, Way::Aimed),
+            kind::LIST => self.list_from_network(inbound, ListTo::Plain),
+            kind::VIEWS => self.list_from_network(inbound, ListTo::Remote),
+            kind::ROUTES => match self.parts.load().router.as_ref().map(Router::routes) {
+                Some(routes) => respond(inbound, &*routes),
+                None => refuse_while_starting(inbound),
+            },
+            kind::REGIONS => match self.parts.load().router.as_ref().map(Router::maps) {
+                Some((routes, homes)) => respond(inbound, &(&*routes, &*homes)),
+                None => refuse_while_starting(inbound),
+            },
+            kind::COPIES => match self.parts.load().router.as_ref().map(Router::maps) {
+                Some((_, homes)) => respond(inbound, &homes.copies.to),
+                None => refuse_while_starting(inbound),
+            },
+            kind::HOME => regions::share(self.parts.load().router.as_ref(), inbound),
+            kinds::COPY | kinds::COPY_AGES | kinds::LOST | kinds::DISCARD => {
+                let copies = self.parts.load().copies.as_ref().and_then(Weak::upgrade);
+                match copies {
+                    Some(copies) => copies.request(inbound),
+                    None => refuse_while_starting(inbound),
+                }
+            }
+            kinds::CAN_REGIONS | kinds::CAN_COPIES | kinds::CAN_COPY_BOTH_WAYS => {
+                match self.parts.load().storage.clone() {
+                    Some(storage) => self.tasks.spawn_until_stop(regions::promise(storage, inbound)),
+                    None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
+                }
+            }
+            kinds::STATUS => respond(inbound, &Incarnation(self.incarnation.load(Ordering::Relaxed))),
+            kinds::SILENT => match self.parts.load().raft.as_ref() {
+                Some(raft) => respond(inbound, &raft.silent(self.here.node, self.here.heartbeat)),
+                None => refuse_while_starting(inbound),
+            },
+            kinds::RETURNING => match self.parts.load().raft.as_ref() {
+                Some(raft) => respond(inbound, &raft.doubts().is_returning()),
+                None => refuse_while_starting(inbound),
+            },
+            kind::RUNNERS => match (self.parts.load().runners.as_ref(), inbound.from.clone()) {
+                (Some(runners), PeerId::Node(from)) => runners.answer_peer(from, inbound),
+                _ => refuse_while_starting(inbound),
+            },
+            kinds::LEAVING => self.leaving.request(inbound),
+            kinds::CAN_GROW | kinds::CAN_SPLIT => respond(inbound, &()),
+            kinds::JOIN | kinds::COMMAND | kinds::LOAD | kinds::SIZES => {
+                match self.parts.load().control.as_ref() {
+                    Some(control) => control.request(inbound),
+                    None => refuse_while_starting(inbound),
+                }
+            }
+            other if RaftDispatcher::handles(other) => match self.parts.load().raft.as_ref() {
+                Some(raft) => raft.request(inbound),
+                None => refuse_while_starting(inbound),
+            },
+            other => {
+                let text = format!("no service for kind {other}");
+                inbound.refuse(Refusal::new(RefusalCode::UnknownKind, text));
+            }
+        }
+    }
+
+    fn exchange(&self, inbound: InboundExchange) {
+        if let Err(refusal) = self.removed.admit(&inbound.from, inbound.kind) {
+            return tracing::debug!(reason = refusal.message, "an exchange is refused");
+        }
+        let from = inbound.from.clone();
+        match (inbound.kind, self.me.upgrade()) {
+            (kind::HTTP, Some(me)) => self.serve(from, raw_http::serve(me, inbound, Way::Plain)),
+            (kind::AIMED_HTTP, Some(me)) => self.serve(from, raw_http::serve(me, inbound, Way::Aimed)),
+            (kind::FEED, Some(me)) => self.serve(from, feeds::serve(me, inbound)),
+            (kind::TUNNELS, _) => {
+                // A node that is starting drops the exchange.
+                if let (Some(runners), &PeerId::Node(gateway)) = (self.parts.load().runners.clone(), &from) {
+                    self.serve(from, runners.serve_link(gateway, inbound));
+                }
+            }
+            (kinds::COPY | kinds::LOST, _) => {
+                // A node that is starting drops the exchange.
+                if let Some(copies) = self.parts.load().copies.as_ref().and_then(Weak::upgrade) {
+                    copies.exchange(inbound);
+                }
+            }
+            (kind, _) => {
+                tracing::warn!(kind, from = %inbound.from, "an exchange is refused: this node does not serve its kind")
+            }
+        }
+    }
+
+    fn stream(&self, inbound: InboundStream) {
+        if let Err(refusal) = self.removed.admit(&inbound.from, inbound.kind) {
+            return tracing::debug!(reason = refusal.message, "a stream is refused");
+        }
+        match (inbound.kind, self.parts.load().raft.as_ref(), &inbound.from) {
+            (kinds::SNAPSHOT, Some(raft), _) => raft.stream(inbound),
+            // Dropping the stream stops its sender.
+            (kind, _, from) => {
+                tracing::warn!(kind, %from, "a stream is refused: this node does not serve its kind")
+            }
+        }
+    }
+}
+
+fn refuse_while_starting(inbound: Inbound) {
+    inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting"));
+}
+
+/// Reads a call. Callers that know regions say where its key may belong.
+pub(crate) fn read_call(from: &PeerId, bytes: &[u8], way: Way) -> Result<CallRequest, Refusal> {
+    let request = decode_call(bytes, way).map_err(|error| {
+        Refusal::new(
+            RefusalCode::Invalid,
+            format!("a call that cannot be read: {error}"),
+        )
+    })?;
+    match (&request.op, from) {
+        // The records go into the store as they are.
+        (CallOp::Receive { .. }, PeerId::Client(_)) => {
+            let text = format!("{from} is not a node: only nodes send the records of an actor");
+            Err(Refusal::new(RefusalCode::Forbidden, text))
+        }
+        _ => Ok(request),
+    }
+}
+
+fn decode_call(bytes: &[u8], way: Way) -> Result<CallRequest, CodecError> {
+    if way != Way::Aimed {
+        return codec::decode(bytes);
+    }
+    let (homing, request): (Option<Homing>, CallRequest) = codec::decode(bytes)?;
+    Ok(CallRequest {
+        homing: HomingSlot(homing),
+        ..request
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use clinch_types::{ActorId, Consistency, RegionId, RequestId, Slot};
+
+    use super::*;
+
+    #[test]
+    fn only_a_node_can_send_the_records_of_an_actor() {
+        let call = |op| {
+            let request = CallRequest {
+                request: RequestId::default(),
+                acked_below: 0,
+                long_dedup: false,
+                target: Target::Id(ActorId::new(RegionId(0), Slot(7), 1)),
+                op,
+                if_active: false,
+                consistency: Consistency::default(),
+                chain: Vec::new(),
+                params: None,
+                trace: [0; 25],
+                door: None,
+                homing: HomingSlot::default(),
+            };
+            codec::encode(&request).expect("a request")
+        };
+        let client = PeerId::Client("ops".to_owned());
+        let records = call(CallOp::Receive { luggage: vec![1] });
+        let refusal = read_call(&client, &records, Way::Plain).expect_err("records from a client");
+        assert_eq!(refusal.code, RefusalCode::Forbidden);
+        assert!(refusal.message.contains("only nodes send"), "{refusal:?}");
+        read_call(&PeerId::Node(NodeId(1)), &records, Way::Plain).expect("records from a node");
+        read_call(&client, &call(CallOp::Look), Way::Plain).expect("a call of a client");
+    }
+}

@@ -1,0 +1,195 @@
+//! Where a call goes that has reached this node, in a cluster with shards in several regions.
+//!
+//! Invariant: a key has one region. A pinned namespace stays in its region, and the first region gives no key away before the cluster
+//! state knows the namespace. So no node with an old cluster state creates a second actor elsewhere.
+//! Not here: the rules for one region (`super`), the region of a key (`clinch-shard`), how a router finds it (`clinch-client`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clinch_client::Router;
+use clinch_membership::Command;
+use clinch_raft::{kinds, respond};
+use clinch_shard::ReplyTo;
+use clinch_storage::{RegionsMark, Storage};
+use clinch_transport::{Inbound, PeerId, Refusal, RefusalCode};
+use clinch_types::{
+    CallError, CallRequest, Clock, Consistency, Grant, Homing, NodeId, RegionId, ShardId, Target,
+};
+use tokio::time::Instant;
+
+use super::Dispatcher;
+use crate::config::NodeConfig;
+use crate::control::{Control, ControlError};
+
+/// How a call has come to this node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Way {
+    /// From the router of this node, which knows the regions.
+    Inside,
+    /// From a caller that may not know regions.
+    Plain,
+    /// From a caller that knows regions, and asks this one.
+    Aimed,
+    /// From this node, after its namespace was checked.
+    Checked,
+}
+
+/// The node that a call has reached, and its region.
+#[derive(Clone)]
+pub(crate) struct Here {
+    pub(crate) node: NodeId,
+    pub(crate) region: RegionId,
+    pub(crate) heartbeat: Duration,
+    regions_mark: RegionsMark,
+    clock: Arc<dyn Clock>,
+}
+
+/// Whether the first region decides about a key.
+enum Home {
+    Here,
+    Elsewhere(RegionId),
+    Unknown(String),
+}
+
+impl Here {
+    pub(crate) fn new(config: &NodeConfig, storage: &Storage, clock: &Arc<dyn Clock>) -> Self {
+        Self {
+            node: config.node,
+            region: config.region,
+            heartbeat: Duration::from_millis(config.raft.heartbeat_ms),
+            regions_mark: storage.regions_mark(),
+            clock: clock.clone(),
+        }
+    }
+
+    /// Whether the first region is asked about a key whose namespace may be pinned to another one. Always `false` in a cluster that
+    /// was never asked for a second region.
+    pub(crate) fn must_ask(&self, request: &CallRequest, shard: ShardId, way: Way) -> bool {
+        let is_asked = creates(request) || matches!(request.homing.0, Some(Homing::Spread { .. }));
+        // After the first region is given up, a call brings the grant for a new key to the region that decides in its place.
+        let has_grant = matches!(request.homing.0, Some(Homing::Spread { grant: Some(_), .. }));
+        let may_decide = shard.is_in_first_region() || (has_grant && creates(request));
+        is_asked && way != Way::Checked && may_decide && self.may_have_regions()
+    }
+
+    /// Whether the cluster may have several regions.
+    pub(crate) fn may_have_regions(&self) -> bool {
+        self.regions_mark.is_set()
+    }
+}
+
+fn creates(request: &CallRequest) -> bool {
+    matches!(&request.target, Target::Key { create: Some(_), .. })
+}
+
+/// Whether the cluster state says that the first region decides about the key of this call.
+pub(crate) fn is_settled(control: &Control, request: &CallRequest) -> bool {
+    match home(control, &request.target) {
+        Home::Here => true,
+        // A read may be answered from the copy. If it cannot, the shard names the region that can answer it.
+        Home::Elsewhere(_) => {
+            request.consistency != Consistency::Linearizable && has_copy(control, &request.target)
+        }
+        // Without a new actor, nothing depends on the namespace.
+        Home::Unknown(_) => !creates(request),
+    }
+}
+
+/// Confirms to another node that this one supports regions, or copies of namespaces. The data directory is first marked so that earlier releases refuse it.
+pub(crate) async fn promise(storage: Storage, inbound: Inbound) {
+    let PeerId::Node(_) = inbound.from else {
+        let text = format!("{} is not a node", inbound.from);
+        return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
+    };
+    let marked = if inbound.kind == kinds::CAN_REGIONS {
+        storage.mark_regions()
+    } else {
+        storage.mark_copies()
+    };
+    match marked {
+        Ok(()) => respond(inbound, &()),
+        Err(error) => inbound.refuse(Refusal::new(RefusalCode::Stopping, error.to_string())),
+    }
+}
+
+/// Passes a call on to the region of its actor, for a caller that does not know regions. The request keeps its id.
+pub(crate) async fn carry(router: Router, request: Box<CallRequest>, deadline: Instant, reply: ReplyTo) {
+    reply.send(router.send(*request, deadline, true).await);
+}
+
+/// Makes sure that the cluster knows the namespace of a call that may create an actor in the first region, and then runs the
+/// call. Programs may use a namespace without creating it. It is then recorded in the first region.
+pub(crate) async fn settle(
+    dispatcher: Arc<Dispatcher>,
+    control: Control,
+    here: Here,
+    request: Box<CallRequest>,
+    deadline: Instant,
+    reply: ReplyTo,
+) {
+    let again = |reason: String| CallError::Unavailable {
+        shard: ShardId(0),
+        reason,
+    };
+    match home(&control, &request.target) {
+        Home::Here => {}
+        Home::Elsewhere(region) if request.homing.0.is_some() => {
+            let generation = Grant::PINNED;
+            return reply.send(Err(Grant { region, generation }.refusal()));
+        }
+        // The router of this node is about to learn it, too.
+        Home::Elsewhere(_) => return reply.send(Err(again("its namespace is in another region".into()))),
+        Home::Unknown(name) => {
+            let created = here.clock.wall();
+            let left = deadline.saturating_duration_since(Instant::now());
+            match control
+                .propose(Command::CreateNamespace { name, created }, left)
+                .await
+            {
+                // It may have been created elsewhere a moment ago: the next attempt sees it.
+                Ok(()) => return reply.send(Err(again("its namespace is new".into()))),
+                // No region can get a namespace with this name.
+                Err(ControlError::Rejected(_)) => {}
+                Err(error) => return reply.send(Err(again(error.to_string()))),
+            }
+        }
+    }
+    dispatcher.route(request, deadline, reply, Way::Checked);
+}
+
+/// Whether the first region has a copy of the namespace.
+fn has_copy(control: &Control, target: &Target) -> bool {
+    let (Target::Key { namespace, .. }, Some(state)) = (target, control.state()) else {
+        return false;
+    };
+    state.copies.to.get(namespace) == Some(&state.directory())
+}
+
+fn home(control: &Control, target: &Target) -> Home {
+    let (Target::Key { namespace, .. }, Some(state)) = (target, control.state()) else {
+        return Home::Here;
+    };
+    if control.region() != Some(state.directory()) {
+        return Home::Here;
+    }
+    if !state.namespaces.contains_key(namespace) {
+        return Home::Unknown(namespace.clone());
+    }
+    let pinned = state
+        .pinned_to(namespace)
+        .filter(|region| *region != state.directory());
+    pinned.map_or(Home::Here, Home::Elsewhere)
+}
+
+/// Answers a router of this region that asks for the region of a key, or passes it on.
+pub(crate) fn share(router: Option<&Router>, inbound: Inbound) {
+    match router.map(|router| router.answer_home(&inbound.body)) {
+        Some(Ok(answer)) => inbound.respond(answer),
+        Some(Err(error)) => {
+            let text = format!("the region of a key cannot be decoded: {error}");
+            inbound.refuse(Refusal::new(RefusalCode::Invalid, text));
+        }
+        None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is starting")),
+    }
+}

@@ -1,0 +1,7 @@
+//! What a node reports about its work: metrics, spans, and the stage of its start.
+
+pub(crate) mod metric_names;
+#[cfg(feature = "otlp")]
+pub mod otlp;
+pub(crate) mod scrape;
+pub(crate) mod start_stage;

@@ -1,0 +1,8 @@
+//! The gateway of real nodes: raw HTTP, streams, status and the inspector.
+
+mod embedded;
+mod inspector;
+mod inspector_token;
+mod raw_http;
+mod status;
+mod streams;
