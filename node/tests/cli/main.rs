@@ -19,6 +19,7 @@ mod cli_machines;
 mod cli_otlp;
 mod cli_outcomes;
 mod cli_probes;
+mod cli_reference;
 mod cli_refusals;
 mod cli_released;
 mod cli_rolling;
