@@ -1,29 +1,54 @@
 //! Durable, addressable actors: your binary is the cluster.
 //!
-//! A program that registers actor types and runs a [`Node`] *is* a cluster member. Three such programs on plain
-//! machines form a replicated, sharded cluster, without any other service.
+//! An actor is an object with a name and a durable state, such as a chat room, a shopping cart or an AI agent. A program
+//! that registers actor types and runs a [`Node`] is a member of a cluster. Three such programs replicate and shard
+//! their actors without any other service.
 //!
-//! ```
+//! ```no_run
 //! use clinch::prelude::*;
-//! use serde::{Deserialize, Serialize};
 //!
-//! #[derive(Default, Serialize, Deserialize)]
-//! pub struct Counter { count: i64 }
+//! #[derive(Default, serde::Serialize, serde::Deserialize)]
+//! struct Counter(i64);
 //!
 //! #[clinch::actor(name = "counter")]
 //! impl Counter {
 //!     #[action]
 //!     async fn increment(&mut self, by: i64) -> i64 {
-//!         self.count += by;
-//!         self.count
+//!         self.0 += by;
+//!         self.0
 //!     }
 //! }
 //!
-//! # async fn demo(config: clinch::NodeConfig) -> anyhow::Result<()> {
-//! let node = Registry::new().actor::<Counter>().node(config).start().await?;
-//! let count = node.cluster().get::<Counter>("my-counter").increment(3).await?;
-//! # let _ = count; Ok(()) }
+//! fn main() -> std::process::ExitCode {
+//!     clinch::cli::main_with(Registry::new().actor::<Counter>())
+//! }
 //! ```
+//!
+//! # Where to begin
+//!
+//! | to | use |
+//! |---|---|
+//! | define an actor | [`macro@actor`], and [`Ctx`] for its KV storage, schedules, queues and events |
+//! | give a program the commands `dev`, `up` and `start` | [`cli::main_with`] |
+//! | run a node in a test or inside a program | [`RunNode`], [`NodeConfig`], [`Tuning`] |
+//! | call actors | [`Cluster`], from a [`Node`] or a [`Client`]; [`HttpClient`] through a gateway |
+//!
+//! # Features
+//!
+//! | feature | adds |
+//! |---|---|
+//! | `mimalloc` (default) | `Allocator`, which a program may choose as its global allocator |
+//! | `typescript` | TypeScript types of Rust actors for the npm client, and the command `typescript` |
+//! | `otlp` | the module `otlp`, which sends spans of turns to an OpenTelemetry collector |
+//! | `simulate` | the module `simulate`: whole clusters in one thread of virtual time, for tests |
+//!
+//! Actors that are written in TypeScript need no feature. `test-util`, `planted` and `fuzzing` are for the tests of
+//! Clinch itself.
+//!
+//! # Guides
+//!
+//! The repository has the manual. `docs/guide/README.md` lists the guides, from state and schedules to machines and
+//! regions. `docs/reference/` lists all settings, commands, metrics and routes. `docs/GUARANTEES.md` has the promises.
 //!
 //! Not here: the programming model ([`clinch_actor`]), the rules of the cluster (`clinch-membership`), bytes on disk
 //! (`clinch-storage`) and on the wire (`clinch-transport`), the HTTP gateway (`clinch-gateway`).
