@@ -87,7 +87,7 @@ async fn the_world_moves_one_step_a_tick() {
 }
 
 #[tokio::test]
-async fn players_hear_of_what_is_near_and_of_nothing_else() {
+async fn players_get_only_nearby_events() {
     let told = says_alone("game_room").await;
     let expected = "bob sees ann, then bob\ncy sees cy\ncy watches the middle and sees ann\n";
     assert!(told.ends_with(expected), "{told}");

@@ -68,7 +68,7 @@ fn g1_a_first_start_that_was_killed_leaves_nothing_that_a_later_power_cut_loses(
 }
 
 #[test]
-fn g1_a_node_starts_on_what_a_power_cut_leaves_and_has_what_was_answered() {
+fn g1_power_cut_leaves_a_node_that_starts_with_all_answered_writes() {
     let (survived, said) = cut(&["--node", "--cuts", "3"]);
     assert!(survived, "{said}");
     assert!(said.contains("3 power cuts, 0 lost"), "{said}");

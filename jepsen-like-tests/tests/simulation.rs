@@ -97,7 +97,7 @@ fn a_history_left_behind_is_judged_again_as_it_was() {
 }
 
 #[test]
-fn disks_that_lie_are_noticed_and_the_way_to_see_it_again_is_told() {
+fn lying_disks_are_detected_and_the_replay_command_is_printed() {
     let faults = "lying-sync,power-loss-all,power-loss-several";
     let output = simulator(&["sim", "--seed", "1", "--seeds", "6", "--faults", faults]);
     let text = text(&output);

@@ -74,7 +74,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn shares_follow_weights_and_what_a_capped_node_cannot_take_goes_to_the_others() {
+    fn shares_follow_weights_and_the_excess_of_a_capped_node_goes_to_the_others() {
         let even = Quotas::split(10, 10, &[1, 1, 1]);
         assert_eq!((even.floor(0), even.ceil(0)), (3, 4));
         let weighted = Quotas::split(12, 10, &[1, 2, 3, 0]);

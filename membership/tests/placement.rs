@@ -186,7 +186,7 @@ fn check_moves(moved: usize, ideal: usize, what: &str) {
 }
 
 #[test]
-fn what_is_well_placed_stays_where_it_is() {
+fn good_placement_does_not_change() {
     let nodes: Vec<_> = (1..=9)
         .map(|id| node(id, ["a", "b", "c"][id as usize % 3]))
         .collect();

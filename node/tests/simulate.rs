@@ -89,7 +89,7 @@ fn power_loss_of_all_nodes_loses_nothing_answered() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_month_passes_in_a_moment_and_what_is_due_happens_in_it_and_not_before() -> anyhow::Result<()> {
+fn virtual_time_passes_a_month_and_fires_schedules_on_time() -> anyhow::Result<()> {
     let mut sim = Registry::new().actor::<Tally>().simulate(13).nodes(3).start()?;
     let ring = |cluster: Cluster| async move { cluster.get::<Tally>("a").ring_in(24 * 20).await };
     sim.run(ring)??;
@@ -104,7 +104,7 @@ fn a_month_passes_in_a_moment_and_what_is_due_happens_in_it_and_not_before() -> 
 }
 
 #[test]
-fn a_future_that_never_ends_is_told_with_the_seed() -> anyhow::Result<()> {
+fn endless_future_is_reported_with_the_seed() -> anyhow::Result<()> {
     let mut sim = Registry::new().actor::<Tally>().simulate(14).nodes(1).start()?;
     let never = |_: Cluster| std::future::pending::<()>();
     let error = sim.run(never).unwrap_err().to_string();
@@ -209,7 +209,7 @@ fn g1_a_node_on_an_older_copy_of_its_files_loses_nothing_for_others() -> anyhow:
 }
 
 #[test]
-fn g1_a_node_whose_disk_was_put_back_is_known_to_those_who_led_it() -> anyhow::Result<()> {
+fn g1_restored_disk_is_recognised_by_former_leaders() -> anyhow::Result<()> {
     let mut sim = Registry::new().actor::<Tally>().simulate(200).nodes(3).start()?;
     sim.run(add_to_all)??;
     let image = sim.disk(2).image();

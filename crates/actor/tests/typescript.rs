@@ -153,7 +153,7 @@ fn typescript_of_actors_is_the_text_that_is_compiled_against_the_npm_client() {
 }
 
 #[test]
-fn wide_integers_are_what_they_are_said_to_be_but_never_keys() {
+fn wide_integers_follow_their_setting_except_as_keys() {
     let text = registry()
         .typescript_with(WideIntegers::NumberOrBigInt)
         .expect("sound types");

@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_offer_is_good_until_somebody_reads_of_it() {
+    async fn offered_body_is_reusable_until_its_first_read() {
         let offer = Offer::new(Body::from("ab"));
         assert_eq!(offer.body().length(), Some(2));
         assert!(!offer.is_touched());

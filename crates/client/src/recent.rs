@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_in_use_stays_and_the_rest_is_forgotten() {
+    fn recent_map_keeps_used_entries_and_evicts_the_others() {
         let recent = Recent::new(100);
         for key in 0..1000 {
             recent.insert(key, key);

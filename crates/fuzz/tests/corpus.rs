@@ -29,7 +29,7 @@ fn no_decoder_breaks_on_its_corpus() {
 
 /// A fuzzer cannot guess a complete message, so the corpus has one of each kind.
 #[test]
-fn what_encoders_write_is_in_the_corpus() {
+fn corpus_has_the_output_of_the_encoders() {
     let mut new = Vec::new();
     for (name, _) in TARGETS {
         let kept = corpus(name).unwrap_or_default();

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_commit_that_nothing_follows_is_told_in_time_and_before_the_end() {
+    async fn last_commit_is_sent_in_time_and_before_the_end() {
         let (tx, mut sent) = session();
         for append in [append(4, 1), append(5, 0), append(5, 0)] {
             tx.send(append).await.unwrap();

@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_append_fails_and_only_if_the_replica_still_needs_what_is_gone() {
+    fn append_fails_once_if_the_replica_still_needs_purged_entries() {
         let (given_up, group, node) = (GivenUp::default(), GroupId(1), NodeId(2));
         assert!(!given_up.refuses(group, node, None));
         assert!(given_up.add(group, node, 10));

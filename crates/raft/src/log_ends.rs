@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_both_logs_surely_share_is_answered() {
+    fn log_end_answers_only_for_entries_that_both_logs_share() {
         let other_term = elected(Some(log_id(5, 890)));
         let empty = elected(None);
         let longer = elected(Some(log_id(6, 990)));

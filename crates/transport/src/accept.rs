@@ -363,7 +363,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_has_so_many_handshakes_and_leaves_the_others_theirs() {
+    fn handshake_limit_is_per_address() {
         let proven = Proven::default();
         let (one, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
         let mut held: Vec<_> = (0..PROVEN_MAX)

@@ -305,7 +305,7 @@ fn stuck_pair() -> (Running, Arc<Stuck>, blocking::Sender<()>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 6)]
-async fn a_full_queue_is_an_answer_and_what_was_reported_unsent_never_arrives() {
+async fn full_queue_is_an_error_and_unsent_requests_never_arrive() {
     let (client, handler, go) = stuck_pair();
     let transport = client.transport.clone();
     let first = tokio::spawn(async move {

@@ -328,7 +328,7 @@ async fn a_new_address_ends_the_attempt_to_connect_to_the_old_one() {
 }
 
 #[tokio::test]
-async fn a_peer_that_shuts_down_says_so_at_once() {
+async fn shutdown_of_a_peer_is_reported_at_once() {
     let (one, mut two) = pair(patient());
     let call = |kind| one.transport.call(TWO, Class::Action, kind, Bytes::new(), LONG);
     let (error, held) = tokio::join!(call(SILENT), async {

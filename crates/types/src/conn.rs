@@ -176,7 +176,7 @@ mod tests {
     use crate::codec;
 
     #[test]
-    fn what_travels_keeps_its_bytes() {
+    fn connection_messages_keep_their_bytes() {
         let polled = Polled {
             epoch: Epoch(2),
             items: vec![

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_used_is_named_and_never_quoted() {
+    fn unusable_pem_is_named_and_never_quoted() {
         let key = pem("PRIVATE KEY");
         let wide: Vec<u8> = key.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let headed =

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_long_or_over_a_limit_or_no_action_is_not_plain() {
+    fn plain_call_excludes_long_calls_and_other_operations() {
         assert!(EncodedTarget::new(&by_key("counter", &[&"k".repeat(TARGET_MAX)], None)).is_none());
         assert!(EncodedTarget::new(&by_key(&"n".repeat(limits::ACTOR_NAME_MAX + 1), &[], None)).is_none());
         let target = EncodedTarget::new(&by_key("counter", &["k"], None)).unwrap();

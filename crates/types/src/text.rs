@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_is_what_was_meant() {
+    fn setting_text_is_read_as_people_type_it() {
         for typed in [
             "a b",
             " a b\r\n",

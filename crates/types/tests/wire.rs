@@ -41,7 +41,7 @@ const INFO: [u8; 25] = [
 ];
 
 #[test]
-fn what_earlier_releases_know_is_written_as_they_do() {
+fn wire_bytes_equal_those_of_earlier_releases() {
     let mut expected = vec![1];
     expected.extend(INFO);
     expected.push(1);

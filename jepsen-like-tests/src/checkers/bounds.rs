@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_acknowledgement_is_below_the_bounds_whatever_the_versions_say() {
+    fn lost_acknowledgement_is_below_the_bounds_with_any_versions() {
         let mut sample = Sample::sound();
         sample.set_value("final read", 16);
         assert_eq!(laws(&check(&sample.operations)), [Law::Bounds]);

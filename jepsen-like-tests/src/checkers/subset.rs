@@ -87,7 +87,7 @@ mod tests {
     proptest! {
         /// For the sum of any chosen amounts, the search finds as many amounts with that sum.
         #[test]
-        fn what_was_taken_is_found(amounts in prop::collection::vec(1i64..50, 0..9), mask in 0usize..512) {
+        fn subset_search_finds_the_chosen_sum(amounts in prop::collection::vec(1i64..50, 0..9), mask in 0usize..512) {
             let taken: Vec<i64> = amounts.iter().enumerate().filter(|(i, _)| mask >> i & 1 == 1).map(|(_, a)| *a).collect();
             let sum = taken.iter().sum();
             let Found::Yes(mut found) = choose(&amounts, taken.len(), sum) else {

@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_synced_is_there_after_every_cut() {
+    fn synced_writes_survive_every_cut() {
         let mut events = vec![Event::File { inode: 7, name: "a" }, write(7, 0, b"one")];
         events.extend(synced(7));
         events.extend(synced(1));
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_synced_may_be_there_or_not() {
+    fn unsynced_writes_may_survive_or_not() {
         let mut events = vec![Event::File { inode: 7, name: "a" }, write(7, 0, b"one")];
         let unnamed = disk(&events);
         assert!(images(&unnamed, NONE).contains(&Image::new()), "the name is lost");
@@ -483,7 +483,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_covers_only_what_was_written_before_it_began() {
+    fn sync_covers_only_writes_before_its_start() {
         let mut events = vec![Event::File { inode: 7, name: "a" }, write(7, 0, b"1")];
         events.extend(synced(1));
         let [begins, ends] = synced(7);
@@ -524,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_only_sent_stays_without_a_volatile_cache_as_far_as_the_file_was_durably_long() {
+    fn sent_writes_survive_without_a_volatile_cache_up_to_the_durable_length() {
         let mut events = vec![Event::File { inode: 7, name: "a" }, write(7, 0, &[1; PAGE])];
         events.extend(synced(7));
         events.extend(synced(1));

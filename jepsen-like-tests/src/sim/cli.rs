@@ -1,6 +1,6 @@
 //! `jepsen-like-tests sim`: runs many seeds, each in its own process, and prints their results.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 
+pub use super::totals::Totals;
 use super::{Fault, Options, Summary, places, run};
 
 /// Simulate whole clusters in virtual time; the seed determines everything
@@ -144,13 +145,6 @@ impl CorpusArgs {
         println!("{}", totals.text());
         Ok(totals)
     }
-}
-
-/// The results of many seeds.
-#[derive(Debug, Default)]
-pub struct Totals {
-    /// One summary for each seed.
-    pub summaries: Vec<Summary>,
 }
 
 impl SimArgs {
@@ -347,75 +341,4 @@ fn names(faults: &[Fault]) -> String {
 pub(super) fn fresh_seed() -> anyhow::Result<u64> {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?;
     Ok(since.as_secs() * 1000)
-}
-
-impl Totals {
-    /// The exit code: success if no seed broke a law.
-    pub fn verdict(&self) -> ExitCode {
-        if self.is_sound() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        }
-    }
-
-    /// Whether no seed broke a law.
-    pub fn is_sound(&self) -> bool {
-        self.summaries.iter().all(|s| s.broken.is_empty())
-    }
-
-    /// A summary as text.
-    pub fn text(&self) -> String {
-        let sum = |of: fn(&Summary) -> f64| self.summaries.iter().map(of).sum::<f64>();
-        let (simulated, cpu) = (sum(|s| s.simulated_s), sum(|s| s.cpu_s));
-        let mut fired: BTreeMap<&str, u64> = BTreeMap::new();
-        let mut places: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-        for summary in &self.summaries {
-            for (fault, times) in &summary.fired {
-                *fired.entry(fault).or_default() += times;
-            }
-            for (place, (seen, cut)) in &summary.places {
-                let at = places.entry(place).or_default();
-                (at.0, at.1) = (at.0 + seen, at.1 + cut);
-            }
-        }
-        let red: Vec<&Summary> = self.summaries.iter().filter(|s| !s.broken.is_empty()).collect();
-        let mut recovery: Vec<u64> = self.summaries.iter().map(|s| s.recovery_ms).collect();
-        recovery.sort_unstable();
-        let mut lines = vec![format!(
-            "{} seeds, {} red: {simulated:.0} simulated s in {cpu:.0} CPU s ({:.1} per s), {} acknowledged (all checked by witness and laws, {} by a search for an order, too, which gave up on {} keys), {} failed, {} unknown; recovery median {} ms, most {} ms",
-            self.summaries.len(),
-            red.len(),
-            simulated / cpu.max(0.001),
-            sum(|s| s.acknowledged as f64),
-            sum(|s| s.cross_checked as f64),
-            sum(|s| s.undecided as f64),
-            sum(|s| s.failed as f64),
-            sum(|s| s.unknown as f64),
-            recovery.get(recovery.len() / 2).unwrap_or(&0),
-            recovery.last().unwrap_or(&0),
-        )];
-        let struck: Vec<String> = fired
-            .iter()
-            .map(|(fault, times)| format!("{fault} {times}"))
-            .collect();
-        lines.push(format!("faults: {}", struck.join(", ")));
-        let never: Vec<&str> = Fault::ALL
-            .into_iter()
-            .map(Fault::name)
-            .filter(|name| !fired.contains_key(name))
-            .collect();
-        lines.push(format!("faults that never struck: {}", never.join(", ")));
-        let cut: Vec<String> = places
-            .iter()
-            .map(|(place, (seen, cut))| format!("{place} {cut}/{seen}"))
-            .collect();
-        lines.push(format!("places (power cut there/come by): {}", cut.join(", ")));
-        for summary in red {
-            let laws: BTreeSet<&str> = summary.broken.iter().map(|broken| broken.law.as_str()).collect();
-            let laws = laws.into_iter().collect::<Vec<_>>().join(", ");
-            lines.push(format!("seed {} is red: {laws}", summary.seed));
-        }
-        lines.join("\n")
-    }
 }

@@ -25,6 +25,7 @@ mod rates;
 pub mod report;
 mod run;
 mod summary;
+mod totals;
 
 pub use faults::Fault;
 pub use run::{Options, run};

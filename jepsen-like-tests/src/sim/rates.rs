@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_often_noticed_is_insisted_on_and_what_seldom_is_told_only() {
+    fn often_detected_bugs_are_required_and_rare_ones_only_reported() {
         let often = demand_of(9, 10);
         assert!(
             often.is_firm && often.seeds <= 20 && often.miss < MISS_MAX,

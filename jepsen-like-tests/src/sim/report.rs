@@ -241,17 +241,15 @@ impl ReportArgs {
             "{seeds} of the {} seeds from {} on, half a simulated minute of faults each, then the liveness phase.\n",
             self.seeds, self.seed
         )?;
-        for line in totals.text().lines() {
-            writeln!(out, "- {line}")?;
-        }
         match never_struck(totals).join(", ").as_str() {
             "" => writeln!(
                 out,
-                "- every fault struck, and the power was cut at each of the {} places",
+                "Every fault struck, and the power was cut at each of the {} places.\n",
                 places::ALL.len()
             )?,
-            never => writeln!(out, "- **not tested, because they never struck:** {never}")?,
+            never => writeln!(out, "**Not tested, because they never struck:** {never}\n")?,
         }
+        out += &totals.tables();
         let (caught, tried) = (
             scores.iter().filter(|s| s.caught > 0).count(),
             scores.iter().filter(|s| s.tried > 0).count(),
@@ -265,6 +263,18 @@ impl ReportArgs {
             )?;
         }
         writeln!(out, "{}\n", planted::rule(self.bug_seeds, self.quick))?;
+        let missed: Vec<&str> = scores
+            .iter()
+            .filter(|s| s.tried > 0 && s.caught == 0)
+            .map(|s| s.bug.name)
+            .collect();
+        if !missed.is_empty() {
+            writeln!(
+                out,
+                "**Not caught: {}.** None of their seeds broke a law, so this report does not rule out such a bug.\n",
+                missed.join(", ")
+            )?;
+        }
         writeln!(out, "| bug | what it does | seeds that catch it | first | laws |")?;
         writeln!(out, "|---|---|---|---|---|")?;
         for score in scores.iter().filter(|s| s.tried > 0) {
@@ -279,7 +289,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_found_out_before_is_known_again_and_half_a_line_is_not() -> anyhow::Result<()> {
+    fn saved_results_are_read_again_without_an_incomplete_line() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
         let trial = |seed| Trial {
             bug: "no-sync".into(),

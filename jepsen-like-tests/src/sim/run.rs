@@ -19,7 +19,7 @@ use super::clients::crowd::Crowd;
 use super::clients::listeners::Listeners;
 use super::clients::roles::Role;
 use super::clients::stale_readers::Suspects;
-use super::clients::websockets::Visitors;
+use super::clients::websockets::SocketClients;
 use super::clients::{Crew, Manner};
 use super::faults::{Fault, Plan};
 use super::laws::at_rest::{LOOK_EVERY, last_calls, no_call_is_forgotten, replicas_agree, replicas_catch_up};
@@ -275,7 +275,7 @@ fn live(
     let machines: Vec<_> = (0..nodes).map(|node| sim.machine(node)).collect();
     let manners = manners(sim, crew, &plan, &mut rng);
     let recorder = crew.calls.recorder.clone();
-    let mut visitors = Visitors::draw(&mut rng, crew);
+    let mut visitors = SocketClients::draw(&mut rng, crew);
     let has_regions = plan.has_regions();
     let mut nemesis = Nemesis::new(sim, plan, rng, crew, places.clone(), shards);
     let mut clients = Vec::new();

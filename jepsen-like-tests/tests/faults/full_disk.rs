@@ -92,7 +92,7 @@ async fn told_instead(gateway: String) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn g1_a_node_whose_disk_is_full_says_so_and_keeps_what_it_acknowledged() -> anyhow::Result<()> {
+async fn g1_full_disk_is_reported_and_loses_no_acknowledged_write() -> anyhow::Result<()> {
     let _alone = ONE_AT_A_TIME.lock().await;
     let Some(disk) = SmallDisk::new(DISK_MIB)? else {
         return Ok(());

@@ -18,7 +18,7 @@ use crate::ONE_AT_A_TIME;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn disks_that_forget_what_was_synced_are_caught() -> anyhow::Result<()> {
+async fn disks_that_lose_synced_writes_are_caught() -> anyhow::Result<()> {
     let _alone = ONE_AT_A_TIME.lock().await;
     let mut bed = Bed::start("planted-forgetful-disks").await?;
     let keys = keys("d", 6);

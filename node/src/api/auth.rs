@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_allow_what_their_kind_and_namespace_say_and_no_more() {
+    fn tokens_are_limited_to_their_kind_and_namespace() {
         let tokens = tokens();
         assert!(tokens.authorize(Some("adm"), Scope::Admin, None).is_ok());
         assert!(

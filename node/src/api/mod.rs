@@ -285,7 +285,7 @@ impl Backend for NodeBackend {
     }
 
     fn change_copy(&self, namespace: String, change: CopyChange) -> BoxFuture<'_, Result<(), ActorError>> {
-        Box::pin(self.change_the_copy(namespace, change))
+        Box::pin(self.apply_copy_change(namespace, change))
     }
 
     fn promote(&self, promotion: Promotion) -> BoxFuture<'_, Result<Value, ActorError>> {

@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_read_as_people_write_it_and_doubts_are_told() {
+    fn log_level_is_read_as_people_write_it_with_warnings_for_unclear_parts() {
         let read = |typed| {
             let (filter, doubt) = filter(typed, "info").unwrap();
             (filter.to_string(), doubt.is_some())

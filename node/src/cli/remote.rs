@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_comes_without_what_stood_around_it_and_is_never_shown() {
+    fn token_is_trimmed_and_never_shown() {
         for given in ["sesame", "sesame\r\n", " \"sesame\" ", "\u{feff}sesame"] {
             assert_eq!(
                 token(Some(given)).unwrap().as_deref(),

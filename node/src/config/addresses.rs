@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_to_listen_on_is_read_as_meant_or_refused_with_what_to_write() {
+    fn listen_address_is_parsed_or_refused_with_the_right_form() {
         for (typed, meant) in [
             ("127.0.0.1:6420", "127.0.0.1:6420"),
             (" 127.0.0.1:6420\r", "127.0.0.1:6420"),

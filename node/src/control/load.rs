@@ -1,7 +1,7 @@
 //! The control leader asks all nodes for the load of their shards. It lets two shards swap their leaders when one node is busier than
 //! the others, and splits a shard that is busy all the time.
 //!
-//! Not here: the rule (`clinch_membership::load`), the measurement (`crate::driver::load`), the hand-over (`shards`).
+//! Not here: the rule (`clinch_membership::load`), the measurement (`crate::driver::load`), the hand-over (`replicas`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

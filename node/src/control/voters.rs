@@ -27,12 +27,12 @@ pub(super) fn replace(
 ) -> Option<Step> {
     let mut next = voters.clone();
     if leaving == me {
-        if let Some(heir) = voters
+        if let Some(successor) = voters
             .iter()
             .copied()
             .find(|voter| *voter != me && answers(*voter))
         {
-            return Some(Step::Transfer(heir));
+            return Some(Step::Transfer(successor));
         }
         next.insert(spare?);
         return Some(Step::Voters(next));

@@ -55,8 +55,8 @@ impl Control {
         let mut next = wanted.clone();
         if !wanted.contains(&me) {
             // The leader cannot take its own vote away.
-            if let Some(heir) = wanted.intersection(&votes.now).find(answers) {
-                raft.trigger().transfer_leader(*heir).await?;
+            if let Some(successor) = wanted.intersection(&votes.now).find(answers) {
+                raft.trigger().transfer_leader(*successor).await?;
                 return Ok(true);
             }
             next.insert(me);
@@ -117,7 +117,7 @@ impl Control {
         };
         let wanted = odd(state.nodes.values().filter(stays).count().min(VOTERS_MAX));
         match voters::replace(self.inner.node.0, now, leaving, spare, wanted, answers) {
-            Some(Step::Transfer(heir)) => raft.trigger().transfer_leader(heir).await?,
+            Some(Step::Transfer(successor)) => raft.trigger().transfer_leader(successor).await?,
             Some(Step::Voters(next)) => {
                 tracing::info!(node = leaving, voters = ?next, "a node no longer votes in the control group");
                 raft.change_membership(ChangeMembers::ReplaceAllVoters(next), true)

@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_proposed_meanwhile_ends_the_wait() {
+    fn new_proposal_ends_the_batch_delay() {
         let (mut batch_delay, now) = after_rounds_of(Duration::from_millis(10), 5, 7);
         batch_delay.proposed(now);
         assert_eq!(batch_delay.until(now, 5), None);

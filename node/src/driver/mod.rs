@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 pub(crate) use copy_times::{CopyTimes, Pair};
 pub(crate) use owners::Owners;
-pub(crate) use suspension::Awake;
+pub(crate) use suspension::Suspensions;
 pub(crate) use task::{GiveAway, ShardContext, ShardEnds, ShardTask};
 
 /// The Raft group of a shard.

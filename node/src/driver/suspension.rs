@@ -16,7 +16,7 @@ const JITTER: Duration = Duration::from_millis(1);
 
 /// Detects suspensions when it is asked. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Awake {
+pub(crate) struct Suspensions {
     /// Whether the clock notices every suspension of the machine.
     is_trusted: bool,
     clock: Arc<dyn Clock>,
@@ -28,7 +28,7 @@ struct Seen {
     woke: Option<Instant>,
 }
 
-impl Awake {
+impl Suspensions {
     pub(crate) fn new(clock: Arc<dyn Clock>, is_trusted: bool) -> Self {
         let suspended = clock.suspended();
         Self {
@@ -86,22 +86,22 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn g2_what_was_heard_before_a_suspension_counts_for_nothing() {
+    async fn g2_suspension_invalidates_earlier_heartbeats() {
         let machine = Arc::new(Machine(AtomicU64::new(5_000)));
-        assert!(!Awake::new(machine.clone(), false).throughout(Duration::ZERO));
-        let awake = Awake::new(machine.clone(), true);
+        assert!(!Suspensions::new(machine.clone(), false).throughout(Duration::ZERO));
+        let suspensions = Suspensions::new(machine.clone(), true);
         let lease = Duration::from_millis(320);
         assert!(
-            awake.throughout(lease),
+            suspensions.throughout(lease),
             "a suspension before the start does not count"
         );
         machine.0.store(7_000, Ordering::Relaxed);
         // Monotonic time has not moved.
-        assert!(!awake.throughout(Duration::ZERO) && !awake.throughout(lease));
+        assert!(!suspensions.throughout(Duration::ZERO) && !suspensions.throughout(lease));
         tokio::time::advance(Duration::from_millis(100)).await;
-        assert!(awake.throughout(Duration::from_millis(99)));
-        assert!(!awake.throughout(lease));
+        assert!(suspensions.throughout(Duration::from_millis(99)));
+        assert!(!suspensions.throughout(lease));
         tokio::time::advance(lease).await;
-        assert!(awake.throughout(lease));
+        assert!(suspensions.throughout(lease));
     }
 }

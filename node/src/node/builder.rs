@@ -7,7 +7,7 @@ use clinch_actor::Registry;
 use clinch_seams::Tasks;
 
 use super::Node;
-use super::listeners::Gateways;
+use super::listeners::Listeners;
 use super::local::LocalNode;
 use super::region_name::Named;
 use super::shutdown::is_removal;
@@ -101,7 +101,7 @@ impl NodeBuilder {
             metrics: Metrics::of_process()?,
         };
         let clock = self.platform.clock.clone();
-        let gateways = Gateways::open(&self.config, &self.tuning, starting, clock, door.clone())?;
+        let gateways = Listeners::open(&self.config, &self.tuning, starting, clock, door.clone())?;
         let started = stage.follow(Box::pin(self.start_behind(gateways))).await;
         match started {
             Ok(_) => drop(closes_gateways.disarm()),
@@ -111,7 +111,7 @@ impl NodeBuilder {
         started
     }
 
-    async fn start_behind(self, gateways: Gateways) -> anyhow::Result<Node> {
+    async fn start_behind(self, gateways: Listeners) -> anyhow::Result<Node> {
         let (mut config, tuning) = (self.config, self.tuning);
         let Some(name) = &tuning.region else {
             return Node::start(Arc::new(config), &tuning, self.registry, self.platform, gateways).await;

@@ -44,7 +44,7 @@ const LOOK: Duration = Duration::from_millis(500);
     clippy::too_many_arguments,
     reason = "the parts of a node that is coming up; they have no common owner yet"
 )]
-pub(crate) async fn enter_cluster(
+pub(crate) async fn join_cluster(
     config: &NodeConfig,
     tuning: &Tuning,
     identity: &mut Identity,

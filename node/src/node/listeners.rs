@@ -23,14 +23,14 @@ use crate::config::tuning::Tuning;
 const BACKLOG: i32 = 1024;
 
 /// The gateways of a node that starts.
-pub(crate) struct Gateways {
+pub(crate) struct Listeners {
     addresses: Vec<SocketAddr>,
     tasks: Tasks,
     /// The routes of the running node.
     routes: Arc<SetOnce<Routes>>,
 }
 
-impl Gateways {
+impl Listeners {
     /// Listens, and answers with `starting` for now. An address that is in use is refused here, before the cluster counts this node
     /// as a member.
     pub(crate) fn open(

@@ -44,12 +44,12 @@ use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
 use crate::control::{Control, end_if_removed};
 use crate::driver::CopyTimes;
-use crate::driver::{Awake, Owners};
+use crate::driver::{Owners, Suspensions};
 use crate::platform::Platform;
-use crate::replicas::Shards;
+use crate::replicas::LocalReplicas;
 use crate::replicas::checkpoint::Checkpoints;
 use crate::replicas::purge::Purges;
-use crate::replicas::unopened::Closed;
+use crate::replicas::unopened::Unopened;
 use crate::rpc::local::LocalDispatcher;
 use crate::rpc::{Dispatcher, Here};
 use crate::telemetry::scrape::Metrics;
@@ -60,8 +60,8 @@ use clinch_raft::{
 use clinch_seams::{NodeRng, Tasks};
 use clinch_shard::{EventHub, Watchdog, listen_for_crashes};
 use identity::Identity;
-use join::enter_cluster;
-use listeners::Gateways;
+use join::join_cluster;
+use listeners::Listeners;
 use runners::{ExampleActors, RunnersInCluster};
 use shutdown::Shutdown;
 
@@ -111,7 +111,7 @@ impl Node {
         tuning: &Tuning,
         registry: Registry,
         platform: Platform,
-        gateways: Gateways,
+        gateways: Listeners,
     ) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
         let (work, network) = (Tasks::under(&stop), Tasks::under(&stop));
@@ -199,7 +199,7 @@ impl Node {
         let heartbeat = Duration::from_millis(config.raft.heartbeat_ms);
         work.spawn_until_stop(send_heartbeats(raft.clone(), heartbeat));
         note_stage("it enters its cluster");
-        let control = enter_cluster(
+        let control = join_cluster(
             &config,
             tuning,
             &mut identity,
@@ -250,14 +250,14 @@ impl Node {
         let caller: Arc<dyn Caller> = Arc::new(cluster.clone());
         let (events, owners) = (Arc::new(EventHub::default()), Owners::default());
         let (groups, threads) = (Arc::new(Mutex::new(BTreeMap::new())), Watchdog::default());
-        let shards = Shards {
-            closed: Closed::new(parts.clone(), control.clone(), work.clone()),
+        let shards = LocalReplicas {
+            unopened: Unopened::new(parts.clone(), control.clone(), work.clone()),
             config: config.clone(),
             parts,
             registry: registry.clone(),
             caller,
             clock: clock.clone(),
-            awake: Awake::new(clock.clone(), tuning.raft.leases),
+            suspensions: Suspensions::new(clock.clone(), tuning.raft.leases),
             rng: rng.clone(),
             events: events.clone(),
             tasks: work.clone(),

@@ -171,12 +171,12 @@ impl Shutdown {
             .current_leader
             .is_none_or(|leader| leader == self.node.0)
         {
-            let candidates = self.heirs(&group.raft, informed);
+            let candidates = self.successors(&group.raft, informed);
             if candidates.is_empty() {
                 return;
             }
             if leads(&group.raft) {
-                match self.heir(id.0, Some(id), &group.raft, &candidates) {
+                match self.successor(id.0, Some(id), &group.raft, &candidates) {
                     // Release the permit while this shard waits for a replica to catch up.
                     None => place = None,
                     Some(_) if place.is_none() => {
@@ -197,8 +197,8 @@ impl Shutdown {
     /// Hands over the leadership of the control group, so that changes of the cluster do not wait for an election.
     async fn give_control(&self, informed: &BTreeSet<NodeId>) {
         let raft = &self.control.group().raft;
-        let heir = self.heir(0, None, raft, &self.heirs(raft, informed));
-        let (true, Some(to)) = (leads(raft), heir) else {
+        let successor = self.successor(0, None, raft, &self.successors(raft, informed));
+        let (true, Some(to)) = (leads(raft), successor) else {
             return;
         };
         if let Err(error) = raft.trigger().transfer_leader(to.0).await {
@@ -212,7 +212,7 @@ impl Shutdown {
     }
 
     /// The voters of a group on nodes that stay: only they can lead it.
-    fn heirs(&self, raft: &Raft, informed: &BTreeSet<NodeId>) -> Vec<Candidate> {
+    fn successors(&self, raft: &Raft, informed: &BTreeSet<NodeId>) -> Vec<Candidate> {
         let metrics = raft.metrics().borrow_watched().clone();
         let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
         let staying = self.staying(informed).into_iter();
@@ -220,7 +220,13 @@ impl Shutdown {
     }
 
     /// The next leader of a group, if one of these voters has nearly the whole log.
-    fn heir(&self, group: u32, shard: Option<ShardId>, raft: &Raft, voters: &[Candidate]) -> Option<NodeId> {
+    fn successor(
+        &self,
+        group: u32,
+        shard: Option<ShardId>,
+        raft: &Raft,
+        voters: &[Candidate],
+    ) -> Option<NodeId> {
         let state = self.control.state()?;
         let metrics = raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);
@@ -297,8 +303,8 @@ mod tests {
     #[test]
     fn groups_of_a_node_that_leaves_spread_over_those_that_stay() {
         let voters = nodes(&[(3, 0), (2, 0)]);
-        let heirs = [0, 1, 2].map(|group| choose(group, 0, None, &voters, all));
-        assert_eq!(heirs, [Some(NodeId(2)), Some(NodeId(3)), Some(NodeId(2))]);
+        let successors = [0, 1, 2].map(|group| choose(group, 0, None, &voters, all));
+        assert_eq!(successors, [Some(NodeId(2)), Some(NodeId(3)), Some(NodeId(2))]);
         let preferred = choose(0, 0, Some(NodeId(3)), &voters, all);
         assert_eq!(preferred, Some(NodeId(3)));
         assert_eq!(choose(0, 0, None, &[], all), None);

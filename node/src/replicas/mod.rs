@@ -32,10 +32,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::NodeConfig;
 use crate::control::Control;
-use crate::driver::{Awake, CopyTimes, Owners, ShardContext, ShardEnds, ShardMsg, ShardTask, group_of};
+use crate::driver::{CopyTimes, Owners, ShardContext, ShardEnds, ShardMsg, ShardTask, Suspensions, group_of};
 use crate::rpc::Dispatcher;
 use reopen::{Reopen, Replica};
-use unopened::{Closed, keeps};
+use unopened::{Unopened, keeps};
 
 /// Interval at which a node checks whether its shards have their preferred leaders.
 const BALANCE: Duration = Duration::from_secs(1);
@@ -45,14 +45,14 @@ const HAND_OFFS: usize = 2;
 const LAG_MAX: u64 = 16;
 
 /// The parts of a node that its shards need.
-pub(crate) struct Shards {
-    pub(crate) closed: Closed,
+pub(crate) struct LocalReplicas {
+    pub(crate) unopened: Unopened,
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) parts: GroupParts,
     pub(crate) registry: Registry,
     pub(crate) caller: Arc<dyn Caller>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) awake: Awake,
+    pub(crate) suspensions: Suspensions,
     pub(crate) rng: Arc<NodeRng>,
     pub(crate) events: Arc<EventHub>,
     pub(crate) tasks: Tasks,
@@ -67,36 +67,28 @@ pub(crate) struct Shards {
     pub(crate) copy_times: CopyTimes,
 }
 
-impl Shards {
+impl LocalReplicas {
     /// Starts the tasks that follow the cluster state. They run until the node stops.
     pub(crate) fn start(self) {
-        let shards = Arc::new(self);
-        shards.dispatcher.put_copies(Arc::<Self>::downgrade(&shards));
-        let keeper = shards.clone();
-        shards.tasks.spawn_until_stop(async move { keeper.keep().await });
-        let splitter = shards.clone();
-        shards
-            .tasks
-            .spawn_until_stop(async move { splitter.split().await });
-        let counter = shards.clone();
-        shards
-            .tasks
-            .spawn_until_stop(async move { counter.count().await });
-        let grower = shards.clone();
-        shards.tasks.spawn_until_stop(async move { grower.grow().await });
-        let copier = shards.clone();
-        shards.tasks.spawn_until_stop(copier.copy());
-        let balancer = shards.clone();
-        shards
-            .tasks
-            .spawn_until_stop(async move { balancer.balance().await });
+        let replicas = Arc::new(self);
+        replicas.dispatcher.put_copies(Arc::<Self>::downgrade(&replicas));
+        replicas.spawn(|this| async move { this.follow_cluster_state().await });
+        replicas.spawn(|this| async move { this.split().await });
+        replicas.spawn(|this| async move { this.count_sizes().await });
+        replicas.spawn(|this| async move { this.adjust_members().await });
+        replicas.spawn(Self::keep_copies);
+        replicas.spawn(|this| async move { this.balance().await });
+    }
+
+    fn spawn<F: Future<Output = ()> + Send + 'static>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F) {
+        self.tasks.spawn_until_stop(task(self.clone()));
     }
 
     /// Opens replicas as the cluster state asks, and updates the routes of the router.
-    async fn keep(&self) {
+    async fn follow_cluster_state(&self) {
         let mut states = self.control.watch();
         let mut owners = self.owners.changes();
-        let (mut freed, mut is_first) = (self.closed.freed(), true);
+        let (mut freed, mut is_first) = (self.unopened.freed(), true);
         let mut empty = BTreeSet::new();
         loop {
             let state = states.borrow_and_update().clone();
@@ -111,7 +103,7 @@ impl Shards {
                     .collect();
                 self.close_others(&mine);
                 if std::mem::take(&mut is_first) {
-                    self.closed.clear_others();
+                    self.unopened.clear_others();
                 }
                 let mut are_open = state.is_placed();
                 if state.is_split()
@@ -123,7 +115,7 @@ impl Shards {
                     if self.groups.lock().contains_key(&id) {
                         continue;
                     }
-                    if !self.closed.may_open(id) {
+                    if !self.unopened.may_open(id) {
                         are_open = false;
                         continue;
                     }
@@ -164,7 +156,7 @@ impl Shards {
         let mut groups = self.groups.lock();
         for (id, _) in groups.extract_if(.., |id, _| !mine.contains(id)) {
             tracing::info!(shard = %id, "this node has no replica of a shard any more");
-            self.closed.begin(id);
+            self.unopened.begin(id);
             // The task of the shard ends with its last handle.
             self.dispatcher.remove_shard(id);
         }
@@ -172,7 +164,7 @@ impl Shards {
 
     async fn open(&self, id: ShardId, state: &Arc<ClusterState>) -> anyhow::Result<()> {
         fp!("shards.before_open");
-        let group = open_group(&self.parts, group_of(id), self.closed.take_span(id)).await?;
+        let group = open_group(&self.parts, group_of(id), self.unopened.take_span(id)).await?;
         let (ended_tx, ended) = mpsc::channel(1024);
         let (asked_tx, asked) = mpsc::channel(1024);
         let noted = group.clone();
@@ -210,7 +202,7 @@ impl Shards {
             shard: Arc::new(shard),
             config: self.config.clone(),
             transport: self.parts.transport.clone(),
-            awake: self.awake.clone(),
+            suspensions: self.suspensions.clone(),
             copy_times: self.copy_times.clone(),
             router: self.router.clone(),
             fatal: self.fatal.clone(),
@@ -219,7 +211,7 @@ impl Shards {
         let ends = ShardEnds { ended, asked };
         let is_empty = !state.has_slots(id);
         let (task, handle) = ShardTask::new(context, ends, group.raft.clone(), self.owners.clone(), is_empty);
-        let (parts, owners, closed) = (self.parts.clone(), self.owners.clone(), self.closed.clone());
+        let (parts, owners, unopened) = (self.parts.clone(), self.owners.clone(), self.unopened.clone());
         let (tasks, meters) = (self.tasks.clone(), self.control.meters().clone());
         let (reopen, mut reason) = oneshot::channel();
         self.tasks.spawn(async move {
@@ -231,9 +223,9 @@ impl Shards {
                     parts.dispatcher.close(group_of(id)).await;
                     reason.close();
                     if let Ok(reason) = reason.try_recv() {
-                        closed.prepare(id, reason).await;
+                        unopened.prepare(id, reason).await;
                     }
-                    closed.clear(id).await;
+                    unopened.clear(id).await;
                 });
             }
         });
@@ -258,8 +250,11 @@ impl Shards {
             control: self.control.clone(),
             incarnation: self.dispatcher.incarnation(),
         };
-        let (groups, closed, dispatcher) =
-            (self.groups.clone(), self.closed.clone(), self.dispatcher.clone());
+        let (groups, unopened, dispatcher) = (
+            self.groups.clone(),
+            self.unopened.clone(),
+            self.dispatcher.clone(),
+        );
         self.tasks.spawn_until_stop(async move {
             let reason = tokio::select! {
                 biased;
@@ -269,14 +264,14 @@ impl Shards {
             // Under the lock, so that no later replica of the shard is closed.
             let mut groups = groups.lock();
             if reopen.send(reason).is_ok() && groups.remove(&id).is_some() {
-                closed.begin(id);
+                unopened.begin(id);
                 dispatcher.remove_shard(id);
             }
         });
     }
 
     /// Adds replicas to the groups that this node leads, as the cluster state asks.
-    async fn grow(&self) {
+    async fn adjust_members(&self) {
         loop {
             tokio::time::sleep(BALANCE).await;
             let Some(state) = self.control.state() else {

@@ -10,12 +10,12 @@ use clinch_raft::Group;
 use clinch_shard::{SlotSet, given_slots};
 use clinch_types::ShardId;
 
-use super::Shards;
+use super::LocalReplicas;
 use crate::driver::sizes::Count;
 
-impl Shards {
+impl LocalReplicas {
     /// Counts shards whenever the control leader asks for their sizes.
-    pub(crate) async fn count(&self) {
+    pub(crate) async fn count_sizes(&self) {
         let sizes = self.control.sizes();
         let mut limits = sizes.limit.subscribe();
         while limits.changed().await.is_ok() {

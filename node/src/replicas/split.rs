@@ -24,7 +24,7 @@ use openraft::ReadPolicy;
 use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot;
 
-use super::Shards;
+use super::LocalReplicas;
 use crate::driver::{GiveAway, ShardHandle, ShardMsg};
 
 /// Pause before a split is continued that could not go on.
@@ -39,7 +39,7 @@ const CHANGES_LEFT: usize = 1000;
 /// Timeout of the last step.
 const FINISH_MAX: Duration = Duration::from_secs(5);
 
-impl Shards {
+impl LocalReplicas {
     /// Does the work of each split whose old shard this node owns.
     pub(crate) async fn split(&self) {
         let mut states = self.control.watch();

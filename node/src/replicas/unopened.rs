@@ -32,7 +32,7 @@ pub(crate) fn keeps(placement: &ShardPlacement, node: NodeId) -> bool {
 
 /// The work on closed replicas. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Closed {
+pub(crate) struct Unopened {
     parts: GroupParts,
     control: Control,
     tasks: Tasks,
@@ -44,7 +44,7 @@ pub(crate) struct Closed {
     freed: watch::Sender<()>,
 }
 
-impl Closed {
+impl Unopened {
     pub(crate) fn new(parts: GroupParts, control: Control, tasks: Tasks) -> Self {
         Self {
             parts,

@@ -25,7 +25,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::regions::Way;
+use super::regions::Arrival;
 use super::{Dispatcher, read_call};
 
 /// How long a shard may take to answer. It answers within ten seconds, and may wait for its next owner meanwhile.
@@ -110,7 +110,7 @@ impl Feed {
     /// Takes the polls of the gateway from the buffer.
     fn read(&mut self, from: &PeerId, buffer: &mut BytesMut) -> Result<(), String> {
         while let Some(frame) = FeedFrame::take(buffer)? {
-            let poll = read_call(from, &frame.body, Way::Aimed).map_err(|refusal| refusal.message)?;
+            let poll = read_call(from, &frame.body, Arrival::Aimed).map_err(|refusal| refusal.message)?;
             self.polled(frame.attempt, poll)?;
         }
         Ok(())
@@ -160,7 +160,7 @@ impl Feed {
         };
         let deadline = Instant::now() + ANSWER_MAX;
         self.dispatcher
-            .route(Box::new(request), deadline, ReplyTo::Local(reply), Way::Aimed);
+            .route(Box::new(request), deadline, ReplyTo::Local(reply), Arrival::Aimed);
         self.answers
             .push(async move { (question, answer.await.ok()) }.boxed());
     }

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::Dispatcher;
-use super::regions::Way;
+use super::regions::Arrival;
 use crate::driver::ListTo;
 
 /// Lets the router of this node call the shards of this node without the network.
@@ -69,7 +69,7 @@ impl LocalShards for LocalDispatcher {
             return Box::pin(async { Err(stopped(ShardId(0))) });
         };
         let (tx, rx) = oneshot::channel();
-        dispatcher.route(Box::new(request), deadline, ReplyTo::Local(tx), Way::Inside);
+        dispatcher.route(Box::new(request), deadline, ReplyTo::Local(tx), Arrival::Inside);
         Box::pin(async move { wait(rx, deadline).await })
     }
 
@@ -84,7 +84,7 @@ impl LocalShards for LocalDispatcher {
         };
         let (seat, outcome) = HttpSeat::new(body);
         let reply = ReplyTo::Exchange(Box::new(seat));
-        dispatcher.route(Box::new(request), deadline, reply, Way::Inside);
+        dispatcher.route(Box::new(request), deadline, reply, Arrival::Inside);
         Box::pin(async move { wait(outcome, deadline).await })
     }
 

@@ -33,8 +33,8 @@ use crate::driver::{ListTo, RemoteCall, ShardHandle};
 use clinch_raft::{RaftDispatcher, kinds, respond};
 use clinch_seams::Tasks;
 pub(crate) use leaving::Leaving;
+use regions::Arrival;
 pub(crate) use regions::Here;
-use regions::Way;
 
 /// Timeout of a call from the network whose caller sets no deadline.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(70);
@@ -183,7 +183,13 @@ impl Dispatcher {
     }
 
     /// Passes a call to the task of its shard, if this node has a replica of the shard.
-    pub(crate) fn route(&self, request: Box<CallRequest>, deadline: Instant, reply: ReplyTo, way: Way) {
+    pub(crate) fn route(
+        &self,
+        request: Box<CallRequest>,
+        deadline: Instant,
+        reply: ReplyTo,
+        arrival: Arrival,
+    ) {
         let parts = self.parts.load();
         if parts.is_closed {
             // This error is not retried: the handle of the caller belongs to the stopped node, and cannot reach another
@@ -192,12 +198,12 @@ impl Dispatcher {
             let error = ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message);
             return reply.send(Err(error.into()));
         }
-        if let Some(router) = self.carrier(&request, way) {
+        if let Some(router) = self.forwarding_router(&request, arrival) {
             return self
                 .tasks
-                .spawn_until_stop(regions::carry(router, request, deadline, reply));
+                .spawn_until_stop(regions::forward(router, request, deadline, reply));
         }
-        let region = (way == Way::Aimed || request.homing.0.is_some()).then_some(self.here.region);
+        let region = (arrival == Arrival::Aimed || request.homing.0.is_some()).then_some(self.here.region);
         let router = parts.router.as_ref();
         let shard = router.and_then(|router| router.shard_in(&request.target, region));
         let Some((router, shard)) = router.zip(shard) else {
@@ -207,7 +213,7 @@ impl Dispatcher {
                 reason,
             }));
         };
-        if self.here.must_ask(&request, shard, way)
+        if self.here.must_ask(&request, shard, arrival)
             && let (Some(control), Some(me)) = (self.control(), self.me.upgrade())
             && !regions::is_settled(&control, &request)
         {
@@ -234,8 +240,8 @@ impl Dispatcher {
     }
 
     /// The router that carries a request to the region of its actor, if its sender does not know regions.
-    pub(crate) fn carrier(&self, request: &CallRequest, way: Way) -> Option<Router> {
-        if way != Way::Plain || !self.here.may_have_regions() {
+    pub(crate) fn forwarding_router(&self, request: &CallRequest, arrival: Arrival) -> Option<Router> {
+        if arrival != Arrival::Plain || !self.here.may_have_regions() {
             return None;
         }
         let router = self.parts.load().router.clone()?;
@@ -246,14 +252,14 @@ impl Dispatcher {
         (homes.are_several() && !is_near).then_some(router)
     }
 
-    fn call_from_network(&self, inbound: Inbound, way: Way) {
-        match read_call(&inbound.from, &inbound.body, way) {
+    fn call_from_network(&self, inbound: Inbound, arrival: Arrival) {
+        match read_call(&inbound.from, &inbound.body, arrival) {
             Ok(request) => {
                 let deadline = inbound
                     .deadline
                     .unwrap_or_else(|| Instant::now() + DEADLINE_DEFAULT);
                 let reply = ReplyTo::Remote(Box::new(RemoteCall(inbound.responder)));
-                self.route(Box::new(request), deadline, reply, way);
+                self.route(Box::new(request), deadline, reply, arrival);
             }
             Err(refusal) => inbound.refuse(refusal),
         }
@@ -301,8 +307,8 @@ impl Handler for Dispatcher {
         }
         match inbound.kind {
             // Requests for a status have a kind of their own, so that earlier releases refuse them as unknown.
-            kind::CALL | kind::LOOK => self.call_from_network(inbound, Way::Plain),
-            kind::AIMED => self.call_from_network(inbound, Way::Aimed),
+            kind::CALL | kind::LOOK => self.call_from_network(inbound, Arrival::Plain),
+            kind::AIMED => self.call_from_network(inbound, Arrival::Aimed),
             kind::LIST => self.list_from_network(inbound, ListTo::Plain),
             kind::VIEWS => self.list_from_network(inbound, ListTo::Remote),
             kind::ROUTES => match self.parts.load().router.as_ref().map(Router::routes) {
@@ -317,7 +323,7 @@ impl Handler for Dispatcher {
                 Some((_, homes)) => respond(inbound, &homes.copies.to),
                 None => refuse_while_starting(inbound),
             },
-            kind::HOME => regions::share(self.parts.load().router.as_ref(), inbound),
+            kind::HOME => regions::share_home(self.parts.load().router.as_ref(), inbound),
             kinds::COPY | kinds::COPY_AGES | kinds::LOST | kinds::DISCARD => {
                 let copies = self.parts.load().copies.as_ref().and_then(Weak::upgrade);
                 match copies {
@@ -327,7 +333,9 @@ impl Handler for Dispatcher {
             }
             kinds::CAN_REGIONS | kinds::CAN_COPIES | kinds::CAN_COPY_BOTH_WAYS => {
                 match self.parts.load().storage.clone() {
-                    Some(storage) => self.tasks.spawn_until_stop(regions::promise(storage, inbound)),
+                    Some(storage) => self
+                        .tasks
+                        .spawn_until_stop(regions::confirm_support(storage, inbound)),
                     None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
                 }
             }
@@ -369,8 +377,8 @@ impl Handler for Dispatcher {
         }
         let from = inbound.from.clone();
         match (inbound.kind, self.me.upgrade()) {
-            (kind::HTTP, Some(me)) => self.serve(from, raw_http::serve(me, inbound, Way::Plain)),
-            (kind::AIMED_HTTP, Some(me)) => self.serve(from, raw_http::serve(me, inbound, Way::Aimed)),
+            (kind::HTTP, Some(me)) => self.serve(from, raw_http::serve(me, inbound, Arrival::Plain)),
+            (kind::AIMED_HTTP, Some(me)) => self.serve(from, raw_http::serve(me, inbound, Arrival::Aimed)),
             (kind::FEED, Some(me)) => self.serve(from, feeds::serve(me, inbound)),
             (kind::TUNNELS, _) => {
                 // A node that is starting drops the exchange.
@@ -409,8 +417,8 @@ fn refuse_while_starting(inbound: Inbound) {
 }
 
 /// Reads a call. Callers that know regions say where its key may belong.
-pub(crate) fn read_call(from: &PeerId, bytes: &[u8], way: Way) -> Result<CallRequest, Refusal> {
-    let request = decode_call(bytes, way).map_err(|error| {
+pub(crate) fn read_call(from: &PeerId, bytes: &[u8], arrival: Arrival) -> Result<CallRequest, Refusal> {
+    let request = decode_call(bytes, arrival).map_err(|error| {
         Refusal::new(
             RefusalCode::Invalid,
             format!("a call that cannot be read: {error}"),
@@ -426,8 +434,8 @@ pub(crate) fn read_call(from: &PeerId, bytes: &[u8], way: Way) -> Result<CallReq
     }
 }
 
-fn decode_call(bytes: &[u8], way: Way) -> Result<CallRequest, CodecError> {
-    if way != Way::Aimed {
+fn decode_call(bytes: &[u8], arrival: Arrival) -> Result<CallRequest, CodecError> {
+    if arrival != Arrival::Aimed {
         return codec::decode(bytes);
     }
     let (homing, request): (Option<Homing>, CallRequest) = codec::decode(bytes)?;
@@ -464,10 +472,10 @@ mod tests {
         };
         let client = PeerId::Client("ops".to_owned());
         let records = call(CallOp::Receive { luggage: vec![1] });
-        let refusal = read_call(&client, &records, Way::Plain).expect_err("records from a client");
+        let refusal = read_call(&client, &records, Arrival::Plain).expect_err("records from a client");
         assert_eq!(refusal.code, RefusalCode::Forbidden);
         assert!(refusal.message.contains("only nodes send"), "{refusal:?}");
-        read_call(&PeerId::Node(NodeId(1)), &records, Way::Plain).expect("records from a node");
-        read_call(&client, &call(CallOp::Look), Way::Plain).expect("a call of a client");
+        read_call(&PeerId::Node(NodeId(1)), &records, Arrival::Plain).expect("records from a node");
+        read_call(&client, &call(CallOp::Look), Arrival::Plain).expect("a call of a client");
     }
 }

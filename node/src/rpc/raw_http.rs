@@ -14,12 +14,12 @@ use clinch_types::{CallError, CallOp, CallRequest, HttpBody, code, codec, group}
 use http_body::{Frame as BodyFrame, SizeHint};
 use tokio::sync::{Notify, oneshot};
 
-use super::regions::Way;
+use super::regions::Arrival;
 use super::{Dispatcher, read_call};
 use clinch_shard::{HttpSeat, ReplyTo};
 
 /// Serves an exchange to its end. Dropping the future aborts both directions.
-pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange, way: Way) {
+pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange, arrival: Arrival) {
     let InboundExchange {
         from,
         header,
@@ -28,13 +28,13 @@ pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange,
         input,
         ..
     } = inbound;
-    let request = match read_call(&from, &header, way) {
+    let request = match read_call(&from, &header, arrival) {
         Ok(request) => request,
         Err(refusal) => return tracing::warn!(%from, reason = refusal.message, "a raw request is refused"),
     };
     let wanted = Arc::new(Notify::new());
     let body = announced(&request).map(|length| incoming(input, length, wanted.clone()));
-    let outcome = match dispatcher.carrier(&request, way) {
+    let outcome = match dispatcher.forwarding_router(&request, arrival) {
         Some(router) => {
             let (tx, outcome) = oneshot::channel();
             dispatcher.tasks().spawn_until_stop(async move {
@@ -46,7 +46,7 @@ pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange,
         None => {
             let (seat, outcome) = HttpSeat::new(body);
             let reply = ReplyTo::Exchange(Box::new(seat));
-            dispatcher.route(Box::new(request), deadline, reply, way);
+            dispatcher.route(Box::new(request), deadline, reply, arrival);
             outcome
         }
     };

@@ -24,7 +24,7 @@ use crate::control::{Control, ControlError};
 
 /// How a call has come to this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Arrival {
     /// From the router of this node, which knows the regions.
     Inside,
     /// From a caller that may not know regions.
@@ -65,12 +65,12 @@ impl Here {
 
     /// Whether the first region is asked about a key whose namespace may be pinned to another one. Always `false` in a cluster that
     /// was never asked for a second region.
-    pub(crate) fn must_ask(&self, request: &CallRequest, shard: ShardId, way: Way) -> bool {
+    pub(crate) fn must_ask(&self, request: &CallRequest, shard: ShardId, arrival: Arrival) -> bool {
         let is_asked = creates(request) || matches!(request.homing.0, Some(Homing::Spread { .. }));
         // After the first region is given up, a call brings the grant for a new key to the region that decides in its place.
         let has_grant = matches!(request.homing.0, Some(Homing::Spread { grant: Some(_), .. }));
         let may_decide = shard.is_in_first_region() || (has_grant && creates(request));
-        is_asked && way != Way::Checked && may_decide && self.may_have_regions()
+        is_asked && arrival != Arrival::Checked && may_decide && self.may_have_regions()
     }
 
     /// Whether the cluster may have several regions.
@@ -97,7 +97,7 @@ pub(crate) fn is_settled(control: &Control, request: &CallRequest) -> bool {
 }
 
 /// Confirms to another node that this one supports regions, or copies of namespaces. The data directory is first marked so that earlier releases refuse it.
-pub(crate) async fn promise(storage: Storage, inbound: Inbound) {
+pub(crate) async fn confirm_support(storage: Storage, inbound: Inbound) {
     let PeerId::Node(_) = inbound.from else {
         let text = format!("{} is not a node", inbound.from);
         return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
@@ -114,7 +114,7 @@ pub(crate) async fn promise(storage: Storage, inbound: Inbound) {
 }
 
 /// Passes a call on to the region of its actor, for a caller that does not know regions. The request keeps its id.
-pub(crate) async fn carry(router: Router, request: Box<CallRequest>, deadline: Instant, reply: ReplyTo) {
+pub(crate) async fn forward(router: Router, request: Box<CallRequest>, deadline: Instant, reply: ReplyTo) {
     reply.send(router.send(*request, deadline, true).await);
 }
 
@@ -155,7 +155,7 @@ pub(crate) async fn settle(
             }
         }
     }
-    dispatcher.route(request, deadline, reply, Way::Checked);
+    dispatcher.route(request, deadline, reply, Arrival::Checked);
 }
 
 /// Whether the first region has a copy of the namespace.
@@ -183,7 +183,7 @@ fn home(control: &Control, target: &Target) -> Home {
 }
 
 /// Answers a router of this region that asks for the region of a key, or passes it on.
-pub(crate) fn share(router: Option<&Router>, inbound: Inbound) {
+pub(crate) fn share_home(router: Option<&Router>, inbound: Inbound) {
     match router.map(|router| router.answer_home(&inbound.body)) {
         Some(Ok(answer)) => inbound.respond(answer),
         Some(Err(error)) => {

@@ -55,7 +55,7 @@ fn start_documents_the_variables_that_override_its_file() {
 }
 
 #[test]
-fn wrong_usage_exits_with_2_and_says_what_is_wrong() {
+fn wrong_usage_exits_with_2_and_names_the_error() {
     assert!(failure_of(&["fly"], 2).contains("fly"));
     assert!(failure_of(&["up", "--nodes", "0"], 2).contains('0'));
     let said = failure_of(&["up", "--regions", "eu:3,us"], 2);
@@ -95,7 +95,7 @@ const SOUND: &str = "node = 2\ndata-dir = \"data\"\ncert-dir = \"certs\"\nlisten
                      [cluster]\njoin = [\"127.0.0.1:7421\"]\n";
 
 #[test]
-fn config_check_passes_a_sound_file_and_shows_what_is_in_force() {
+fn config_check_passes_a_valid_file_and_shows_the_effective_settings() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("clinch.toml");
     let listen = format!("127.0.0.1:{}", free_base(1) + 1000);
@@ -120,7 +120,7 @@ fn config_check_passes_a_sound_file_and_shows_what_is_in_force() {
 }
 
 #[test]
-fn config_check_names_what_is_wrong_and_where() {
+fn config_check_names_each_error_and_its_place() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("clinch.toml");
     let path = file.to_str().unwrap().to_owned();
@@ -148,7 +148,7 @@ fn config_check_names_what_is_wrong_and_where() {
 }
 
 #[test]
-fn config_check_says_sound_only_of_what_would_start_and_be_reached() {
+fn config_check_refuses_a_node_that_could_not_start_or_be_reached() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("clinch.toml");
     let path = file.to_str().unwrap();

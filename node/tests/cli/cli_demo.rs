@@ -95,7 +95,7 @@ mod broken {
     }
 
     #[test]
-    fn a_disk_that_forgets_what_was_not_synced_costs_nothing_acknowledged() {
+    fn loss_of_unsynced_writes_loses_nothing_acknowledged() {
         let (code, said) = demo_with("volatile-disk");
         assert_eq!(code, Some(0), "{said}");
     }

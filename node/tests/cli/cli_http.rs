@@ -83,7 +83,7 @@ fn shut(dir: &Path, page: &str, port: u16) -> Running {
 }
 
 #[test]
-fn the_page_about_plain_http_says_what_a_node_answers() {
+fn http_guide_shows_the_answers_of_a_real_node() {
     let page = include_str!("../../../docs/guide/http.md");
     let steps = steps(page);
     assert!(steps.len() > 30, "{} commands", steps.len());

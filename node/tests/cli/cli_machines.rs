@@ -147,7 +147,7 @@ fn a_cluster_is_recovered_from_the_only_disk_that_is_left() {
 }
 
 #[test]
-fn a_machine_with_an_empty_disk_says_what_to_do_and_gets_its_data_again() {
+fn machine_with_an_empty_disk_names_the_remedy_and_gets_its_data_again() {
     let dir = tempfile::tempdir().unwrap();
     let machines = Machines::prepare(dir.path());
     let _first = machines.start(1);

@@ -8,7 +8,7 @@ use crate::cli_support::{
 };
 
 #[test]
-fn a_node_that_waits_for_admission_says_so_on_every_route_and_serves_afterwards() {
+fn wait_for_admission_is_reported_on_every_route_and_then_the_node_serves() {
     let nodes = Nodes::new();
     let _second = nodes.start(2, "");
     nodes.wait_for(2, "/ready", 503, &nodes.address(1));
@@ -244,7 +244,7 @@ fn a_scraper_reads_conventional_metrics_with_a_token_that_allows_nothing_else() 
 }
 
 #[test]
-fn a_cluster_that_waits_for_nodes_says_so_to_calls_and_commands() {
+fn wait_for_nodes_is_reported_to_calls_and_commands() {
     let nodes = Nodes::new();
     let _first = nodes.start(1, "cluster.expect-nodes = 3");
     nodes.wait_for(1, "/ready", 503, "1 of 3 nodes");

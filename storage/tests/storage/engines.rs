@@ -228,7 +228,7 @@ fn the_blobs_of_an_earlier_release_leave_sled_at_the_start() {
 }
 
 #[test]
-fn a_migration_to_redb_keeps_all_pairs_and_redb_stays_whatever_is_wanted() {
+fn migration_to_redb_keeps_all_pairs_and_redb_stays_with_any_setting() {
     let mut subject = Subject::new();
     let store = subject.open(None);
     subject.write(&store, 0..5_000, Some(100));

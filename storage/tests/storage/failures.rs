@@ -100,7 +100,7 @@ async fn a_failing_sync_poisons_even_if_the_next_one_would_succeed() {
 
 /// After a failed sync the kernel treats the pages as clean: they can be read, but are not on disk.
 #[tokio::test(start_paused = true)]
-async fn what_is_written_after_a_failed_sync_and_a_restart_survives_power_loss() {
+async fn writes_after_a_failed_sync_and_a_restart_survive_power_loss() {
     for seed in 0..20 {
         let disk = SimDisk::new(seed);
         let storage = open(Driver::Task, disk.mount(), Arc::new(MemStore::new())).unwrap();
@@ -185,7 +185,7 @@ async fn a_failing_state_store_poisons() {
 
 /// Without this check the state store would contain an acknowledged checkpoint that the disk has lost.
 #[tokio::test(start_paused = true)]
-async fn a_group_whose_state_was_lost_says_so_and_serves_nothing() {
+async fn group_with_lost_state_reports_it_and_serves_nothing() {
     let disk = SimDisk::new(1);
     let storage = open(Driver::Task, disk.mount(), Arc::new(MemStore::new())).unwrap();
     for group in [A, B] {
@@ -225,7 +225,7 @@ async fn a_group_whose_state_was_lost_says_so_and_serves_nothing() {
 }
 
 #[test]
-fn a_second_process_on_the_same_directory_is_told_who_has_it() {
+fn directory_lock_error_names_the_process_that_holds_it() {
     let dir = tempfile::tempdir().unwrap();
     let first = FileDisk::open(dir.path()).unwrap();
     let error = FileDisk::open(dir.path()).unwrap_err();

@@ -149,7 +149,7 @@ async fn the_log_reuses_its_segments_instead_of_growing() {
 /// Segments are freed out of order: a slow group keeps its old ones. Entries that were truncated or removed by a freed
 /// segment in between must not reappear.
 #[tokio::test(start_paused = true)]
-async fn what_a_freed_segment_truncated_or_removed_stays_gone() {
+async fn truncations_and_removals_of_a_freed_segment_stay_in_effect() {
     let disk = SimDisk::new(1);
     let storage = on(&disk);
     let (mut slow, ..) = storage.group(A).unwrap();

@@ -196,7 +196,7 @@ async fn a_key_born_and_deleted_between_checkpoints_never_touches_the_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_may_be_purged_up_to_the_checkpoint_keeping_what_followers_may_need() {
+async fn log_purge_ends_at_the_checkpoint_and_keeps_entries_for_followers() {
     let disk = SimDisk::new(1);
     let mut options = small_options(Driver::Task);
     options.retain_bytes = 3000;

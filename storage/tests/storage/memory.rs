@@ -27,7 +27,7 @@ fn own_memory() -> u64 {
 }
 
 #[test]
-fn what_large_batches_replace_leaves_memory() {
+fn values_replaced_by_large_batches_leave_memory() {
     let folder = folder_for_sled();
     let disk = FileDisk::open(folder.path()).unwrap();
     let store = FileStore::open(&disk, CACHE).unwrap();

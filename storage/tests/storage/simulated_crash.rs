@@ -476,7 +476,7 @@ proptest! {
     /// After any crash, the log of each group is in one of its former states, at least as new as the last acknowledged
     /// one. From it, all committed entries can be applied.
     #[test]
-    fn what_was_acknowledged_is_recovered_and_nothing_that_never_was(seed in any::<u64>(), steps in steps()) {
+    fn recovery_finds_all_acknowledged_entries_and_invents_none(seed in any::<u64>(), steps in steps()) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
         runtime.block_on(async {
             let mut world = World::new(seed);

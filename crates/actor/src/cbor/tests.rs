@@ -170,7 +170,7 @@ fn integers_of_128_bits_are_read_whole() {
 }
 
 #[test]
-fn what_could_not_be_read_again_is_refused() {
+fn encoder_refuses_values_that_could_not_be_decoded() {
     #[derive(Debug, Serialize, Deserialize)]
     #[serde(tag = "t")]
     enum Coin {
@@ -272,7 +272,7 @@ impl<'de> Deserialize<'de> for Long {
 }
 
 #[test]
-fn every_form_for_people_is_read_whatever_its_length() {
+fn human_readable_forms_decode_at_any_length() {
     for len in [0, 4096, 4097, 100_000] {
         let long = || Long("x".repeat(len));
         both_ways(&long());

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_timing_is_refused_by_name() {
+    fn invalid_timing_is_refused_by_name() {
         for (timing, part) in [
             (cron("61 * * * *", "UTC"), "61"),
             (cron("* * * *", "UTC"), "* * * *"),

@@ -399,7 +399,7 @@ async fn an_action_without_self_works_on_the_state_in_turns_of_its_own() {
 }
 
 #[tokio::test]
-async fn an_action_with_self_is_told_not_to_ask_for_the_state() {
+async fn state_access_through_the_context_fails_in_an_action_with_self() {
     let node = Node::start::<Desk>().await;
     let error = node.call::<usize>("confused", ()).await.unwrap_err();
     assert!(

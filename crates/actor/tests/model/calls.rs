@@ -68,7 +68,7 @@ fn turn(node: &Arc<Node>, kind: ActionKind) -> (Ctx<Clock>, Arc<Turn>) {
 }
 
 #[tokio::test]
-async fn a_call_carries_what_was_asked_of_it() {
+async fn call_carries_its_options() {
     let node = Node::start::<Clock>().await;
     let call = clock(&node)
         .with_input(5)
@@ -141,7 +141,7 @@ async fn resolve_create_and_destroy_are_calls_too() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_with_a_call_is_told_when_it_is_made() {
+async fn invalid_call_fails_when_it_is_made() {
     let node = Node::start::<Clock>().await;
     let long = "x".repeat(limits::KEY_COMPONENT_MAX + 1);
     let raw = |key: &str| RawHandle::by_key(node.caller(), "default", "clock", key);
@@ -343,7 +343,7 @@ async fn sending_and_scheduling_need_the_right_handle() {
 }
 
 #[tokio::test]
-async fn a_context_that_outlives_its_turn_is_told_so() {
+async fn context_returns_errors_after_its_turn() {
     let node = Node::start::<Clock>().await;
     let (c, turn) = turn(&node, ActionKind::Exclusive);
     assert_eq!(turn.take_effects(), Effects::default());
@@ -380,7 +380,7 @@ async fn errors_of_the_way_keep_their_class() {
 }
 
 #[tokio::test]
-async fn what_the_context_knows_is_what_the_node_told() {
+async fn context_returns_the_values_of_the_node() {
     let node = Node::start::<Clock>().await;
     let (c, turn) = turn(&node, ActionKind::Shared);
     assert_eq!(

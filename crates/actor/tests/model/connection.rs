@@ -92,7 +92,7 @@ impl Caller for Way {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_waits_for_the_events_before_it_and_what_comes_again_is_left_out() {
+async fn answer_waits_for_earlier_events_and_repeated_events_are_skipped() {
     let owner = Arc::new(Owner {
         questions: Semaphore::new(0),
         polls: Mutex::default(),

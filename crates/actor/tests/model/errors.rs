@@ -179,7 +179,7 @@ fn errors_work_with_question_mark_in_ordinary_programs() {
 }
 
 #[test]
-fn metadata_that_cannot_be_serialized_says_so_instead_of_failing() {
+fn unserializable_metadata_becomes_a_message() {
     let broken = BTreeMap::from([(Unserializable, 1)]);
     let error = Error::user("x", "y").with("bad", &broken).with("good", 1);
     let facts: BTreeMap<String, serde_json::Value> = error.metadata().unwrap();

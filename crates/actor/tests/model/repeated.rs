@@ -95,7 +95,7 @@ async fn a_named_interval_keeps_its_beat_when_it_is_set_again() {
 }
 
 #[tokio::test]
-async fn a_cron_schedule_is_due_in_its_zone_and_names_what_is_wrong() {
+async fn cron_schedule_is_due_in_its_zone_and_its_errors_name_the_cause() {
     let node = Node::start::<Report>().await;
     let id: ScheduleId = node.call("daily", ("0 9 * * *", "Asia/Tokyo")).await.unwrap();
     let stored = entry(&node, id);

@@ -141,7 +141,7 @@ proptest! {
 }
 
 #[test]
-fn what_is_written_can_be_read_and_nests_up_to_its_limit() {
+fn encoded_values_decode_up_to_the_depth_limit() {
     let nested = |depth: usize| [vec![0x81; depth], vec![0xf6]].concat();
     let max = clinch_actor::CBOR_DEPTH_MAX;
     let error = decode::<Any>("it", &nested(2 * max + 1)).unwrap_err();

@@ -133,7 +133,7 @@ impl Router {
         (deadline, patience): (Instant, Patience),
     ) -> Result<CallReply, CallError> {
         let conn = request.door.as_ref().and_then(|door| door.conn);
-        let mut place = conn.map(|conn| self.inner.lanes.enter(conn));
+        let mut place = conn.map(|conn| self.inner.order.enter(conn));
         let shard = self.shard_of(&request.target, deadline).await?;
         let Some(search) = self.search(request)? else {
             let to = To::actor(shard, request);

@@ -37,7 +37,7 @@ use crate::session::{Session, Ticket};
 use call::Patience;
 pub use call::{LocalShards, RoutedCall, RouterConfig};
 use failure::{Failure, NOT_SUPPORTED, of_shard};
-use ordering::{Lanes, Place, Waited};
+use ordering::{CallOrder, Place, Waited};
 use owners::KnownOwners;
 use regions::feeds::Feeds;
 use regions::homes::KnownHomes;
@@ -72,7 +72,7 @@ struct Inner {
     refreshing: tokio::sync::Mutex<()>,
     /// When newer routes were last requested.
     renewed: RwLock<Option<Instant>>,
-    lanes: Lanes,
+    order: CallOrder,
     feeds: Feeds,
 }
 
@@ -112,7 +112,7 @@ impl Router {
                 homes: KnownHomes::default(),
                 refreshing: tokio::sync::Mutex::new(()),
                 renewed: RwLock::new(None),
-                lanes: Lanes::default(),
+                order: CallOrder::default(),
                 feeds: Feeds::default(),
             }),
         }

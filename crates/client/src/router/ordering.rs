@@ -15,17 +15,17 @@ use tokio::time::Instant;
 
 /// The connections with pending calls.
 #[derive(Debug, Default)]
-pub(crate) struct Lanes(Mutex<BTreeMap<ConnId, Lane>>);
+pub(crate) struct CallOrder(Mutex<BTreeMap<ConnId, PendingCalls>>);
 
 #[derive(Debug, Default)]
-struct Lane {
+struct PendingCalls {
     next: u64,
     /// The pending calls by the node they were sent to. `None` holds calls that are not sent yet, or wait for a retry.
     at: BTreeMap<Option<NodeId>, BTreeSet<u64>>,
     changed: Arc<Notify>,
 }
 
-impl Lane {
+impl PendingCalls {
     fn put(&mut self, number: u64, from: Option<NodeId>, to: Option<NodeId>) {
         self.take(number, from);
         self.at.entry(to).or_default().insert(number);
@@ -45,7 +45,7 @@ impl Lane {
 /// A call's position among the calls of its connection. Dropping it removes the call.
 #[derive(Debug)]
 pub(crate) struct Place<'a> {
-    lanes: &'a Lanes,
+    order: &'a CallOrder,
     conn: ConnId,
     number: u64,
     node: Option<NodeId>,
@@ -60,16 +60,16 @@ pub(crate) enum Waited {
     AskAgain,
 }
 
-impl Lanes {
+impl CallOrder {
     /// Adds a call after all pending calls of the connection.
     pub(crate) fn enter(&self, conn: ConnId) -> Place<'_> {
-        let mut lanes = self.0.lock();
-        let lane = lanes.entry(conn).or_default();
-        let number = lane.next;
-        lane.next += 1;
-        lane.at.entry(None).or_default().insert(number);
+        let mut order = self.0.lock();
+        let pending = order.entry(conn).or_default();
+        let number = pending.next;
+        pending.next += 1;
+        pending.at.entry(None).or_default().insert(number);
         Place {
-            lanes: self,
+            order: self,
             conn,
             number,
             node: None,
@@ -80,10 +80,10 @@ impl Lanes {
 impl Place<'_> {
     /// The node that has all earlier calls, if there are any.
     pub(crate) fn follows(&self) -> Option<NodeId> {
-        let lanes = self.lanes.0.lock();
-        let lane = lanes.get(&self.conn)?;
+        let order = self.order.0.lock();
+        let pending = order.get(&self.conn)?;
         let is_before = |calls: &BTreeSet<u64>| calls.first().is_some_and(|first| *first < self.number);
-        let mut before = lane.at.iter().filter(|(_, calls)| is_before(calls));
+        let mut before = pending.at.iter().filter(|(_, calls)| is_before(calls));
         match (before.next(), before.next()) {
             (Some((at, _)), None) => *at,
             _ => None,
@@ -92,24 +92,24 @@ impl Place<'_> {
 
     /// Assigns the call to a node, if every earlier call is there or has ended.
     pub(crate) fn goes_to(&mut self, node: NodeId) -> bool {
-        let mut lanes = self.lanes.0.lock();
-        let Some(lane) = lanes.get_mut(&self.conn) else {
+        let mut order = self.order.0.lock();
+        let Some(pending) = order.get_mut(&self.conn) else {
             return true;
         };
-        let elsewhere = lane.at.iter().filter(|(at, _)| **at != Some(node));
+        let elsewhere = pending.at.iter().filter(|(at, _)| **at != Some(node));
         let mut first = elsewhere.filter_map(|(_, calls)| calls.first());
         if first.any(|first| *first < self.number) {
             return false;
         }
-        lane.put(self.number, self.node, Some(node));
+        pending.put(self.number, self.node, Some(node));
         self.node = Some(node);
         true
     }
 
     /// The node did not serve the call: it waits for a retry.
     pub(crate) fn comes_back(&mut self) {
-        if let Some(lane) = self.lanes.0.lock().get_mut(&self.conn) {
-            lane.put(self.number, self.node, None);
+        if let Some(pending) = self.order.0.lock().get_mut(&self.conn) {
+            pending.put(self.number, self.node, None);
         }
         self.node = None;
     }
@@ -117,11 +117,11 @@ impl Place<'_> {
     /// Waits until a call that may not go to `node` yet can make progress, at most until `until`.
     pub(crate) async fn wait(&mut self, node: NodeId, until: Instant) -> Waited {
         let changed = self
-            .lanes
+            .order
             .0
             .lock()
             .get(&self.conn)
-            .map(|lane| lane.changed.clone());
+            .map(|pending| pending.changed.clone());
         let Some(changed) = changed else {
             return Waited::Goes;
         };
@@ -137,14 +137,14 @@ impl Place<'_> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        let mut lanes = self.lanes.0.lock();
-        let Some(lane) = lanes.get_mut(&self.conn) else {
+        let mut order = self.order.0.lock();
+        let Some(pending) = order.get_mut(&self.conn) else {
             return;
         };
-        lane.take(self.number, self.node);
-        lane.changed.notify_waiters();
-        if lane.at.is_empty() {
-            lanes.remove(&self.conn);
+        pending.take(self.number, self.node);
+        pending.changed.notify_waiters();
+        if pending.at.is_empty() {
+            order.remove(&self.conn);
         }
     }
 }
@@ -160,8 +160,8 @@ mod tests {
 
     #[test]
     fn calls_go_together_and_after_a_change_of_owner_in_their_order() {
-        let lanes = Lanes::default();
-        let [mut first, mut second, mut third] = [(); 3].map(|()| lanes.enter(ConnId(7)));
+        let order = CallOrder::default();
+        let [mut first, mut second, mut third] = [(); 3].map(|()| order.enter(ConnId(7)));
         assert!(!second.goes_to(OLD), "the first has not begun");
         assert!(first.goes_to(OLD) && second.goes_to(OLD));
         // The third call knows the new owner before the others notice that the old owner is gone.
@@ -175,22 +175,22 @@ mod tests {
         second.comes_back();
         assert_eq!(third.follows(), None, "one call is not assigned to a node");
         // Other connections are not affected, and no entry remains.
-        assert!(lanes.enter(ConnId(8)).goes_to(OLD));
+        assert!(order.enter(ConnId(8)).goes_to(OLD));
         drop((first, second, third));
-        assert!(lanes.0.lock().is_empty());
+        assert!(order.0.lock().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_call_that_waits_goes_on_when_the_one_before_it_ends_or_its_time_does() {
-        let lanes = Lanes::default();
-        let [mut first, mut second] = [(); 2].map(|()| lanes.enter(ConnId(7)));
+        let order = CallOrder::default();
+        let [mut first, mut second] = [(); 2].map(|()| order.enter(ConnId(7)));
         assert!(first.goes_to(OLD));
         let deadline = Instant::now() + Duration::from_secs(1);
         // The futures are polled in this order, so the second call waits when the first one ends.
         let (waited, ()) = tokio::join!(second.wait(NEW, deadline), async { drop(first) });
         assert_eq!(waited, Waited::AskAgain);
         assert_eq!(second.wait(NEW, deadline).await, Waited::Goes);
-        let mut third = lanes.enter(ConnId(7));
+        let mut third = order.enter(ConnId(7));
         assert_eq!(third.wait(OLD, deadline).await, Waited::AskAgain);
         assert_eq!(Instant::now(), deadline);
     }

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_refused_with_the_reason() {
+    fn invalid_message_is_refused_with_the_reason() {
         assert_eq!(action_request(&[]), Err(BareError::Short { len: 0 }));
         assert_eq!(action_request(&[4, 0]), Err(BareError::Short { len: 2 }));
         assert_eq!(action_request(&[4, 0, 2, 1]), Err(BareError::Short { len: 4 }));

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_actor_asked_for_by_key_is_the_one_of_its_id_once_an_answer_has_told_it() {
+    async fn key_and_id_of_an_actor_share_a_limit_after_the_first_answer() {
         let limits = limits(2, 0);
         let here = ip("10.0.0.1");
         let permit = limits.begin(here, &by_key("a")).unwrap();
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn shares_that_were_used_once_are_forgotten_and_so_are_ids() {
+    async fn idle_limits_and_ids_are_evicted() {
         let limits = limits(1, 0);
         for n in 0..20 * SWEEP_MIN as u128 {
             drop(limits.begin(ip("10.0.0.1"), &Who::Id(id(n))).unwrap());

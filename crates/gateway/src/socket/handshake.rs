@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_are_cut_to_what_a_close_frame_holds() {
+    fn close_reason_is_truncated_to_the_frame_limit() {
         let long = Ending::new(1000, "ü".repeat(100));
         assert_eq!(long.reason.len(), 122);
     }

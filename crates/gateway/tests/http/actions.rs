@@ -321,7 +321,7 @@ async fn only_post_calls_an_action() {
 }
 
 #[tokio::test]
-async fn what_this_release_does_not_serve_says_so() {
+async fn unsupported_route_gives_a_clear_error() {
     let server = Server::start().await;
     let id = server.actor("counter", "k").await;
     for path in ["inspect/rpcs", "dynamic/reload"] {

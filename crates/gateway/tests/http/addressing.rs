@@ -67,7 +67,7 @@ async fn a_header_form_without_an_id_is_refused() {
 }
 
 #[tokio::test]
-async fn what_names_no_actor_is_not_found() {
+async fn address_without_an_actor_is_not_found() {
     let server = Server::start().await;
     for id in [
         "counter",

@@ -100,7 +100,7 @@ async fn a_request_whose_length_can_be_read_in_two_ways_never_becomes_two() {
 }
 
 #[tokio::test]
-async fn what_is_no_http_is_refused_and_harms_no_other_client() {
+async fn invalid_http_is_refused_and_harms_no_other_client() {
     let server = Server::start().await;
     let long_line = format!("GET /{} HTTP/1.1\r\nhost: g\r\n\r\n", "a".repeat(200_000));
     let many = format!("GET / HTTP/1.1\r\nhost: g\r\n{}\r\n", "a: b\r\n".repeat(500));
@@ -141,7 +141,7 @@ async fn what_is_no_http_is_refused_and_harms_no_other_client() {
 }
 
 #[tokio::test]
-async fn one_address_has_so_many_connections_and_is_told_the_limit() {
+async fn connection_limit_is_per_address_and_its_error_names_it() {
     let config = GatewayConfig {
         max_connections_per_address: 2,
         ..GatewayConfig::default()

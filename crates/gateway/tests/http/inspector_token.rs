@@ -85,7 +85,7 @@ async fn the_token_of_an_actor_opens_its_inspector_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn the_token_of_an_actor_is_read_by_those_who_may_list_it_and_is_gone_with_the_actor() {
+async fn inspector_token_needs_the_right_to_list_and_ends_with_its_actor() {
     let server = guarded().await;
     let id = counter(&server, "one").await;
     let own = token(&server, &id).await;

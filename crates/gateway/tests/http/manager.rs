@@ -32,7 +32,7 @@ async fn put_creates_once_and_then_finds() {
 }
 
 #[tokio::test]
-async fn post_refuses_a_key_that_is_taken_and_says_by_whom() {
+async fn post_refuses_a_taken_key_and_names_its_actor() {
     let server = Server::start().await;
     let body = r#"{"name":"counter","key":"k"}"#;
     let first = server.post("/actors", body).await.json();

@@ -11,7 +11,7 @@ use crate::support::memory::{Memory, TOKEN, lock};
 const ORIGIN: &str = "https://app.example";
 
 #[tokio::test]
-async fn health_and_metadata_answer_what_clients_wait_for() {
+async fn health_and_metadata_have_the_fields_that_clients_need() {
     let server = Server::start().await;
     let health = server.get("/health").await;
     assert_eq!((health.status, &health.json()["status"]), (200, &json!("ok")));
@@ -213,7 +213,7 @@ async fn with_a_list_of_origins_pages_of_others_are_refused() {
 }
 
 #[tokio::test]
-async fn an_actor_is_inspected_by_those_who_may() {
+async fn inspector_reads_need_a_sufficient_token() {
     let server = Server::start().await;
     let id = server.actor("counter", "k").await;
     let of = |path: &str| format!("/gateway/{id}/inspector/{path}");
@@ -288,7 +288,7 @@ async fn an_actor_is_inspected_by_those_who_may() {
 }
 
 #[tokio::test]
-async fn an_actor_is_changed_by_hand_by_those_who_may() {
+async fn inspector_changes_need_a_sufficient_token() {
     let server = Server::start().await;
     let id = server.actor("counter", "k").await;
     let of = |line: &str| {

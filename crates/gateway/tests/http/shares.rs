@@ -65,7 +65,7 @@ async fn answered(server: &Server, path: &str) {
 }
 
 #[tokio::test]
-async fn an_address_asks_one_actor_so_often_and_is_told_the_limit_and_the_time() {
+async fn rate_limit_error_names_limit_and_retry_time() {
     let server = server(3, 0).await;
     let (one, two) = (
         server.actor("counter", "one").await,
@@ -93,7 +93,7 @@ async fn an_address_asks_one_actor_so_often_and_is_told_the_limit_and_the_time()
 }
 
 #[tokio::test]
-async fn every_door_of_an_actor_but_the_inspector_s_has_the_same_rate() {
+async fn rate_limit_covers_every_route_of_an_actor_except_the_inspector() {
     let server = server(1, 0).await;
     for (n, line) in [
         "POST action/echo",
@@ -125,7 +125,7 @@ async fn every_door_of_an_actor_but_the_inspector_s_has_the_same_rate() {
 }
 
 #[tokio::test]
-async fn an_address_has_so_many_requests_in_flight_at_one_actor_and_a_cancelled_one_gives_its_place_back() {
+async fn in_flight_limit_is_per_address_and_actor_and_cancelling_frees_a_permit() {
     let server = server(0, 2).await;
     let (one, two) = (
         server.actor("echo", "one").await,

@@ -90,7 +90,7 @@ async fn http_2_with_prior_knowledge_works_on_the_same_port() {
 }
 
 #[tokio::test]
-async fn a_connection_over_the_limit_is_told_so_and_a_freed_place_is_used_again() {
+async fn connection_over_the_limit_is_refused_until_another_closes() {
     let config = GatewayConfig {
         max_connections: 1,
         ..GatewayConfig::default()
@@ -163,7 +163,7 @@ async fn a_body_that_does_not_arrive_is_given_up() {
 }
 
 #[tokio::test]
-async fn large_bodies_take_the_room_of_what_has_come_and_one_too_many_is_told_the_limit() {
+async fn body_memory_counts_received_bytes_and_its_error_names_the_limit() {
     let config = GatewayConfig {
         max_large_bodies: 1,
         ..GatewayConfig::default()

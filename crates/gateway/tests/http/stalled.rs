@@ -66,7 +66,7 @@ async fn opened(url: &str, client: DuplexStream) -> WebSocketStream<DuplexStream
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_reads_no_answer_is_given_up() {
+async fn client_that_reads_nothing_is_disconnected() {
     let (mut client, served, _) = connection();
     let (begun, ask) = (Instant::now(), b"GET /openapi.json HTTP/1.1\r\nhost: g\r\n\r\n");
     client.write_all(ask).await.unwrap();
@@ -137,7 +137,7 @@ async fn a_gateway_asks_on_while_a_client_reads_slowly() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_never_comes_whole_counts_as_what_is_not_read() {
+async fn incomplete_message_counts_as_unread_bytes() {
     let (client, _served, tracker) = connection_with(100_000);
     let mut socket = opened(SOCKET, client).await;
     let begun = Instant::now();
@@ -186,7 +186,7 @@ async fn an_answer_that_the_client_does_not_read_counts_until_it_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_reads_slowly_gets_all_of_it() {
+async fn slow_reader_gets_the_whole_response() {
     let (mut client, served, _) = connection();
     client
         .write_all(b"GET /openapi.json HTTP/1.1\r\nhost: g\r\nconnection: close\r\n\r\n")

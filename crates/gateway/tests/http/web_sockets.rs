@@ -75,7 +75,7 @@ fn event(name: &str) -> ConnItem {
 }
 
 #[tokio::test]
-async fn a_connection_is_told_who_it_is_and_answers_wait_for_the_events_before_them() {
+async fn connection_gets_its_id_and_answers_wait_for_earlier_events() {
     let server = Server::start().await;
     let id = server.actor("counter", "k").await;
     {
@@ -119,7 +119,7 @@ fn close() -> ConnItem {
 
 /// An action may end its own connection, as `destroy` does. Its response comes before the close.
 #[tokio::test]
-async fn what_is_under_way_is_answered_before_a_connection_ends() {
+async fn pending_calls_are_answered_before_a_connection_ends() {
     for stops in [false, true] {
         let server = Server::start().await;
         let id = server.actor("echo", "k").await;
@@ -189,7 +189,7 @@ async fn the_owner_hears_of_the_end_of_a_connection() {
 }
 
 #[tokio::test]
-async fn an_upgrade_is_completed_whatever_is_wrong_and_the_close_says_what() {
+async fn upgrade_completes_despite_errors_and_the_close_frame_names_them() {
     let server = Server::with(Memory::default(), GatewayConfig::default()).await;
     let unknown = "000703ff0123456789abcdef00112233";
     let get = "rvt-namespace=default&rvt-method=get&rvt-key=k";
@@ -360,7 +360,7 @@ async fn a_socket_is_pinged_as_often_as_the_settings_say_and_lost_after_their_si
 }
 
 #[tokio::test]
-async fn sockets_over_their_limit_are_told_to_come_back_and_a_stop_closes_the_others() {
+async fn sockets_over_the_limit_are_asked_to_retry_and_a_stop_closes_the_others() {
     let config = GatewayConfig {
         max_sockets: 1,
         ..GatewayConfig::default()
@@ -382,7 +382,7 @@ async fn sockets_over_their_limit_are_told_to_come_back_and_a_stop_closes_the_ot
 }
 
 #[tokio::test]
-async fn what_is_no_proper_upgrade_is_refused_as_a_request() {
+async fn invalid_upgrade_gets_an_http_error() {
     let server = Server::start().await;
     let mut stream = server.connect().await;
     let request = b"GET /gateway/x/connect HTTP/1.1\r\nhost: x\r\nconnection: upgrade, close\r\nupgrade: websocket\r\n\r\n";
@@ -421,7 +421,7 @@ async fn queue_messages_are_sent_in_every_encoding_and_waiting_ends() {
 }
 
 #[tokio::test]
-async fn raw_requests_reach_the_actor_with_what_is_theirs() {
+async fn raw_requests_reach_the_actor_with_their_own_parts() {
     let server = Server::start().await;
     let id = server.actor("counter", "k").await;
     let headers = [
@@ -465,7 +465,7 @@ async fn answers_that_have_no_body_have_none_and_those_that_end_nothing_are_refu
 }
 
 #[tokio::test]
-async fn long_bodies_flow_both_ways_and_what_the_actor_refuses_is_not_read_to_its_end() {
+async fn long_bodies_stream_both_ways_and_a_refused_body_is_not_read_to_its_end() {
     let server = Server::start().await;
     let id = server.actor("counter", "k").await;
     let line = format!("PUT /gateway/{id}/request/up");

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_of_all_nodes_go_on_with_what_they_have_together() {
+    fn restored_replicas_of_all_nodes_continue_with_their_combined_data() {
         let three = voters(&[&[1, 2, 3]]);
         let mut hearing = Hearing::default();
         hearing.note(1, standing(1, (1, 1), true));

@@ -390,7 +390,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sentence_names_the_node_the_reason_and_what_to_do() {
+    fn doubt_message_names_node_reason_and_remedy() {
         let text = |missing: &[u64], outdated: &[u64]| {
             let set = |nodes: &[u64]| nodes.iter().copied().collect();
             sentence(NodeId(3), 17, "it is a copy", &set(missing), &set(outdated))
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_in_doubt_votes_only_for_who_has_the_last_entry_heard_of() {
+    fn replica_in_doubt_votes_only_for_candidates_with_the_last_known_entry() {
         let last = |term, index| Some(clinch_storage::raft::log_id(term, index));
         let gate = Gate::Votes(Some((4, 100)));
         assert!(gate.follows() && gate.votes_for(last(4, 100)) && gate.votes_for(last(5, 7)));

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn deadlines_end_requests_in_time_whatever_order_they_come_in() {
+    fn deadlines_end_requests_in_time_in_any_order() {
         let (pending, start, mut out) = (Pending::new(8), Instant::now(), vec![]);
         let at = |ms| start + Duration::from_millis(ms);
         assert_eq!(pending.expire(start, &mut out), Next::Nothing);
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_table_gives_back_who_waits_and_takes_no_more() {
+    fn closed_table_returns_its_waiters_and_takes_no_more() {
         let pending = Pending::new(8);
         let numbers: Vec<u64> = (0..3)
             .map(|_| pending.insert(Instant::now(), Instant::now()).unwrap().0)

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_paid_once_and_what_failed_may_be_paid_too() {
+    fn buy_law_accepts_one_payment_for_kept_and_failed_buys() {
         assert_eq!(looked(&[7, 1], &[7]), []);
         assert_eq!(looked(&[7, 1, 8, 2], &[7, 8]), []);
         assert_eq!(
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_paid_twice_elsewhere_or_not_at_all_is_found() {
+    fn buy_law_finds_doubled_misdirected_and_missing_payments() {
         assert_eq!(looked(&[7, 1], &[7, 8, 8]), [Law::Buys], "twice");
         assert_eq!(looked(&[7, 1, 8, 2], &[7, 9, 8]), [Law::Buys], "elsewhere");
         assert_eq!(looked(&[7, 1, 8, 2], &[7]), [Law::Buys], "never");

@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_doubled_lost_made_up_or_failed_is_found() {
+    fn cycle_law_finds_doubled_lost_invented_and_failed_calls() {
         assert_eq!(looked(|_| {}, &[5, 6], &[5, 9]), [Law::Arrived]);
         assert!(looked(|_| {}, &[5, 6], &[5, 9, 6, 5]).contains(&Law::Cycles));
         assert!(looked(|_| {}, &[5, 6, 4], &[5, 9, 6]).contains(&Law::Cycles));

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_may_be_told_late_and_nothing_older_is_answered_after_it() {
+    fn fence_law_allows_late_events_but_no_older_answer_after_them() {
         let mut sample = Sample::default();
         sample.ok(Op::Tell(8), (20, 30), 2, &[], 2, 3);
         sample.ok(Op::Heard(1, 7), (40, 40), 7, &[], 1, 2);

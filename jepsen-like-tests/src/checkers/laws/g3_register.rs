@@ -88,12 +88,12 @@ mod tests {
     }
 
     #[test]
-    fn what_a_register_may_do_is_sound() {
+    fn register_law_accepts_valid_histories() {
         assert_eq!(laws(check, &sound()), []);
     }
 
     #[test]
-    fn what_it_may_not_is_found() {
+    fn register_law_finds_invalid_histories() {
         let mut wrong = sound();
         wrong.ok(Op::Cas(5, 9), (60, 70), 9, &[], 1, 5);
         assert_eq!(laws(check, &wrong), [Law::Register], "the value was 8, not 5");

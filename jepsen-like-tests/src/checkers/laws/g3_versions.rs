@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_may_be_told_late_but_what_it_told_is_there_from_then_on() {
+    fn version_law_allows_late_events_whose_versions_stay_visible() {
         let mut sample = Sample::default();
         sample.ok(Op::Tell(8), (20, 30), 2, &[], 2, 3);
         sample.ok(Op::Heard(1, 7), (40, 40), 7, &[], 1, 2);

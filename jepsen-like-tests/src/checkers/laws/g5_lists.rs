@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_repeated_moved_or_made_up_is_found() {
+    fn list_law_finds_lost_repeated_moved_and_invented_items() {
         for (list, law) in [
             (vec![7, 8], Law::Lists),
             (vec![7, 8, 9, 9], Law::Lists),

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lost_doubled_made_up_or_back_again_is_found() {
+    fn queue_law_finds_lost_doubled_invented_and_returned_messages() {
         assert_eq!(looked(sound(), &[1, 7]), [Law::Arrived], "8 is lost");
         assert_eq!(looked(sound(), &[2, 7, 7, 8]), [Law::Queues], "7 twice");
         assert_eq!(

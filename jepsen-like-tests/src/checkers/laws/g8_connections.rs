@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_repetitions_and_what_was_not_asked_for_are_found() {
+    fn connection_law_finds_gaps_repetitions_and_unrequested_events() {
         for (place, number) in [(5, 9), (3, 8), (2, 7), (0, 3), (0, 77)] {
             let mut wrong = sound();
             wrong.ok(Op::Got(place, number), (31, 31), number, &[], 2, 6);
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn events_of_what_never_happened_are_found() {
+    fn connection_law_finds_invented_events() {
         let mut never = sound();
         never.ok(Op::Got(4, 9), (31, 31), 9, &[], 1, 6);
         assert_eq!(laws(check, &never), []);

@@ -103,12 +103,12 @@ mod tests {
     }
 
     #[test]
-    fn events_in_order_of_what_is_there_are_sound() {
+    fn event_law_accepts_ordered_events_of_committed_changes() {
         assert_eq!(laws(check, &sound()), []);
     }
 
     #[test]
-    fn gaps_repetitions_and_events_of_what_never_happened_are_found() {
+    fn event_law_finds_gaps_repetitions_and_invented_events() {
         let mut again = sound();
         again.ok(Op::Heard(2, 8), (31, 31), 0, &[], 1, 3);
         assert_eq!(laws(check, &again), [Law::Events]);

@@ -34,8 +34,8 @@ use crate::doors::{Direct, Door, Wire};
 use crate::history::{Answer, Op, Outcome};
 use crate::workload::Calls;
 use roles::Role;
-use rust_connections::Program;
-use stale_readers::{Looker, Suspects};
+use rust_connections::RustConnection;
+use stale_readers::{StaleReader, Suspects};
 
 /// The state that all clients of a run share.
 #[derive(Clone)]
@@ -121,7 +121,7 @@ impl Crew {
                 let config = sim.client_config(machine, addresses);
                 let Member { crew, rng, .. } = member;
                 sim.world().spawn(machine, async move {
-                    Program { crew, rng }.run(config).await;
+                    RustConnection { crew, rng }.run(config).await;
                     ended();
                 });
             }
@@ -130,7 +130,7 @@ impl Crew {
                     self.way(sim, machine, number as u128),
                     self.way(sim, machine, (1 << 32) + number as u128),
                 );
-                let looker = Looker {
+                let looker = StaleReader {
                     crew: self.clone(),
                     name: format!("{number}-looking-{}", node + 1),
                     node,

@@ -31,7 +31,7 @@ const OPEN_MAX: Duration = Duration::from_secs(30);
 const CALLS_MAX: usize = 4;
 
 /// A program with connections to halls.
-pub(super) struct Program {
+pub(super) struct RustConnection {
     pub(super) crew: Crew,
     pub(super) rng: StdRng,
 }
@@ -41,7 +41,7 @@ type Called = (usize, bool, Result<Told, Error>);
 
 /// One connection.
 struct Stay<'a> {
-    program: &'a mut Program,
+    program: &'a mut RustConnection,
     key: String,
     name: String,
     number: i64,
@@ -59,7 +59,7 @@ enum Next {
     Act,
 }
 
-impl Program {
+impl RustConnection {
     /// Opens one connection after the other, until the run ends.
     pub(super) async fn run(mut self, config: ClientConfig) {
         let Some(client) = self.crew.connect(config).await else {

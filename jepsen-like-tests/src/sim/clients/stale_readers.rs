@@ -51,14 +51,14 @@ fn is_among(nodes: &BTreeMap<usize, Duration>, node: usize, now: Duration) -> bo
 }
 
 /// A client that reads from one node only.
-pub(in crate::sim) struct Looker {
+pub(in crate::sim) struct StaleReader {
     pub(in crate::sim) crew: Crew,
     pub(in crate::sim) name: String,
     pub(in crate::sim) node: usize,
     pub(in crate::sim) rng: StdRng,
 }
 
-impl Looker {
+impl StaleReader {
     /// Reads whenever the node is suspected. Never returns.
     pub(in crate::sim) async fn look(mut self, door: Door) {
         loop {
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_suspicion_lasts_as_long_as_the_longest_that_was_told() {
+    fn suspicion_lasts_until_its_latest_end() {
         let (suspects, second) = (Suspects::default(), Duration::from_secs(1));
         suspects.add(1, second * 3);
         suspects.add(1, second * 2);
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_is_woken_by_a_suspicion_of_its_node() {
+    async fn suspicion_wakes_the_readers_of_its_node() {
         let (suspects, second) = (Suspects::default(), Duration::from_secs(1));
         let wait = async {
             suspects.wait_for(1, || Duration::ZERO).await;

@@ -39,14 +39,14 @@ const CLOSE_MAX: Duration = Duration::from_secs(2);
 const ACTIONS_MAX: usize = 4;
 
 /// The visitors of one run.
-pub(in crate::sim) struct Visitors {
+pub(in crate::sim) struct SocketClients {
     /// Number of visitors at each node.
     each: usize,
     made: u64,
     running: BTreeMap<(usize, usize), JoinHandle<()>>,
 }
 
-impl Visitors {
+impl SocketClients {
     /// Chooses the number of visitors. It is zero if the run has no hall.
     pub(in crate::sim) fn draw(rng: &mut StdRng, crew: &Crew) -> Self {
         let each = rng.random_range(1..3);
@@ -72,7 +72,7 @@ impl Visitors {
                 let Some(running) = sim.node(node) else { continue };
                 self.made += 1;
                 let seed = sim.seed().wrapping_mul(131).wrapping_add(self.made);
-                let visitor = Visitor {
+                let visitor = SocketClient {
                     crew: crew.clone(),
                     at: running,
                     node,
@@ -92,14 +92,14 @@ impl Visitors {
     }
 }
 
-struct Visitor {
+struct SocketClient {
     crew: Crew,
     at: Arc<Node>,
     node: usize,
     rng: StdRng,
 }
 
-impl Visitor {
+impl SocketClient {
     fn stopped(&self) -> bool {
         self.crew.stop.load(Ordering::Relaxed)
     }

@@ -16,7 +16,7 @@ use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 use super::invalid;
-use super::promoted::{Place, TakenOver};
+use super::promoted::{Place, Promoted};
 use crate::api::NodeBackend;
 use crate::replicas::copies::lost_region::Show;
 
@@ -27,7 +27,7 @@ const CONTENTS_ENOUGH: usize = 1 << 20;
 /// Time after which a page is sent, however many actors it has.
 const REPORT: Duration = Duration::from_secs(2);
 
-impl TakenOver {
+impl Promoted {
     /// The walks: the region whose actors are listed, and what it is asked for.
     fn sides(&self) -> [(RegionId, Side); 2] {
         [(self.from, Side::Lost), (self.home, Side::Copy)]
@@ -53,7 +53,7 @@ impl TakenOver {
 impl NodeBackend {
     /// The next page of the actors that differ.
     pub(crate) async fn diff_page(&self, query: DiffQuery) -> Result<DiffPage, ActorError> {
-        let over = self.taken_over(&query.namespace, &query.from)?;
+        let over = self.promoted_copy(&query.namespace, &query.from)?;
         over.check_kept()?;
         if !over.is_latest() {
             return Err(invalid(format!(
@@ -90,7 +90,7 @@ impl NodeBackend {
     /// Compares the next actors of a shard with the other region.
     async fn compare(
         &self,
-        over: &TakenOver,
+        over: &Promoted,
         place: &Place,
         with_contents: bool,
     ) -> Result<(Vec<DiffActor>, Option<Place>), ActorError> {
@@ -148,7 +148,7 @@ impl NodeBackend {
     /// What a region has of these actors.
     async fn summaries(
         &self,
-        over: &TakenOver,
+        over: &Promoted,
         region: RegionId,
         side: Side,
         ids: BTreeSet<ActorId>,
@@ -171,7 +171,7 @@ impl NodeBackend {
 
     async fn show(
         &self,
-        over: &TakenOver,
+        over: &Promoted,
         shard: ShardId,
         side: Side,
         which: Which,

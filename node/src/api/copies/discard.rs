@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::answering::Answering;
 use super::invalid;
-use super::promoted::{Place, TakenOver};
+use super::promoted::{Place, Promoted};
 use crate::api::NodeBackend;
 use crate::replicas::copies::lost_region::Delete;
 
@@ -26,7 +26,7 @@ const REPORT: Duration = Duration::from_secs(5);
 /// The walks over the shards, in their order.
 const PARTS: [Discard; 4] = [Discard::Answers, Discard::Actors, Discard::Taken, Discard::Mark];
 
-impl TakenOver {
+impl Promoted {
     fn shards_with(&self, part: Discard) -> BTreeSet<ShardId> {
         let mut shards = self.shards_of(self.from);
         // What the copy had is in its own region, and in the lost one if that has taken over before.
@@ -62,7 +62,7 @@ impl NodeBackend {
         from: &str,
         cursor: Option<&str>,
     ) -> Result<Value, ActorError> {
-        let over = self.taken_over(namespace, from)?;
+        let over = self.promoted_copy(namespace, from)?;
         let answering = Answering::ask(&self.control, &over.state).await;
         if let Some(problem) = answering.problem_of(over.home) {
             return Err(invalid(format!(
@@ -105,7 +105,7 @@ impl NodeBackend {
                 }),
             };
             let Some(next) = next else {
-                let is_same = self.taken_over(namespace, from)?.layout() == place.layout;
+                let is_same = self.promoted_copy(namespace, from)?.layout() == place.layout;
                 if !is_same {
                     break;
                 }
@@ -117,7 +117,7 @@ impl NodeBackend {
     }
 
     /// Lets the cluster forget the loss, when nothing is left.
-    async fn end_discard(&self, over: &TakenOver, from: &str) -> Result<Value, ActorError> {
+    async fn end_discard(&self, over: &Promoted, from: &str) -> Result<Value, ActorError> {
         self.record(Command::ForgetLost(over.namespace.clone(), over.from))
             .await?;
         let is_given_up = over.state.is_given_up(over.from);

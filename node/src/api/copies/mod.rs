@@ -28,7 +28,7 @@ const ASK_MAX: Duration = Duration::from_secs(5);
 
 impl NodeBackend {
     /// Changes the copy of a namespace. Returns when this node knows it.
-    pub(crate) async fn change_the_copy(&self, name: String, change: CopyChange) -> Result<(), ActorError> {
+    pub(crate) async fn apply_copy_change(&self, name: String, change: CopyChange) -> Result<(), ActorError> {
         let state = self.known_state()?;
         match change {
             CopyChange::To(region) => self.set_copy(name, Some(region_in(&state, &region)?)).await,

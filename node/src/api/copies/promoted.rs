@@ -31,7 +31,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// A namespace that a copy has taken over.
-pub(super) struct TakenOver {
+pub(super) struct Promoted {
     pub(super) namespace: String,
     /// The region that was lost.
     pub(super) from: RegionId,
@@ -42,7 +42,7 @@ pub(super) struct TakenOver {
     homes: Arc<Homes>,
 }
 
-impl TakenOver {
+impl Promoted {
     /// Whether no other region with the namespace was lost since.
     pub(super) fn is_latest(&self) -> bool {
         self.state.copies.lost.get(&self.namespace) == Some(&self.from)
@@ -109,7 +109,7 @@ impl TakenOver {
 
 impl NodeBackend {
     /// Finds out what has become of a namespace of a lost region.
-    pub(super) fn taken_over(&self, namespace: &str, from: &str) -> Result<TakenOver, ActorError> {
+    pub(super) fn promoted_copy(&self, namespace: &str, from: &str) -> Result<Promoted, ActorError> {
         let state = self.control.state();
         let state = state.ok_or_else(|| invalid("this node is not part of a cluster yet".into()))?;
         if !state.namespaces.contains_key(namespace) {
@@ -124,7 +124,7 @@ impl NodeBackend {
             ))
         })?;
         let (routes, homes) = self.router.maps();
-        Ok(TakenOver {
+        Ok(Promoted {
             namespace: namespace.to_owned(),
             from: region,
             home,
@@ -137,7 +137,7 @@ impl NodeBackend {
     /// Asks the owner of a shard.
     pub(super) async fn ask_owner<T: Decode<()>>(
         &self,
-        over: &TakenOver,
+        over: &Promoted,
         (shard, kind): (ShardId, u8),
         request: &impl Encode,
     ) -> Result<T, ActorError> {
@@ -185,13 +185,13 @@ pub(super) struct Place {
     pub(super) shard: ShardId,
     /// The last id or key of the shard that was looked at.
     pub(super) after: Vec<u8>,
-    /// The [`TakenOver::layout`] with which the command has begun.
+    /// The [`Promoted::layout`] with which the command has begun.
     pub(super) layout: u128,
 }
 
 impl Place {
     /// The beginning of the first walk, which goes over this region.
-    pub(super) fn first(over: &TakenOver, region: RegionId) -> Self {
+    pub(super) fn first(over: &Promoted, region: RegionId) -> Self {
         Self {
             walk: 0,
             shard: over.shards_of(region).first().copied().unwrap_or_default(),

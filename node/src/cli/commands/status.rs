@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_cluster_says_so() {
+    fn status_reports_a_node_without_a_cluster() {
         assert_eq!(
             status_text(&json!({"node": 3, "formed": false})),
             "node 3 is not part of a cluster yet"

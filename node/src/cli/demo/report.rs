@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clean_run_has_no_faults_and_says_what_tools_ask_for() {
+    fn report_of_a_clean_run_has_no_faults_and_all_json_fields() {
         let (args, report) = report(0, 0);
         assert_eq!(report.faults(&args), [""; 0]);
         let json: serde_json::Value = serde_json::from_str(&report.json()).unwrap();

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_off_is_told_with_its_side() {
+    fn clock_offset_is_reported_with_its_direction() {
         let answer = |ahead_ms| Answer {
             status: 200,
             body: Value::Null,

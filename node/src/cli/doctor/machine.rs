@@ -324,7 +324,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn memory_and_disk_are_graded_by_what_is_left() {
+    fn memory_and_disk_are_graded_by_free_space() {
         let level = |have| grade("x", have, (100, 10), String::new(), "").level;
         assert_eq!(
             [100, 99, 10, 9].map(level),

@@ -213,7 +213,7 @@ fn examine_config(path: &Path) -> (Option<Settings>, Vec<Finding>) {
         Err(error) => {
             let mistake = error
                 .chain()
-                .find_map(|cause| cause.downcast_ref::<config_file::Mistake>());
+                .find_map(|cause| cause.downcast_ref::<config_file::ParseError>());
             let found = match mistake {
                 Some(mistake) => format!("{shown}: {}", mistake.for_others()),
                 None => format!("{error:#}"),
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_names_its_worst_finding_and_what_to_do() {
+    fn report_names_its_worst_finding_and_the_remedy() {
         let findings = [
             Finding::ok("disk", "fine"),
             Finding::warn("memory", "little", "buy some"),

@@ -12,14 +12,14 @@ const SECRET: [&str; 2] = ["tokens", "http.client-endpoint"];
 /// An error in a configuration.
 #[derive(Debug, thiserror::Error)]
 #[error("{place}{cause}")]
-pub(crate) struct Mistake {
+pub(crate) struct ParseError {
     place: String,
     cause: String,
     /// The cause, without any text of the file.
     bare: String,
 }
 
-impl Mistake {
+impl ParseError {
     /// The error for a report that is sent to other people.
     pub(crate) fn for_others(&self) -> String {
         format!("{}{}", self.place, self.bare)
@@ -30,7 +30,7 @@ impl Mistake {
 ///
 /// # Errors
 /// The position and the cause of the first error.
-pub(crate) fn parse<T: DeserializeOwned>(toml: &str) -> Result<T, Mistake> {
+pub(crate) fn parse<T: DeserializeOwned>(toml: &str) -> Result<T, ParseError> {
     toml::from_str(toml).map_err(|error| explained(toml, error))
 }
 
@@ -38,11 +38,11 @@ pub(crate) fn parse<T: DeserializeOwned>(toml: &str) -> Result<T, Mistake> {
 ///
 /// # Errors
 /// The setting that is wrong, and the cause.
-pub(crate) fn convert<T: DeserializeOwned>(table: toml::Table) -> Result<T, Mistake> {
+pub(crate) fn convert<T: DeserializeOwned>(table: toml::Table) -> Result<T, ParseError> {
     table.try_into().map_err(|error| explained("", error))
 }
 
-fn explained(toml: &str, mut error: toml::de::Error) -> Mistake {
+fn explained(toml: &str, mut error: toml::de::Error) -> ParseError {
     // Without its input the error names the setting instead of quoting the line.
     error.set_input(None);
     let said = error.to_string();
@@ -56,7 +56,7 @@ fn explained(toml: &str, mut error: toml::de::Error) -> Mistake {
     let (secret, bare) = (SECRET.iter().find(is_within), without_values(error.message()));
     let cause = match secret {
         Some(secret) => format!("{secret}: {bare}"),
-        None if !is_a_setting_s(error.message()) => bare.clone(),
+        None if !is_about_a_setting(error.message()) => bare.clone(),
         None if setting.is_empty() => error.message().to_owned(),
         None => format!("{setting}: {}", error.message()),
     };
@@ -66,7 +66,7 @@ fn explained(toml: &str, mut error: toml::de::Error) -> Mistake {
         let column = before.rsplit('\n').next().unwrap_or_default().chars().count() + 1;
         format!("line {line}, column {column}: ")
     });
-    Mistake {
+    ParseError {
         place: place.unwrap_or_default(),
         cause: text::visible(&cause).into_owned(),
         bare,
@@ -74,7 +74,7 @@ fn explained(toml: &str, mut error: toml::de::Error) -> Mistake {
 }
 
 /// Whether the unknown field of a message, if it names one, looks like a setting. Anything else may be a token.
-fn is_a_setting_s(message: &str) -> bool {
+fn is_about_a_setting(message: &str) -> bool {
     let name = message
         .strip_prefix("unknown field `")
         .and_then(|rest| rest.split('`').next());
@@ -108,7 +108,7 @@ mod tests {
     use crate::NodeConfig;
 
     #[test]
-    fn no_secret_is_shown_whatever_is_wrong_around_it() {
+    fn parse_errors_never_show_a_secret() {
         let before = "node = 1\ndata-dir = \"d\"\ncert-dir = \"c\"\nlisten = \"127.0.0.1:7420\"\n";
         for wrong in [
             "tokens = \"sesame\"",

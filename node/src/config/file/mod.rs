@@ -15,7 +15,7 @@ use toml::{Table, Value};
 
 use crate::{NodeConfig, Tuning};
 use errors::convert;
-pub(crate) use errors::{Mistake, parse};
+pub(crate) use errors::{ParseError, parse};
 pub(crate) use paths::argument as path_argument;
 use variables::{Kind, OVERRIDES, variable};
 pub(crate) use variables::{variables_help, warn_of_unread};
@@ -68,7 +68,7 @@ impl Settings {
     ///
     /// # Errors
     /// The setting that is wrong, and the cause.
-    pub(crate) fn of(mut table: Table) -> Result<Self, Mistake> {
+    pub(crate) fn of(mut table: Table) -> Result<Self, ParseError> {
         let region = take_region(&mut table);
         let tuning: Tuning = convert(take_tuning(&mut table))?;
         Ok(Self {
@@ -163,7 +163,7 @@ pub(crate) fn assemble(
     if let (Err(error), true) = (from_file, overridden.is_empty()) {
         return Err(error.into());
     }
-    let blame = |error: Mistake| {
+    let blame = |error: ParseError| {
         let said = error.to_string();
         let is_about = |path: &&&str| {
             said.strip_prefix(**path)

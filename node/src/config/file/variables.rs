@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_of_a_variable_means_what_people_meant() {
+    fn variable_text_is_read_as_people_type_it() {
         let read = |kind, typed| parse(kind, typed).unwrap();
         for typed in ["TRUE\r", " true ", "\"True\""] {
             assert_eq!(read(Kind::Flag, typed), Some(true.into()), "{typed:?}");

@@ -63,7 +63,7 @@ pub(super) struct HandOver {
 
 impl HandOver {
     /// The next owner, once the transfer to it was requested.
-    pub(super) fn heir(&self) -> Option<NodeId> {
+    pub(super) fn successor(&self) -> Option<NodeId> {
         self.is_asked.then_some(self.to)
     }
 

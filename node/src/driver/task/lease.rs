@@ -81,7 +81,7 @@ impl ShardTask {
         let source = home.filter(|home| *home != me);
         let source = source.and_then(|home| homes.shard_in(&routes, home, target.slot()));
         let age = source.and_then(|source| self.context.copy_times.age(self.context.shard.id, source));
-        age.is_some_and(|age| age < max_age && self.context.awake.throughout(age))
+        age.is_some_and(|age| age < max_age && self.context.suspensions.throughout(age))
             && self.context.shard.reader.ready()
     }
 
@@ -94,7 +94,7 @@ impl ShardTask {
         let epoch = Epoch(leading.term());
         let owned = self.owned == Some(epoch) && self.context.shard.reader.ready();
         let age = acked.elapsed();
-        let is_known = owned && age < max_age && self.context.awake.throughout(age);
+        let is_known = owned && age < max_age && self.context.suspensions.throughout(age);
         is_known.then_some(Epoch(epoch.0 + self.ahead))
     }
 
@@ -174,7 +174,7 @@ impl ShardTask {
             leading.to_committed_leader_id() == *leader
                 && leading.last_quorum_acked().is_some_and(|acked| {
                     let age = acked.elapsed();
-                    age < trusted && self.context.awake.throughout(age)
+                    age < trusted && self.context.suspensions.throughout(age)
                 })
         })
     }

@@ -34,7 +34,7 @@ pub(crate) use self::split::GiveAway;
 use self::split::Giving;
 use super::CopyTimes;
 use super::batch_delay::BatchDelay;
-use super::{Awake, Owners, ShardHandle, ShardMsg};
+use super::{Owners, ShardHandle, ShardMsg, Suspensions};
 use crate::config::NodeConfig;
 use crate::telemetry::metric_names::OWNER_CHANGES;
 use clinch_raft::Raft;
@@ -50,7 +50,7 @@ pub(crate) struct ShardContext {
     pub(crate) shard: Arc<Context>,
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) transport: Transport,
-    pub(crate) awake: Awake,
+    pub(crate) suspensions: Suspensions,
     pub(crate) copy_times: CopyTimes,
     /// Its routes say which actors belong to this shard.
     pub(crate) router: Router,
@@ -79,7 +79,7 @@ pub(crate) struct ShardTask {
     /// The current hand-over. Meanwhile only those calls are admitted that an actor of this shard waits for.
     hand_over: Option<HandOver>,
     /// The node that this one has handed the shard over to, until a leader is known.
-    heir: Option<NodeId>,
+    successor: Option<NodeId>,
     /// The slots that are being given to another shard. Meanwhile calls are admitted as during a hand-over.
     giving: Option<Giving>,
     /// Signals that the last changes of these slots are copied.
@@ -163,7 +163,7 @@ impl ShardTask {
             batch_delay: BatchDelay::default(),
             parked: Vec::new(),
             hand_over: None,
-            heir: None,
+            successor: None,
             giving: None,
             copied: None,
             given: SlotSet::default(),
@@ -306,7 +306,7 @@ impl ShardTask {
         // openraft names the founder of a group as its leader in term 0, before any election.
         let leader = metrics.current_leader.map(NodeId).filter(|_| epoch.0 > 0);
         if leader.is_some() {
-            self.heir = None;
+            self.successor = None;
         }
         self.owners.set(self.context.shard.id, leader.map(|l| (l, epoch)));
         let same = match &self.role {
@@ -322,9 +322,13 @@ impl ShardTask {
         }
         if !matches!(self.role, Role::Follower) {
             if leader.is_none() {
-                self.heir = self.hand_over.as_ref().and_then(HandOver::heir);
+                self.successor = self.hand_over.as_ref().and_then(HandOver::successor);
             }
-            self.lose(leader.or(self.heir).filter(|l| *l != self.context.shard.node));
+            self.lose(
+                leader
+                    .or(self.successor)
+                    .filter(|l| *l != self.context.shard.node),
+            );
         }
         if leads {
             let leader = committed_leader(epoch.0);
@@ -445,7 +449,7 @@ impl ShardTask {
     fn moved(&self) -> CallError {
         let metrics = self.server.borrow_watched();
         let epoch = Epoch(metrics.vote.leader_id.term);
-        let leader = metrics.current_leader.map(NodeId).or(self.heir);
+        let leader = metrics.current_leader.map(NodeId).or(self.successor);
         if leader.is_none() {
             let voters: Vec<NodeId> = metrics
                 .membership_config
@@ -629,7 +633,7 @@ impl ShardTask {
 
     /// Whether a transfer of the leadership is requested. From then on nothing can be committed: the next owner runs what is due.
     fn is_leaving(&self) -> bool {
-        self.hand_over.as_ref().is_some_and(|at| at.heir().is_some())
+        self.hand_over.as_ref().is_some_and(|at| at.successor().is_some())
     }
 
     /// Does the periodic work, and returns the time of the next tick.
@@ -639,7 +643,7 @@ impl ShardTask {
             Role::Owner { .. } if is_frozen => {}
             Role::Owner { owner, .. } => owner.tick(),
             Role::Follower => {
-                (self.recheck, self.heir) = (true, None);
+                (self.recheck, self.successor) = (true, None);
                 self.refuse_parked();
             }
             Role::Recovering { .. } => {}

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use self::ages::AgeGauges;
 use self::source::{Answer, Ask, Source};
-use super::Shards;
+use super::LocalReplicas;
 use crate::driver::{Pair, ShardMsg};
 use crate::rpc::CopyService;
 
@@ -47,7 +47,7 @@ pub(crate) struct CopyAge {
     pub(crate) mark: CopyMark,
 }
 
-impl Shards {
+impl LocalReplicas {
     /// What other regions get of the shards of this node.
     fn source(&self) -> Source {
         Source {
@@ -58,7 +58,7 @@ impl Shards {
     }
 
     /// Keeps the copies of all shards that this node owns.
-    pub(crate) async fn copy(self: Arc<Self>) {
+    pub(crate) async fn keep_copies(self: Arc<Self>) {
         let running: Arc<Mutex<BTreeSet<Pair>>> = Arc::default();
         let mut gauges = AgeGauges::default();
         loop {
@@ -287,7 +287,7 @@ impl Shards {
     }
 }
 
-impl CopyService for Shards {
+impl CopyService for LocalReplicas {
     fn request(&self, inbound: Inbound) {
         if inbound.from.node().is_none() {
             let text = format!("{} is not a node", inbound.from);

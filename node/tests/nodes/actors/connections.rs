@@ -65,7 +65,7 @@ async fn g8_no_event_is_lost_or_doubled_when_the_owner_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn g8_a_connection_that_its_actor_ends_is_told_everything_when_the_owner_goes() {
+async fn g8_connection_ended_by_its_actor_gets_all_events_after_an_owner_change() {
     let mut cluster = TestCluster::start(3, registry()).await;
     cluster.settled().await;
     let room = target("room", "a");

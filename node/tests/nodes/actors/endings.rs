@@ -87,7 +87,7 @@ async fn told(socket: &mut Socket, count: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_on_destroy_sends_and_broadcasts_arrives() {
+async fn on_destroy_messages_and_events_arrive() {
     let cluster = TestCluster::start(1, registry()).await;
     let mut amy = Socket::open(cluster.node(0).cluster(), &target("hall", "a"), "amy")
         .await

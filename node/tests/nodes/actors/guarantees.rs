@@ -17,7 +17,7 @@ fn registry() -> Registry {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn g1_what_was_acknowledged_survives_a_stop_of_all_nodes_at_once() {
+async fn g1_acknowledged_writes_survive_a_stop_of_all_nodes_at_once() {
     const ACTORS: usize = 24;
     let mut cluster = TestCluster::start(3, registry()).await;
     // Writers continue until all nodes have stopped. The last acknowledged value of each must exist afterwards.
@@ -68,7 +68,7 @@ async fn g1_what_was_acknowledged_survives_a_stop_of_all_nodes_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn g1_g6_g10_without_a_majority_nothing_is_answered_or_told_and_the_reason_is_given() {
+async fn g1_g6_g10_lost_majority_stops_answers_and_events_and_errors_give_the_reason() {
     let mut cluster = TestCluster::start(3, registry()).await;
     cluster.settled().await;
     let target = probe_target("lonely");
@@ -279,7 +279,7 @@ async fn g5_a_new_owner_gives_the_first_answer_and_refuses_late_copies() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn g5_who_created_an_actor_hears_so_again_from_a_new_owner() {
+async fn g5_retried_creation_is_reported_as_a_creation_by_a_new_owner() {
     let mut cluster = TestCluster::start(3, registry()).await;
     cluster.settled().await;
     let client = RawClient::new(&cluster);

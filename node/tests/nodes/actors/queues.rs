@@ -13,7 +13,7 @@ fn registry() -> Registry {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn g1_a_sender_is_told_that_its_time_is_up_only_when_its_message_is_durable() {
+async fn g1_send_timeout_is_reported_only_after_the_message_is_durable() {
     let mut cluster = TestCluster::start(3, registry()).await;
     cluster.settled().await;
     let target = Target::Key {

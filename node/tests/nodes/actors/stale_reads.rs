@@ -94,7 +94,7 @@ async fn a_stale_read_waits_for_no_turn_and_a_read_that_does_not_ask_for_it_does
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stale_read_of_an_owner_that_is_cut_off_shows_what_is_committed_for_so_long_and_no_longer() {
+async fn stale_read_of_a_cut_off_owner_shows_committed_state_up_to_its_age_limit() {
     let mut cluster = TestCluster::start(3, registry()).await;
     cluster.settled().await;
     let key = "stale-cut";

@@ -142,7 +142,7 @@ fn three(name: &str, outcome: &str, error: &str) -> (String, String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn turns_that_failed_panicked_or_timed_out_are_told_as_such() {
+async fn turn_log_marks_failed_panicked_and_timed_out_turns() {
     let cluster = start().await;
     let runner = cluster.node(0).cluster().get::<Runner>("a");
     assert_eq!(runner.add(2).await.unwrap(), 2);
@@ -195,7 +195,7 @@ async fn turns_that_failed_panicked_or_timed_out_are_told_as_such() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_behind_another_is_told_to_have_waited() {
+async fn turn_log_shows_the_wait_of_a_queued_call() {
     let cluster = start().await;
     let runner = cluster.node(0).cluster().get::<Runner>("a");
     runner.add(0).await.unwrap();
@@ -219,7 +219,7 @@ async fn a_call_behind_another_is_told_to_have_waited() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn work_beside_the_state_and_schedules_are_told_with_their_cause() {
+async fn turn_log_shows_interleaved_work_and_schedules_with_their_cause() {
     let cluster = start().await;
     let runner = cluster.node(0).cluster().get::<Runner>("a");
     runner.add(3).await.unwrap();

@@ -12,7 +12,7 @@ fn registry() -> Registry {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rule1_entries_carry_effects_so_replay_needs_no_user_code() {
+async fn rule1_entries_carry_effects_and_replay_needs_no_user_code() {
     let _shared = METRICS.read().await;
     let mut cluster = TestCluster::start(3, registry()).await;
     let probe = cluster.node(0).cluster().get::<Probe>("rule1");
@@ -56,7 +56,7 @@ async fn rule1_entries_carry_effects_so_replay_needs_no_user_code() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rule2_a_turn_lost_with_its_owner_is_told_so_and_may_be_sent_again() {
+async fn rule2_turn_lost_with_its_owner_is_reported_and_may_be_sent_again() {
     let _shared = METRICS.read().await;
     let mut cluster = TestCluster::start(3, registry()).await;
     cluster.settled().await;

@@ -235,7 +235,7 @@ async fn calls_beyond_the_limits_are_refused_by_the_owner_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_of_another_authority_open_no_door() {
+async fn certificates_of_another_authority_are_refused() {
     let mut cluster = TestCluster::start(1, registry()).await;
     // A certificate with the same names, from another authority.
     let foreign = cluster.dir.path().join("foreign");
@@ -410,7 +410,7 @@ fn malformed() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_gateway_refuses_what_is_malformed_and_serves_on() {
+async fn gateway_refuses_malformed_requests_and_keeps_serving() {
     let cluster = TestCluster::start(1, registry()).await;
     let to = cluster.node(0).gateways()[0];
     let (status, body) = http(to, &post(ADD, JSON, br#"{"args":[2]}"#)).await;

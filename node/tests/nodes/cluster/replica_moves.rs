@@ -86,7 +86,7 @@ async fn a_dead_node_is_removed_and_replaced_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fourth_node_gets_its_share_and_the_others_delete_what_they_gave_away() {
+async fn fourth_node_gets_its_share_and_the_others_delete_the_moved_replicas() {
     let mut cluster = TestCluster::prepare(4, Registry::new().actor::<Counter>());
     for config in &mut cluster.configs {
         config.cluster.expect_nodes = 3;

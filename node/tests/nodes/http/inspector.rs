@@ -197,7 +197,7 @@ async fn a_state_written_by_hand_is_seen_by_the_next_action_and_outlives_the_nod
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queues_are_filled_and_emptied_by_hand_but_for_what_somebody_works_on() {
+async fn inspector_fills_and_empties_queues_except_for_leased_messages() {
     let mut cluster = start().await;
     let operator = Operator::of(&cluster, "clerk", "q");
     let message = |name: &str, body: &str| json!({"name": name, "body": body});

@@ -94,7 +94,7 @@ fn refusal(result: Result<(u16, String), CallError>) -> (String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_router_inside_an_actor_answers_and_what_it_does_not_is_passed_on() {
+async fn router_inside_an_actor_answers_and_passes_on_unmatched_requests() {
     let cluster = TestCluster::start(1, Registry::new().actor::<Shop>()).await;
     let said = |status: u16, text: &str| (status, text.to_owned());
     assert_eq!(

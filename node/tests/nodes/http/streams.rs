@@ -336,7 +336,7 @@ async fn a_slow_reader_holds_its_writer_back_in_both_directions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_that_goes_away_ends_what_its_actor_does_for_it() {
+async fn client_disconnect_cancels_the_request_in_its_actor() {
     let (cluster, owner, other) = three("gone").await;
     for (round, node) in [owner, other].into_iter().enumerate() {
         let mut wire = Wire::of(&cluster, node, "gone", "events").await;
@@ -376,7 +376,7 @@ async fn an_answer_whose_owner_stops_is_cut_short_and_never_looks_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_piece_of_a_body_leaves_before_what_it_rests_on_is_committed() {
+async fn body_pieces_leave_only_after_earlier_changes_are_committed() {
     let (mut cluster, owner, other) = three("early").await;
     let mut wire = Wire::of(&cluster, owner, "early", "events").await;
     gate("early").add_permits(1);

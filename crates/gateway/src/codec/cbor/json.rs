@@ -474,7 +474,7 @@ mod tests {
         }
 
         #[test]
-        fn whatever_the_bytes_the_output_is_json_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn conversion_of_any_bytes_gives_json_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let mut out = Vec::new();
             if write(&bytes, &mut out).is_ok() {
                 prop_assert!(serde_json::from_slice::<serde::de::IgnoredAny>(&out).is_ok());

@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_no_change_is_not_copied() {
+    fn unchanged_item_is_not_copied() {
         let value = cbor(&Value::Array(vec![1.into(), "two".into(), Value::Float(3.5)]));
         assert!(matches!(inbound(&value, true), Ok(Cow::Borrowed(_))));
         assert!(matches!(outbound(&value, true), Ok(Cow::Borrowed(_))));
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_an_array_whatever_came() {
+    fn arguments_always_become_an_array() {
         let arguments = |bytes: &[u8]| arguments(Cow::Borrowed(bytes)).into_owned();
         assert_eq!(arguments(&[]), [0x80]);
         assert_eq!(arguments(&[0xf6]), [0x80]);

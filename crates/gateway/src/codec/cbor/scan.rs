@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_name_what_needs_rewriting() {
+    fn scan_reports_the_values_that_need_rewriting() {
         let facts = |bytes: &[u8]| whole(bytes).unwrap();
         assert_eq!(facts(&[0x82, 0x18, 42, 0x62, b'$', b'x']), Facts::default());
         assert!(facts(&[0x82, 0x62, b'$', b'x', 1]).marker);

@@ -29,7 +29,7 @@ struct To {
 /// The body of POST.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TakeOver {
+struct PromotionBody {
     lost: String,
     #[serde(default)]
     incomplete: bool,
@@ -64,7 +64,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
         }
         Method::POST => {
             let body = gateway.bodies.read(request.into_body(), MANAGER_MAX).await?;
-            let TakeOver { lost, incomplete } = from_json::read(&body.bytes).map_err(|e| invalid(&e))?;
+            let PromotionBody { lost, incomplete } = from_json::read(&body.bytes).map_err(|e| invalid(&e))?;
             let promotion = Promotion {
                 accepts_incomplete: incomplete,
                 ..Promotion::new(name, lost)

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_says_what_became_of_each_actor_and_shows_its_contents() {
+    fn diff_page_shows_the_change_and_contents_of_each_actor() {
         let actor = |version, copied, contents| DiffActor {
             id: ActorId::new(RegionId(0), Slot(3), 9),
             name: "counter".into(),
