@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::{packages, run, tidy};
+use crate::{gate, needs, packages, run, tidy};
 
 /// The steps, fast ones first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +51,10 @@ impl Step {
     fn parse(name: &str) -> Result<Self> {
         let found = Self::ALL.into_iter().find(|step| step.name() == name);
         let Some(step) = found else {
+            ensure!(
+                !gate::has_suite(name),
+                "{name} is a suite of the gate: run `cargo xtask gate --only {name}`"
+            );
             let names = Self::ALL.map(Self::name).join(", ");
             bail!("no step {name:?}; there are {names}");
         };
@@ -60,12 +64,6 @@ impl Step {
     /// Runs the step. Always with `--locked`: a check that changes the lock file would not have checked the committed
     /// one.
     fn run(self, root: &Path) -> Result<Outcome> {
-        let workspace = ["--workspace", "--all-features", "--locked"];
-        let with = |before: &[&'static str], after: &[&'static str]| [before, &workspace, after].concat();
-        // The fuzzer needs a C++ compiler. What it runs is tested without it.
-        let tested = |before: &[&'static str], after: &[&'static str]| {
-            with(before, &[&["--exclude", "clinch-fuzzer"], after].concat())
-        };
         let passed = match self {
             Self::Fmt => run::cargo(root, &["fmt", "--all", "--check"], &[])?,
             Self::Tidy => tidy::run(root)?,
@@ -73,20 +71,7 @@ impl Step {
                 let args = with(&["clippy"], &["--all-targets", "--", "-D", "warnings"]);
                 run::cargo(root, &args, &[])?
             }
-            Self::Test => {
-                let runner: &[_] = if run::has_cargo(root, "nextest") {
-                    &["nextest", "run"]
-                } else {
-                    &["test"]
-                };
-                // Some tests start the program. Without its path cargo would build it once more, with fewer features.
-                let program = run::program(root, "clinch");
-                run::cargo(
-                    root,
-                    &tested(runner, &TEST_TARGETS),
-                    &[("TESTED_PROGRAM", &program)],
-                )?
-            }
+            Self::Test => return test(root),
             // The same arguments as the test build, so that nothing is compiled again.
             Self::Sim => {
                 run::cargo(root, &tested(&["test"], &["--no-run"]), &[])?
@@ -107,13 +92,46 @@ impl Step {
     }
 }
 
-/// Cargo's default test targets. Naming targets would build the examples as tests, and some tests run them as programs.
-const TEST_TARGETS: [&str; 1] = ["--no-fail-fast"];
+/// The arguments of cargo for the whole workspace.
+fn with<'a>(before: &[&'a str], after: &[&'a str]) -> Vec<&'a str> {
+    [before, &["--workspace", "--all-features", "--locked"], after].concat()
+}
+
+/// The arguments of cargo for everything that is tested. The fuzzer needs a C++ compiler. What it runs is tested without it.
+pub(crate) fn tested<'a>(before: &[&'a str], after: &[&'a str]) -> Vec<&'a str> {
+    with(before, &[&["--exclude", "clinch-fuzzer"], after].concat())
+}
+
+/// Runs every test that this machine can run, and lists the others.
+fn test(root: &Path) -> Result<Outcome> {
+    let runner: &[_] = if run::has_cargo(root, "nextest") {
+        &["nextest", "run"]
+    } else {
+        &["test"]
+    };
+    let skipped = needs::unmet(root)?;
+    // Cargo's default test targets. Naming targets would build the examples as tests, and some tests run them as programs.
+    let mut args = tested(runner, &["--no-fail-fast", "--", "--include-ignored"]);
+    args.extend(skipped.iter().flat_map(|test| ["--skip", &test.name]));
+    // Some tests start the program. Without its path cargo would build it once more, with fewer features.
+    let program = run::program(root, "clinch");
+    let passed = run::cargo(root, &args, &[("TESTED_PROGRAM", &program)])?;
+    for test in &skipped {
+        println!("SKIP {}: {}", test.name, test.reason);
+    }
+    Ok(match (passed, skipped.len()) {
+        (false, _) => Outcome::Failed,
+        (true, 0) => Outcome::Passed,
+        (true, count) => Outcome::PassedWithSkips(count),
+    })
+}
 
 /// The result of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
     Passed,
+    /// All tests that ran have passed, and this many were skipped.
+    PassedWithSkips(usize),
     Failed,
     NotRun(&'static str),
 }
@@ -182,6 +200,7 @@ fn line(name: &str, outcome: Outcome, took: Duration) -> String {
     let seconds = took.as_secs_f64();
     match outcome {
         Outcome::Passed => format!("{name:<10} {seconds:>7.1} s  ok"),
+        Outcome::PassedWithSkips(count) => format!("{name:<10} {seconds:>7.1} s  ok, {count} skipped"),
         Outcome::Failed => format!("{name:<10} {seconds:>7.1} s  FAILED"),
         Outcome::NotRun(why) => format!("{name:<10} {seconds:>7.1} s  not run: {why}"),
     }
@@ -217,6 +236,7 @@ mod tests {
     fn what_is_no_step_is_refused_by_name() {
         let refused = |args: &[&str]| steps(args).unwrap_err().to_string();
         assert!(refused(&["--only", "tests"]).contains("no step \"tests\"; there are fmt, tidy"));
+        assert!(refused(&["--only", "browser"]).contains("cargo xtask gate --only browser"));
         assert!(refused(&["--only"]).contains("--only needs the name"));
         assert!(refused(&["fmt"]).contains("not \"fmt\""));
         assert!(refused(&["--only", "fmt", "--skip", "fmt"]).contains("nothing is left"));
@@ -230,5 +250,6 @@ mod tests {
             "clippy        12.3 s  FAILED"
         );
         assert_eq!(line("doc", Outcome::Passed, took), "doc           12.3 s  ok");
+        assert!(line("test", Outcome::PassedWithSkips(2), took).ends_with(" s  ok, 2 skipped"));
     }
 }

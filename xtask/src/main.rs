@@ -1,9 +1,11 @@
-//! The checks of the repository: `cargo xtask check`, `fix`, `tidy`, `fuzz`. Developers and CI run the same commands.
+//! The checks of the repository: `cargo xtask check`, `gate`, `fix`, `tidy`, `fuzz`. Developers and CI run the same commands.
 //!
-//! Invariant: `check` and `tidy` change no tracked file. Only `fix` changes files, and `fuzz` adds to the corpus.
+//! Invariant: `check`, `gate` and `tidy` change no tracked file. Only `fix` changes files, and fuzzing adds to the corpus.
 
 mod check;
 mod fuzz;
+mod gate;
+mod needs;
 mod packages;
 mod run;
 mod tidy;
@@ -13,10 +15,14 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
 
-const HELP: &str = "\
+fn help() -> String {
+    format!(
+        "\
 Usage: cargo xtask <command>
 
-  check [--only STEP]... [--skip STEP]...   run all checks (changes nothing) and print the time of each step
+  check [--only STEP]... [--skip STEP]...   run the checks that need only Rust, and print the time of each step
+  gate [--only SUITE]... [--skip SUITE]...  run all that a change must pass, and print the totals; also needs Node.js, Python,
+       [--spent SECONDS]                    Chromium, nginx and haproxy. --spent shortens the budget of time
   fix                                       format the code and apply clippy's automatic fixes
   tidy                                      check only the repository rules: crate dependencies, file lengths, words
   fuzz [PART] [--seconds N] [--keep]        fuzz each decoder whose name contains PART for N seconds (default 10); failing
@@ -24,16 +30,28 @@ Usage: cargo xtask <command>
 
 Steps of check, in order: fmt, tidy, clippy, test, sim, doctest, doc, deny (licences), advisories.
 advisories needs the network and cargo-deny, and runs only when named with --only.
+test skips the tests whose needs this machine does not meet, and lists them with the reason.
+
+Suites of gate (--only adds build where a suite needs it; .ci/run takes the same options, and installs the tools first):
+{}
+
+Variables of gate:
+  CLINCH_CI_PORT   first port of the clusters, which use ports up to 3,100 above it (default 16420)
+  CLINCH_CI_FUZZ   seconds for which each decoder is fuzzed; needs a C++ compiler (default 0: skipped)
+  CHROMIUM         name or path of the browser (default chromium)
 
 Examples:
   cargo xtask check
   cargo xtask check --only fmt --only clippy
-  cargo xtask check --skip test";
+  cargo xtask check --skip test
+  cargo xtask gate --only browser",
+        gate::help()
+    )
+}
 
 fn main() -> ExitCode {
     match try_main() {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
+        Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
             ExitCode::from(2)
@@ -41,24 +59,31 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the command. Returns whether all checks passed; an error means that a check could not run.
-fn try_main() -> Result<bool> {
+/// Runs the command. An error means that a check could not run.
+fn try_main() -> Result<ExitCode> {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let Some((command, rest)) = args.split_first() else {
-        bail!("which command?\n\n{HELP}");
+        bail!("which command?\n\n{}", help());
     };
     let root = root()?;
-    match (command.as_str(), rest) {
-        ("check", _) => check::run(&root, &check::Selection::parse(rest)?),
-        ("fix", []) => fix(&root),
-        ("tidy", []) => tidy::run(&root),
-        ("fuzz", _) => fuzz::run(&root, &fuzz::Options::parse(rest)?),
-        ("help" | "--help" | "-h", _) => {
-            println!("{HELP}");
-            Ok(true)
+    let wants_help = command == "help" || args.iter().any(|arg| arg == "--help" || arg == "-h");
+    let passed = match (command.as_str(), rest) {
+        _ if wants_help => {
+            println!("{}", help());
+            true
         }
-        (other, _) => bail!("not a command: {other:?} with {} arguments\n\n{HELP}", rest.len()),
-    }
+        ("check", _) => check::run(&root, &check::Selection::parse(rest)?)?,
+        ("gate", _) => return gate::run(&root, &gate::Options::parse(rest)?),
+        ("fix", []) => fix(&root)?,
+        ("tidy", []) => tidy::run(&root)?,
+        ("fuzz", _) => fuzz::run(&root, &fuzz::Options::parse(rest)?)?,
+        (other, _) => bail!(
+            "not a command: {other:?} with {} arguments\n\n{}",
+            rest.len(),
+            help()
+        ),
+    };
+    Ok(ExitCode::from(u8::from(!passed)))
 }
 
 /// Fixes what can be fixed automatically.

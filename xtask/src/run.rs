@@ -1,13 +1,14 @@
 //! Runs other programs and measures their time.
 
-use std::path::Path;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
 /// The cargo that started this program, so that both use the same toolchain.
-fn cargo_path() -> String {
+pub(crate) fn cargo_path() -> String {
     std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned())
 }
 
@@ -25,28 +26,40 @@ fn is_about_this_package(variable: &str) -> bool {
         )
 }
 
-/// Runs cargo in `root` with inherited output. Returns whether it succeeded.
-pub(crate) fn cargo(root: &Path, args: &[&str], env: &[(&str, &str)]) -> Result<bool> {
-    let mut cargo = Command::new(cargo_path());
+/// A command that runs in `root`, without the variables about this package.
+pub(crate) fn command(root: &Path, program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
     for (variable, _) in std::env::vars_os() {
         if is_about_this_package(&variable.to_string_lossy()) {
-            cargo.env_remove(variable);
+            command.env_remove(variable);
         }
     }
-    let status = cargo
+    command.current_dir(root);
+    command
+}
+
+/// Runs cargo in `root` with inherited output. Returns whether it succeeded.
+pub(crate) fn cargo(root: &Path, args: &[&str], env: &[(&str, &str)]) -> Result<bool> {
+    let status = command(root, cargo_path())
         .args(args)
         .envs(env.iter().copied())
-        .current_dir(root)
         .status()
         .with_context(|| format!("cannot start cargo {}", args.join(" ")))?;
     Ok(status.success())
 }
 
+/// The folder in which cargo builds.
+pub(crate) fn target(root: &Path) -> PathBuf {
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir))
+}
+
 /// The path of a workspace program that cargo builds for tests.
 pub(crate) fn program(root: &Path, name: &str) -> String {
-    let target =
-        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir));
-    target.join("debug").join(name).to_string_lossy().into_owned()
+    target(root)
+        .join("debug")
+        .join(name)
+        .to_string_lossy()
+        .into_owned()
 }
 
 /// Runs a workspace program from the last test build, with inherited output. Returns whether it succeeded.
@@ -94,13 +107,18 @@ pub(crate) fn files(root: &Path) -> Result<Vec<String>> {
     Ok(files)
 }
 
+/// The present time.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "measures this program's own steps; nothing here is simulated"
+)]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
 /// The result of `work`, and its duration.
 pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "measures this program's own steps; nothing here is simulated"
-    )]
-    let begin = Instant::now();
+    let begin = now();
     let answer = work();
     (answer, begin.elapsed())
 }
