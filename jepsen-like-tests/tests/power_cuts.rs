@@ -33,12 +33,8 @@ fn loses_nothing(args: &[&str]) {
 }
 
 /// Nodes do not use sled on other file systems.
-fn has_sled() -> bool {
-    let has_sled = can_record_sled(Path::new(DIR));
-    if !has_sled {
-        println!("skipped: {DIR} is not on ext4 or XFS");
-    }
-    has_sled
+fn assert_sled() {
+    assert!(can_record_sled(Path::new(DIR)), "{DIR} is not on ext4 or XFS");
 }
 
 #[test]
@@ -54,10 +50,10 @@ fn g1_a_power_cut_loses_nothing_in_redb() {
 }
 
 #[test]
+#[ignore = "needs the target folder on ext4 or XFS"]
 fn g1_a_power_cut_in_a_migration_loses_nothing() {
-    if has_sled() {
-        loses_nothing(&["--migrate", "--large"]);
-    }
+    assert_sled();
+    loses_nothing(&["--migrate", "--large"]);
 }
 
 #[test]
@@ -86,9 +82,9 @@ fn a_log_that_answers_without_a_sync_is_found_out_by_a_power_cut() {
 
 #[test]
 #[cfg(feature = "planted")]
+#[ignore = "needs the target folder on ext4 or XFS"]
 fn sled_without_its_flag_is_found_out_by_a_power_cut() {
-    if has_sled() {
-        let (survived, said) = cut(&["--cuts", "30", "--bug", "sled-without-flag"]);
-        assert!(!survived && said.contains("after event"), "{said}");
-    }
+    assert_sled();
+    let (survived, said) = cut(&["--cuts", "30", "--bug", "sled-without-flag"]);
+    assert!(!survived && said.contains("after event"), "{said}");
 }

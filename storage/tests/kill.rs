@@ -40,7 +40,10 @@ fn main() {
     // The test was selected by name (`--list`, a filter). There is only one.
     let args: Vec<String> = std::env::args().skip(1).collect();
     if args.iter().any(|arg| arg == "--list") {
-        println!("acknowledged_records_survive_kill_9: test");
+        // nextest also asks for the ignored tests, and skips those that are listed.
+        if !args.iter().any(|arg| arg == "--ignored") {
+            println!("acknowledged_records_survive_kill_9: test");
+        }
         return;
     }
     let number = |name: &str, default| {

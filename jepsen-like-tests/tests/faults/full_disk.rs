@@ -92,11 +92,10 @@ async fn told_instead(gateway: String) -> anyhow::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs permission to mount a tmpfs"]
 async fn g1_full_disk_is_reported_and_loses_no_acknowledged_write() -> anyhow::Result<()> {
     let _alone = ONE_AT_A_TIME.lock().await;
-    let Some(disk) = SmallDisk::new(DISK_MIB)? else {
-        return Ok(());
-    };
+    let disk = SmallDisk::new(DISK_MIB)?;
     let mut bed = bed_on(&disk, "g1-full-disk", 1).await?;
     let keys = keys("f", 12);
     let mut plans = vec![ClientPlan::new(bed.roaming(), &keys); 8];
@@ -124,11 +123,10 @@ async fn g1_full_disk_is_reported_and_loses_no_acknowledged_write() -> anyhow::R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs permission to mount a tmpfs"]
 async fn g1_g10_the_others_take_over_from_a_node_whose_disk_is_full() -> anyhow::Result<()> {
     let _alone = ONE_AT_A_TIME.lock().await;
-    let Some(disk) = SmallDisk::new(DISK_MIB)? else {
-        return Ok(());
-    };
+    let disk = SmallDisk::new(DISK_MIB)?;
     let mut bed = bed_on(&disk, "g1-full-disk-of-three", 3).await?;
     let keys = keys("f", 24);
     let mut plans = vec![ClientPlan::new(bed.roaming(), &keys); 4];

@@ -23,9 +23,8 @@ pub(crate) struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Creates the file system. `None` if this machine does not allow it: then a message says that a full disk is not
-    /// tested, with the errors.
-    pub(crate) fn new(mib: u32) -> anyhow::Result<Option<Self>> {
+    /// Creates the file system. Fails if this machine does not allow it.
+    pub(crate) fn new(mib: u32) -> anyhow::Result<Self> {
         let mount_point = tempfile::Builder::new().prefix("clinch-small-disk-").tempdir()?;
         let mut tried = Vec::new();
         for way in WAYS {
@@ -43,16 +42,15 @@ impl SmallDisk {
                         "{} is not the small file system",
                         disk.path().display()
                     );
-                    return Ok(Some(disk));
+                    return Ok(disk);
                 }
                 Err(error) => tried.push(format!("unshare {}: {error:#}", way.join(" "))),
             }
         }
-        println!(
-            "A FULL DISK IS NOT TESTED HERE: the test needs permission to mount a tmpfs, as root or in a user namespace; {}",
+        anyhow::bail!(
+            "the test needs permission to mount a tmpfs, as root or in a user namespace; {}",
             tried.join("; ")
-        );
-        Ok(None)
+        )
     }
 
     /// The path of the file system, for every process of this user.

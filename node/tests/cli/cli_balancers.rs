@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::cli_support::nodes::{MAKE, Nodes, curl, skipped};
+use crate::cli_support::nodes::{MAKE, Nodes, curl};
 use crate::cli_support::{Running, lives, wait_until};
 
 const PAGE: &str = include_str!("../../../docs/guide/balancers.md");
@@ -24,12 +24,13 @@ fn block(nodes: &Nodes, language: &str, port: u16) -> String {
     text.replace("0.0.0.0:8080", &format!("127.0.0.1:{}", nodes.port(port)))
 }
 
-fn installed(name: &str) -> Option<PathBuf> {
+fn installed(name: &str) -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
     folders
         .map(|folder| folder.join(name))
         .find(|file| file.is_file())
+        .unwrap_or_else(|| panic!("{name} is not installed"))
 }
 
 fn start_balancers(nodes: &Nodes, nginx: PathBuf, haproxy: PathBuf) -> [Running; 2] {
@@ -60,12 +61,9 @@ fn stream(nodes: &Nodes, client: &str, args: &[&str]) -> Running {
 }
 
 #[test]
+#[ignore = "needs nginx and haproxy"]
 fn the_configurations_of_the_guide_pass_streams_and_lose_no_call_at_a_stop() {
-    let (Some(nginx), Some(haproxy)) = (installed("nginx"), installed("haproxy")) else {
-        return skipped(
-            "the guide's load balancers are not tested, because nginx or haproxy is not installed",
-        );
-    };
+    let [nginx, haproxy] = ["nginx", "haproxy"].map(installed);
     let nodes = Nodes::new();
     let settings = format!(
         "cluster.expect-nodes = 3\n{}max-in-flight-per-actor = 1",

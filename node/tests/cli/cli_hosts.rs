@@ -137,11 +137,11 @@ impl Reader {
     }
 }
 
-/// Prepares the certificates and the token. `None` if this machine does not allow hosts.
-fn reader(dir: &Path, hosts: usize) -> Option<Reader> {
+/// Prepares the certificates and the token.
+fn reader(dir: &Path, hosts: usize) -> Reader {
     let mut reader = Reader {
         dir: dir.to_owned(),
-        hosts: Hosts::create(hosts)?,
+        hosts: Hosts::create(hosts),
         token: String::new(),
         hash: String::new(),
     };
@@ -154,15 +154,14 @@ fn reader(dir: &Path, hosts: usize) -> Option<Reader> {
     let said = reader.run(1, &lines.join("\n"));
     let (hash, token) = said.split_once('\n').unwrap();
     (reader.hash, reader.token) = (hash.to_owned(), token.to_owned());
-    Some(reader)
+    reader
 }
 
 #[test]
+#[ignore = "needs `ip` and permission to create network namespaces"]
 fn the_guide_for_machines_works_word_by_word() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(reader) = reader(dir.path(), 4) else {
-        return;
-    };
+    let reader = reader(dir.path(), 4);
     (1..=4).for_each(|host| reader.prepare(host));
     let _first = reader.start(1);
     let [second, mut third] = [2, 3].map(|host| reader.start(host));

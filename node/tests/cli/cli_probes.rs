@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::cli_support::nodes::{Nodes, curl, skipped};
+use crate::cli_support::nodes::{Nodes, curl};
 use crate::cli_support::{
     PATIENCE, Running, failure_of, lives, program, run_command, signal, stdout_of, wait_until,
 };
@@ -52,8 +52,8 @@ fn signals_end_a_node_at_any_moment() {
     }
 }
 
-/// Runs a line of the shell in namespaces of its own. `None` if this machine does not allow that.
-fn unshared(nodes: &Nodes, options: &[&str], line: &str) -> Option<Running> {
+/// Runs a line of the shell in namespaces of its own.
+fn unshared(nodes: &Nodes, options: &[&str], line: &str) -> Running {
     let command = |line: &str| {
         let mut command = Command::new("sh");
         command
@@ -65,32 +65,21 @@ fn unshared(nodes: &Nodes, options: &[&str], line: &str) -> Option<Running> {
             .current_dir(nodes.dir.path());
         command
     };
-    if !run_command(command("true"), PATIENCE).status.success() {
-        skipped(&format!(
-            "`unshare {}` is not allowed on this machine",
-            options.join(" ")
-        ));
-        return None;
-    }
-    Some(Running::start_command(
-        command(line),
-        nodes.dir.path().join("unshared.log"),
-    ))
+    let trial = run_command(command("true"), PATIENCE);
+    assert!(trial.status.success(), "`unshare` is not allowed: {trial:?}");
+    Running::start_command(command(line), nodes.dir.path().join("unshared.log"))
 }
 
 #[test]
+#[ignore = "needs permission to create a PID namespace"]
 fn process_1_of_a_container_stops_while_it_waits_for_admission() {
     let nodes = Nodes::new();
     nodes.configure(2, "");
     let options = ["--pid", "--fork", "--kill-child"];
-    let Some(mut parent) = unshared(&nodes, &options, "exec \"$0\" start --config 2.toml") else {
-        return;
-    };
+    let mut parent = unshared(&nodes, &options, "exec \"$0\" start --config 2.toml");
     nodes.wait_for(2, "/health", 200, "");
     let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", parent.pid()));
-    let Ok(children) = children else {
-        return skipped("this kernel does not list the children of a process");
-    };
+    let children = children.expect("the kernel lists the children of a process");
     signal(children.trim().parse().unwrap(), libc::SIGTERM);
     assert_eq!(parent.wait(), Some(0), "{}", parent.stderr());
 }
@@ -145,6 +134,7 @@ fn a_drained_node_takes_no_traffic_and_a_removed_one_has_an_exit_code_of_its_own
 }
 
 #[test]
+#[ignore = "needs permission to mount a hosts file of its own"]
 fn a_node_joins_through_a_name_whose_first_address_is_its_own() {
     let nodes = Nodes::new();
     let port = nodes.port(1) + 1000;
@@ -159,13 +149,11 @@ fn a_node_joins_through_a_name_whose_first_address_is_its_own() {
          export RESOLV_MULTI=on; first=$(getent ahosts nodes.test | head -n 1 | cut -d ' ' -f 1); echo $first
          CLINCH_LISTEN=$first:{port} exec \"$0\" start --config 2.toml"
     );
-    let Some(second) = unshared(&nodes, &["--mount"], &line) else {
-        return;
-    };
+    let second = unshared(&nodes, &["--mount"], &line);
     let other = match second.line().as_str() {
         "127.0.0.2" => "127.0.0.3",
         "127.0.0.3" => "127.0.0.2",
-        _ => return skipped("the test cannot have a hosts file of its own on this machine"),
+        said => panic!("the test has no hosts file of its own: {said}"),
     };
     let _first = nodes.start(1, &format!("listen = \"{other}:{port}\""));
     nodes.wait_for(2, "/ready", 200, "");
@@ -185,10 +173,8 @@ fn an_advertised_address_at_which_the_node_does_not_answer_is_named() {
 }
 
 #[test]
+#[ignore = "needs IPv6"]
 fn both_wildcards_can_be_listed_as_gateways() {
-    if std::net::TcpListener::bind("[::1]:0").is_err() {
-        return skipped("this machine has no IPv6");
-    }
     let nodes = Nodes::new();
     let port = nodes.port(1);
     let file = nodes.configure(

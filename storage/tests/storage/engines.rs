@@ -107,6 +107,7 @@ fn sled_is_the_default_and_a_few_large_values_keep_the_released_format() {
 }
 
 #[test]
+#[ignore = "needs the target folder on ext4 or XFS"]
 fn every_file_of_sled_has_the_flag_also_in_a_folder_that_tar_has_restored() {
     let flag = |path: &Path| {
         let flags = rustix::fs::ioctl_getflags(File::open(path).unwrap());
@@ -114,9 +115,11 @@ fn every_file_of_sled_has_the_flag_also_in_a_folder_that_tar_has_restored() {
     };
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let is_in_memory = rustix::fs::statfs(dir.path()).unwrap().f_type == 0x0102_1994;
-    if Engine::check_sled(dir.path()).is_err() || is_in_memory {
-        return println!("skipped: {} is not on ext4 or XFS", dir.path().display());
-    }
+    assert!(
+        Engine::check_sled(dir.path()).is_ok() && !is_in_memory,
+        "{} is not on ext4 or XFS",
+        dir.path().display()
+    );
     let mut subject = Subject {
         dir,
         model: BTreeMap::new(),

@@ -5,7 +5,7 @@ import { readdir, writeFile } from "node:fs/promises";
 import { parseArgs } from "node:util";
 import WebSocket from "ws";
 import { Context } from "./lib/context.mjs";
-import { ENCODINGS, GENERATIONS, expandCases, withTimeout } from "./lib/harness.mjs";
+import { ENCODINGS, GENERATIONS, Skip, expandCases, withTimeout } from "./lib/harness.mjs";
 
 const { values: opt } = parseArgs({
 	options: {
@@ -81,16 +81,18 @@ console.log(
 );
 
 const results = [];
+function skip(c, why) {
+	results.push({ id: c.id, status: "skipped", why });
+	console.log(`SKIP ${c.id}: ${why}`);
+}
+
 async function runCase(c) {
 	const missing = (c.options.needs ?? []).filter((n) => without.has(n));
-	if (missing.length) {
-		results.push({ id: c.id, status: "skipped", why: `server lacks ${missing.join(", ")}` });
-		console.log(`  -  ${c.id} (server lacks ${missing.join(", ")})`);
-		return;
-	}
+	if (missing.length) return skip(c, `the server lacks ${missing.join(", ")}`);
 	const started = Date.now();
 	for (let repeats = Number(opt.repeat); ; repeats--) {
 		const error = await attempt(c);
+		if (error instanceof Skip) return skip(c, error.message);
 		const ms = Date.now() - started;
 		if (!error) {
 			results.push({ id: c.id, status: "passed", ms });

@@ -87,12 +87,14 @@ for (const runner of RUNNERS.filter(({ name }) => new RegExp(opt.runner).test(na
 		await start(cluster, runner);
 		await proveTypeScript(cluster, runner);
 		const results = await runCases(cluster, runner);
-		const { passed = [], failed = [] } = Object.groupBy(results, ({ status }) => status);
+		const { passed = [], failed = [], skipped = [] } = Object.groupBy(results, ({ status }) => status);
 		for (const { id, error } of failed) console.log(`FAIL runner ${runner.name}: ${id}\n     ${error}`);
+		for (const { id, why } of skipped) console.log(`SKIP runner ${runner.name}: ${id}: ${why}`);
+		if (!opt.all && !opt.filter && !runner.isWhole) console.log(`SKIP runner ${runner.name}: the other cases: a soak, which runs with --all`);
 		score.passed += passed.length;
 		score.failed += failed.length;
 		const counts = `${passed.length} cases passed, ${failed.length} failed`;
-		assert.ok(results.length > 0, "no case has run");
+		assert.ok(passed.length + failed.length > 0, "no case has run");
 		assert.ok(cluster.runners.every(({ process }) => process.isAlive), `a runner has ended: see ${dir}; ${counts}`);
 		return counts;
 	});

@@ -26,21 +26,20 @@ pub(crate) struct Hosts {
 }
 
 impl Hosts {
-    /// Creates the hosts. `None` if this machine does not allow it: then a message says what is not tested, with the errors.
-    pub(crate) fn create(count: usize) -> Option<Self> {
+    /// Creates the hosts. Panics if this machine does not allow it.
+    pub(crate) fn create(count: usize) -> Self {
         let mut problems = Vec::new();
         for [unshare, enter] in WAYS {
             let command = [&["unshare"], unshare].concat();
             match hold(&command).and_then(|switch| Self::connect(enter, switch, count)) {
-                Ok(hosts) => return Some(hosts),
+                Ok(hosts) => return hosts,
                 Err(problem) => problems.push(format!("{}: {problem}", command.join(" "))),
             }
         }
-        println!(
-            "SEVERAL HOSTS ARE NOT TESTED HERE: the test needs `ip` and permission to create network namespaces; {}",
+        panic!(
+            "the test needs `ip` and permission to create network namespaces; {}",
             problems.join("; ")
         );
-        None
     }
 
     fn connect(enter: &'static [&'static str], switch: Child, count: usize) -> Result<Self, String> {

@@ -109,10 +109,3 @@ pub(crate) fn curl(args: &[&str]) -> (u16, String) {
     let (body, status) = output.rsplit_once('\n').unwrap();
     (status.parse().unwrap(), body.to_owned())
 }
-
-/// Says that a test is skipped. The runner does not hide this text, unlike that of `println!`.
-pub(crate) fn skipped(why: &str) {
-    use std::io::Write as _;
-    let line = format!("SKIPPED: {why}\n");
-    std::io::stderr().write_all(line.as_bytes()).unwrap();
-}
