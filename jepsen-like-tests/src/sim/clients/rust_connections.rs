@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 use super::Crew;
 use super::roles::Role;
-use crate::actors::{Hall, Put, SocketClient, Told};
+use crate::actors::{Hall, Put, Told, Visitor};
 use crate::history::{Answer, Op, Outcome};
 use crate::sim::Broken;
 
@@ -80,9 +80,7 @@ impl RustConnection {
         let number = self.crew.calls.number();
         let name = format!("conn-{number}-program");
         let enter = recorder.invoke(&name, &key, Op::Enter(number));
-        let hall = cluster
-            .get::<Hall>(key.as_str())
-            .with_params(SocketClient { number });
+        let hall = cluster.get::<Hall>(key.as_str()).with_params(Visitor { number });
         let conn = match tokio::time::timeout(OPEN_MAX, hall.connect()).await {
             Ok(Ok(conn)) => conn,
             Ok(Err(error)) => {
