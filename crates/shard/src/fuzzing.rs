@@ -10,11 +10,11 @@ use clinch_types::{
     RequestId, SessionId, ShardId, Target, Version, WallMs, codec,
 };
 
-use crate::crash_notes::CrashRecord;
-use crate::keys::{self, ActorRecord, DedupRecord};
-use crate::records::{self, MessageRecord, SendRecord};
-use crate::rejections::RejectionRecord;
+use crate::calls::rejections::RejectionRecord;
+use crate::crashes::notes::CrashRecord;
 use crate::shard::connections::records::{self as conn_records, ConnRecord, ToldItem, ToldRecord};
+use crate::store::keys::{self, ActorRecord, DedupRecord};
+use crate::store::records::{self, MessageRecord, SendRecord};
 
 fn ended<T, E: Display>(result: Result<T, E>) -> String {
     match result {

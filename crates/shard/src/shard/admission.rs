@@ -1,6 +1,6 @@
 //! Admission of calls: recognises retries, finds the actor, wakes or creates it, and queues the work.
 //!
-//! Not here: the turns (`turns`), recognising retries (`calls`), keys of other regions (`homing`).
+//! Not here: the turns (`turns`), recognising retries (`calls`), keys of other regions (`regions::homes`).
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{Prefetched, Shard};
 use crate::calls::Admission;
-use crate::keys::{self, ActorRecord, KeyHash};
+use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{PendingCall, ReplyTo, Work};
 
 /// The CBOR of an empty array.

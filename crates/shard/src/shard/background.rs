@@ -3,7 +3,7 @@
 //! Invariant: background work belongs to one activation of its actor (`Life`). When the actor begins to fall asleep,
 //! `Life::stop` is cancelled. The work may then continue for `background_timeout`, and its last requests to the actor are
 //! handled before `on_sleep`. An actor whose `run` hook has started is marked in the store, so that the next owner wakes it.
-//! Not here: one-way sends (`outbox`), writing states later (`write_back`).
+//! Not here: one-way sends (`durable::outbox`), writing states later (`write_back`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -17,11 +17,11 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Finished, Shard};
-use crate::commit::Commit;
-use crate::crash_notes::with_last_words;
-use crate::keys;
-use crate::records;
-use crate::spawned::{beside_turn, run_beside};
+use crate::crashes::notes::with_last_words;
+use crate::runtime::spawned::{beside_turn, run_beside};
+use crate::store::commit::Commit;
+use crate::store::keys;
+use crate::store::records;
 use crate::{Ended, Release, Work};
 
 /// First pause before a failed `run` hook starts again. The pause doubles with each failure.

@@ -5,7 +5,7 @@
 //! next one finds the actors like any others.
 //! Invariant: of two regions, only the home of a namespace serves it. A region that was lost learns of the new home before it serves
 //! anything that had a copy.
-//! Not here: what is copied (`crate::copies`), asking for it (`clinch`).
+//! Not here: what is copied (`crate::regions::copies`), asking for it (`clinch`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,11 +21,11 @@ use tokio::time::Instant;
 
 use super::Shard;
 use crate::Release;
-use crate::copies::{
+use crate::durable::outbox::Outbox;
+use crate::regions::copies::{
     COPIED, CopyMark, CopyPart, TakenNow, Upkeep, copied, missing_key, owner_of, store_part,
 };
-use crate::keys::{self, ActorRecord, KeyHash};
-use crate::outbox::Outbox;
+use crate::store::keys::{self, ActorRecord, KeyHash};
 
 /// A part is stored only if the batch being filled stays below this size: one entry has to fit into a frame.
 const BATCH_MAX: usize = 6 << 20;

@@ -14,9 +14,9 @@ use tokio::sync::oneshot;
 
 use super::Shard;
 use crate::Release;
-use crate::copies::{Taken, answered_by};
-use crate::keys::{self, ActorRecord, KeyHash};
-use crate::records::Prefix;
+use crate::regions::copies::{Taken, answered_by};
+use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::store::records::Prefix;
 
 /// Records that one step looks at or deletes, and about how many bytes it reads.
 const STEP_MAX: usize = 1024;

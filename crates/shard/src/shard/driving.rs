@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::Shard;
 use crate::Fault;
-use crate::host::Internal;
-use crate::keys::KeyHash;
+use crate::runtime::host::Internal;
+use crate::store::keys::KeyHash;
 use crate::{Ended, Release, ReplyTo};
 
 /// The end of a turn that ran in its own task.

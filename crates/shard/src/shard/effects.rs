@@ -1,7 +1,7 @@
 //! The effects of turns: written into the batch if the turn ended well, and rolled back if it did not.
 //!
 //! Invariant: the writes, events and answer of a turn are in one batch, or none of them is (G4).
-//! Not here: starting and ending turns (`turns`), the encoded state (`state`), filling and committing batches (`commit`).
+//! Not here: starting and ending turns (`turns`), the encoded state (`state`), filling and committing batches (`store::commit`).
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -13,12 +13,14 @@ use tokio::sync::oneshot;
 
 use super::Shard;
 use super::turns::TurnFor;
-use crate::crash_notes::RunningTurn;
-use crate::keys::{self, ActorRecord, KeyHash};
-use crate::queues::check_settled;
-use crate::results::check_output;
-use crate::run::panic_text;
-use crate::{EventBatch, PendingCall, Release, Running, last_words, schedules};
+use crate::crashes::notes::RunningTurn;
+use crate::crashes::signal_handler;
+use crate::durable::queues::check_settled;
+use crate::durable::schedules;
+use crate::runtime::results::check_output;
+use crate::runtime::run::panic_text;
+use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::{EventBatch, PendingCall, Release, Running};
 
 /// The state and effects of a turn that ended well, checked against all limits.
 struct TurnResult {
@@ -373,7 +375,7 @@ impl Shard {
         let notes = &self.context.crash_notes;
         let words = RunningTurn { turn: parent, notes };
         let worked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let result = last_words::with(&words, || work(&mut state, &turn));
+            let result = signal_handler::with(&words, || work(&mut state, &turn));
             (state, result)
         }));
         let panicked = worked.is_err();

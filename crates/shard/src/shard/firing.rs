@@ -2,7 +2,7 @@
 //!
 //! Invariant (G7): a schedule fires at its time or later. The effects of its turn commit together with its removal, or with its
 //! next time, so it fires once, whatever fails in between.
-//! Not here: the schedules in the store and in memory (`crate::schedules`).
+//! Not here: the schedules in the store and in memory (`crate::durable::schedules`).
 
 use clinch_actor::{ActionKind, FireInfo, MissedTick, Origin, RunOutcome, ScheduleId};
 use clinch_types::{ActorId, RequestId, WallMs, limit, planted};
@@ -10,7 +10,9 @@ use tokio::time::Instant;
 
 use super::Shard;
 use super::turns::TurnFor;
-use crate::{Running, Work, keys, records};
+use crate::store::keys;
+use crate::store::records;
+use crate::{Running, Work};
 
 /// Schedules that one tick fires, so that calls are served in between.
 const FIRE_MAX: usize = 256;

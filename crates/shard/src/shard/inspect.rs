@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::Shard;
 use super::turns::TurnFor;
-use crate::records::{self, MessageRecord, Prefix};
+use crate::store::records::{self, MessageRecord, Prefix};
 use crate::{PendingCall, Running};
 
 /// Most queue messages that are shown.
@@ -159,7 +159,7 @@ impl Shard {
     }
 
     fn message_rows(&self, id: ActorId) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let range = Prefix::of(crate::keys::with_id(b'Q', id, &[]));
+        let range = Prefix::of(crate::store::keys::with_id(b'Q', id, &[]));
         self.commit
             .scan(range.start(), range.end(), limits::QUEUE_MESSAGES_MAX)
             .map_err(Error::internal)

@@ -1,6 +1,6 @@
 //! Decides about the actors that were on their way to this region when the other one was lost.
 //!
-//! Not here: moves between regions that answer (`moving`), the take-over itself (`copying`).
+//! Not here: moves between regions that answer (`regions::move_out`), the take-over itself (`copying`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,9 +10,9 @@ use clinch_types::{ActorId, codec};
 
 use super::Shard;
 use super::connections::travelling::is_of_conn;
-use crate::copies::copied;
-use crate::keys::{self, ActorRecord};
-use crate::moves::{Expected, Luggage};
+use crate::regions::copies::copied;
+use crate::regions::moves::{Expected, Luggage};
+use crate::store::keys::{self, ActorRecord};
 
 impl Shard {
     /// Before copies take over: decides about the actors that were on their way here from the lost region. What has arrived of them becomes

@@ -1,7 +1,7 @@
 //! Where the code of a turn runs: in place or in a lane until it waits, and then in a task.
 //!
 //! Invariant: a turn never ends while its code is running. So its timeout acts only where the code waits.
-//! Not here: which turn may start (`turns`), which turns use lanes (`crate::lanes`).
+//! Not here: which turn may start (`turns`), which turns use lanes (`crate::runtime::offload`).
 
 use std::sync::Arc;
 
@@ -10,10 +10,11 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::{Finished, Shard};
-use crate::crash_notes::{RunningTurn, with_last_words};
-use crate::run::{Outcome, poll_now, spawn};
-use crate::watchdog::{Lane, ShardThread};
-use crate::{Context, Ended, last_words};
+use crate::crashes::notes::{RunningTurn, with_last_words};
+use crate::crashes::signal_handler;
+use crate::crashes::watchdog::{Lane, ShardThread};
+use crate::runtime::run::{Outcome, poll_now, spawn};
+use crate::{Context, Ended};
 
 /// A turn that has not ended in place.
 pub(super) struct Unfinished<T> {
@@ -79,7 +80,7 @@ fn poll_watched<T>(
 ) -> Result<Outcome<T>, BoxFuture<'static, T>> {
     let _in_turn = thread.runs(turn.clone());
     let notes = &context.crash_notes;
-    last_words::with(&RunningTurn { turn, notes }, || poll_now(future))
+    signal_handler::with(&RunningTurn { turn, notes }, || poll_now(future))
 }
 
 fn run_in_task<T: Send + 'static>(

@@ -2,7 +2,7 @@
 //!
 //! Invariant: an actor leaves memory only after its last write is committed, and an id is never used again after its
 //! destruction (G9).
-//! Not here: background work (`background`), the order of the hooks (`hooks`).
+//! Not here: background work (`background`), the order of the hooks (`runtime::hooks`).
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use super::Shard;
 use super::turns::TurnFor;
-use crate::hooks::start_up;
-use crate::keys::{self, ActorRecord, KeyHash};
+use crate::runtime::hooks::start_up;
+use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{Activation, PendingCall, Release, Running, Work};
 
 impl Shard {
@@ -254,7 +254,7 @@ impl Shard {
         if let Err(error) = self.purges.begin(&mut self.commit, id, has_conns) {
             self.commit.unreadable(&error);
         }
-        self.commit.delete(crate::records::awake_mark(id));
+        self.commit.delete(crate::store::records::awake_mark(id));
         let version = Version(slot.version.0 + 1);
         let release = open.map(|open| {
             let reply = CallReply {

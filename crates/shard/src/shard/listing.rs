@@ -6,7 +6,7 @@ use bytes::Bytes;
 use clinch_types::{ActorId, ActorView, CallError, ListRequest, ViewReply, codec, limit};
 
 use super::Shard;
-use crate::keys::{self, ActorRecord};
+use crate::store::keys::{self, ActorRecord};
 
 /// Records that one listing reads at most before it returns a position to continue from. This limits the pause of the shard.
 const LIST_LOOK_MAX: usize = 4096;

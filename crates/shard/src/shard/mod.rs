@@ -6,24 +6,22 @@
 //! Not here: winning and losing the ownership (crate `clinch`).
 
 mod admission;
-mod arriving;
 mod background;
+mod clock;
 pub(crate) mod connections;
 mod copying;
-mod departing;
 mod discarding;
 mod driving;
 mod effects;
 mod firing;
-mod homing;
 pub(crate) mod inspect;
 mod journeys;
 mod launching;
 mod life;
 mod listing;
-mod moving;
 mod planted;
 mod queues;
+mod regions;
 mod splitting;
 mod state;
 mod status;
@@ -45,24 +43,25 @@ pub use self::discarding::{Discard, DiscardStep};
 pub use self::driving::{Asked, Finished, Held, Prefetched, WaitingBatch};
 
 use self::background::Background;
+use self::clock::ShardClock;
 use self::connections::subscribers::Connections;
 use self::copying::Copying;
 use self::turns::Reading;
-use crate::actors::Actors;
 use crate::calls::Calls;
-use crate::clock::ShardClock;
-use crate::commit::Commit;
+use crate::runtime::actors::Actors;
+
 use crate::context::Ownership;
-use crate::crashed_turns::CrashedTurns;
+use crate::crashes::policy::CrashedTurns;
 use crate::diagnostics::Diagnostics;
-use crate::given::Given;
-use crate::host::{Internal, ShardHost};
-use crate::lanes::LongActions;
-use crate::moves::Moves;
-use crate::outbox::Outbox;
-use crate::purges::Purges;
-use crate::schedules::Schedules;
-use crate::senders::Senders;
+use crate::durable::outbox::Outbox;
+use crate::durable::queue_waiters::Senders;
+use crate::durable::schedules::Schedules;
+use crate::regions::moves::Moves;
+use crate::runtime::host::{Internal, ShardHost};
+use crate::runtime::offload::LongActions;
+use crate::split::slots::Given;
+use crate::store::commit::Commit;
+use crate::store::purges::Purges;
 use crate::{Context, Fault, PendingCall, Provisional, Release, Work};
 
 /// The shard of one epoch.

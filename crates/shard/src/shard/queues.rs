@@ -1,7 +1,7 @@
 //! Messages for durable queues from outside their actor, and the answers to senders that wait for the completion.
 //!
 //! Invariant: a message is removed in the batch of the turn that settles it, together with the answer to a waiting sender.
-//! Not here: the messages in the store (`crate::queues`), which turn works on which message (`clinch_actor::Leases`).
+//! Not here: the messages in the store (`crate::durable::queues`), which turn works on which message (`clinch_actor::Leases`).
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use clinch_types::{ActorId, CallError, CallReply, Version, Wait, code, group, pl
 use tokio::time::Instant;
 
 use super::Shard;
-use crate::queues::{NewMessage, Settled};
-use crate::senders::Sender;
+use crate::durable::queue_waiters::Sender;
+use crate::durable::queues::{NewMessage, Settled};
 use crate::{PendingCall, Release};
 
 impl Shard {

@@ -9,10 +9,10 @@ use clinch_types::{ActorId, codec, limit, planted};
 use tokio::sync::oneshot;
 
 use super::Shard;
-use crate::changes::Changes;
-use crate::commit::Write;
-use crate::given::{Given, SlotSet};
-use crate::keys;
+use crate::split::slots::{Given, SlotSet};
+use crate::store::changes::Changes;
+use crate::store::commit::Write;
+use crate::store::keys;
 
 /// Records that one tick looks at, and about how many bytes.
 const CLEAR_MAX: usize = 2048;

@@ -11,8 +11,8 @@ use clinch_types::{ActorId, Version, code, group, limits};
 use rustc_hash::FxBuildHasher;
 
 use super::Shard;
-use crate::commit::Write;
-use crate::keys;
+use crate::store::commit::Write;
+use crate::store::keys;
 
 /// States with different checksums differ. Equal checksums prove nothing.
 fn checksum(state: &[u8]) -> NonZeroU32 {

@@ -9,8 +9,8 @@ use clinch_types::{
 use tokio::time::Instant;
 
 use super::Shard;
-use crate::keys::{self, ActorRecord, KeyHash};
-use crate::warnings;
+use crate::diagnostics::warnings;
+use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{PendingCall, Running};
 
 impl Shard {

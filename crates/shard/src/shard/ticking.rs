@@ -4,7 +4,7 @@ use clinch_types::planted;
 
 use super::Shard;
 use crate::Work;
-use crate::actors::idle_second;
+use crate::runtime::actors::idle_second;
 
 impl Shard {
     /// Does what is due by time: schedules, background work, connections, idle actors, expired deduplication records, purges.

@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use super::Shard;
 use super::connections::visitors::Visited;
 use super::launching::Unfinished;
-use crate::crashed_turns::Verdict;
-use crate::results::{answer_of, explain};
-use crate::run::{Exclusive, Outcome, timed_out};
-use crate::turn_log::Begun;
+use crate::crashes::policy::Verdict;
+use crate::diagnostics::turn_log::Begun;
+use crate::runtime::results::{answer_of, explain};
+use crate::runtime::run::{Exclusive, Outcome, timed_out};
 use crate::{Ended, PendingCall, Running, Work};
 
 /// A shared or interleaved turn in progress.

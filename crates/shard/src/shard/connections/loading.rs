@@ -11,9 +11,9 @@ use super::TOO_SLOW;
 use super::delivery::{AGAIN, LOST};
 use super::records::{self, ConnRecord};
 use super::subscribers::{Phase, Subscriber};
-use crate::keys;
-use crate::records::Prefix;
 use crate::shard::Shard;
+use crate::store::keys;
+use crate::store::records::Prefix;
 
 impl Shard {
     /// The records of this kind: those of one actor, or at the take-over those of all.

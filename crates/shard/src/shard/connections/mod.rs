@@ -25,11 +25,11 @@ use clinch_types::{
 use tokio::time::Instant;
 
 use crate::PendingCall;
-use crate::keys;
 use crate::shard::Shard;
 use crate::shard::connections::delivery::{AGAIN, EVENTS_LOST, LOST};
 use crate::shard::connections::records::{ConnRecord, ToldItem, ToldRecord};
 use crate::shard::connections::subscribers::{Deliveries, Phase, Subscriber};
+use crate::store::keys;
 
 /// Most bytes that may wait for a connection when another turn has something for it. With more, the client reads too slowly and
 /// is disconnected.

@@ -1,4 +1,4 @@
-//! Records of connections and of their events: keys (see [`crate::keys`]) and formats.
+//! Records of connections and of their events: keys (see [`crate::store::keys`]) and formats.
 //!
 //! Invariant: everything that may have to be delivered again after a change of owner is in these records, in the order of the
 //! actor's versions.
@@ -10,7 +10,7 @@ use clinch_actor::{Audience, ConnSeat};
 use clinch_types::codec::CodecError;
 use clinch_types::{ActorId, ConnId, ConnItem, ConnKind, codec};
 
-use crate::keys::with_id;
+use crate::store::keys::with_id;
 
 pub(crate) fn conn(id: ActorId, conn: ConnId) -> Vec<u8> {
     with_id(b'C', id, &conn.0.to_be_bytes())

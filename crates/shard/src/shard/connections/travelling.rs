@@ -2,7 +2,7 @@
 //! new owner does. The sockets stay at their gateways.
 //!
 //! Invariant: while the records travel, no subscription changes and no connection ends here.
-//! Not here: the move itself (`shard::moving`), loading the records (`loading`).
+//! Not here: the move itself (`shard::regions::move_out`), loading the records (`loading`).
 
 use std::io;
 use std::sync::Arc;

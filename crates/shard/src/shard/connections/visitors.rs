@@ -17,9 +17,9 @@ use clinch_types::{
 use tokio::time::Instant;
 
 use crate::ReplyTo;
-use crate::crash_notes::short_name;
-use crate::hooks::in_time;
-use crate::run::Exclusive;
+use crate::crashes::notes::short_name;
+use crate::runtime::hooks::in_time;
+use crate::runtime::run::Exclusive;
 use crate::shard::Shard;
 use crate::shard::connections::unknown;
 use crate::shard::turns::TurnFor;

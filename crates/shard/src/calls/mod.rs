@@ -1,0 +1,292 @@
+//! The calls of a shard that are not answered yet, and the answers that a retry may ask for.
+//!
+//! Invariant: a call with a request number is in `pending` from its admission until its answer leaves. A retry in that time joins
+//! the pending call and is not executed.
+//! The folder also has the tables of recorded answers (`dedup`) and of rejected queue messages (`rejections`), where answers go (`reply`),
+//! and reads that need no turn (`stale`).
+//! Not here: finding the actor of a call (`crate::shard::admission`).
+
+pub(crate) mod dedup;
+pub(crate) mod rejections;
+pub(crate) mod reply;
+pub(crate) mod stale;
+
+use std::io;
+use std::sync::Arc;
+
+use clinch_types::{ActorError, ActorId, CallError, CallReply, RequestId, SessionId, WallMs, codec, planted};
+
+use crate::calls::dedup::{Dedup, Known};
+use crate::calls::rejections::{RejectionRecord, Rejections};
+use crate::seeded_map::SeededMap;
+use crate::store::commit::{Commit, Write};
+use crate::store::keys::{self, DedupRecord};
+use crate::{Release, ReplyTo};
+
+/// Expired records that may wait for the next batch. Above this number, a tick writes their deletion.
+const GARBAGE_MAX: usize = 4096;
+
+/// The calls of a shard in one epoch.
+#[derive(Default)]
+pub(crate) struct Calls {
+    dedup: Dedup,
+    rejections: Rejections,
+    /// Calls that are admitted and not answered. The value holds further callers of the same request.
+    pending: SeededMap<RequestId, Vec<ReplyTo>>,
+}
+
+/// What is to be done with a call that has arrived.
+pub(crate) enum Admission {
+    /// It must be executed.
+    Run(ReplyTo),
+    /// It is a retry of a pending call, and gets the answer of that.
+    Joined,
+    /// It is a retry of an executed call. The answer may leave when batch `seq` is committed.
+    Known { seq: u64, answer: Release },
+    /// It is a late retry: the caller has acknowledged the answer.
+    Settled(ReplyTo),
+}
+
+impl Calls {
+    /// Loads the answers and rejections that earlier owners recorded. Returns the number of answers.
+    pub(crate) fn load(&mut self, commit: &Commit, now: WallMs) -> io::Result<usize> {
+        let bad = |what: &str, error: &dyn std::fmt::Display| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {error}"))
+        };
+        let mut records = 0;
+        for (key, value) in commit.scan_all(b"D")? {
+            if planted!("dedup-not-durable") {
+                break;
+            }
+            let request = keys::parse_dedup(&key).ok_or_else(|| bad("dedup record", &"malformed key"))?;
+            if request.seq == 0 {
+                let (floor, _): (u64, WallMs) =
+                    codec::decode(&value).map_err(|e| bad("session floor", &e))?;
+                self.dedup.load_floor(request.session, floor, now);
+            } else {
+                let record: DedupRecord = codec::decode(&value).map_err(|e| bad("dedup record", &e))?;
+                let now = if planted!("dedup-by-wall-clock") {
+                    record.at
+                } else {
+                    now
+                };
+                self.dedup.load(request, record, now);
+            }
+            records += 1;
+        }
+        self.dedup.loaded();
+        for (key, value) in commit.scan_all(b"R")? {
+            let request = keys::parse_rejection(&key).ok_or_else(|| bad("rejection", &"malformed key"))?;
+            let record = codec::decode(&value).map_err(|e| bad("rejection", &e))?;
+            self.rejections.add(request, 0, now, record);
+        }
+        Ok(records)
+    }
+
+    /// Recognises retries. The caller has the answers of all its requests below `acked_below`.
+    pub(crate) fn admit(&mut self, id: RequestId, acked_below: u64, reply: ReplyTo) -> Admission {
+        if id.seq == 0 {
+            return Admission::Run(reply);
+        }
+        self.dedup.acknowledge(id.session, acked_below);
+        self.rejections.acknowledge(id.session, acked_below);
+        if let Some(waiting) = self.pending.get_mut(&id)
+            && !planted!("no-dedup")
+        {
+            waiting.push(reply);
+            return Admission::Joined;
+        }
+        let known = match self.rejections.look(id) {
+            Some((seq, error)) => Some((seq, Err(CallError::Failed(error.clone())))),
+            None => match self.dedup.look(id) {
+                Known::New => None,
+                Known::Answered { seq, reply } => Some((seq, Ok((*reply).clone()))),
+                Known::Settled => return Admission::Settled(reply),
+            },
+        };
+        if let Some((seq, result)) = known {
+            let answer = Release::Call {
+                request: id,
+                reply,
+                result,
+            };
+            return Admission::Known { seq, answer };
+        }
+        self.pending.insert(id, Vec::new());
+        Admission::Run(reply)
+    }
+
+    /// The answer of a request leaves. Returns further callers that wait for it.
+    pub(crate) fn answered(&mut self, request: RequestId) -> Vec<ReplyTo> {
+        match request.seq {
+            0 => Vec::new(),
+            _ => self.pending.remove(&request).unwrap_or_default(),
+        }
+    }
+
+    /// Number of calls with a request number that wait for their answer.
+    pub(crate) fn waiting(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Removes all further callers of pending requests.
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = ReplyTo> + use<> {
+        std::mem::take(&mut self.pending).into_values().flatten()
+    }
+
+    /// Records an answer in the batch that has the effects of the call.
+    pub(crate) fn record(
+        &mut self,
+        commit: &mut Commit,
+        (request, long): (RequestId, bool),
+        reply: &CallReply,
+        now: WallMs,
+    ) {
+        if request.seq == 0 {
+            return;
+        }
+        let record = DedupRecord {
+            at: now,
+            long,
+            reply: reply.clone(),
+        };
+        match codec::encode(&record) {
+            Ok(bytes) => {
+                // An idempotency key of the user may have an older record, whose window has passed. This one replaces it.
+                let write = if long {
+                    Write::Put(bytes.into())
+                } else {
+                    Write::PutFresh(bytes.into())
+                };
+                commit.write(keys::dedup(request), write);
+                let reply = Arc::new(record.reply);
+                self.dedup.record(request, commit.filling(), now, long, reply);
+            }
+            // Cannot happen: replies are smaller than the limit of the codec.
+            Err(error) => commit.fail(format!("a dedup record cannot be encoded: {error}")),
+        }
+    }
+
+    /// The answers to calls of an actor that leaves, for the next region. They count for the long window there.
+    pub(crate) fn answers_of(&self, id: ActorId, now: WallMs) -> Vec<(RequestId, DedupRecord)> {
+        let found = self.dedup.of_actor(id).into_iter();
+        let found = found.filter(|_| !planted!("answers-left-behind"));
+        let record = |reply: Arc<CallReply>| DedupRecord {
+            at: now,
+            long: true,
+            reply: CallReply::clone(&reply),
+        };
+        found.map(|(request, reply)| (request, record(reply))).collect()
+    }
+
+    /// The records of the floors that travel with an actor. Without them, the next region would execute a late copy of a request
+    /// whose answer is acknowledged and deleted.
+    pub(crate) fn floors_of(&self, id: ActorId, now: WallMs) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let floors = self
+            .dedup
+            .floors_of(id)
+            .filter(|_| !planted!("floors-left-behind"));
+        let row = |(session, floor)| {
+            let value = codec::encode(&(floor, now)).map_err(io::Error::other)?;
+            Ok((keys::dedup(RequestId { session, seq: 0 }), value))
+        };
+        floors.map(row).collect()
+    }
+
+    /// Takes over one of these records.
+    pub(crate) fn take_floor(
+        &mut self,
+        id: ActorId,
+        session: SessionId,
+        record: &[u8],
+        now: WallMs,
+    ) -> io::Result<()> {
+        let (floor, _): (u64, WallMs) = codec::decode(record).map_err(io::Error::other)?;
+        self.dedup.take_floor(id, session, floor, now);
+        Ok(())
+    }
+
+    /// Takes over an answer of another region. An older copy may be here, if the actor has been here before.
+    pub(crate) fn take_over(
+        &mut self,
+        commit: &mut Commit,
+        request: RequestId,
+        record: DedupRecord,
+        now: WallMs,
+    ) {
+        commit.put_encoded(keys::dedup(request), codec::encode(&record), "a dedup record");
+        let reply = Arc::new(record.reply);
+        self.dedup
+            .record(request, commit.filling(), now, record.long, reply);
+    }
+
+    /// Records an answer only in memory, because the effects of the call are only there. It may leave after batch `seq`.
+    pub(crate) fn record_in_memory(
+        &mut self,
+        (request, long): (RequestId, bool),
+        reply: &CallReply,
+        seq: u64,
+        now: WallMs,
+    ) {
+        if request.seq > 0 {
+            self.dedup
+                .record(request, seq, now, long, Arc::new(reply.clone()));
+        }
+    }
+
+    /// Records the error of a rejected queue message for its sender.
+    pub(crate) fn record_rejection(
+        &mut self,
+        commit: &mut Commit,
+        (request, long): (RequestId, bool),
+        error: &ActorError,
+        now: WallMs,
+    ) {
+        let record = RejectionRecord {
+            long,
+            error: error.clone(),
+        };
+        commit.put_encoded(keys::rejection(request), codec::encode(&record), "a rejection");
+        self.rejections.add(request, commit.filling(), now, record);
+    }
+
+    /// Drops records whose window has passed, and deletes rejections that no retry can ask for any more.
+    pub(crate) fn expire(&mut self, commit: &mut Commit, now: WallMs) {
+        self.dedup.expire(now);
+        self.rejections.expire(now);
+        if commit.full() {
+            return;
+        }
+        let garbage = self.rejections.take_garbage();
+        if garbage.is_empty() {
+            return;
+        }
+        for request in garbage {
+            commit.delete(keys::rejection(request));
+        }
+        commit.end(ActorId::default());
+    }
+
+    /// Whether so many expired answers wait for their deletion that it must not wait for the next batch.
+    pub(crate) fn has_much_garbage(&self) -> bool {
+        self.dedup.garbage_len() > GARBAGE_MAX
+    }
+
+    /// Writes the deletion of expired and acknowledged answers. Called before each batch is cut, so it rarely needs a batch of
+    /// its own.
+    pub(crate) fn clear(&mut self, commit: &mut Commit, now: WallMs) {
+        let cleared = self.dedup.clear();
+        for request in cleared.records {
+            commit.write(keys::dedup(request), Write::Delete);
+        }
+        for (session, floor) in cleared.floors {
+            match codec::encode(&(floor, now)) {
+                Ok(bytes) => {
+                    let key = keys::dedup(RequestId { session, seq: 0 });
+                    commit.write(key, Write::Put(bytes.into()));
+                }
+                Err(error) => commit.fail(format!("a floor cannot be encoded: {error}")),
+            }
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Where answers go, and what waits for a commit before it may leave.
+//!
+//! Not here: when that commit has happened (`store::commit`), sending over the network (crate `clinch`).
+
+use std::sync::Arc;
+
+use clinch_actor::{Answered, Body, Error, Spawn, Turn};
+use clinch_types::{CallError, CallReply, CallRequest, ConnId, RequestId};
+use tokio::sync::oneshot;
+
+use crate::PendingCall;
+
+/// A caller that is connected over the network.
+pub trait RemoteCaller: Send {
+    /// Sends the answer.
+    fn answer(self: Box<Self>, result: Result<CallReply, CallError>);
+}
+
+/// Where a call's answer goes.
+pub enum ReplyTo {
+    /// Over the network.
+    Remote(Box<dyn RemoteCaller>),
+    /// To a caller in this process.
+    Local(oneshot::Sender<Result<CallReply, CallError>>),
+    /// To a gateway, which passes it on over a connection.
+    Conn(ConnId, Box<ReplyTo>),
+    /// To the sender of a raw HTTP request. Bodies are streamed beside the answer.
+    Exchange(Box<HttpSeat>),
+}
+
+/// The caller's side of a raw HTTP request: it has the body of the request, and receives the answer with its body.
+pub struct HttpSeat {
+    body: Option<Body>,
+    answer: Option<Body>,
+    reply: oneshot::Sender<Result<Answered, CallError>>,
+}
+
+impl HttpSeat {
+    /// Creates the seat for a request with this streamed body, and the receiver of its answer.
+    pub fn new(body: Option<Body>) -> (Self, oneshot::Receiver<Result<Answered, CallError>>) {
+        let (reply, outcome) = oneshot::channel();
+        let seat = Self {
+            body,
+            answer: None,
+            reply,
+        };
+        (seat, outcome)
+    }
+}
+
+impl ReplyTo {
+    /// Remembers the connection over which the call came, if there is one.
+    pub(crate) fn over(self, request: &CallRequest) -> Self {
+        match request.door.as_ref().and_then(|door| door.conn) {
+            Some(conn) => Self::Conn(conn, Box::new(self)),
+            None => self,
+        }
+    }
+
+    /// Sends the answer.
+    pub fn send(self, result: Result<CallReply, CallError>) {
+        match self {
+            Self::Remote(caller) => caller.answer(result),
+            // The caller may have gone. What is committed stays committed.
+            Self::Local(sender) => drop(sender.send(result)),
+            Self::Conn(_, inner) => inner.send(result),
+            Self::Exchange(seat) => {
+                let HttpSeat { answer, reply, .. } = *seat;
+                drop(reply.send(result.map(|result| (result, answer))));
+            }
+        }
+    }
+
+    /// Takes the streamed body of a raw request. Returns it only once.
+    pub(crate) fn take_body(&mut self) -> Option<Body> {
+        match self {
+            Self::Exchange(seat) => seat.body.take(),
+            Self::Remote(_) | Self::Local(_) | Self::Conn(..) => None,
+        }
+    }
+
+    /// Stores the streamed body of the answer. Without an exchange the body is dropped.
+    pub(crate) fn put_answer(&mut self, body: Option<Body>) {
+        if let Self::Exchange(seat) = self {
+            seat.answer = body;
+        }
+    }
+}
+
+/// Something that may leave only after a commit.
+pub(crate) enum Release {
+    /// An answer to a caller.
+    Call {
+        request: RequestId,
+        reply: ReplyTo,
+        result: Result<CallReply, CallError>,
+    },
+    /// The result of a state change, for the interleaved action that made it.
+    Update {
+        done: oneshot::Sender<Result<Box<dyn std::any::Any + Send>, Error>>,
+        value: Box<dyn std::any::Any + Send>,
+    },
+    /// Background work that a turn has spawned.
+    Spawn { turn: Arc<Turn>, spawns: Vec<Spawn> },
+    /// Events and messages of a turn for connections of its actor.
+    Deliver(crate::shard::connections::subscribers::Deliveries),
+    /// One-way sends of an actor.
+    Sends {
+        source: clinch_types::ActorId,
+        numbers: Vec<u64>,
+    },
+}
+
+impl Release {
+    /// The answer to this call.
+    pub(crate) fn answer(open: PendingCall, result: Result<CallReply, CallError>) -> Self {
+        Self::Call {
+            request: open.request,
+            reply: open.reply,
+            result,
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! Watches for turns that block the thread of their shard. While one does, nothing else of the shard runs, so a separate thread
+//! watches. It reports such turns, and keeps the other shards of the node going. Turns in lanes are watched in the same way.
+//!
+//! Not here: turns that wait without blocking, which delay only their own actor (`diagnostics::warnings`).
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use clinch_actor::Turn;
+use clinch_storage::Driver;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::crashes::notes::CrashNotes;
+use crate::metric_names::TURNS_BLOCKING;
+use clinch_seams::Tasks;
+
+/// Time between two checks of all shards: much shorter than the election timeout.
+const LOOK: Duration = Duration::from_millis(50);
+/// Time after which a blocking turn is logged. It is logged again whenever this time has doubled.
+const LONG: Duration = Duration::from_secs(1);
+
+/// The turns that run now on the threads of a node's shards. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Watchdog {
+    threads: Arc<Mutex<Vec<Arc<Mutex<Seen>>>>>,
+    /// The free lanes of the node. There are none until a thread watches them.
+    lanes: Arc<OnceLock<Arc<Semaphore>>>,
+}
+
+struct Seen {
+    turn: Option<Arc<Turn>>,
+    /// How long the turn must have run when it is logged next.
+    told_at: Duration,
+    /// Notes that a turn blocks, because the turn may end the process, for example by using all memory.
+    notes: CrashNotes,
+}
+
+/// What the watchdog knows of one shard's thread.
+#[derive(Clone)]
+pub struct ShardThread {
+    seen: Arc<Mutex<Seen>>,
+    watchdog: Watchdog,
+}
+
+/// The right to run one turn on another thread.
+pub(crate) struct Lane {
+    pub(crate) thread: ShardThread,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Watchdog {
+    /// Adds a shard.
+    pub fn enter(&self, notes: CrashNotes) -> ShardThread {
+        let seen = Arc::new(Mutex::new(Seen {
+            turn: None,
+            told_at: LONG,
+            notes,
+        }));
+        self.threads.lock().push(Arc::clone(&seen));
+        ShardThread {
+            seen,
+            watchdog: self.clone(),
+        }
+    }
+
+    /// Starts the watching thread, which runs until the node stops. A simulation has none, because nothing blocks there.
+    ///
+    /// # Errors
+    /// When the system provides no thread.
+    pub fn watch(self, driver: Driver, tasks: &Tasks) -> std::io::Result<()> {
+        if driver == Driver::Task {
+            return Ok(());
+        }
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        if processors > 1 {
+            self.lanes.get_or_init(|| Arc::new(Semaphore::new(processors)));
+        }
+        let (stop_tx, stop_rx) = std::sync::mpsc::channel::<()>();
+        let (runtime, noting) = (tokio::runtime::Handle::current(), tasks.clone());
+        std::thread::Builder::new()
+            .name("clinch-watch".into())
+            .spawn(move || {
+                let _runtime = runtime.enter();
+                // Ends when the sender is dropped, together with the task below.
+                while stop_rx.recv_timeout(LOOK) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+                    self.look(&noting);
+                }
+            })?;
+        tasks.spawn_until_stop(async move {
+            let _stop = stop_tx;
+            std::future::pending::<()>().await;
+        });
+        Ok(())
+    }
+
+    fn look(&self, tasks: &Tasks) {
+        let shards = {
+            let mut shards = self.threads.lock();
+            // A shard that has no task any more was closed.
+            shards.retain(|shard| Arc::strong_count(shard) > 1);
+            shards.clone()
+        };
+        let mut is_blocked = false;
+        for shard in shards {
+            let mut seen = shard.lock();
+            let Some(turn) = seen.turn.clone() else { continue };
+            let ran = turn.began.elapsed();
+            is_blocked |= ran >= LOOK;
+            if ran < seen.told_at {
+                continue;
+            }
+            let notes = (seen.told_at == LONG).then(|| seen.notes.clone());
+            seen.told_at = ran * 2;
+            drop(seen);
+            metrics::counter!(TURNS_BLOCKING).increment(1);
+            let actor = &turn.actor;
+            tracing::error!(
+                actor = %actor.id, name = %actor.name, key = %actor.key, turn = turn.what, ran_ms = ran.as_millis() as u64,
+                "a turn blocks its thread: no other actor of its shard is served. Waiting belongs into `.await`, long \
+                 computing into `tokio::task::spawn_blocking`"
+            );
+            if let Some(notes) = notes {
+                let thread = ShardThread {
+                    seen: shard,
+                    watchdog: self.clone(),
+                };
+                tasks.spawn_until_stop(thread.keep_note(notes, turn));
+            }
+        }
+        if is_blocked {
+            // The blocked thread may be the one that waited for the network and for timers. tokio replaces it only when another
+            // thread has something to do, and until then the whole node stands still.
+            drop(tokio::spawn(std::future::ready(())));
+        }
+    }
+}
+
+impl ShardThread {
+    /// Notes that the shard's thread runs this turn, until the returned guard is dropped.
+    pub(crate) fn runs(&self, turn: Arc<Turn>) -> InTurn<'_> {
+        let mut seen = self.seen.lock();
+        (seen.turn, seen.told_at) = (Some(turn), LONG);
+        InTurn(self)
+    }
+
+    /// A lane for a turn of this shard, if one is free.
+    pub(crate) fn lane(&self) -> Option<Lane> {
+        let permit = self.watchdog.lanes.get()?.clone().try_acquire_owned().ok()?;
+        let notes = self.seen.lock().notes.clone();
+        Some(Lane {
+            thread: self.watchdog.enter(notes),
+            _permit: permit,
+        })
+    }
+
+    fn still_runs(&self, turn: &Arc<Turn>) -> bool {
+        let seen = self.seen.lock();
+        seen.turn.as_ref().is_some_and(|now| Arc::ptr_eq(now, turn))
+    }
+
+    /// Keeps a note about a turn in the shard's log while the turn blocks this thread.
+    async fn keep_note(self, notes: CrashNotes, turn: Arc<Turn>) {
+        while self.still_runs(&turn) && !notes.note(&turn, false).await {
+            tokio::time::sleep(LOOK).await;
+        }
+        while self.still_runs(&turn) {
+            tokio::time::sleep(LOOK).await;
+        }
+        // Also after a failed attempt to write the note, because that may have had an effect.
+        while !notes.delete(&turn).await {
+            tokio::time::sleep(LONG).await;
+        }
+    }
+}
+
+/// The guard of [`ShardThread::runs`].
+pub(crate) struct InTurn<'a>(&'a ShardThread);
+
+impl Drop for InTurn<'_> {
+    fn drop(&mut self) {
+        let ended = self.0.seen.lock().turn.take();
+        // Dropped after the lock is released, because this may be the last reference to the turn.
+        drop(ended);
+    }
+}

@@ -1,0 +1,104 @@
+//! What a region has of an actor, in a form that two regions can compare.
+//!
+//! A copy that takes over keeps a [`Taken`] for each actor, because its records change from then on.
+//! Invariant: both regions compute a [`Summary`] from the same records. So the summaries differ if the lost region has written anything for
+//! the actor that the copy does not have.
+//! Not here: reading them for an operator (`super::lost`).
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use clinch_types::{ActorId, Key, codec, hash_128};
+
+use super::store::CopyStore;
+use crate::store::keys::{self, ActorRecord, KV_PREFIX};
+
+/// What a region has of an actor.
+///
+/// Each turn that writes makes the version grow. Queues and schedules also change without a turn. KV entries do not, but a copy that was not
+/// complete may lack some.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
+pub struct Summary {
+    /// The version of the state. 0 if there is none.
+    pub version: u64,
+    /// The size of all KV keys and values.
+    pub(crate) kv_bytes: u64,
+    /// The sum of the hashes of all schedules and queue messages, so that their order does not matter.
+    pub(crate) others: u128,
+}
+
+impl Summary {
+    /// Adds a record of the actor.
+    pub(crate) fn add(&mut self, key: &[u8], value: &Bytes) -> io::Result<()> {
+        match key.first() {
+            Some(b'S') => self.version = keys::read_state(value).map_err(io::Error::other)?.0.0,
+            Some(b'V') => self.kv_bytes += (key.len() - KV_PREFIX + value.len()) as u64,
+            Some(b'I' | b'T' | b'Q') => self.others = self.others.wrapping_add(hash_128(&[key, value])),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn unite(&mut self, other: Self) {
+        self.version = self.version.max(other.version);
+        self.kv_bytes += other.kv_bytes;
+        self.others = self.others.wrapping_add(other.others);
+    }
+}
+
+/// What a copy had of an actor when it took over.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Taken {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) key: Key,
+    pub(crate) summary: Summary,
+}
+
+/// Adds up the records that one step of a take-over writes.
+#[derive(Default)]
+pub(crate) struct TakenNow(BTreeMap<ActorId, (Option<Taken>, Summary)>);
+
+impl TakenNow {
+    /// Adds a record of an actor. The step that writes the record of the actor itself is the first one.
+    pub(crate) fn add(
+        &mut self,
+        id: ActorId,
+        actor: &ActorRecord,
+        (key, value): (&[u8], &Bytes),
+    ) -> io::Result<()> {
+        let (begun, summary) = self.0.entry(id).or_default();
+        if key.first() == Some(&b'A') {
+            *begun = Some(Taken {
+                namespace: actor.namespace.clone(),
+                name: actor.name.clone(),
+                key: actor.key.clone(),
+                summary: Summary::default(),
+            });
+        }
+        summary.add(key, value)
+    }
+
+    /// Stores the sums, together with those of earlier steps.
+    pub(crate) fn store(self, store: &mut impl CopyStore) -> io::Result<()> {
+        for (id, (begun, summary)) in self.0 {
+            let taken = match begun {
+                Some(taken) => Some(taken),
+                None if summary == Summary::default() => continue,
+                None => {
+                    let stored = store.get(&keys::taken(id))?;
+                    let stored = stored.map(|bytes| codec::decode(&bytes));
+                    stored.transpose().map_err(io::Error::other)?
+                }
+            };
+            // Without one, an earlier release has begun the take-over.
+            let Some(mut taken) = taken else { continue };
+            taken.summary.unite(summary);
+            let bytes = codec::encode(&taken).map_err(io::Error::other)?;
+            store.put(keys::taken(id), bytes.into());
+        }
+        Ok(())
+    }
+}

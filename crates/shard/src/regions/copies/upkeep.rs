@@ -1,0 +1,97 @@
+//! Walks over the copied records of a shard: deletes answers for which no retry can ask any more, and restores keys that earlier releases
+//! have deleted.
+//!
+//! Not here: the records that the source sends (`store`).
+
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clinch_storage::GroupReader;
+use clinch_types::{ActorId, WallMs, codec, limit};
+use tokio::time::Instant;
+
+use super::{copied, missing_key};
+use crate::calls::dedup::{WINDOW, WINDOW_LONG};
+use crate::store::commit::{Commit, Write};
+use crate::store::keys::{self, DedupRecord};
+
+/// Records that one step reads, and about how many bytes.
+const STEP_MAX: usize = 1024;
+const STEP_BYTES: usize = 512 << 10;
+/// Pause between two searches for old answers.
+const EXPIRE_EVERY: Duration = Duration::from_secs(60);
+
+/// How far the walks of one ownership are.
+#[derive(Default)]
+pub(crate) struct Upkeep {
+    answers: Walk,
+    /// When the next search for old answers begins.
+    again_at: Option<Instant>,
+    actors: Walk,
+    has_all_keys: bool,
+}
+
+impl Upkeep {
+    /// Takes the next step of each walk.
+    pub(crate) fn step(&mut self, reader: &GroupReader, commit: &mut Commit, now: WallMs) -> io::Result<()> {
+        if commit.full() {
+            return Ok(());
+        }
+        let before = commit.pending_bytes();
+        if !self.has_all_keys {
+            self.restore_keys(reader, commit)?;
+        }
+        if self.again_at.is_none_or(|at| at <= Instant::now()) {
+            self.expire_answers(reader, commit, now)?;
+        }
+        if commit.pending_bytes() > before {
+            commit.end(ActorId::default());
+        }
+        Ok(())
+    }
+
+    fn restore_keys(&mut self, reader: &GroupReader, commit: &mut Commit) -> io::Result<()> {
+        let rows = self.actors.next(reader, b"A")?;
+        self.has_all_keys = rows.is_empty();
+        for (key, record) in rows {
+            let record = codec::decode(&record).map_err(io::Error::other)?;
+            // The actor may be deleted in a batch that is not applied yet.
+            if let Some(missing) = missing_key(commit, &record)?
+                && commit.get(&key)?.is_some()
+            {
+                let id = keys::parse_actor(&key[1..])?;
+                commit.put(copied(&missing), Bytes::copy_from_slice(id.as_bytes()));
+            }
+        }
+        Ok(())
+    }
+
+    fn expire_answers(&mut self, reader: &GroupReader, commit: &mut Commit, now: WallMs) -> io::Result<()> {
+        let rows = self.answers.next(reader, b"D")?;
+        self.again_at = rows.is_empty().then(|| Instant::now() + EXPIRE_EVERY);
+        for (key, record) in rows {
+            let record: DedupRecord = codec::decode(&record).map_err(io::Error::other)?;
+            let window = if record.long { WINDOW_LONG } else { WINDOW };
+            if record.at.after(window) < now {
+                commit.write(key.to_vec(), Write::Delete);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The last key that a walk over one kind of copied records has read.
+#[derive(Default)]
+struct Walk(Option<Bytes>);
+
+impl Walk {
+    /// The next records. Empty at the end, and then the walk begins again.
+    fn next(&mut self, reader: &GroupReader, kind: &[u8]) -> io::Result<Vec<(Bytes, Bytes)>> {
+        let prefix = copied(kind);
+        let mut rows = reader.page(self.0.as_deref().unwrap_or(&prefix), limit!(STEP_MAX), STEP_BYTES)?;
+        rows.retain(|(key, _)| key.starts_with(&prefix));
+        self.0 = rows.last().map(|(key, _)| key.clone());
+        Ok(rows)
+    }
+}

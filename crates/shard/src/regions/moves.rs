@@ -1,0 +1,141 @@
+//! Actors on their way to another region: what travels, and how far each move is.
+//!
+//! Invariant: an actor is in one region. Its old region commits that the actor has left, under a grant that no earlier or later move has.
+//! The new region serves it only for a call that brings this grant, or for an answer of the old region.
+//! Not here: the steps of a move (`shard::regions::move_out`).
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use clinch_actor::Error;
+use clinch_types::{ActorId, CallReply, Epoch, RegionId, RequestId, Slot};
+use tokio::time::Instant;
+
+use crate::PendingCall;
+use crate::store::keys::{DedupRecord, KeyHash};
+
+/// Maximum size of everything that an actor has, in bytes: it travels in one message.
+pub(crate) const BYTES_MAX: usize = 8 << 20;
+/// Maximum number of its records.
+pub(crate) const ROWS_MAX: usize = 20_000;
+/// How long the old region lists an actor that has left: longer than a list takes to ask all regions.
+const LISTED_FOR: Duration = Duration::from_secs(3);
+
+/// The note of a region that an actor is about to leave. After a crash, the next owner ends the move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Departure {
+    pub(crate) slot: Slot,
+    pub(crate) hash: u128,
+    /// The generation of the grant under which the actor leaves.
+    pub(crate) generation: u64,
+}
+
+/// Everything that an actor has. The new region stores it until the actor has left the old one.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Luggage {
+    pub(crate) id: ActorId,
+    pub(crate) slot: Slot,
+    pub(crate) hash: u128,
+    pub(crate) generation: u64,
+    /// The last epoch of the actor in the old region.
+    pub(crate) epoch: Epoch,
+    /// Records of the store, with their keys: those of the actor and of its connections, and floors of sessions.
+    pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The answers to calls of the actor, for retries.
+    pub(crate) answers: Vec<(RequestId, DedupRecord)>,
+}
+
+impl Luggage {
+    pub(crate) fn key(&self) -> KeyHash {
+        KeyHash(self.hash)
+    }
+}
+
+/// How far a move is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// Connections end that cannot travel, and one-way sends arrive.
+    Settling,
+    /// The actor falls asleep.
+    Sleeping,
+    /// The departure is noted in this batch.
+    Noting(u64),
+    /// The new region gets the records.
+    Sending,
+}
+
+/// An actor that leaves this region.
+pub(crate) struct Leaving {
+    pub(crate) to: RegionId,
+    pub(crate) step: Step,
+    /// Whether its connections are closed instead of travelling.
+    pub(crate) closes_conns: bool,
+    /// Until when the actor must be ready to leave.
+    pub(crate) until: Instant,
+    pub(crate) departure: Departure,
+    /// Who has asked for the move.
+    pub(crate) open: Option<PendingCall>,
+}
+
+/// An actor whose records are here, and which may still be in its old region.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Expected {
+    pub(crate) generation: u64,
+    /// When to ask for it. `None` while a question is under way.
+    pub(crate) ask_at: Option<Instant>,
+    /// Whether no region knew the actor when this one asked. It was probably destroyed.
+    pub(crate) is_missing: bool,
+}
+
+/// The moves of a shard in one epoch.
+#[derive(Default)]
+pub(crate) struct Moves {
+    pub(crate) leaving: BTreeMap<ActorId, Leaving>,
+    pub(crate) expected: BTreeMap<ActorId, Expected>,
+    /// What the epochs of actors from other regions are ahead of those of the shard.
+    pub(crate) ahead: BTreeMap<ActorId, u64>,
+    /// The actors that have just left, oldest first. A list may have asked their new region before they came.
+    departed: VecDeque<Departed>,
+}
+
+/// An actor that has just left.
+pub(crate) struct Departed {
+    pub(crate) id: ActorId,
+    pub(crate) to: RegionId,
+    pub(crate) record: Vec<u8>,
+    at: Instant,
+}
+
+impl Moves {
+    /// Notes that an actor has left with this record.
+    pub(crate) fn note_departed(&mut self, id: ActorId, to: RegionId, record: Vec<u8>) {
+        let at = Instant::now();
+        self.departed
+            .retain(|old| old.id != id && at < old.at + LISTED_FOR);
+        self.departed.push_back(Departed { id, to, record, at });
+    }
+
+    /// The actors that have left so lately that lists still have them.
+    pub(crate) fn departed(&self) -> impl Iterator<Item = &Departed> {
+        self.departed
+            .iter()
+            .filter(|departed| departed.at.elapsed() < LISTED_FOR)
+    }
+
+    pub(crate) fn ahead_of(&self, id: ActorId) -> u64 {
+        self.ahead.get(&id).copied().unwrap_or(0)
+    }
+}
+
+/// The end of a message to another region.
+pub(crate) enum Reported {
+    /// The new region has stored the records, or not.
+    Received { id: ActorId, result: Result<(), Error> },
+    /// Where an expected actor is.
+    Found {
+        id: ActorId,
+        generation: u64,
+        result: Result<CallReply, Error>,
+    },
+}

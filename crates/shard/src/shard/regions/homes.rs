@@ -1,0 +1,226 @@
+//! Sends calls by key to the region where the key belongs, in a cluster whose namespaces span regions.
+//!
+//! Invariant: a grant is sent only after it is committed.
+//! Not here: the rules (`crate::regions::homes`), following the answer (`clinch-client`).
+
+use std::io;
+
+use clinch_types::{
+    ActorError, ActorId, CallError, CallOp, Grant, Homing, RegionId, Slot, Target, codec, planted,
+};
+
+use crate::PendingCall;
+use crate::regions::copies::copied;
+use crate::regions::homes::{GrantRecord, Known, Place, next_home};
+use crate::shard::Shard;
+use crate::store::keys::{self, ActorRecord, KeyHash};
+
+impl Shard {
+    /// Answers a call whose key belongs to another region. Returns every other call. Then a new actor may be created here.
+    pub(in crate::shard) fn keep(
+        &mut self,
+        target: &Target,
+        (op, if_active): (&CallOp, bool),
+        homing: Option<Homing>,
+        open: PendingCall,
+    ) -> io::Result<Option<PendingCall>> {
+        if let Target::Id(id) = target
+            && let Some(error) = self.only_copied(*id)?
+        {
+            self.answer_after(self.commit.horizon(), open, Err(error));
+            return Ok(None);
+        }
+        let Some(Homing::Spread {
+            directory,
+            caller,
+            grant,
+        }) = homing
+        else {
+            return Ok(Some(open));
+        };
+        let Target::Key {
+            namespace,
+            name,
+            key,
+            create,
+        } = target
+        else {
+            return match target {
+                Target::Id(id) => self.keep_id(*id, (directory, grant), open),
+                Target::Key { .. } => Ok(Some(open)),
+            };
+        };
+        if self.is_only_home(namespace) {
+            // The caller does not know yet that the other region is lost.
+            return Ok(Some(open));
+        }
+        let hash = KeyHash::of(namespace, name, key);
+        if self.actors.with_key(hash).is_some() || self.id_of(hash)?.is_some() {
+            return Ok(Some(open));
+        }
+        let creates = match op {
+            CallOp::Create => true,
+            CallOp::Destroy => false,
+            op => create.is_some() && !op.is_look() && !if_active,
+        };
+        let slot = target.slot();
+        if let Some(generation) = grant
+            && let Some(id) = self.expected_with_key(slot, hash)?
+            && self.arrive(id, generation)?
+        {
+            return Ok(Some(open));
+        }
+        let me = self.context.region;
+        let rule = || {
+            let rule = self.actor_type(name)?.options().region?;
+            let homes = (self.context.regions)();
+            homes
+                .names
+                .get(rule)
+                .copied()
+                .filter(|region| !homes.is_given_up(*region))
+        };
+        let wished = create.as_ref().and_then(|create| create.region);
+        let wished = wished.or_else(rule).or(caller);
+        let known = Known {
+            me,
+            directory,
+            stored: self.grant_of(slot, hash)?,
+            brought: grant,
+        };
+        match known.place(creates.then(|| wished.unwrap_or(me))) {
+            Place::Here { record } => {
+                if let Some(grant) = record {
+                    self.record_grant(slot, hash, grant);
+                }
+                Ok(Some(open))
+            }
+            Place::Elsewhere { grant, is_new } => {
+                if is_new && !planted!("grant-forgotten") {
+                    self.record_grant(slot, hash, grant);
+                }
+                self.answer_after(self.commit.horizon(), open, Err(grant.refusal()));
+                Ok(None)
+            }
+        }
+    }
+
+    /// As [`Shard::keep`], for a call by id. `born` is the region in the id, `grant` is the generation of the grant that has led it here.
+    fn keep_id(
+        &mut self,
+        id: ActorId,
+        (born, grant): (RegionId, Option<u64>),
+        open: PendingCall,
+    ) -> io::Result<Option<PendingCall>> {
+        if self.actors.contains(&id) || self.commit.get(&keys::record(id))?.is_some() {
+            return Ok(Some(open));
+        }
+        if let Some(generation) = grant
+            && self.arrive(id, generation)?
+        {
+            return Ok(Some(open));
+        }
+        match self.moved_to(id)? {
+            // The other region may just have said that all actors of the namespace live here.
+            Some(moved) if moved.region != self.context.region && grant != Some(Grant::PINNED) => {
+                let grant = moved;
+                self.answer_after(self.commit.horizon(), open, Err(grant.refusal()));
+                Ok(None)
+            }
+            // The caller has asked here first, because this region may have a copy, or may have taken the actor over.
+            None if grant.is_none() && born != self.context.region => {
+                let region = born;
+                let grant = Grant {
+                    region,
+                    generation: 0,
+                };
+                self.answer_after(self.commit.horizon(), open, Err(grant.refusal()));
+                Ok(None)
+            }
+            // A higher generation is that of a move, which leads to the last region that had the actor.
+            None if matches!(grant, None | Some(0 | Grant::PINNED)) => {
+                let next = next_home(&(self.context.regions)(), self.context.region, born);
+                let Some(region) = next else { return Ok(Some(open)) };
+                let generation = 0;
+                let grant = Grant { region, generation };
+                self.answer_after(self.commit.horizon(), open, Err(grant.refusal()));
+                Ok(None)
+            }
+            Some(_) | None => Ok(Some(open)),
+        }
+    }
+
+    /// Why this region does not serve an actor of which it has no more than a copy.
+    fn only_copied(&self, id: ActorId) -> io::Result<Option<CallError>> {
+        if !self.keeps_copies() || self.actors.contains(&id) || self.commit.get(&keys::record(id))?.is_some()
+        {
+            return Ok(None);
+        }
+        let Some(record) = self.commit.get(&copied(&keys::record(id)))? else {
+            return Ok(None);
+        };
+        let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
+        Ok(self.not_served(&record.namespace))
+    }
+
+    /// Checks whether a new actor may be in this region, if [`Shard::keep`] does not know.
+    pub(in crate::shard) fn check_region(
+        &self,
+        namespace: &str,
+        homing: Option<Homing>,
+        (slot, hash): (Slot, KeyHash),
+        wish: Option<RegionId>,
+    ) -> io::Result<Result<(), CallError>> {
+        let me = self.context.region;
+        Ok(match homing {
+            Some(Homing::Spread { .. }) => Ok(()),
+            Some(Homing::Pinned) if wish.is_some_and(|wish| wish != me) => {
+                let text = "all actors of this namespace live in one region, and the call asks for another one: leave the region \
+                            out, or use another namespace";
+                Err(ActorError::new("validation", "invalid_input", text).into())
+            }
+            Some(Homing::Pinned) => Ok(()),
+            None if self.is_only_home(namespace) => Ok(()),
+            // The cluster has got a second region, and the node that has sent the call does not know it yet.
+            None => match self.grant_of(slot, hash)? {
+                Some(Grant { region, .. }) if region != me => Err(CallError::Unavailable {
+                    shard: self.context.id,
+                    reason: format!("the key belongs to region {region}, which this node does not know yet"),
+                }),
+                Some(_) | None => Ok(()),
+            },
+        })
+    }
+
+    /// Whether all actors of a namespace live in this region.
+    pub(in crate::shard) fn is_only_home(&self, namespace: &str) -> bool {
+        (self.context.regions)().pinned.get(namespace) == Some(&self.context.region)
+    }
+
+    pub(in crate::shard) fn grant_of(&self, slot: Slot, hash: KeyHash) -> io::Result<Option<Grant>> {
+        self.read_grant(&keys::grant(slot, hash))
+    }
+
+    /// A grant in the store. It counts only in the cluster that has written it.
+    pub(in crate::shard) fn read_grant(&self, key: &[u8]) -> io::Result<Option<Grant>> {
+        let Some(bytes) = self.commit.get(key)? else {
+            return Ok(None);
+        };
+        let record: GrantRecord = codec::decode(&bytes).map_err(io::Error::other)?;
+        Ok((record.cluster == self.context.cluster).then_some(record.grant))
+    }
+
+    fn record_grant(&mut self, slot: Slot, hash: KeyHash, grant: Grant) {
+        self.put_grant(keys::grant(slot, hash), grant);
+        self.commit.end(ActorId::default());
+    }
+
+    pub(in crate::shard) fn put_grant(&mut self, key: Vec<u8>, grant: Grant) {
+        let record = GrantRecord {
+            cluster: self.context.cluster,
+            grant,
+        };
+        self.commit
+            .put_encoded(key, codec::encode(&record), "the region of a key");
+    }
+}

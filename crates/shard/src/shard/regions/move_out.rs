@@ -1,0 +1,490 @@
+//! Moves an actor to another region.
+//!
+//! The old region waits until the actor is quiet, lets it fall asleep, and sends its records. The new region stores them without using
+//! them. Then the old region commits that the actor has left, and from there on answers calls with the new region. A call that brings this
+//! answer tells the new region that the actor is there.
+//! Invariant: until that commit only the old region serves the actor, and afterwards only the new one. A move that ends before leaves the
+//! actor where it was.
+//! Not here: what travels (`crate::regions::moves`), the arrival (`move_in`), following the answers (`clinch-client`).
+
+use std::io;
+use std::time::Duration;
+
+use clinch_actor::{Error, OutgoingCall};
+use clinch_types::{
+    ActorError, ActorId, CallError, CallOp, CallReply, Grant, RegionId, Target, codec, group,
+};
+use tokio::time::Instant;
+
+use crate::regions::moves::{BYTES_MAX, Departure, Leaving, Luggage, ROWS_MAX, Reported, Step};
+use crate::shard::Shard;
+use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::store::records::{Prefix, awake_mark};
+use crate::{Ended, Finished, PendingCall};
+
+/// How long an actor may take until it is quiet: its turns, its connections and its one-way sends.
+const QUIET_MAX: Duration = Duration::from_secs(60);
+/// How long its one-way sends may take before it falls asleep.
+const SENDS_MAX: Duration = Duration::from_secs(2);
+/// Timeout of a message to another region.
+const SEND_MAX: Duration = Duration::from_secs(30);
+/// How many actors of a shard may travel at once. The records of each are in memory until the new region has them.
+const TRAVELLING_MAX: usize = 16;
+
+impl Shard {
+    /// Continues with the moves that earlier owners have begun.
+    pub(in crate::shard) fn load_moves(&mut self) -> io::Result<()> {
+        for (key, value) in self.commit.scan_all(b"J")? {
+            let id = keys::parse_actor(&key)?;
+            let departure: Departure = codec::decode(&value).map_err(io::Error::other)?;
+            self.stay(id, departure);
+        }
+        for (key, value) in self.commit.scan_all(b"N")? {
+            let id = keys::parse_actor(&key)?;
+            let luggage: Luggage = codec::decode(&value).map_err(io::Error::other)?;
+            self.expect(id, luggage.generation);
+        }
+        for (key, value) in self.commit.scan_all(b"U")? {
+            let ahead = codec::decode(&value).map_err(io::Error::other)?;
+            self.moves.ahead.insert(keys::parse_actor(&key)?, ahead);
+        }
+        Ok(())
+    }
+
+    /// Begins to move the actor of a call.
+    pub(in crate::shard) fn move_away(
+        &mut self,
+        target: &Target,
+        to: RegionId,
+        open: PendingCall,
+    ) -> io::Result<()> {
+        let id = match target {
+            Target::Id(id) => Some(*id),
+            Target::Key {
+                namespace, name, key, ..
+            } => self.id_of(KeyHash::of(namespace, name, key))?,
+        };
+        match id {
+            Some(id) => self.begin_move(id, to, Some(open)),
+            None => {
+                let error = self.missing(false, "there is no such actor".to_owned());
+                self.answer_after(self.commit.horizon(), open, Err(error.into()));
+                Ok(())
+            }
+        }
+    }
+
+    /// Begins a move that the actor itself has asked for.
+    pub(in crate::shard) fn begin_own_move(&mut self, id: ActorId, to: Option<RegionId>) {
+        if let Some(to) = to
+            && let Err(error) = self.begin_move(id, to, None)
+        {
+            self.commit.unreadable(&error);
+        }
+    }
+
+    /// Begins to move an actor. The answer leaves when the actor has left, or stays.
+    pub(in crate::shard) fn begin_move(
+        &mut self,
+        id: ActorId,
+        to: RegionId,
+        open: Option<PendingCall>,
+    ) -> io::Result<()> {
+        let refused = |text: String| Err(ActorError::new("validation", "invalid_input", text).into());
+        let Some(record) = self.commit.get(&keys::record(id))? else {
+            let error = self.missing(false, format!("there is no actor {id}"));
+            return self.end_move_call(id, open, Err(error.into()));
+        };
+        if to == self.context.region {
+            let reply = self.reply_about(id)?;
+            return self.end_move_call(id, open, Ok(reply));
+        }
+        if self.moves.leaving.contains_key(&id) {
+            return self.end_move_call(id, open, refused(format!("actor {id} moves already")));
+        }
+        let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
+        let regions = (self.context.regions)();
+        if !regions.has_shards_in(to) || regions.is_given_up(to) {
+            return self.end_move_call(id, open, refused(format!("region {to} has no shards")));
+        }
+        if let Some(home) = regions.pinned.get(&record.namespace) {
+            let text = format!(
+                "all actors of namespace {:?} live in region {}",
+                record.namespace,
+                regions.name_of(*home)
+            );
+            return self.end_move_call(id, open, refused(text));
+        }
+        let slot = clinch_types::slot_of(&record.namespace, &record.name, &record.key);
+        let hash = KeyHash::of(&record.namespace, &record.name, &record.key);
+        let newest = self.grant_of(slot, hash)?.map_or(0, |grant| grant.generation);
+        // Events of actors with a lower durability are not stored, so the new region could not deliver them.
+        let closes_conns = self.may_have_lost(id);
+        let leaving = Leaving {
+            to,
+            step: Step::Settling,
+            closes_conns,
+            until: Instant::now() + QUIET_MAX,
+            departure: Departure {
+                slot,
+                hash: hash.0,
+                generation: newest.saturating_add(1),
+            },
+            open,
+        };
+        self.moves.leaving.insert(id, leaving);
+        Ok(())
+    }
+
+    /// Answers the call that asked for a move. If the actor itself asked, the log names the reason of a refusal.
+    fn end_move_call(
+        &mut self,
+        id: ActorId,
+        open: Option<PendingCall>,
+        result: Result<CallReply, CallError>,
+    ) -> io::Result<()> {
+        match (open, result) {
+            (Some(open), result) => self.answer_after(self.commit.horizon(), open, result),
+            (None, Err(reason)) => {
+                tracing::warn!(actor = %id, %reason, "an actor cannot move to another region");
+            }
+            (None, Ok(_)) => {}
+        }
+        Ok(())
+    }
+
+    pub(in crate::shard) fn reply_about(&self, id: ActorId) -> io::Result<CallReply> {
+        let state = self.commit.get(&keys::state(id))?;
+        let version = state
+            .and_then(|state| keys::read_state(&state).ok())
+            .map(|(version, ..)| version);
+        Ok(CallReply {
+            meta: self.call_meta(id, version.unwrap_or_default(), false),
+            output: Vec::new(),
+        })
+    }
+
+    /// Why an actor takes no new work now. Until it falls asleep, it takes the calls that one of its own turns waits for.
+    pub(in crate::shard) fn leaves(&self, id: ActorId, chain: &[ActorId]) -> Option<CallError> {
+        let leaving = self.moves.leaving.get(&id)?;
+        let is_admitted = match leaving.step {
+            Step::Settling => true,
+            Step::Sleeping => chain.contains(&id) && self.actors.contains(&id),
+            Step::Noting(_) | Step::Sending => false,
+        };
+        (!is_admitted).then(|| self.is_moving(id, leaving.to))
+    }
+
+    /// Why an actor takes no new connections now: they would be closed at once.
+    pub(in crate::shard) fn closes(&self, id: ActorId) -> Option<CallError> {
+        let leaving = self.moves.leaving.get(&id)?;
+        leaving.closes_conns.then(|| self.is_moving(id, leaving.to))
+    }
+
+    fn is_moving(&self, id: ActorId, to: RegionId) -> CallError {
+        CallError::Unavailable {
+            shard: self.context.id,
+            reason: format!("actor {id} is moving to region {to}"),
+        }
+    }
+
+    /// Whether an actor must not wake, because its records travel.
+    pub(in crate::shard) fn travels(&self, id: ActorId) -> bool {
+        let leaving = self.moves.leaving.get(&id);
+        leaving.is_some_and(|leaving| leaving.step != Step::Settling)
+    }
+
+    /// Takes the next step of each move.
+    pub(in crate::shard) fn tick_moves(&mut self) {
+        let ids: Vec<ActorId> = self.moves.leaving.keys().copied().collect();
+        let travelling = ids.iter().filter(|id| self.travels(**id)).count();
+        let mut room = TRAVELLING_MAX.saturating_sub(travelling);
+        for id in ids {
+            if let Err(error) = self.continue_move(id, &mut room) {
+                self.commit.unreadable(&error);
+            }
+        }
+        self.ask_for_expected();
+    }
+
+    /// `room` is how many more actors may fall asleep to travel.
+    fn continue_move(&mut self, id: ActorId, room: &mut usize) -> io::Result<()> {
+        let closes_conns = self.closes(id).is_some();
+        if closes_conns {
+            self.close_conns_of(id, "the actor moves to another region");
+        }
+        let (has_conns, has_sends, is_awake) = (
+            closes_conns && self.has_conns(id),
+            self.outbox.has_sends_of(id),
+            self.actors.contains(&id),
+        );
+        let Some(leaving) = self.moves.leaving.get_mut(&id) else {
+            return Ok(());
+        };
+        let now = Instant::now();
+        let is_late = now >= leaving.until;
+        match leaving.step {
+            // An actor that is called all the time may always have sends. They arrive when it sleeps.
+            Step::Settling
+                if *room > 0
+                    && !has_conns
+                    && (!has_sends || now + QUIET_MAX >= leaving.until + SENDS_MAX) =>
+            {
+                *room -= 1;
+                leaving.step = Step::Sleeping;
+                if is_awake {
+                    self.enqueue(id, crate::Work::Sleep);
+                }
+            }
+            Step::Sleeping if !is_awake && !has_sends => return self.note_departure(id),
+            Step::Settling | Step::Sleeping if is_late => {
+                let reason = "it was not quiet in time: a turn, a connection or a one-way send takes long, or many \
+                              actors move at once";
+                self.give_up_move(id, reason);
+            }
+            Step::Noting(seq) if seq <= self.commit.committed() => self.send_away(id)?,
+            Step::Settling | Step::Sleeping | Step::Noting(_) | Step::Sending => {}
+        }
+        Ok(())
+    }
+
+    /// The actor sleeps, and everything of it is in the store.
+    fn note_departure(&mut self, id: ActorId) -> io::Result<()> {
+        if self.commit.get(&keys::record(id))?.is_none() {
+            self.give_up_move(id, "it was destroyed");
+            return Ok(());
+        }
+        let seq = self.commit.filling();
+        let Some(leaving) = self.moves.leaving.get_mut(&id) else {
+            return Ok(());
+        };
+        leaving.step = Step::Noting(seq);
+        let note = codec::encode(&leaving.departure);
+        self.commit.put_encoded(keys::departure(id), note, "a departure");
+        self.commit.end(id);
+        Ok(())
+    }
+
+    /// Sends the records to the new region.
+    fn send_away(&mut self, id: ActorId) -> io::Result<()> {
+        let Some(leaving) = self.moves.leaving.get(&id) else {
+            return Ok(());
+        };
+        let (to, departure) = (leaving.to, leaving.departure);
+        let mut rows = self.rows_to_move(id, KeyHash(departure.hash))?;
+        // Events that wait for connections count only with their bytes: a busy actor always has many.
+        let count = rows.len();
+        rows.extend(self.conn_rows(id)?);
+        // The floors do not count towards the limits: the application cannot delete them.
+        let floors = self.calls.floors_of(id, self.context.clock.wall())?;
+        let bytes_max = BYTES_MAX + codec::encode(&floors).map_err(io::Error::other)?.len();
+        rows.extend(floors);
+        let luggage = Luggage {
+            id,
+            slot: departure.slot,
+            hash: departure.hash,
+            generation: departure.generation,
+            epoch: self.epoch_of(id),
+            rows,
+            answers: self.calls.answers_of(id, self.context.clock.wall()),
+        };
+        let luggage = match codec::encode(&luggage) {
+            Ok(luggage) if luggage.len() <= bytes_max && count <= ROWS_MAX => luggage,
+            _ if self.has_conns(id) && !leaving.closes_conns => {
+                self.move_without_conns(id);
+                return Ok(());
+            }
+            _ => {
+                let text = format!(
+                    "it has more than {BYTES_MAX} bytes or {ROWS_MAX} records, with the recorded answers to its calls: delete what it \
+                     does not need"
+                );
+                self.give_up_move(id, &text);
+                return Ok(());
+            }
+        };
+        if let Some(leaving) = self.moves.leaving.get_mut(&id) {
+            leaving.step = Step::Sending;
+        }
+        // An id of the new region leads to the shard that is to have the actor.
+        let target = Target::Id(ActorId::new(to, departure.slot, self.context.rng.u128()));
+        self.report(target, CallOp::Receive { luggage }, move |result| {
+            Reported::Received {
+                id,
+                result: result.map(drop),
+            }
+        });
+        Ok(())
+    }
+
+    pub(in crate::shard) fn report(
+        &self,
+        target: Target,
+        op: CallOp,
+        make: impl FnOnce(Result<CallReply, Error>) -> Reported + Send + 'static,
+    ) {
+        let sent = self.context.caller.call(OutgoingCall {
+            timeout: Some(SEND_MAX),
+            ..OutgoingCall::new(target, op)
+        });
+        let (ended, ownership) = (self.context.ended.clone(), self.ownership);
+        self.context.tasks.spawn_until_stop(async move {
+            let reported = Ended::Reported(ownership, Box::new(make(sent.await)));
+            // The task of the shard may have ended. The next owner continues.
+            drop(ended.send(Finished(reported)).await);
+        });
+    }
+
+    /// A message to another region has ended.
+    pub(in crate::shard) fn reported(&mut self, reported: Reported) -> io::Result<()> {
+        match reported {
+            Reported::Received { id, result } => match result {
+                Ok(()) => self.depart(id),
+                Err(error) => {
+                    self.give_up_move(id, &format!("the other region has not received it: {error}"));
+                    Ok(())
+                }
+            },
+            Reported::Found {
+                id,
+                generation,
+                result,
+            } => self.found(id, generation, &result),
+        }
+    }
+
+    /// The new region has everything. From the commit of this batch on, the actor is there.
+    pub(in crate::shard) fn depart(&mut self, id: ActorId) -> io::Result<()> {
+        let Some(Leaving {
+            to, departure, open, ..
+        }) = self.moves.leaving.remove(&id)
+        else {
+            return Ok(());
+        };
+        let reply = self.reply_about(id)?;
+        let hash = KeyHash(departure.hash);
+        self.schedules.remove_all(&mut self.commit, id);
+        let rows = self.rows_to_move(id, hash)?;
+        self.keep_as_copy(&rows)?;
+        if let Some((_, record)) = rows.first() {
+            self.moves.note_departed(id, to, record.clone());
+        }
+        for (key, _) in rows {
+            self.commit.delete(key);
+        }
+        self.commit.delete(keys::departure(id));
+        self.forget_ahead(id);
+        let grant = Grant {
+            region: to,
+            generation: departure.generation,
+        };
+        self.put_grant(keys::grant(departure.slot, hash), grant);
+        self.put_grant(keys::moved(id), grant);
+        self.pass_conns_on(id, grant)?;
+        self.context.events.end(|actor| actor == id);
+        tracing::info!(actor = %id, region = %to, "an actor has moved to another region");
+        for sender in self.senders.take_of(id) {
+            // Its message is in the other region, and the retry waits there.
+            self.answer_after(self.commit.horizon(), sender, Err(grant.refusal()));
+        }
+        match open {
+            Some(open) => {
+                let release = self.recorded(open, reply);
+                self.commit.end_with(id, release);
+            }
+            None => self.commit.end(id),
+        }
+        Ok(())
+    }
+
+    /// The actor stays here.
+    pub(in crate::shard) fn give_up_move(&mut self, id: ActorId, reason: &str) {
+        let Some(leaving) = self.moves.leaving.remove(&id) else {
+            return;
+        };
+        tracing::warn!(actor = %id, region = %leaving.to, reason, "an actor could not move to another region");
+        if matches!(leaving.step, Step::Noting(_) | Step::Sending) {
+            self.stay(id, leaving.departure);
+        }
+        if leaving.step != Step::Settling {
+            // Some calls of a connection were refused, and its later calls must not run before their retries.
+            self.close_conns_of(id, "the actor could not move to another region");
+            self.wake_again(id);
+        }
+        if let Some(open) = leaving.open {
+            let text = format!("actor {id} cannot move to region {}: {reason}", leaving.to);
+            let error = ActorError::new(group::ACTOR, "cannot_move", text);
+            self.answer_after(self.commit.horizon(), open, Err(error.into()));
+        }
+    }
+
+    /// Begins the move again, because the actor is too large together with its connections.
+    pub(in crate::shard) fn move_without_conns(&mut self, id: ActorId) {
+        let Some(leaving) = self.moves.leaving.get_mut(&id) else {
+            return;
+        };
+        let noted = leaving.departure;
+        leaving.departure.generation = noted.generation.saturating_add(1);
+        (leaving.step, leaving.closes_conns) = (Step::Settling, true);
+        self.stay(id, noted);
+        self.close_conns_of(id, "the actor moves to another region");
+        self.wake_again(id);
+    }
+
+    /// Ends a departure that was noted. The other region may have the records, so their generation must never become a grant for it.
+    pub(in crate::shard) fn stay(&mut self, id: ActorId, departure: Departure) {
+        let grant = Grant {
+            region: self.context.region,
+            generation: departure.generation,
+        };
+        self.put_grant(keys::grant(departure.slot, KeyHash(departure.hash)), grant);
+        self.commit.delete(keys::departure(id));
+        self.commit.end(id);
+    }
+
+    /// The records of a sleeping actor.
+    pub(in crate::shard) fn rows_to_move(
+        &self,
+        id: ActorId,
+        hash: KeyHash,
+    ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        self.rows_at(id, hash, <[u8]>::to_vec)
+    }
+
+    /// As [`Shard::rows_to_move`]. `at` says where the records are: at their keys, or at those of copies.
+    pub(in crate::shard) fn rows_at(
+        &self,
+        id: ActorId,
+        hash: KeyHash,
+        at: fn(&[u8]) -> Vec<u8>,
+    ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let mut rows = Vec::new();
+        for key in [
+            keys::record(id),
+            keys::directory(hash),
+            keys::state(id),
+            keys::kv_bytes(id),
+            awake_mark(id),
+        ] {
+            let key = at(&key);
+            if let Some(value) = self.commit.get(&key)? {
+                rows.push((key, value.to_vec()));
+            }
+        }
+        let before = at(&[]).len();
+        for kind in *b"VIQH" {
+            let range = Prefix::of(at(&keys::with_id(kind, id, &[])));
+            let left = (ROWS_MAX + 1).saturating_sub(rows.len());
+            for (key, value) in self.commit.scan(range.start(), range.end(), left)? {
+                if let Some(schedule) = keys::schedule_in_list(&key[before..], &value)
+                    && let schedule = at(&schedule)
+                    && let Some(value) = self.commit.get(&schedule)?
+                {
+                    rows.push((schedule, value.to_vec()));
+                }
+                rows.push((key.to_vec(), value.to_vec()));
+            }
+        }
+        Ok(rows)
+    }
+}

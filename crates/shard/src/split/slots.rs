@@ -1,0 +1,255 @@
+//! The slots that splits have given to other shards, and the records that go with them.
+//!
+//! Invariant: from the commit of the record on, no owner of this shard serves these slots, nor sees what is left of their actors.
+//! Not here: copying the records to the other shard (`clinch`), deleting them here (`shard::splitting`).
+
+use std::io;
+
+use bincode::{Decode, Encode};
+use clinch_storage::GroupReader;
+use clinch_types::codec::CodecError;
+use clinch_types::{ActorId, Epoch, Slot, Target, codec, planted};
+
+use crate::regions::copies::{COPIED, answered_by};
+use crate::store::keys::{self, DedupRecord};
+
+/// A set of slots.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct SlotSet([u64; Slot::COUNT as usize / 64]);
+
+impl SlotSet {
+    /// Whether the slot is in the set.
+    pub fn contains(&self, slot: Slot) -> bool {
+        let word = self.0.get(usize::from(slot.0 / 64));
+        word.is_some_and(|word| word & (1 << (slot.0 % 64)) != 0)
+    }
+
+    /// Whether the slot of an actor is in the set. Most sets are empty, and then no key is hashed.
+    pub fn has_target(&self, target: &Target) -> bool {
+        self.0.iter().fold(0, |all, word| all | word) != 0 && self.contains(target.slot())
+    }
+
+    /// Whether a record belongs to an actor in one of these slots.
+    pub fn has(&self, key: &[u8], value: &[u8]) -> bool {
+        slot_of(key, value).is_some_and(|slot| self.contains(slot))
+    }
+
+    /// Whether the set has all slots of the other one.
+    pub fn includes(&self, other: &Self) -> bool {
+        self.0
+            .iter()
+            .zip(&other.0)
+            .all(|(mine, other)| mine & other == *other)
+    }
+
+    /// Adds all slots of the other set.
+    pub fn unite(&mut self, other: &Self) {
+        for (mine, other) in self.0.iter_mut().zip(&other.0) {
+            *mine |= other;
+        }
+    }
+
+    /// The slots that both sets have.
+    pub fn common(&self, other: &Self) -> Self {
+        let mut common = self.clone();
+        for (mine, other) in common.0.iter_mut().zip(&other.0) {
+            *mine &= other;
+        }
+        common
+    }
+
+    /// Whether the set has no slot.
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(|word| *word == 0)
+    }
+}
+
+impl Extend<Slot> for SlotSet {
+    fn extend<T: IntoIterator<Item = Slot>>(&mut self, slots: T) {
+        for slot in slots {
+            if let Some(word) = self.0.get_mut(usize::from(slot.0 / 64)) {
+                *word |= 1 << (slot.0 % 64);
+            }
+        }
+    }
+}
+
+impl FromIterator<Slot> for SlotSet {
+    fn from_iter<T: IntoIterator<Item = Slot>>(slots: T) -> Self {
+        let mut set = Self::default();
+        set.extend(slots);
+        set
+    }
+}
+
+/// The slots that have left the shard.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Given {
+    pub(crate) slots: SlotSet,
+    /// Whether all records of their actors are deleted here.
+    pub(crate) is_cleared: bool,
+    /// What the epochs of this shard are ahead of the terms of its group, so that the epochs of an actor grow with each split.
+    pub(crate) ahead: u64,
+}
+
+impl Given {
+    pub(crate) fn load(reader: &GroupReader) -> io::Result<Self> {
+        match reader.get(&keys::given())? {
+            Some(bytes) => codec::decode(&bytes).map_err(io::Error::other),
+            None => Ok(Self::default()),
+        }
+    }
+
+    /// The slots whose records are still here, and must not be seen.
+    pub(crate) fn hidden(&self) -> SlotSet {
+        if self.is_cleared {
+            SlotSet::default()
+        } else {
+            self.slots.clone()
+        }
+    }
+}
+
+/// The record with which the new shard of a split begins. `epoch` is that of the owner that gives its actors away.
+///
+/// # Errors
+/// Never for a valid epoch.
+pub fn first_record(epoch: Epoch) -> Result<(Vec<u8>, Vec<u8>), CodecError> {
+    let given = Given {
+        ahead: epoch.0,
+        ..Given::default()
+    };
+    Ok((keys::given(), codec::encode(&given)?))
+}
+
+/// The slots that have left a shard, as committed.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn given_slots(reader: &GroupReader) -> io::Result<SlotSet> {
+    Given::load(reader).map(|given| given.slots)
+}
+
+/// The slot of the actor that a record belongs to. `None` for records that belong to a caller or to the shard.
+pub(crate) fn slot_of(key: &[u8], value: &[u8]) -> Option<Slot> {
+    match key.first()? {
+        b'P' | b'Z' => keys::slot_in_key(key),
+        // The answers of copied actors are nowhere else, so they have to be deleted with the actors.
+        &COPIED if key.get(1) == Some(&b'D') => answered_by(value).map(|id| id.slot()),
+        &COPIED => slot_of(key.get(1..)?, value),
+        _ => actor_of(key, value).map(|id| id.slot()),
+    }
+}
+
+/// The actor that a record belongs to. `None` for records that belong to a caller, to the shard or to a key.
+pub(crate) fn actor_of(key: &[u8], value: &[u8]) -> Option<ActorId> {
+    let id = match key.first()? {
+        b'D' | b'R' | b'F' | b'G' | b'P' | b'Z' | b'y' | b'x' => return None,
+        b'K' => value,
+        b'T' => key.get(9..25)?,
+        _ => key.get(1..17)?,
+    };
+    ActorId::from_bytes(id.try_into().ok()?).ok()
+}
+
+/// Whether the new shard of a split needs a record, when it gets these slots.
+pub fn goes_along(slots: &SlotSet, key: &[u8], value: &[u8]) -> bool {
+    match key.first() {
+        None | Some(b'G') => false,
+        Some(b'D') if planted!("split-no-dedup") => false,
+        // The answers to calls of other actors stay. Everything else about callers is small, and may be needed by both shards.
+        Some(b'D') if keys::parse_dedup(key).is_some_and(|request| request.seq > 0) => {
+            let record = codec::decode::<DedupRecord>(value);
+            record.map_or(true, |record| slots.contains(record.reply.meta.actor.slot()))
+        }
+        Some(b'D' | b'R' | b'F' | b'y' | b'x') => true,
+        Some(_) => slots.has(key, value),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::records;
+    use clinch_actor::ScheduleId;
+    use clinch_types::{CallMeta, CallReply, RegionId, RequestId, SessionId, ShardId, Version, WallMs};
+
+    fn actor(slot: u16) -> ActorId {
+        ActorId::new(RegionId(0), Slot(slot), 9)
+    }
+
+    #[test]
+    fn a_set_of_slots_keeps_its_bytes() {
+        let set: SlotSet = [Slot(0), Slot(63), Slot(1023)].into_iter().collect();
+        assert!(set.contains(Slot(63)) && !set.contains(Slot(64)) && !set.contains(Slot(9999)));
+        assert!(set.includes(&[Slot(0)].into_iter().collect()));
+        assert!(!set.includes(&[Slot(0), Slot(1)].into_iter().collect()));
+        let given = Given {
+            slots: [Slot(0), Slot(9)].into_iter().collect(),
+            is_cleared: true,
+            ahead: 5,
+        };
+        let bytes = codec::encode(&given).unwrap();
+        assert_eq!(bytes[..5], [1, 251, 1, 2, 0], "format, then the slots");
+        assert_eq!(codec::decode::<Given>(&bytes), Ok(given));
+    }
+
+    #[test]
+    fn every_record_of_an_actor_goes_with_its_slot() {
+        let slots: SlotSet = [Slot(7)].into_iter().collect();
+        let goes = |key: Vec<u8>, value: &[u8]| goes_along(&slots, &key, value);
+        for (slot, expected) in [(7, true), (8, false)] {
+            let id = actor(slot);
+            for key in [
+                keys::record(id),
+                keys::state(id),
+                keys::kv(id, b"x"),
+                keys::kv_bytes(id),
+                keys::schedule_of_actor(id, ScheduleId(1)),
+                keys::schedule(WallMs(5), id, ScheduleId(1)),
+                keys::purge_mark(id),
+                keys::luggage(id),
+                keys::departure(id),
+                keys::moved(id),
+                keys::ahead(id),
+                keys::taken(id),
+                records::history(id, ScheduleId(1), 1),
+                records::queue_of(id, "q"),
+                records::send(id, 1),
+                records::awake_mark(id),
+            ] {
+                assert_eq!(goes(key.clone(), b""), expected, "{}", char::from(key[0]));
+            }
+            let directory = keys::directory(keys::KeyHash(3));
+            assert_eq!(goes(directory, id.as_bytes()), expected);
+            assert_eq!(goes(keys::grant(Slot(slot), keys::KeyHash(3)), b""), expected);
+            assert_eq!(
+                goes(keys::luggage_by_key(Slot(slot), keys::KeyHash(3)), b""),
+                expected
+            );
+            let answer = DedupRecord {
+                at: WallMs(1),
+                long: false,
+                reply: CallReply {
+                    meta: CallMeta {
+                        actor: id,
+                        shard: ShardId(0),
+                        epoch: Epoch(1),
+                        version: Version(1),
+                        created: false,
+                    },
+                    output: vec![],
+                },
+            };
+            let request = |seq| RequestId {
+                session: SessionId(4),
+                seq,
+            };
+            let answer = codec::encode(&answer).unwrap();
+            assert_eq!(goes(keys::dedup(request(1)), &answer), expected);
+            assert!(goes(keys::dedup(request(0)), b""), "the floor of a session");
+        }
+        assert!(goes(keys::discarded("a-namespace-with-a-long-name"), b""));
+        assert!(!goes(keys::given(), b""));
+    }
+}

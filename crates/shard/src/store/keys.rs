@@ -1,0 +1,364 @@
+//! Keys of a shard's records in the store, and the formats of the main records.
+//!
+//! Invariant: each key begins with a letter for its kind. Everything that belongs to one actor and is deleted with it has the
+//! actor's id directly after that letter.
+//!
+//! | key | value |
+//! |---|---|
+//! | `A` id | actor record |
+//! | `K` hash of (namespace, name, key) | id |
+//! | `S` id | version, code version, state |
+//! | `V` id, KV key | KV value |
+//! | `B` id | total size of the KV keys and values of the actor |
+//! | `I` id, schedule id | due time: the schedules of one actor |
+//! | `T` due, id, schedule id | action and arguments: the schedules in order of time |
+//! | `D` session, number | deduplication record; number 0 has the floor of the session |
+//! | `X` id | mark: some entries of this destroyed actor are not deleted yet |
+//! | `H` id, schedule id, number | one firing of a repeated schedule ([`crate::store::records`], as the next two) |
+//! | `Q` id, queue, number | a message of a durable queue |
+//! | `O` id, number | a one-way send that has not arrived yet |
+//! | `C` id, connection | a connection ([`crate::connections::records`], as the next two) |
+//! | `L` id, connection | mark: the turn that ends this connection has run |
+//! | `E` id, version | events and messages of a turn that a connection may still need |
+//! | `R` session, number | a rejection of a queue message whose sender waits |
+//! | `F` hash of a turn, epoch | a crash: the turn ended the process of its owner |
+//! | `W` id | mark: keep the actor awake for its `run` hook |
+//! | `P` slot, hash as for `K` | the region where the key belongs ([`crate::regions::homes`]) |
+//! | `M` id | the region to which the actor has moved |
+//! | `U` id | what the epochs of the actor are ahead of those of the shard |
+//! | `J` id | the actor is about to move to another region ([`crate::regions::moves`], as the next two) |
+//! | `N` id | the records of an actor that is about to come from another region |
+//! | `Z` slot, hash as for `K` | id of such an actor |
+//! | `Y`, key | the copy of a record of another region ([`crate::regions::copies`], as the next one) |
+//! | `y` shard | how far the copy of this shard is |
+//! | `b` id | what the copy of the actor had when it took over ([`crate::regions::copies::Taken`]) |
+//! | `x` namespace | mark: the records that a lost region has of this namespace are being deleted |
+//! | `G` | the slots that splits have given to other shards ([`crate::split::slots`]) |
+//!
+//! Not here: reading and writing the store (`provisional`).
+
+use std::io;
+
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use clinch_actor::ScheduleId;
+use clinch_types::codec::CodecError;
+use clinch_types::{
+    ActorId, Epoch, Key, RequestId, SessionId, ShardId, Slot, Version, WallMs, codec, hash_128,
+};
+use smallvec::{SmallVec, smallvec};
+
+/// The hash of (namespace, actor name, key), under which the directory of a shard has the id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) struct KeyHash(pub(crate) u128);
+
+impl KeyHash {
+    pub(crate) fn of(namespace: &str, name: &str, key: &Key) -> Self {
+        let mut parts: SmallVec<[&[u8]; 6]> = smallvec![namespace.as_bytes(), name.as_bytes()];
+        parts.extend(key.components().iter().map(|c| c.as_bytes()));
+        Self(hash_128(&parts))
+    }
+}
+
+pub(crate) fn with_id(kind: u8, id: ActorId, rest: &[u8]) -> Vec<u8> {
+    let mut key = Vec::with_capacity(17 + rest.len());
+    key.push(kind);
+    key.extend_from_slice(id.as_bytes());
+    key.extend_from_slice(rest);
+    key
+}
+
+pub(crate) fn record(id: ActorId) -> Vec<u8> {
+    with_id(b'A', id, &[])
+}
+
+pub(crate) fn directory(hash: KeyHash) -> Vec<u8> {
+    let mut key = vec![b'K'];
+    key.extend_from_slice(&hash.0.to_be_bytes());
+    key
+}
+
+pub(crate) fn grant(slot: Slot, hash: KeyHash) -> Vec<u8> {
+    let mut key = vec![b'P'];
+    key.extend_from_slice(&slot.0.to_be_bytes());
+    key.extend_from_slice(&hash.0.to_be_bytes());
+    key
+}
+
+pub(crate) fn luggage_by_key(slot: Slot, hash: KeyHash) -> Vec<u8> {
+    let mut key = grant(slot, hash);
+    key[0] = b'Z';
+    key
+}
+
+pub(crate) fn luggage(id: ActorId) -> Vec<u8> {
+    with_id(b'N', id, &[])
+}
+
+pub(crate) fn departure(id: ActorId) -> Vec<u8> {
+    with_id(b'J', id, &[])
+}
+
+pub(crate) fn ahead(id: ActorId) -> Vec<u8> {
+    with_id(b'U', id, &[])
+}
+
+pub(crate) fn moved(id: ActorId) -> Vec<u8> {
+    with_id(b'M', id, &[])
+}
+
+/// Reads the slot of a `P` or `Z` key back.
+pub(crate) fn slot_in_key(key: &[u8]) -> Option<Slot> {
+    let (slot, _) = key.get(1..)?.split_first_chunk::<2>()?;
+    Some(Slot(u16::from_be_bytes(*slot)))
+}
+
+pub(crate) fn state(id: ActorId) -> Vec<u8> {
+    with_id(b'S', id, &[])
+}
+
+pub(crate) fn kv(id: ActorId, key: &[u8]) -> Vec<u8> {
+    with_id(b'V', id, key)
+}
+
+/// Length of the part before the user's KV key.
+pub(crate) const KV_PREFIX: usize = 17;
+
+pub(crate) fn kv_bytes(id: ActorId) -> Vec<u8> {
+    with_id(b'B', id, &[])
+}
+
+pub(crate) fn schedule_of_actor(id: ActorId, schedule: ScheduleId) -> Vec<u8> {
+    with_id(b'I', id, &schedule.0.to_be_bytes())
+}
+
+/// The prefix of all of an actor's schedules.
+pub(crate) fn schedules_of_actor(id: ActorId) -> Vec<u8> {
+    with_id(b'I', id, &[])
+}
+
+pub(crate) fn schedule(due: WallMs, id: ActorId, schedule: ScheduleId) -> Vec<u8> {
+    let mut key = Vec::with_capacity(41);
+    key.push(b'T');
+    key.extend_from_slice(&due.0.to_be_bytes());
+    key.extend_from_slice(id.as_bytes());
+    key.extend_from_slice(&schedule.0.to_be_bytes());
+    key
+}
+
+/// The `T` key of a schedule, from its entry in the list of its actor.
+pub(crate) fn schedule_in_list(key: &[u8], due: &[u8]) -> Option<Vec<u8>> {
+    let (id, rest) = key.strip_prefix(b"I")?.split_first_chunk::<16>()?;
+    let id = ActorId::from_bytes(*id).ok()?;
+    let schedule_id = ScheduleId(u128::from_be_bytes(rest.try_into().ok()?));
+    Some(schedule(
+        WallMs(u64::from_be_bytes(due.try_into().ok()?)),
+        id,
+        schedule_id,
+    ))
+}
+
+/// Parses a `T` key.
+pub(crate) fn parse_schedule(key: &[u8]) -> Option<(WallMs, ActorId, ScheduleId)> {
+    let rest = key.strip_prefix(b"T")?;
+    let (due, rest) = rest.split_first_chunk::<8>()?;
+    let (id, rest) = rest.split_first_chunk::<16>()?;
+    let schedule: [u8; 16] = rest.try_into().ok()?;
+    Some((
+        WallMs(u64::from_be_bytes(*due)),
+        ActorId::from_bytes(*id).ok()?,
+        ScheduleId(u128::from_be_bytes(schedule)),
+    ))
+}
+
+pub(crate) fn dedup(request: RequestId) -> Vec<u8> {
+    let mut key = Vec::with_capacity(25);
+    key.push(b'D');
+    key.extend_from_slice(&request.session.0.to_be_bytes());
+    key.extend_from_slice(&request.seq.to_be_bytes());
+    key
+}
+
+/// The key of a rejection, by the request of the sender.
+pub(crate) fn rejection(request: RequestId) -> Vec<u8> {
+    let mut key = dedup(request);
+    key[0] = b'R';
+    key
+}
+
+/// Reads an `R` key back.
+pub(crate) fn parse_rejection(key: &[u8]) -> Option<RequestId> {
+    parse_request(key.strip_prefix(b"R")?)
+}
+
+pub(crate) fn given() -> Vec<u8> {
+    vec![b'G']
+}
+
+pub(crate) fn copy_mark(source: ShardId) -> Vec<u8> {
+    let mut key = vec![b'y'];
+    key.extend_from_slice(&source.0.to_be_bytes());
+    key
+}
+
+/// The source shard in a `y` key.
+pub(crate) fn parse_copy_mark(key: &[u8]) -> Option<ShardId> {
+    let source = key.strip_prefix(b"y")?.try_into().ok()?;
+    Some(ShardId(u32::from_be_bytes(source)))
+}
+
+pub(crate) fn taken(id: ActorId) -> Vec<u8> {
+    with_id(b'b', id, &[])
+}
+
+pub(crate) fn discarded(namespace: &str) -> Vec<u8> {
+    [b"x", namespace.as_bytes()].concat()
+}
+
+pub(crate) fn purge_mark(id: ActorId) -> Vec<u8> {
+    with_id(b'X', id, &[])
+}
+
+/// `turn` is the hash that identifies the turn, `epoch` is that of the owner that crashed.
+pub(crate) fn crash(turn: u128, epoch: Epoch) -> Vec<u8> {
+    let mut key = vec![b'F'];
+    key.extend_from_slice(&turn.to_be_bytes());
+    key.extend_from_slice(&epoch.0.to_be_bytes());
+    key
+}
+
+/// Parses an `F` key.
+pub(crate) fn parse_crash(key: &[u8]) -> Option<(u128, Epoch)> {
+    let (turn, epoch) = key.strip_prefix(b"F")?.split_first_chunk::<16>()?;
+    let epoch = u64::from_be_bytes(epoch.try_into().ok()?);
+    Some((u128::from_be_bytes(*turn), Epoch(epoch)))
+}
+
+/// Parses a `D` key.
+pub(crate) fn parse_dedup(key: &[u8]) -> Option<RequestId> {
+    parse_request(key.strip_prefix(b"D")?)
+}
+
+fn parse_request(rest: &[u8]) -> Option<RequestId> {
+    let (session, seq) = rest.split_first_chunk::<16>()?;
+    Some(RequestId {
+        session: SessionId(u128::from_be_bytes(*session)),
+        seq: u64::from_be_bytes(seq.try_into().ok()?),
+    })
+}
+
+/// The actor in a key that has nothing else after its letter.
+pub(crate) fn parse_actor(key: &[u8]) -> io::Result<ActorId> {
+    let id: [u8; 16] = key[1..].try_into().map_err(io::Error::other)?;
+    ActorId::from_bytes(id).map_err(io::Error::other)
+}
+
+/// The smallest key above all keys with this prefix.
+pub(crate) fn end_of(prefix: &[u8]) -> Vec<u8> {
+    let mut end = prefix.to_vec();
+    while let Some(last) = end.pop() {
+        if last < u8::MAX {
+            end.push(last + 1);
+            return end;
+        }
+    }
+    // Only a prefix of nothing but 0xff has no such key. The keys of a shard begin with a letter.
+    vec![u8::MAX]
+}
+
+/// The facts about an actor that never change.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct ActorRecord {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) key: Key,
+    pub(crate) created: WallMs,
+}
+
+/// A state as stored: a fixed header, then the encoded state.
+///
+/// Header: format (1 byte, value 1), version of the actor (8 bytes, little-endian), code version that wrote it (4 bytes,
+/// little-endian).
+pub(crate) fn write_state(version: Version, code: u32, state: &[u8]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(STATE_HEADER + state.len());
+    out.push(codec::FORMAT);
+    out.extend_from_slice(&version.0.to_le_bytes());
+    out.extend_from_slice(&code.to_le_bytes());
+    out.extend_from_slice(state);
+    out
+}
+
+const STATE_HEADER: usize = 13;
+
+/// Reads the output of [`write_state`].
+pub(crate) fn read_state(bytes: &Bytes) -> Result<(Version, u32, Bytes), CodecError> {
+    let malformed = || CodecError::Malformed {
+        reason: format!("state record of {} bytes", bytes.len()),
+    };
+    match bytes.first() {
+        None => return Err(CodecError::Empty),
+        Some(&codec::FORMAT) => {}
+        Some(&format) => return Err(CodecError::Format { format }),
+    }
+    let header: [u8; STATE_HEADER] = bytes
+        .get(..STATE_HEADER)
+        .and_then(|h| h.try_into().ok())
+        .ok_or_else(malformed)?;
+    let version = u64::from_le_bytes(header[1..9].try_into().map_err(|_| malformed())?);
+    let code = u32::from_le_bytes(header[9..13].try_into().map_err(|_| malformed())?);
+    Ok((Version(version), code, bytes.slice(STATE_HEADER..)))
+}
+
+/// The first answer to a request.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct DedupRecord {
+    /// When it was written, by the wall clock of the owner.
+    pub(crate) at: WallMs,
+    /// Whether it is kept for the long window.
+    pub(crate) long: bool,
+    pub(crate) reply: clinch_types::CallReply,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clinch_types::RegionId;
+
+    #[test]
+    fn keys_and_records_read_back_and_keep_their_bytes() {
+        let id = ActorId::new(RegionId(0), Slot(3), 9);
+        let (due, schedule_id) = (WallMs(77), ScheduleId(5));
+        assert_eq!(
+            parse_schedule(&schedule(due, id, schedule_id)),
+            Some((due, id, schedule_id))
+        );
+        let request = RequestId {
+            session: SessionId(1 << 100),
+            seq: 4,
+        };
+        assert_eq!(parse_dedup(&dedup(request)), Some(request));
+        let state = Bytes::from(write_state(Version(2), 3, b"xyz"));
+        assert_eq!(
+            &state[..],
+            [1, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, b'x', b'y', b'z']
+        );
+        assert_eq!(
+            read_state(&state).unwrap(),
+            (Version(2), 3, Bytes::from_static(b"xyz"))
+        );
+        assert!(read_state(&Bytes::from_static(&[1, 2])).is_err());
+        assert_eq!(
+            read_state(&Bytes::from_static(&[9])),
+            Err(CodecError::Format { format: 9 })
+        );
+    }
+
+    #[test]
+    fn schedules_sort_by_time_and_prefixes_end_after_their_keys() {
+        let id = ActorId::new(RegionId(0), Slot(3), 9);
+        assert!(schedule(WallMs(255), id, ScheduleId(9)) < schedule(WallMs(256), id, ScheduleId(1)));
+        let prefix = schedules_of_actor(id);
+        assert!(schedule_of_actor(id, ScheduleId(u128::MAX)) < end_of(&prefix));
+        assert_eq!(end_of(&[1, 255, 255]), [2]);
+    }
+}

@@ -1,0 +1,13 @@
+//! The store of a shard: the keys and formats of its records (`keys`, `records`), the only way to write them (`commit`), the view of
+//! turns on uncommitted writes (`provisional`), and the deletion of the records of destroyed actors (`purges`).
+//!
+//! Not here: the log and the disk (`clinch_storage`).
+
+pub(crate) mod changes;
+pub(crate) mod commit;
+pub(crate) mod config;
+pub(crate) mod fault;
+pub(crate) mod keys;
+pub(crate) mod provisional;
+pub(crate) mod purges;
+pub(crate) mod records;
