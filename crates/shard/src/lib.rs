@@ -35,10 +35,11 @@ pub use regions::copies::{
     CopyFilter, CopyMark, CopyPart, LostActor, LostActors, LostQuery, Page, Row, Side, Summary, Wanted, Which,
 };
 pub use shard::{Asked, Discard, DiscardStep, Finished, Held, Prefetched, Shard, WaitingBatch};
-pub use split::slots::{SlotSet, first_record, given_slots, goes_along};
+pub use split::slots::{first_record, given_slots, goes_along};
 pub use store::changes::Changes;
 pub use store::config::ProposerConfig;
 pub use store::fault::Fault;
+pub use store::slot_set::SlotSet;
 
 pub(crate) use calls::reply::Release;
 pub(crate) use runtime::activation::{Activation, Caller, Guarded, PendingCall, Running, Work};

@@ -19,11 +19,10 @@ use clinch_types::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::regions::copies::copied;
 use crate::runtime::host::ShardHost;
 use crate::runtime::results::answer_of;
 use crate::runtime::run::{poll_now, spawn};
-use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 use crate::{Context, Provisional, ReplyTo};
 
 /// How often a read is repeated because a turn was committed in the meantime. After that, the owner gets it.

@@ -20,8 +20,7 @@ use super::{Finished, Shard};
 use crate::crashes::notes::with_last_words;
 use crate::runtime::spawned::{beside_turn, run_beside};
 use crate::store::commit::Commit;
-use crate::store::keys;
-use crate::store::records;
+use crate::store::{keys, records};
 use crate::{Ended, Release, Work};
 
 /// First pause before a failed `run` hook starts again. The pause doubles with each failure.

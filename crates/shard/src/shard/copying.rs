@@ -22,10 +22,9 @@ use tokio::time::Instant;
 use super::Shard;
 use crate::Release;
 use crate::durable::outbox::Outbox;
-use crate::regions::copies::{
-    COPIED, CopyMark, CopyPart, TakenNow, Upkeep, copied, missing_key, owner_of, store_part,
-};
-use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::regions::copies::{CopyMark, CopyPart, TakenNow, Upkeep, missing_key, store_part};
+use crate::store::keys::{self, ActorRecord, COPIED, KeyHash, copied};
+use crate::store::owners::owner_of;
 
 /// A part is stored only if the batch being filled stays below this size: one entry has to fit into a frame.
 const BATCH_MAX: usize = 6 << 20;

@@ -14,8 +14,9 @@ use tokio::sync::oneshot;
 
 use super::Shard;
 use crate::Release;
-use crate::regions::copies::{Taken, answered_by};
+use crate::regions::copies::Taken;
 use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::store::owners::answered_by;
 use crate::store::records::Prefix;
 
 /// Records that one step looks at or deletes, and about how many bytes it reads.

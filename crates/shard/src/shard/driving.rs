@@ -12,10 +12,9 @@ use clinch_types::{ActorId, CallError, CallRequest, Epoch, Key, Target};
 use tokio::time::Instant;
 
 use super::Shard;
-use crate::Fault;
 use crate::runtime::host::Internal;
 use crate::store::keys::KeyHash;
-use crate::{Ended, Release, ReplyTo};
+use crate::{Ended, Fault, Release, ReplyTo};
 
 /// The end of a turn that ran in its own task.
 pub struct Finished(pub(crate) Ended);

@@ -10,8 +10,7 @@ use tokio::time::Instant;
 
 use super::Shard;
 use super::turns::TurnFor;
-use crate::store::keys;
-use crate::store::records;
+use crate::store::{keys, records};
 use crate::{Running, Work};
 
 /// Schedules that one tick fires, so that calls are served in between.

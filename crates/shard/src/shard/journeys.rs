@@ -10,9 +10,8 @@ use clinch_types::{ActorId, codec};
 
 use super::Shard;
 use super::connections::travelling::is_of_conn;
-use crate::regions::copies::copied;
 use crate::regions::moves::{Expected, Luggage};
-use crate::store::keys::{self, ActorRecord};
+use crate::store::keys::{self, ActorRecord, copied};
 
 impl Shard {
     /// Before copies take over: decides about the actors that were on their way here from the lost region. What has arrived of them becomes

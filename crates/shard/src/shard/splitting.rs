@@ -9,10 +9,11 @@ use clinch_types::{ActorId, codec, limit, planted};
 use tokio::sync::oneshot;
 
 use super::Shard;
-use crate::split::slots::{Given, SlotSet};
+use crate::split::slots::Given;
 use crate::store::changes::Changes;
 use crate::store::commit::Write;
 use crate::store::keys;
+use crate::store::slot_set::SlotSet;
 
 /// Records that one tick looks at, and about how many bytes.
 const CLEAR_MAX: usize = 2048;

@@ -8,79 +8,10 @@ use std::io;
 use bincode::{Decode, Encode};
 use clinch_storage::GroupReader;
 use clinch_types::codec::CodecError;
-use clinch_types::{ActorId, Epoch, Slot, Target, codec, planted};
+use clinch_types::{Epoch, codec, planted};
 
-use crate::regions::copies::{COPIED, answered_by};
 use crate::store::keys::{self, DedupRecord};
-
-/// A set of slots.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct SlotSet([u64; Slot::COUNT as usize / 64]);
-
-impl SlotSet {
-    /// Whether the slot is in the set.
-    pub fn contains(&self, slot: Slot) -> bool {
-        let word = self.0.get(usize::from(slot.0 / 64));
-        word.is_some_and(|word| word & (1 << (slot.0 % 64)) != 0)
-    }
-
-    /// Whether the slot of an actor is in the set. Most sets are empty, and then no key is hashed.
-    pub fn has_target(&self, target: &Target) -> bool {
-        self.0.iter().fold(0, |all, word| all | word) != 0 && self.contains(target.slot())
-    }
-
-    /// Whether a record belongs to an actor in one of these slots.
-    pub fn has(&self, key: &[u8], value: &[u8]) -> bool {
-        slot_of(key, value).is_some_and(|slot| self.contains(slot))
-    }
-
-    /// Whether the set has all slots of the other one.
-    pub fn includes(&self, other: &Self) -> bool {
-        self.0
-            .iter()
-            .zip(&other.0)
-            .all(|(mine, other)| mine & other == *other)
-    }
-
-    /// Adds all slots of the other set.
-    pub fn unite(&mut self, other: &Self) {
-        for (mine, other) in self.0.iter_mut().zip(&other.0) {
-            *mine |= other;
-        }
-    }
-
-    /// The slots that both sets have.
-    pub fn common(&self, other: &Self) -> Self {
-        let mut common = self.clone();
-        for (mine, other) in common.0.iter_mut().zip(&other.0) {
-            *mine &= other;
-        }
-        common
-    }
-
-    /// Whether the set has no slot.
-    pub fn is_empty(&self) -> bool {
-        self.0.iter().all(|word| *word == 0)
-    }
-}
-
-impl Extend<Slot> for SlotSet {
-    fn extend<T: IntoIterator<Item = Slot>>(&mut self, slots: T) {
-        for slot in slots {
-            if let Some(word) = self.0.get_mut(usize::from(slot.0 / 64)) {
-                *word |= 1 << (slot.0 % 64);
-            }
-        }
-    }
-}
-
-impl FromIterator<Slot> for SlotSet {
-    fn from_iter<T: IntoIterator<Item = Slot>>(slots: T) -> Self {
-        let mut set = Self::default();
-        set.extend(slots);
-        set
-    }
-}
+use crate::store::slot_set::SlotSet;
 
 /// The slots that have left the shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
@@ -130,28 +61,6 @@ pub fn given_slots(reader: &GroupReader) -> io::Result<SlotSet> {
     Given::load(reader).map(|given| given.slots)
 }
 
-/// The slot of the actor that a record belongs to. `None` for records that belong to a caller or to the shard.
-pub(crate) fn slot_of(key: &[u8], value: &[u8]) -> Option<Slot> {
-    match key.first()? {
-        b'P' | b'Z' => keys::slot_in_key(key),
-        // The answers of copied actors are nowhere else, so they have to be deleted with the actors.
-        &COPIED if key.get(1) == Some(&b'D') => answered_by(value).map(|id| id.slot()),
-        &COPIED => slot_of(key.get(1..)?, value),
-        _ => actor_of(key, value).map(|id| id.slot()),
-    }
-}
-
-/// The actor that a record belongs to. `None` for records that belong to a caller, to the shard or to a key.
-pub(crate) fn actor_of(key: &[u8], value: &[u8]) -> Option<ActorId> {
-    let id = match key.first()? {
-        b'D' | b'R' | b'F' | b'G' | b'P' | b'Z' | b'y' | b'x' => return None,
-        b'K' => value,
-        b'T' => key.get(9..25)?,
-        _ => key.get(1..17)?,
-    };
-    ActorId::from_bytes(id.try_into().ok()?).ok()
-}
-
 /// Whether the new shard of a split needs a record, when it gets these slots.
 pub fn goes_along(slots: &SlotSet, key: &[u8], value: &[u8]) -> bool {
     match key.first() {
@@ -172,7 +81,9 @@ mod tests {
     use super::*;
     use crate::store::records;
     use clinch_actor::ScheduleId;
-    use clinch_types::{CallMeta, CallReply, RegionId, RequestId, SessionId, ShardId, Version, WallMs};
+    use clinch_types::{
+        ActorId, CallMeta, CallReply, RegionId, RequestId, SessionId, ShardId, Slot, Version, WallMs,
+    };
 
     fn actor(slot: u16) -> ActorId {
         ActorId::new(RegionId(0), Slot(slot), 9)

@@ -19,10 +19,9 @@ use clinch_types::codec::CodecError;
 use clinch_types::{ActorId, limits, planted};
 use tokio::sync::oneshot;
 
-use crate::Fault;
 use crate::store::changes::Changes;
 use crate::store::records::Prefix;
-use crate::{EventBatch, ProposerConfig, Provisional, Release};
+use crate::{EventBatch, Fault, ProposerConfig, Provisional, Release};
 
 /// Most bytes that a write takes in an entry besides its key and value.
 const WRITE_COST: usize = 16;

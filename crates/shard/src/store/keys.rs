@@ -195,6 +195,17 @@ pub(crate) fn given() -> Vec<u8> {
     vec![b'G']
 }
 
+/// The letter before the key of a copied record.
+pub(crate) const COPIED: u8 = b'Y';
+
+/// The key of the copy of a record.
+pub(crate) fn copied(key: &[u8]) -> Vec<u8> {
+    let mut copied = Vec::with_capacity(1 + key.len());
+    copied.push(COPIED);
+    copied.extend_from_slice(key);
+    copied
+}
+
 pub(crate) fn copy_mark(source: ShardId) -> Vec<u8> {
     let mut key = vec![b'y'];
     key.extend_from_slice(&source.0.to_be_bytes());

@@ -8,6 +8,8 @@ pub(crate) mod commit;
 pub(crate) mod config;
 pub(crate) mod fault;
 pub(crate) mod keys;
+pub(crate) mod owners;
 pub(crate) mod provisional;
 pub(crate) mod purges;
 pub(crate) mod records;
+pub(crate) mod slot_set;

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use clinch_storage::GroupReader;
 use parking_lot::Mutex;
 
-use crate::regions::copies::copied;
-use crate::split::slots::SlotSet;
+use crate::store::keys::copied;
+use crate::store::slot_set::SlotSet;
 
 /// Key → batch and value; `None` is a deletion.
 type Writes = BTreeMap<Vec<u8>, (u64, Option<Bytes>)>;

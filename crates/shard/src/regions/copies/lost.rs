@@ -14,9 +14,10 @@ use clinch_types::{ActorId, Key, codec};
 use super::CopyMark;
 use super::contents::contents;
 use super::summary::{Summary, Taken};
-use crate::split::slots::{SlotSet, given_slots};
+use crate::split::slots::given_slots;
 use crate::store::keys::{self, ActorRecord, KV_PREFIX};
 use crate::store::records::Prefix;
+use crate::store::slot_set::SlotSet;
 
 /// Actors that one page looks at.
 const LOOK_MAX: usize = 512;

@@ -84,7 +84,7 @@ fn taken(rows: &Rows, namespace: &str) -> Rows {
     for step in rows.chunks(3) {
         let mut now = TakenNow::default();
         for (key, value) in step {
-            let id = super::owner_of(key, value).expect("the record of an actor");
+            let id = crate::store::owners::owner_of(key, value).expect("the record of an actor");
             let number = id.as_bytes()[8..]
                 .iter()
                 .fold(0, |sum, byte| sum << 8 | u128::from(*byte));

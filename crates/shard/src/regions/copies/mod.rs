@@ -24,17 +24,16 @@ use bytes::Bytes;
 use clinch_storage::{Batch, GroupReader, Write};
 use clinch_types::{ActorId, ShardId, WallMs, codec};
 
-use crate::split::slots::{SlotSet, actor_of, given_slots};
-use crate::store::keys::{self, ActorRecord, DedupRecord};
+use crate::split::slots::given_slots;
+use crate::store::keys::{self, ActorRecord};
+use crate::store::owners::owner_of;
+use crate::store::slot_set::SlotSet;
 
 pub use self::lost::{LostActor, LostActors, LostQuery, Side, Which};
 pub(crate) use self::store::{missing_key, store_part};
 pub use self::summary::Summary;
 pub(crate) use self::summary::{Taken, TakenNow};
 pub(crate) use self::upkeep::Upkeep;
-
-/// The letter before the key of a copied record.
-pub(crate) const COPIED: u8 = b'Y';
 
 /// The records that are copied: everything that an actor has, but its connections.
 const KINDS: &[u8] = b"ABDHIKOQSTUVW";
@@ -228,26 +227,4 @@ impl<'a> CopyFilter<'a> {
         let record: ActorRecord = codec::decode(record).map_err(io::Error::other)?;
         Ok(self.wanted.namespaces.contains(&record.namespace))
     }
-}
-
-/// The actor that has given a recorded answer.
-pub(crate) fn answered_by(record: &[u8]) -> Option<ActorId> {
-    let record = codec::decode::<DedupRecord>(record).ok()?;
-    Some(record.reply.meta.actor)
-}
-
-/// The actor that a copied record belongs to.
-pub(crate) fn owner_of(key: &[u8], value: &[u8]) -> Option<ActorId> {
-    match key.first() {
-        Some(b'D') => answered_by(value),
-        _ => actor_of(key, value),
-    }
-}
-
-/// The key of the copy of a record.
-pub(crate) fn copied(key: &[u8]) -> Vec<u8> {
-    let mut copied = Vec::with_capacity(1 + key.len());
-    copied.push(COPIED);
-    copied.extend_from_slice(key);
-    copied
 }

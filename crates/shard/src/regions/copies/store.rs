@@ -7,10 +7,10 @@ use std::ops::Bound;
 use bytes::Bytes;
 use clinch_types::{ActorId, ShardId, codec, limit, planted};
 
-use super::{COPIED, CopyMark, CopyPart, Page, copied, owner_of};
-use crate::split::slots::slot_of;
+use super::{CopyMark, CopyPart, Page};
 use crate::store::commit::Commit;
-use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::store::keys::{self, ActorRecord, COPIED, KeyHash, copied};
+use crate::store::owners::{owner_of, slot_of};
 
 /// Copied records in the range of one page. With more, the page ends earlier.
 const PAGE_MAX: usize = 4096;

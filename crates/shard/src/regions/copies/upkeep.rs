@@ -11,10 +11,10 @@ use clinch_storage::GroupReader;
 use clinch_types::{ActorId, WallMs, codec, limit};
 use tokio::time::Instant;
 
-use super::{copied, missing_key};
+use super::missing_key;
 use crate::calls::dedup::{WINDOW, WINDOW_LONG};
 use crate::store::commit::{Commit, Write};
-use crate::store::keys::{self, DedupRecord};
+use crate::store::keys::{self, DedupRecord, copied};
 
 /// Records that one step reads, and about how many bytes.
 const STEP_MAX: usize = 1024;

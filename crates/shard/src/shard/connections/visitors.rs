@@ -16,14 +16,13 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
-use crate::ReplyTo;
 use crate::crashes::notes::short_name;
 use crate::runtime::hooks::in_time;
 use crate::runtime::run::Exclusive;
 use crate::shard::Shard;
 use crate::shard::connections::unknown;
 use crate::shard::turns::TurnFor;
-use crate::{Caller, Guarded, PendingCall, Running, Work};
+use crate::{Caller, Guarded, PendingCall, ReplyTo, Running, Work};
 
 /// CBOR null: the state of connections that keep none.
 pub(super) const NULL: &[u8] = &[0xf6];

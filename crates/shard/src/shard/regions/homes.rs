@@ -10,10 +10,9 @@ use clinch_types::{
 };
 
 use crate::PendingCall;
-use crate::regions::copies::copied;
 use crate::regions::homes::{GrantRecord, Known, Place, next_home};
 use crate::shard::Shard;
-use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 
 impl Shard {
     /// Answers a call whose key belongs to another region. Returns every other call. Then a new actor may be created here.
