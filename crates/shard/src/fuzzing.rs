@@ -14,6 +14,7 @@ use crate::calls::rejections::RejectionRecord;
 use crate::crashes::notes::CrashRecord;
 use crate::shard::connections::records::{self as conn_records, ConnRecord, ToldItem, ToldRecord};
 use crate::store::keys::{self, ActorRecord, DedupRecord};
+use crate::store::kinds::RecordKind;
 use crate::store::records::{self, MessageRecord, SendRecord};
 
 fn ended<T, E: Display>(result: Result<T, E>) -> String {
@@ -33,39 +34,39 @@ pub fn rows(bytes: &[u8]) -> String {
         return "no row".to_owned();
     };
     let value = Bytes::copy_from_slice(value);
-    match key.first() {
-        Some(b'A') => again::<ActorRecord>(&value),
-        Some(b'B') => again::<u64>(&value),
-        Some(b'C') => format!(
+    match RecordKind::of(key) {
+        Some(RecordKind::Actor) => again::<ActorRecord>(&value),
+        Some(RecordKind::KvSize) => again::<u64>(&value),
+        Some(RecordKind::Connection) => format!(
             "{}; {}",
             found(conn_records::parse_conn(key)),
             again::<ConnRecord>(&value)
         ),
-        Some(b'D') => dedup(key, &value),
-        Some(b'E') => format!(
+        Some(RecordKind::Answer) => dedup(key, &value),
+        Some(RecordKind::Events) => format!(
             "{}; {}",
             found(conn_records::parse_told(key)),
             again::<ToldRecord>(&value)
         ),
-        Some(b'F') => format!(
+        Some(RecordKind::Crash) => format!(
             "{}; {}",
             found(keys::parse_crash(key)),
             again::<CrashRecord>(&value)
         ),
-        Some(b'H') => run(key, &value),
-        Some(b'O') => format!("{}; {}", ended(records::number(key)), again::<SendRecord>(&value)),
-        Some(b'Q') => format!(
+        Some(RecordKind::ScheduleRun) => run(key, &value),
+        Some(RecordKind::Send) => format!("{}; {}", ended(records::number(key)), again::<SendRecord>(&value)),
+        Some(RecordKind::QueueMessage) => format!(
             "{}; {}",
             found(records::parse_message(key)),
             again::<MessageRecord>(&value)
         ),
-        Some(b'R') => format!(
+        Some(RecordKind::Rejection) => format!(
             "{}; {}",
             found(keys::parse_rejection(key)),
             again::<RejectionRecord>(&value)
         ),
-        Some(b'S') => state(&value),
-        Some(b'T') => schedule(key, &value),
+        Some(RecordKind::State) => state(&value),
+        Some(RecordKind::Schedule) => schedule(key, &value),
         _ => "no record".to_owned(),
     }
 }

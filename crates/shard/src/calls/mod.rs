@@ -21,6 +21,7 @@ use crate::calls::rejections::{RejectionRecord, Rejections};
 use crate::seeded_map::SeededMap;
 use crate::store::commit::{Commit, Write};
 use crate::store::keys::{self, DedupRecord};
+use crate::store::kinds::RecordKind;
 use crate::{Release, ReplyTo};
 
 /// Expired records that may wait for the next batch. Above this number, a tick writes their deletion.
@@ -54,7 +55,7 @@ impl Calls {
             io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {error}"))
         };
         let mut records = 0;
-        for (key, value) in commit.scan_all(b"D")? {
+        for (key, value) in commit.scan_all(RecordKind::Answer)? {
             if planted!("dedup-not-durable") {
                 break;
             }
@@ -75,7 +76,7 @@ impl Calls {
             records += 1;
         }
         self.dedup.loaded();
-        for (key, value) in commit.scan_all(b"R")? {
+        for (key, value) in commit.scan_all(RecordKind::Rejection)? {
             let request = keys::parse_rejection(&key).ok_or_else(|| bad("rejection", &"malformed key"))?;
             let record = codec::decode(&value).map_err(|e| bad("rejection", &e))?;
             self.rejections.add(request, 0, now, record);

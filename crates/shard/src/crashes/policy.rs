@@ -15,6 +15,7 @@ use rustc_hash::FxHashMap;
 use crate::crashes::notes::{CrashRecord, name_of, text_of};
 use crate::store::commit::Commit;
 use crate::store::keys;
+use crate::store::kinds::RecordKind;
 use crate::{Context, Replicas};
 
 /// How long a turn that has ended two nodes is refused. Doubles with each further crash.
@@ -56,7 +57,7 @@ impl CrashedTurns {
     pub(crate) fn load(&mut self, commit: &mut Commit, context: &Context) -> io::Result<()> {
         let now = context.clock.wall();
         let mut is_any_old = false;
-        for (key, value) in commit.scan_all(b"F")? {
+        for (key, value) in commit.scan_all(RecordKind::Crash)? {
             let place = keys::parse_crash(&key);
             let (name, epoch) = place.ok_or_else(|| io::Error::other("malformed key of a crash"))?;
             let record: CrashRecord = codec::decode(&value).map_err(io::Error::other)?;

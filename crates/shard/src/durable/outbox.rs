@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::context::Ownership;
 use crate::store::commit::Commit;
+use crate::store::kinds::RecordKind;
 use crate::store::records::{self, SendRecord};
 use crate::{Context, Ended, Finished, Release};
 
@@ -107,7 +108,7 @@ impl Outbox {
         if planted!("sends-forgotten") {
             return Ok(());
         }
-        for (key, value) in commit.scan_all(b"O")? {
+        for (key, value) in commit.scan_all(RecordKind::Send)? {
             let record: SendRecord = codec::decode(&value).map_err(std::io::Error::other)?;
             let number = records::number(&key).map_err(std::io::Error::other)?;
             let source: Option<[u8; 16]> = key.get(1..17).and_then(|id| id.try_into().ok());

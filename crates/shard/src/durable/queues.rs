@@ -11,6 +11,7 @@ use clinch_actor::{Error, MessageId, QueueOp, Settle};
 use clinch_types::{ActorError, ActorId, RequestId, WallMs, code, codec, group, limits, planted};
 
 use crate::store::commit::Commit;
+use crate::store::kinds::RecordKind;
 use crate::store::records::{self, MessageRecord, Prefix};
 
 /// Low bits of a message number that count within a millisecond. Together with 41 bits of time, the number stays below 2^53,
@@ -44,7 +45,7 @@ pub(crate) struct Settled {
 
 impl Stock {
     pub(crate) fn load(commit: &Commit, id: ActorId) -> io::Result<Self> {
-        let range = Prefix::of(crate::store::keys::with_id(b'Q', id, &[]));
+        let range = Prefix::of_actor(RecordKind::QueueMessage, id);
         let mut stock = Self::default();
         for (key, value) in commit.scan(range.start(), range.end(), usize::MAX)? {
             let record: MessageRecord = codec::decode(&value).map_err(io::Error::other)?;

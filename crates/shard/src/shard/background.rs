@@ -20,6 +20,7 @@ use super::{Finished, Shard};
 use crate::crashes::notes::with_last_words;
 use crate::runtime::spawned::{beside_turn, run_beside};
 use crate::store::commit::Commit;
+use crate::store::kinds::RecordKind;
 use crate::store::{keys, records};
 use crate::{Ended, Release, Work};
 
@@ -51,7 +52,7 @@ type Resting = (Vec<(ActorId, Arc<Life>)>, oneshot::Sender<()>);
 impl Background {
     /// Loads the marks of actors that earlier owners kept awake.
     pub(super) fn load(&mut self, commit: &Commit) -> io::Result<()> {
-        for (key, _) in commit.scan_all(b"W")? {
+        for (key, _) in commit.scan_all(RecordKind::AwakeMark)? {
             self.to_wake.push_back(keys::parse_actor(&key)?);
         }
         Ok(())

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::ops::Bound;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,8 +23,10 @@ use super::Shard;
 use crate::Release;
 use crate::durable::outbox::Outbox;
 use crate::regions::copies::{CopyMark, CopyPart, TakenNow, Upkeep, missing_key, store_part};
-use crate::store::keys::{self, ActorRecord, COPIED, KeyHash, copied};
+use crate::store::keys::{self, ActorRecord, KeyHash, copied};
+use crate::store::kinds::RecordKind;
 use crate::store::owners::owner_of;
+use crate::store::records::Prefix;
 
 /// A part is stored only if the batch being filled stays below this size: one entry has to fit into a frame.
 const BATCH_MAX: usize = 6 << 20;
@@ -192,9 +194,8 @@ impl Shard {
     }
 
     fn load_marks(&mut self) -> io::Result<()> {
-        let marks = self
-            .commit
-            .scan(Bound::Included(b"y"), Bound::Excluded(b"z"), usize::MAX)?;
+        let marks = Prefix::of_kind(RecordKind::CopyMark);
+        let marks = self.commit.scan(marks.start(), marks.end(), usize::MAX)?;
         let marks = marks
             .into_iter()
             .map(|(_, value)| codec::decode(&value).map_err(io::Error::other));
@@ -251,7 +252,7 @@ impl Shard {
         let adoption = self.copying.adoption.insert(adoption.unwrap_or_else(|| Adoption {
             namespaces: namespaces.clone(),
             after: self.commit.horizon(),
-            upto: vec![COPIED],
+            upto: RecordKind::Copy.prefix().to_vec(),
         }));
         if self.commit.committed() < adoption.after {
             return Ok(());
@@ -262,7 +263,7 @@ impl Shard {
             .page(&adoption.upto, limit!(STEP_MAX), STEP_BYTES)?;
         let rows: Vec<(Bytes, Bytes)> = page
             .into_iter()
-            .take_while(|(key, _)| key.first() == Some(&COPIED))
+            .take_while(|(key, _)| RecordKind::Copy.has(key))
             .collect();
         let Some((last, _)) = rows.last() else {
             return self.end_adoption(&namespaces);
@@ -279,7 +280,7 @@ impl Shard {
                 Some(record) => {
                     taken.add(id, &record, (inner, value))?;
                     self.adopt(id, inner, value)?;
-                    if inner.first() == Some(&b'A')
+                    if RecordKind::Actor.has(inner)
                         && let Some(key) = missing_key(&self.commit, &record)?
                     {
                         self.commit.put(key, Bytes::copy_from_slice(id.as_bytes()));
@@ -310,14 +311,14 @@ impl Shard {
     }
 
     fn adopt(&mut self, id: ActorId, key: &[u8], value: &Bytes) -> io::Result<()> {
-        let value = match key.first() {
-            Some(b'S') => {
+        let value = match RecordKind::of(key) {
+            Some(RecordKind::State) => {
                 let (version, code, state) = keys::read_state(value).map_err(io::Error::other)?;
                 keys::write_state(Version(version.0 + JUMP), code, &state).into()
             }
             // Written with the record of the actor.
-            Some(b'U') => return Ok(()),
-            Some(b'A') => {
+            Some(RecordKind::EpochOffset) => return Ok(()),
+            Some(RecordKind::Actor) => {
                 let before = self.commit.get(&copied(&keys::ahead(id)))?;
                 let before: u64 = before
                     .map_or(Ok(0), |ahead| codec::decode(&ahead))
@@ -334,10 +335,8 @@ impl Shard {
 
     /// All records are written. The next ownership serves the actors.
     fn end_adoption(&mut self, namespaces: &BTreeSet<String>) -> io::Result<()> {
-        for (key, value) in self
-            .commit
-            .scan(Bound::Included(b"y"), Bound::Excluded(b"z"), usize::MAX)?
-        {
+        let marks = Prefix::of_kind(RecordKind::CopyMark);
+        for (key, value) in self.commit.scan(marks.start(), marks.end(), usize::MAX)? {
             let mut mark: CopyMark = codec::decode(&value).map_err(io::Error::other)?;
             mark.namespaces.retain(|name| !namespaces.contains(name));
             if mark.namespaces.is_empty() {

@@ -16,6 +16,7 @@ use super::Shard;
 use crate::Release;
 use crate::regions::copies::Taken;
 use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::store::kinds::{OnDiscard, RecordKind};
 use crate::store::owners::answered_by;
 use crate::store::records::Prefix;
 
@@ -24,8 +25,6 @@ const STEP_MAX: usize = 1024;
 const STEP_BYTES: usize = 1 << 20;
 /// Records of one actor that are read at once. Each may have some KiB.
 const ROWS_AT_ONCE: usize = 64;
-/// The records that begin with the id of their actor. Schedules and the key follow from them.
-const OF_ACTOR: &[u8] = b"BCEHIJLMNOQSUVWX";
 
 /// The parts of a deletion, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -101,10 +100,10 @@ impl Shard {
     }
 
     fn discard_some(&mut self, step: &mut DiscardStep) -> io::Result<()> {
-        let letter = match step.part {
-            Discard::Answers => b'D',
-            Discard::Actors => b'A',
-            Discard::Taken => b'b',
+        let kind = match step.part {
+            Discard::Answers => RecordKind::Answer,
+            Discard::Actors => RecordKind::Actor,
+            Discard::Taken => RecordKind::Promoted,
             Discard::Mark => {
                 self.commit.delete(keys::discarded(&step.namespace));
                 step.is_done = true;
@@ -116,14 +115,14 @@ impl Shard {
             self.commit.put(mark, Bytes::from_static(&[codec::FORMAT]));
         }
         if step.after.is_empty() {
-            step.after = vec![letter];
+            step.after = kind.prefix().to_vec();
         }
         let rows = self
             .context
             .reader
             .page(&step.after, limit!(STEP_MAX), STEP_BYTES)?;
         let mut left = limit!(STEP_MAX);
-        for (key, value) in rows.iter().take_while(|(key, _)| key.first() == Some(&letter)) {
+        for (key, value) in rows.iter().take_while(|(key, _)| kind.has(key)) {
             let is_old = match step.part {
                 Discard::Taken => {
                     let taken: Taken = codec::decode(value).map_err(io::Error::other)?;
@@ -150,7 +149,7 @@ impl Shard {
             }
             step.after = key.to_vec();
         }
-        step.is_done = rows.last().is_none_or(|(key, _)| key.first() != Some(&letter));
+        step.is_done = rows.last().is_none_or(|(key, _)| !kind.has(key));
         Ok(())
     }
 
@@ -165,8 +164,8 @@ impl Shard {
     /// Deletes up to `left` records of an actor, but not the one that names it. Returns how many more may be deleted, 0 if some remain.
     fn delete_rows(&mut self, id: ActorId, record: &[u8], mut left: usize) -> io::Result<usize> {
         let record: ActorRecord = codec::decode(record).map_err(io::Error::other)?;
-        for &kind in OF_ACTOR {
-            let range = Prefix::of(keys::with_id(kind, id, &[]));
+        for kind in RecordKind::in_key_order().filter(|kind| kind.on_discard() == OnDiscard::DeleteAll) {
+            let range = Prefix::of_actor(kind, id);
             loop {
                 let rows = self
                     .commit

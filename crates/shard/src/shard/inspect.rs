@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Shard;
 use super::turns::TurnFor;
+use crate::store::kinds::RecordKind;
 use crate::store::records::{self, MessageRecord, Prefix};
 use crate::{PendingCall, Running};
 
@@ -159,7 +160,7 @@ impl Shard {
     }
 
     fn message_rows(&self, id: ActorId) -> Result<Vec<(Bytes, Bytes)>, Error> {
-        let range = Prefix::of(crate::store::keys::with_id(b'Q', id, &[]));
+        let range = Prefix::of_actor(RecordKind::QueueMessage, id);
         self.commit
             .scan(range.start(), range.end(), limits::QUEUE_MESSAGES_MAX)
             .map_err(Error::internal)

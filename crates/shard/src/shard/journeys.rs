@@ -9,7 +9,8 @@ use bytes::Bytes;
 use clinch_types::{ActorId, codec};
 
 use super::Shard;
-use super::connections::travelling::is_of_conn;
+use crate::store::kinds::RecordKind;
+
 use crate::regions::moves::{Expected, Luggage};
 use crate::store::keys::{self, ActorRecord, copied};
 
@@ -40,7 +41,10 @@ impl Shard {
                 for (key, _) in self.rows_at(id, luggage.key(), copied)? {
                     self.commit.delete(key);
                 }
-                let is_copied = |key| !is_of_conn(key) && keys::parse_dedup(key).is_none();
+                // The answers among the rows are floors, which no copy has.
+                let is_copied = |key: &[u8]| {
+                    RecordKind::of(key).is_some_and(|kind| kind.is_copied() && kind != RecordKind::Answer)
+                };
                 for (key, value) in luggage.rows.iter().filter(|(key, _)| is_copied(key)) {
                     self.commit.put(copied(key), Bytes::copy_from_slice(value));
                 }

@@ -15,6 +15,7 @@ use super::Shard;
 use super::turns::TurnFor;
 use crate::runtime::hooks::start_up;
 use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::store::kinds::{OnDestroy, RecordKind};
 use crate::{Activation, PendingCall, Release, Running, Work};
 
 impl Shard {
@@ -236,15 +237,8 @@ impl Shard {
             .usage
             .destroyed(&slot.meta, std::time::Duration::from_millis(lived), second);
         fp!("life.erase");
-        if !planted!("undead") {
-            self.commit.delete(keys::record(id));
-        }
         let hash = KeyHash::of(&slot.meta.namespace, &slot.meta.name, &slot.meta.key);
-        if !planted!("undead") {
-            self.commit.delete(keys::directory(hash));
-        }
-        self.commit.delete(keys::state(id));
-        self.commit.delete(keys::kv_bytes(id));
+        self.delete_single_records(id, hash, OnDestroy::DeleteFirst);
         self.schedules.remove_all(&mut self.commit, id);
         let is_lossy = slot.actor_type.options().durability != Durability::Replicated;
         if let Some(told) = self.drop_conns_of(id, is_lossy) {
@@ -254,7 +248,7 @@ impl Shard {
         if let Err(error) = self.purges.begin(&mut self.commit, id, has_conns) {
             self.commit.unreadable(&error);
         }
-        self.commit.delete(crate::store::records::awake_mark(id));
+        self.delete_single_records(id, hash, OnDestroy::DeleteLast);
         let version = Version(slot.version.0 + 1);
         let release = open.map(|open| {
             let reply = CallReply {
@@ -283,6 +277,15 @@ impl Shard {
                         self.answer_after(seq, open, Err(CallError::Unavailable { shard, reason }));
                     }
                 }
+            }
+        }
+    }
+
+    /// Deletes the records of a destroyed actor of which it has at most one, and whose time is `when`.
+    fn delete_single_records(&mut self, id: ActorId, hash: KeyHash, when: OnDestroy) {
+        for kind in RecordKind::all().filter(|kind| kind.on_destroy() == when) {
+            if !(matches!(kind, RecordKind::Actor | RecordKind::Directory) && planted!("undead")) {
+                self.commit.delete(keys::single(kind, id, hash));
             }
         }
     }

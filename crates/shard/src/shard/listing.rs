@@ -7,6 +7,7 @@ use clinch_types::{ActorId, ActorView, CallError, ListRequest, ViewReply, codec,
 
 use super::Shard;
 use crate::store::keys::{self, ActorRecord};
+use crate::store::kinds::RecordKind;
 
 /// Records that one listing reads at most before it returns a position to continue from. This limits the pause of the shard.
 const LIST_LOOK_MAX: usize = 4096;
@@ -43,9 +44,9 @@ impl Shard {
         let mut rows = if request.ids.is_empty() {
             let start = match request.after {
                 Some(after) => std::ops::Bound::Excluded(keys::record(after)),
-                None => std::ops::Bound::Included(b"A".to_vec()),
+                None => std::ops::Bound::Included(RecordKind::Actor.prefix().to_vec()),
             };
-            let end = keys::end_of(b"A");
+            let end = keys::end_of(RecordKind::Actor.prefix());
             let start = start.as_ref().map(|k| k.as_slice());
             self.commit
                 .scan(start, std::ops::Bound::Excluded(&end), limit!(LIST_LOOK_MAX))

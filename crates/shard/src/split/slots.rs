@@ -11,6 +11,7 @@ use clinch_types::codec::CodecError;
 use clinch_types::{Epoch, codec, planted};
 
 use crate::store::keys::{self, DedupRecord};
+use crate::store::kinds::{OnSplit, RecordKind};
 use crate::store::slot_set::SlotSet;
 
 /// The slots that have left the shard.
@@ -63,16 +64,15 @@ pub fn given_slots(reader: &GroupReader) -> io::Result<SlotSet> {
 
 /// Whether the new shard of a split needs a record, when it gets these slots.
 pub fn goes_along(slots: &SlotSet, key: &[u8], value: &[u8]) -> bool {
-    match key.first() {
-        None | Some(b'G') => false,
-        Some(b'D') if planted!("split-no-dedup") => false,
-        // The answers to calls of other actors stay. Everything else about callers is small, and may be needed by both shards.
-        Some(b'D') if keys::parse_dedup(key).is_some_and(|request| request.seq > 0) => {
+    match RecordKind::of(key).map_or(OnSplit::FollowSlot, RecordKind::on_split) {
+        OnSplit::FollowSlot => slots.has(key, value),
+        OnSplit::ShareAnswers if planted!("split-no-dedup") => false,
+        OnSplit::ShareAnswers if keys::parse_dedup(key).is_some_and(|request| request.seq > 0) => {
             let record = codec::decode::<DedupRecord>(value);
             record.map_or(true, |record| slots.contains(record.reply.meta.actor.slot()))
         }
-        Some(b'D' | b'R' | b'F' | b'y' | b'x') => true,
-        Some(_) => slots.has(key, value),
+        OnSplit::ShareAnswers | OnSplit::Share => true,
+        OnSplit::Keep => false,
     }
 }
 

@@ -20,6 +20,7 @@ use clinch_types::{ActorId, limits, planted};
 use tokio::sync::oneshot;
 
 use crate::store::changes::Changes;
+use crate::store::kinds::RecordKind;
 use crate::store::records::Prefix;
 use crate::{EventBatch, Fault, ProposerConfig, Provisional, Release};
 
@@ -130,8 +131,8 @@ impl Commit {
     }
 
     /// All pairs of a kind of record. Only for the take-over.
-    pub(crate) fn scan_all(&self, kind: &[u8]) -> io::Result<Vec<(Bytes, Bytes)>> {
-        self.store.scan_all(kind)
+    pub(crate) fn scan_all(&self, kind: RecordKind) -> io::Result<Vec<(Bytes, Bytes)>> {
+        self.store.scan_all(kind.prefix())
     }
 
     /// Adds a write to the batch being filled. Later turns see it at once.

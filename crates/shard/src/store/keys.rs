@@ -1,41 +1,7 @@
 //! Keys of a shard's records in the store, and the formats of the main records.
 //!
-//! Invariant: each key begins with a letter for its kind. Everything that belongs to one actor and is deleted with it has the
-//! actor's id directly after that letter.
-//!
-//! | key | value |
-//! |---|---|
-//! | `A` id | actor record |
-//! | `K` hash of (namespace, name, key) | id |
-//! | `S` id | version, code version, state |
-//! | `V` id, KV key | KV value |
-//! | `B` id | total size of the KV keys and values of the actor |
-//! | `I` id, schedule id | due time: the schedules of one actor |
-//! | `T` due, id, schedule id | action and arguments: the schedules in order of time |
-//! | `D` session, number | deduplication record; number 0 has the floor of the session |
-//! | `X` id | mark: some entries of this destroyed actor are not deleted yet |
-//! | `H` id, schedule id, number | one firing of a repeated schedule ([`crate::store::records`], as the next two) |
-//! | `Q` id, queue, number | a message of a durable queue |
-//! | `O` id, number | a one-way send that has not arrived yet |
-//! | `C` id, connection | a connection ([`crate::connections::records`], as the next two) |
-//! | `L` id, connection | mark: the turn that ends this connection has run |
-//! | `E` id, version | events and messages of a turn that a connection may still need |
-//! | `R` session, number | a rejection of a queue message whose sender waits |
-//! | `F` hash of a turn, epoch | a crash: the turn ended the process of its owner |
-//! | `W` id | mark: keep the actor awake for its `run` hook |
-//! | `P` slot, hash as for `K` | the region where the key belongs ([`crate::regions::homes`]) |
-//! | `M` id | the region to which the actor has moved |
-//! | `U` id | what the epochs of the actor are ahead of those of the shard |
-//! | `J` id | the actor is about to move to another region ([`crate::regions::moves`], as the next two) |
-//! | `N` id | the records of an actor that is about to come from another region |
-//! | `Z` slot, hash as for `K` | id of such an actor |
-//! | `Y`, key | the copy of a record of another region ([`crate::regions::copies`], as the next one) |
-//! | `y` shard | how far the copy of this shard is |
-//! | `b` id | what the copy of the actor had when it took over ([`crate::regions::copies::Taken`]) |
-//! | `x` namespace | mark: the records that a lost region has of this namespace are being deleted |
-//! | `G` | the slots that splits have given to other shards ([`crate::split::slots`]) |
-//!
-//! Not here: reading and writing the store (`provisional`).
+//! Invariant: each key begins with the letter of its [`RecordKind`].
+//! Not here: the table of all kinds (`kinds`), reading and writing the store (`provisional`).
 
 use std::io;
 
@@ -47,6 +13,8 @@ use clinch_types::{
     ActorId, Epoch, Key, RequestId, SessionId, ShardId, Slot, Version, WallMs, codec, hash_128,
 };
 use smallvec::{SmallVec, smallvec};
+
+use super::kinds::RecordKind;
 
 /// The hash of (namespace, actor name, key), under which the directory of a shard has the id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -60,26 +28,35 @@ impl KeyHash {
     }
 }
 
-pub(crate) fn with_id(kind: u8, id: ActorId, rest: &[u8]) -> Vec<u8> {
+pub(crate) fn with_id(kind: RecordKind, id: ActorId, rest: &[u8]) -> Vec<u8> {
     let mut key = Vec::with_capacity(17 + rest.len());
-    key.push(kind);
+    key.push(kind.letter());
     key.extend_from_slice(id.as_bytes());
     key.extend_from_slice(rest);
     key
 }
 
+/// The key of a record of which an actor has at most one. `hash` is that of the actor's key.
+pub(crate) fn single(kind: RecordKind, id: ActorId, hash: KeyHash) -> Vec<u8> {
+    if kind == RecordKind::Directory {
+        directory(hash)
+    } else {
+        with_id(kind, id, &[])
+    }
+}
+
 pub(crate) fn record(id: ActorId) -> Vec<u8> {
-    with_id(b'A', id, &[])
+    with_id(RecordKind::Actor, id, &[])
 }
 
 pub(crate) fn directory(hash: KeyHash) -> Vec<u8> {
-    let mut key = vec![b'K'];
+    let mut key = vec![RecordKind::Directory.letter()];
     key.extend_from_slice(&hash.0.to_be_bytes());
     key
 }
 
 pub(crate) fn grant(slot: Slot, hash: KeyHash) -> Vec<u8> {
-    let mut key = vec![b'P'];
+    let mut key = vec![RecordKind::Home.letter()];
     key.extend_from_slice(&slot.0.to_be_bytes());
     key.extend_from_slice(&hash.0.to_be_bytes());
     key
@@ -87,68 +64,70 @@ pub(crate) fn grant(slot: Slot, hash: KeyHash) -> Vec<u8> {
 
 pub(crate) fn luggage_by_key(slot: Slot, hash: KeyHash) -> Vec<u8> {
     let mut key = grant(slot, hash);
-    key[0] = b'Z';
+    key[0] = RecordKind::MoveInByKey.letter();
     key
 }
 
 pub(crate) fn luggage(id: ActorId) -> Vec<u8> {
-    with_id(b'N', id, &[])
+    with_id(RecordKind::MoveIn, id, &[])
 }
 
 pub(crate) fn departure(id: ActorId) -> Vec<u8> {
-    with_id(b'J', id, &[])
+    with_id(RecordKind::MoveOut, id, &[])
 }
 
 pub(crate) fn ahead(id: ActorId) -> Vec<u8> {
-    with_id(b'U', id, &[])
+    with_id(RecordKind::EpochOffset, id, &[])
 }
 
 pub(crate) fn moved(id: ActorId) -> Vec<u8> {
-    with_id(b'M', id, &[])
+    with_id(RecordKind::MovedTo, id, &[])
 }
 
-/// Reads the slot of a `P` or `Z` key back.
+/// Reads the slot of a `Home` or `MoveInByKey` key back.
 pub(crate) fn slot_in_key(key: &[u8]) -> Option<Slot> {
     let (slot, _) = key.get(1..)?.split_first_chunk::<2>()?;
     Some(Slot(u16::from_be_bytes(*slot)))
 }
 
 pub(crate) fn state(id: ActorId) -> Vec<u8> {
-    with_id(b'S', id, &[])
+    with_id(RecordKind::State, id, &[])
 }
 
 pub(crate) fn kv(id: ActorId, key: &[u8]) -> Vec<u8> {
-    with_id(b'V', id, key)
+    with_id(RecordKind::Kv, id, key)
 }
 
 /// Length of the part before the user's KV key.
 pub(crate) const KV_PREFIX: usize = 17;
 
 pub(crate) fn kv_bytes(id: ActorId) -> Vec<u8> {
-    with_id(b'B', id, &[])
+    with_id(RecordKind::KvSize, id, &[])
 }
 
 pub(crate) fn schedule_of_actor(id: ActorId, schedule: ScheduleId) -> Vec<u8> {
-    with_id(b'I', id, &schedule.0.to_be_bytes())
+    with_id(RecordKind::ScheduleIndex, id, &schedule.0.to_be_bytes())
 }
 
 /// The prefix of all of an actor's schedules.
 pub(crate) fn schedules_of_actor(id: ActorId) -> Vec<u8> {
-    with_id(b'I', id, &[])
+    with_id(RecordKind::ScheduleIndex, id, &[])
 }
 
 pub(crate) fn schedule(due: WallMs, id: ActorId, schedule: ScheduleId) -> Vec<u8> {
     let mut key = Vec::with_capacity(41);
-    key.push(b'T');
+    key.push(RecordKind::Schedule.letter());
     key.extend_from_slice(&due.0.to_be_bytes());
     key.extend_from_slice(id.as_bytes());
     key.extend_from_slice(&schedule.0.to_be_bytes());
     key
 }
 
-/// The `T` key of a schedule, from its entry in the list of its actor.
+/// The `Schedule` key of a schedule, from its entry in the list of its actor.
 pub(crate) fn schedule_in_list(key: &[u8], due: &[u8]) -> Option<Vec<u8>> {
-    let (id, rest) = key.strip_prefix(b"I")?.split_first_chunk::<16>()?;
+    let (id, rest) = key
+        .strip_prefix(RecordKind::ScheduleIndex.prefix())?
+        .split_first_chunk::<16>()?;
     let id = ActorId::from_bytes(*id).ok()?;
     let schedule_id = ScheduleId(u128::from_be_bytes(rest.try_into().ok()?));
     Some(schedule(
@@ -158,9 +137,9 @@ pub(crate) fn schedule_in_list(key: &[u8], due: &[u8]) -> Option<Vec<u8>> {
     ))
 }
 
-/// Parses a `T` key.
+/// Parses a `Schedule` key.
 pub(crate) fn parse_schedule(key: &[u8]) -> Option<(WallMs, ActorId, ScheduleId)> {
-    let rest = key.strip_prefix(b"T")?;
+    let rest = key.strip_prefix(RecordKind::Schedule.prefix())?;
     let (due, rest) = rest.split_first_chunk::<8>()?;
     let (id, rest) = rest.split_first_chunk::<16>()?;
     let schedule: [u8; 16] = rest.try_into().ok()?;
@@ -173,7 +152,7 @@ pub(crate) fn parse_schedule(key: &[u8]) -> Option<(WallMs, ActorId, ScheduleId)
 
 pub(crate) fn dedup(request: RequestId) -> Vec<u8> {
     let mut key = Vec::with_capacity(25);
-    key.push(b'D');
+    key.push(RecordKind::Answer.letter());
     key.extend_from_slice(&request.session.0.to_be_bytes());
     key.extend_from_slice(&request.seq.to_be_bytes());
     key
@@ -182,72 +161,71 @@ pub(crate) fn dedup(request: RequestId) -> Vec<u8> {
 /// The key of a rejection, by the request of the sender.
 pub(crate) fn rejection(request: RequestId) -> Vec<u8> {
     let mut key = dedup(request);
-    key[0] = b'R';
+    key[0] = RecordKind::Rejection.letter();
     key
 }
 
-/// Reads an `R` key back.
+/// Reads a `Rejection` key back.
 pub(crate) fn parse_rejection(key: &[u8]) -> Option<RequestId> {
-    parse_request(key.strip_prefix(b"R")?)
+    parse_request(key.strip_prefix(RecordKind::Rejection.prefix())?)
 }
 
 pub(crate) fn given() -> Vec<u8> {
-    vec![b'G']
+    vec![RecordKind::GivenSlots.letter()]
 }
-
-/// The letter before the key of a copied record.
-pub(crate) const COPIED: u8 = b'Y';
 
 /// The key of the copy of a record.
 pub(crate) fn copied(key: &[u8]) -> Vec<u8> {
     let mut copied = Vec::with_capacity(1 + key.len());
-    copied.push(COPIED);
+    copied.push(RecordKind::Copy.letter());
     copied.extend_from_slice(key);
     copied
 }
 
 pub(crate) fn copy_mark(source: ShardId) -> Vec<u8> {
-    let mut key = vec![b'y'];
+    let mut key = vec![RecordKind::CopyMark.letter()];
     key.extend_from_slice(&source.0.to_be_bytes());
     key
 }
 
-/// The source shard in a `y` key.
+/// The source shard in a `CopyMark` key.
 pub(crate) fn parse_copy_mark(key: &[u8]) -> Option<ShardId> {
-    let source = key.strip_prefix(b"y")?.try_into().ok()?;
+    let source = key.strip_prefix(RecordKind::CopyMark.prefix())?.try_into().ok()?;
     Some(ShardId(u32::from_be_bytes(source)))
 }
 
 pub(crate) fn taken(id: ActorId) -> Vec<u8> {
-    with_id(b'b', id, &[])
+    with_id(RecordKind::Promoted, id, &[])
 }
 
 pub(crate) fn discarded(namespace: &str) -> Vec<u8> {
-    [b"x", namespace.as_bytes()].concat()
+    [RecordKind::DiscardMark.prefix(), namespace.as_bytes()].concat()
 }
 
 pub(crate) fn purge_mark(id: ActorId) -> Vec<u8> {
-    with_id(b'X', id, &[])
+    with_id(RecordKind::PurgeMark, id, &[])
 }
 
 /// `turn` is the hash that identifies the turn, `epoch` is that of the owner that crashed.
 pub(crate) fn crash(turn: u128, epoch: Epoch) -> Vec<u8> {
-    let mut key = vec![b'F'];
+    let mut key = vec![RecordKind::Crash.letter()];
     key.extend_from_slice(&turn.to_be_bytes());
     key.extend_from_slice(&epoch.0.to_be_bytes());
     key
 }
 
-/// Parses an `F` key.
+/// Parses a `Crash` key.
 pub(crate) fn parse_crash(key: &[u8]) -> Option<(u128, Epoch)> {
-    let (turn, epoch) = key.strip_prefix(b"F")?.split_first_chunk::<16>()?;
+    let (turn, epoch) = key
+        .strip_prefix(RecordKind::Crash.prefix())?
+        .split_first_chunk::<16>()?;
     let epoch = u64::from_be_bytes(epoch.try_into().ok()?);
     Some((u128::from_be_bytes(*turn), Epoch(epoch)))
 }
 
-/// Parses a `D` key.
+/// Parses an `Answer` key.
 pub(crate) fn parse_dedup(key: &[u8]) -> Option<RequestId> {
-    parse_request(key.strip_prefix(b"D")?)
+    parse_request(key.strip_prefix(RecordKind::Answer.prefix())?)
 }
 
 fn parse_request(rest: &[u8]) -> Option<RequestId> {

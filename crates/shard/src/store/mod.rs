@@ -1,5 +1,6 @@
-//! The store of a shard: the keys and formats of its records (`keys`, `records`), the only way to write them (`commit`), the view of
-//! turns on uncommitted writes (`provisional`), and the deletion of the records of destroyed actors (`purges`).
+//! The store of a shard: the kinds of its records and whose they are (`kinds`, `owners`, `slot_set`), their keys and formats (`keys`,
+//! `records`), the only way to write them (`commit`), the view of turns on uncommitted writes (`provisional`), and the deletion of the
+//! records of destroyed actors (`purges`).
 //!
 //! Not here: the log and the disk (`clinch_storage`).
 
@@ -8,6 +9,9 @@ pub(crate) mod commit;
 pub(crate) mod config;
 pub(crate) mod fault;
 pub(crate) mod keys;
+pub(crate) mod kinds;
+#[cfg(test)]
+mod kinds_tests;
 pub(crate) mod owners;
 pub(crate) mod provisional;
 pub(crate) mod purges;

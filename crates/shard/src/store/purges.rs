@@ -13,6 +13,7 @@ use clinch_types::{ActorId, codec, limit, planted};
 
 use crate::store::commit::Commit;
 use crate::store::keys;
+use crate::store::kinds::{OnDestroy, RecordKind};
 use crate::store::records::Prefix;
 
 /// The [`cost`] of the records that are deleted together with their actor. Most actors have no more, and need no mark.
@@ -39,7 +40,7 @@ pub(crate) struct Purges {
 impl Purges {
     /// Loads the marks that earlier owners left.
     pub(crate) fn load(&mut self, commit: &Commit) -> io::Result<()> {
-        for (key, _) in commit.scan_all(b"X")? {
+        for (key, _) in commit.scan_all(RecordKind::PurgeMark)? {
             self.waiting.push_back((keys::parse_actor(&key)?, Bytes::new()));
         }
         Ok(())
@@ -95,15 +96,17 @@ fn delete(
     after: &mut Bytes,
     budget: &mut usize,
 ) -> io::Result<bool> {
-    // In the order of their keys. While connections remain, their events and marks stay; they are deleted with the last connection.
-    let kinds: &[u8] = if has_conns { b"HQV" } else { b"EHLQV" };
-    for &kind in kinds {
-        let range = Prefix::of(keys::with_id(kind, id, &[]));
-        while after.first() <= Some(&kind) {
+    let is_purged = |kind: &RecordKind| {
+        kind.on_destroy() == OnDestroy::Purge
+            || kind.on_destroy() == OnDestroy::PurgeUnlessConnected && !has_conns
+    };
+    for kind in RecordKind::in_key_order().filter(is_purged) {
+        let range = Prefix::of_actor(kind, id);
+        while after.first() <= Some(&kind.letter()) {
             if *budget == 0 {
                 return Ok(false);
             }
-            let start = match after.first() == Some(&kind) {
+            let start = match kind.has(after) {
                 true => Bound::Excluded(&after[..]),
                 false => range.start(),
             };

@@ -12,6 +12,7 @@ use clinch_types::codec::CodecError;
 use clinch_types::{ActorId, CallOp, RequestId, Target, WallMs, codec};
 
 use crate::store::keys::{end_of, with_id};
+use crate::store::kinds::RecordKind;
 
 /// The range of all keys with a prefix.
 pub(crate) struct Prefix {
@@ -20,6 +21,16 @@ pub(crate) struct Prefix {
 }
 
 impl Prefix {
+    /// All records of a kind.
+    pub(crate) fn of_kind(kind: RecordKind) -> Self {
+        Self::of(kind.prefix().to_vec())
+    }
+
+    /// The records of a kind that have the id of this actor after their letter.
+    pub(crate) fn of_actor(kind: RecordKind, id: ActorId) -> Self {
+        Self::of(with_id(kind, id, &[]))
+    }
+
     pub(crate) fn of(start: Vec<u8>) -> Self {
         let end = end_of(&start);
         Self { start, end }
@@ -126,7 +137,7 @@ pub(crate) fn history(id: ActorId, schedule: ScheduleId, run: u64) -> Vec<u8> {
 
 /// The prefix of all kept firings of one schedule.
 pub(crate) fn history_of(id: ActorId, schedule: ScheduleId) -> Vec<u8> {
-    with_id(b'H', id, &schedule.0.to_be_bytes())
+    with_id(RecordKind::ScheduleRun, id, &schedule.0.to_be_bytes())
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -177,7 +188,7 @@ pub(crate) fn number(key: &[u8]) -> Result<u64, CodecError> {
 /// The prefix of all messages of a queue. It has the length of the name before the name, so no queue's prefix is the beginning
 /// of another's.
 pub(crate) fn queue_of(id: ActorId, queue: &str) -> Vec<u8> {
-    let mut key = with_id(b'Q', id, &[]);
+    let mut key = with_id(RecordKind::QueueMessage, id, &[]);
     // Names have at most 128 bytes. That is checked where a name enters the node.
     key.push(u8::try_from(queue.len()).unwrap_or(u8::MAX));
     key.extend_from_slice(queue.as_bytes());
@@ -190,7 +201,7 @@ pub(crate) fn message(id: ActorId, queue: &str, number: MessageId) -> Vec<u8> {
     key
 }
 
-/// The name of the queue and the number of the message in a `Q` key.
+/// The name of the queue and the number of the message in a `QueueMessage` key.
 pub(crate) fn parse_message(key: &[u8]) -> Option<(&str, MessageId)> {
     let (&len, rest) = key.get(17..)?.split_first()?;
     let (name, number) = rest.split_at_checked(usize::from(len))?;
@@ -224,7 +235,7 @@ impl MessageRecord {
 }
 
 pub(crate) fn send(source: ActorId, number: u64) -> Vec<u8> {
-    with_id(b'O', source, &number.to_be_bytes())
+    with_id(RecordKind::Send, source, &number.to_be_bytes())
 }
 
 /// A one-way send that has not arrived yet.
@@ -237,7 +248,7 @@ pub(crate) struct SendRecord {
 }
 
 pub(crate) fn awake_mark(id: ActorId) -> Vec<u8> {
-    with_id(b'W', id, &[])
+    with_id(RecordKind::AwakeMark, id, &[])
 }
 
 #[cfg(test)]

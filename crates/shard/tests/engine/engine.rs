@@ -17,10 +17,10 @@ use clinch_shard::{
     Context, CrashNotes, EventHub, EventStream, HttpSeat, ProposerConfig, Replicas, ReplyTo, Shard, SlotSet,
     Watchdog,
 };
-use clinch_storage::{GroupId, MemoryGroup};
+use clinch_storage::{Batch, GroupId, GroupReader, MemoryGroup};
 use clinch_types::{
-    ActorId, CallError, CallOp, CallReply, CallRequest, Clock, ClusterId, Epoch, Homes, HomingSlot, NodeId,
-    Reaction, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs, hash_128,
+    ActorId, CallError, CallOp, CallReply, CallRequest, Clock, ClusterId, Epoch, Homes, Homing, HomingSlot,
+    NodeId, Reaction, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs, hash_128,
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -55,6 +55,13 @@ struct Inner {
     owner: Mutex<Option<Owner>>,
     /// Gets the moves to a second region, if the test plays one.
     far: Mutex<Option<mpsc::UnboundedSender<Receipt>>>,
+    region: RegionId,
+    /// What the shard knows of the regions.
+    homes: Mutex<Arc<Homes>>,
+    /// The shard that gets the moves to another region, if the test has one.
+    peer: Mutex<Option<Engine>>,
+    /// The committed batches, if the test wants them.
+    log: Mutex<Option<Vec<Batch>>>,
 }
 
 /// Answers the message that has the records of a moving actor.
@@ -70,6 +77,7 @@ enum Message {
     Call(Box<CallRequest>, Instant, ReplyTo),
     List(ActorId, oneshot::Sender<bool>),
     TakeOverAgain,
+    With(Box<dyn FnOnce(&mut Shard) + Send>),
     Stop(oneshot::Sender<()>),
     /// Give these slots to another shard, and end.
     GiveAway(Box<SlotSet>, oneshot::Sender<()>),
@@ -97,10 +105,21 @@ impl Engine {
 
     /// As [`Engine::start`]. `expose_errors` says whether callers see the causes of internal errors.
     pub fn start_with(registry: Registry, expose_errors: bool) -> Self {
+        Self::new(registry, expose_errors, RegionId::default())
+    }
+
+    /// As [`Engine::start`], for a shard of this region. It keeps its [`Engine::log`].
+    pub fn start_in(registry: Registry, region: RegionId) -> Self {
+        let engine = Self::new(registry, false, region);
+        *engine.0.log.lock() = Some(Vec::new());
+        engine
+    }
+
+    fn new(registry: Registry, expose_errors: bool, region: RegionId) -> Self {
         let engine = Self(Arc::new(Inner {
             group: MemoryGroup::new(GroupId::shard(SHARD)),
             clock: Arc::new(TestClock(Instant::now())),
-            rng: Arc::new(NodeRng::new(Some(1))),
+            rng: Arc::new(NodeRng::new(Some(1 + u64::from(region.0)))),
             events: Arc::default(),
             expose_errors,
             commits: watch::Sender::new(true),
@@ -109,6 +128,10 @@ impl Engine {
             epoch: AtomicU64::new(0),
             owner: Mutex::new(None),
             far: Mutex::new(None),
+            region,
+            homes: Mutex::default(),
+            peer: Mutex::new(None),
+            log: Mutex::new(None),
         }));
         engine.begin(registry);
         engine
@@ -138,7 +161,7 @@ impl Engine {
             id: SHARD,
             cluster: ClusterId::default(),
             node: NodeId(1),
-            region: Default::default(),
+            region: inner.region,
             proposer: Arc::new(ProposerConfig::default()),
             expose_errors: inner.expose_errors,
             reader: inner.group.reader(),
@@ -152,13 +175,7 @@ impl Engine {
             asked,
             thread: Watchdog::default().enter(notes.clone()),
             crash_notes: notes,
-            regions: Box::new(move || {
-                let far = engine.0.far.lock().is_some().then_some((RegionId(1), Vec::new()));
-                Arc::new(Homes {
-                    slots: far.into_iter().collect(),
-                    ..Homes::default()
-                })
-            }),
+            regions: Box::new(move || engine.0.homes.lock().clone()),
             replicas: Box::new(|| Replicas {
                 up: vec![(NodeId(1), Duration::MAX)],
                 all: 1,
@@ -197,7 +214,42 @@ impl Engine {
     pub fn second_region(&self) -> mpsc::UnboundedReceiver<Receipt> {
         let (far, moves) = mpsc::unbounded_channel();
         *self.0.far.lock() = Some(far);
+        self.change_homes(|homes| drop(homes.slots.insert(RegionId(1), Vec::new())));
         moves
+    }
+
+    /// Sends the actors that move away to the shard of another region.
+    pub fn send_moves_to(&self, peer: &Engine) {
+        *self.0.peer.lock() = Some(peer.clone());
+        self.change_homes(|homes| drop(homes.slots.insert(peer.0.region, Vec::new())));
+    }
+
+    /// Changes what the shard knows of the regions.
+    pub fn change_homes(&self, change: impl FnOnce(&mut Homes)) {
+        let mut homes = self.0.homes.lock();
+        let mut changed = Homes::clone(&homes);
+        change(&mut changed);
+        *homes = Arc::new(changed);
+    }
+
+    /// Calls the shard in the task of its driver.
+    pub async fn with_shard<T: Send + 'static>(
+        &self,
+        call: impl FnOnce(&mut Shard) -> T + Send + 'static,
+    ) -> T {
+        let (reply, result) = oneshot::channel();
+        self.send(Message::With(Box::new(|shard| drop(reply.send(call(shard))))));
+        result.await.expect("the shard runs")
+    }
+
+    /// Reads the committed records.
+    pub fn reader(&self) -> GroupReader {
+        self.0.group.reader()
+    }
+
+    /// The committed batches of a shard from [`Engine::start_in`].
+    pub fn log(&self) -> Vec<Batch> {
+        self.0.log.lock().clone().expect("a shard that keeps its log")
     }
 
     /// Gives a slot to another shard, and ends the ownership.
@@ -266,6 +318,16 @@ impl Engine {
         RawHandle::by_key(Arc::new(self.clone()), "default", name, key)
     }
 
+    /// Sends a call once, as a client of a cluster with several regions does.
+    pub async fn call_with_homing(&self, call: OutgoingCall, homing: Homing) -> Result<CallReply, CallError> {
+        let homing = HomingSlot(Some(homing));
+        self.request(&CallRequest {
+            homing,
+            ..self.request_of(call)
+        })
+        .await
+    }
+
     /// Sends a request as it is.
     pub async fn request(&self, request: &CallRequest) -> Result<CallReply, CallError> {
         let (reply, answer) = oneshot::channel();
@@ -291,6 +353,10 @@ impl Engine {
             let (receipt, answer) = oneshot::channel();
             drop(far.send(receipt));
             return answer.await.map_err(|_| overdue())?;
+        }
+        let peer = self.0.peer.lock().clone();
+        if let (CallOp::Receive { .. }, Some(peer)) = (&call.op, peer) {
+            return Ok(peer.request(&peer.request_of(call)).await?);
         }
         let until = Instant::now() + call.timeout.unwrap_or(CALL_TIMEOUT);
         let request = self.request_of(call);
@@ -328,7 +394,7 @@ impl Engine {
             }
             (None, None) => {
                 let seq = self.0.calls.fetch_add(1, Ordering::Relaxed) + 1;
-                let session = SessionId(1);
+                let session = SessionId(1 + u128::from(self.0.region.0));
                 (RequestId { session, seq }, 0)
             }
         };

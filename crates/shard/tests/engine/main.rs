@@ -11,6 +11,7 @@ mod limits;
 mod moving;
 mod outbox;
 mod queues;
+mod record_kinds;
 mod repeated;
 mod rollback;
 mod rules;

@@ -13,6 +13,7 @@ use clinch_types::{ActorId, codec};
 
 use crate::shard::inspect::{map, value};
 use crate::store::keys::{self, KV_PREFIX};
+use crate::store::kinds::RecordKind;
 use crate::store::records::{self, MessageRecord, Prefix};
 
 /// Bytes of KV entries, messages and schedules that are shown of one actor.
@@ -34,7 +35,11 @@ pub(super) fn contents(reader: &GroupReader, id: ActorId, state: &[u8]) -> io::R
     });
     let kv = Value::Array(kv.collect());
     let mut messages = Vec::new();
-    for (key, stored) in rows(reader, keys::with_id(b'Q', id, &[]), &mut left)? {
+    for (key, stored) in rows(
+        reader,
+        keys::with_id(RecordKind::QueueMessage, id, &[]),
+        &mut left,
+    )? {
         let record: MessageRecord = codec::decode(&stored).map_err(io::Error::other)?;
         let name = records::parse_message(&key).map_or("", |(name, _)| name);
         messages.push(map([("name", name.into()), ("body", value(&record.body))]));

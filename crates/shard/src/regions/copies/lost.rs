@@ -16,6 +16,7 @@ use super::contents::contents;
 use super::summary::{Summary, Taken};
 use crate::split::slots::given_slots;
 use crate::store::keys::{self, ActorRecord, KV_PREFIX};
+use crate::store::kinds::{OnCompare, Owner, RecordKind};
 use crate::store::records::Prefix;
 use crate::store::slot_set::SlotSet;
 
@@ -97,7 +98,7 @@ impl LostQuery {
             Which::These(ids) => {
                 let mut rows = Vec::new();
                 for &id in ids {
-                    let key = keys::with_id(self.letter(), id, &[]);
+                    let key = keys::with_id(self.kind(), id, &[]);
                     rows.extend(reader.get(&key)?.map(|value| (key.into(), value)));
                 }
                 rows
@@ -143,17 +144,17 @@ impl LostQuery {
         })
     }
 
-    /// The letter of the records that name the actors.
-    fn letter(&self) -> u8 {
+    /// The kind of the records that name the actors.
+    fn kind(&self) -> RecordKind {
         match self.side {
-            Side::Lost => b'A',
-            Side::Copy => b'b',
+            Side::Lost => RecordKind::Actor,
+            Side::Copy => RecordKind::Promoted,
         }
     }
 
     fn next_rows(&self, reader: &GroupReader, after: Option<ActorId>) -> io::Result<Vec<(Bytes, Bytes)>> {
-        let all = Prefix::of(vec![self.letter()]);
-        let after = after.map(|id| keys::with_id(self.letter(), id, &[]));
+        let all = Prefix::of_kind(self.kind());
+        let after = after.map(|id| keys::with_id(self.kind(), id, &[]));
         let start = after
             .as_ref()
             .map_or(all.start(), |key| Bound::Excluded(&key[..]));
@@ -207,18 +208,22 @@ fn summary_of(reader: &GroupReader, id: ActorId, state: Option<&Bytes>) -> io::R
     if let Some(state) = state {
         summary.add(&keys::state(id), state)?;
     }
-    each_row(reader, keys::with_id(b'Q', id, &[]), |key, value| {
-        summary.add(key, value)
-    })?;
-    each_row(reader, keys::schedules_of_actor(id), |key, due| {
-        summary.add(key, due)?;
-        let schedule =
-            keys::schedule_in_list(key, due).ok_or_else(|| io::Error::other("a malformed schedule"))?;
-        match reader.get(&schedule)? {
-            Some(value) => summary.add(&schedule, &value),
-            None => Ok(()),
-        }
-    })?;
+    let is_hashed = |kind: &RecordKind| kind.on_compare() == OnCompare::Hash && kind.owner() == Owner::Actor;
+    for kind in RecordKind::all().rev().filter(is_hashed) {
+        each_row(reader, keys::with_id(kind, id, &[]), |key, value| {
+            summary.add(key, value)?;
+            if kind != RecordKind::ScheduleIndex {
+                return Ok(());
+            }
+            // The schedule itself is not under the id of its actor.
+            let schedule =
+                keys::schedule_in_list(key, value).ok_or_else(|| io::Error::other("a malformed schedule"))?;
+            match reader.get(&schedule)? {
+                Some(value) => summary.add(&schedule, &value),
+                None => Ok(()),
+            }
+        })?;
+    }
     match reader.get(&keys::kv_bytes(id))? {
         Some(total) => summary.kv_bytes = codec::decode(&total).map_err(io::Error::other)?,
         // An earlier release has written the entries, or there are none.

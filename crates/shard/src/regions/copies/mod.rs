@@ -1,6 +1,6 @@
 //! Copies of namespaces: the records that a shard of another region keeps of actors that do not live there.
 //!
-//! A copied record has the letter `Y` before its key, so it is out of sight of everything else. A mark for each source shard says how far
+//! A copied record has the letter of [`RecordKind::Copy`] before its key, so it is out of sight of everything else. A mark for each source shard says how far
 //! the copy is. The writes of a copy are those of the source's log, in their order. They are absolute, so repeating one is harmless.
 //! Invariant: once a copy is whole, it shows the source as it was after one entry of its log.
 //! Not here: storing the records (`shard::copying`), asking for them (`clinch`).
@@ -17,7 +17,6 @@ mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
-use std::ops::Bound;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
@@ -26,7 +25,9 @@ use clinch_types::{ActorId, ShardId, WallMs, codec};
 
 use crate::split::slots::given_slots;
 use crate::store::keys::{self, ActorRecord};
+use crate::store::kinds::RecordKind;
 use crate::store::owners::owner_of;
+use crate::store::records::Prefix;
 use crate::store::slot_set::SlotSet;
 
 pub use self::lost::{LostActor, LostActors, LostQuery, Side, Which};
@@ -34,9 +35,6 @@ pub(crate) use self::store::{missing_key, store_part};
 pub use self::summary::Summary;
 pub(crate) use self::summary::{Taken, TakenNow};
 pub(crate) use self::upkeep::Upkeep;
-
-/// The records that are copied: everything that an actor has, but its connections.
-const KINDS: &[u8] = b"ABDHIKOQSTUVW";
 
 /// A record, or the deletion of one.
 pub type Row = (Vec<u8>, Option<Vec<u8>>);
@@ -78,7 +76,8 @@ impl CopyMark {
     /// # Errors
     /// When the store cannot be read.
     pub fn all(reader: &GroupReader) -> io::Result<BTreeMap<ShardId, Self>> {
-        let rows = reader.scan(Bound::Included(b"y"), Bound::Excluded(b"z"), usize::MAX, false)?;
+        let marks = Prefix::of_kind(RecordKind::CopyMark);
+        let rows = reader.scan(marks.start(), marks.end(), usize::MAX, false)?;
         let marks = rows.into_iter().filter_map(|(key, value)| {
             let source = keys::parse_copy_mark(&key)?;
             Some(
@@ -196,19 +195,19 @@ impl<'a> CopyFilter<'a> {
 
     /// Whether the copy needs a record. Also true for actors that do not exist any more: the copy knows whether it has them.
     fn wants(&mut self, key: &[u8], value: Option<&Bytes>) -> io::Result<bool> {
-        let Some(kind) = key.first().filter(|kind| KINDS.contains(kind)) else {
+        let Some(kind) = RecordKind::of(key).filter(|kind| kind.is_copied()) else {
             return Ok(false);
         };
         let id = match (kind, value) {
             // A deletion does not say whose record it was. The copy knows whether it has it, and forgets old answers by itself.
-            (b'K', None) => return Ok(true),
-            (b'D', None) => return Ok(false),
+            (RecordKind::Directory, None) => return Ok(true),
+            (RecordKind::Answer, None) => return Ok(false),
             (_, value) => owner_of(key, value.map_or(&[], |value| value)),
         };
         let Some(id) = id.filter(|id| self.wanted.slots.contains(id.slot())) else {
             return Ok(false);
         };
-        if let (b'A', Some(value)) = (kind, value) {
+        if let (RecordKind::Actor, Some(value)) = (kind, value) {
             let is_wanted = self.is_in_wanted(value)?;
             self.known.insert(id, is_wanted);
         }

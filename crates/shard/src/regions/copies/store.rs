@@ -9,8 +9,10 @@ use clinch_types::{ActorId, ShardId, codec, limit, planted};
 
 use super::{CopyMark, CopyPart, Page};
 use crate::store::commit::Commit;
-use crate::store::keys::{self, ActorRecord, COPIED, KeyHash, copied};
+use crate::store::keys::{self, ActorRecord, KeyHash, copied};
+use crate::store::kinds::RecordKind;
 use crate::store::owners::{owner_of, slot_of};
+use crate::store::records::Prefix;
 
 /// Copied records in the range of one page. With more, the page ends earlier.
 const PAGE_MAX: usize = 4096;
@@ -81,14 +83,14 @@ fn is_deleted(store: &impl CopyStore, key: &[u8]) -> io::Result<bool> {
         return Ok(false);
     };
     match owner_of(key, &value) {
-        Some(id) if key.first() == Some(&b'K') && !planted!("split-deletes-copied-keys") => {
+        Some(id) if RecordKind::Directory.has(key) && !planted!("split-deletes-copied-keys") => {
             Ok(store.get(&copied(&keys::record(id)))?.is_none())
         }
         _ => Ok(true),
     }
 }
 
-/// The `K` record of a copied actor, if the copy has none for its key. Earlier releases deleted some after a split of the source.
+/// The `Directory` record of a copied actor, if the copy has none for its key. Earlier releases deleted some after a split of the source.
 pub(crate) fn missing_key(store: &impl CopyStore, record: &ActorRecord) -> io::Result<Option<Vec<u8>>> {
     let key = keys::directory(KeyHash::of(&record.namespace, &record.name, &record.key));
     let is_missing = store.get(&copied(&key))?.is_none() && !planted!("split-deletes-copied-keys");
@@ -105,7 +107,7 @@ fn is_copied(
     let Some(id) = owner_of(key, value) else {
         return Ok(false);
     };
-    if key.first() == Some(&b'A') {
+    if RecordKind::Actor.has(key) {
         new.insert(id);
     }
     Ok(new.contains(&id) || store.get(&copied(&keys::record(id)))?.is_some())
@@ -114,7 +116,9 @@ fn is_copied(
 /// The namespaces that this shard copies from other regions than that of the source. Their slots have the same numbers.
 fn of_other_regions(store: &impl CopyStore, source: ShardId) -> io::Result<BTreeSet<String>> {
     let mut names = BTreeSet::new();
-    for (key, value) in store.scan(Bound::Included(b"y"), Bound::Excluded(b"z"), usize::MAX)? {
+    let marks = Prefix::of_kind(RecordKind::CopyMark);
+
+    for (key, value) in store.scan(marks.start(), marks.end(), usize::MAX)? {
         if keys::parse_copy_mark(&key).is_some_and(|other| !other.is_in_region_of(source)) {
             let mark: CopyMark = codec::decode(&value).map_err(io::Error::other)?;
             names.extend(mark.namespaces);
@@ -154,10 +158,10 @@ fn store_page(
     } = page;
     let start = copied(&after);
     let last = upto.as_ref().map(|upto| copied(upto));
-    let behind = [COPIED + 1];
+    let copies = Prefix::of_kind(RecordKind::Copy);
     let end = last
         .as_ref()
-        .map_or(Bound::Excluded(&behind[..]), |last| Bound::Included(&last[..]));
+        .map_or(copies.end(), |last| Bound::Included(&last[..]));
     let own = store.scan(Bound::Excluded(&start), end, limit!(PAGE_MAX))?;
     if own.len() == limit!(PAGE_MAX) {
         upto = own.last().map(|(key, _)| key[1..].to_vec());

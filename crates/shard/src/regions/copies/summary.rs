@@ -14,6 +14,7 @@ use clinch_types::{ActorId, Key, codec, hash_128};
 
 use super::store::CopyStore;
 use crate::store::keys::{self, ActorRecord, KV_PREFIX};
+use crate::store::kinds::{OnCompare, RecordKind};
 
 /// What a region has of an actor.
 ///
@@ -32,11 +33,11 @@ pub struct Summary {
 impl Summary {
     /// Adds a record of the actor.
     pub(crate) fn add(&mut self, key: &[u8], value: &Bytes) -> io::Result<()> {
-        match key.first() {
-            Some(b'S') => self.version = keys::read_state(value).map_err(io::Error::other)?.0.0,
-            Some(b'V') => self.kv_bytes += (key.len() - KV_PREFIX + value.len()) as u64,
-            Some(b'I' | b'T' | b'Q') => self.others = self.others.wrapping_add(hash_128(&[key, value])),
-            _ => {}
+        match RecordKind::of(key).map_or(OnCompare::Ignore, RecordKind::on_compare) {
+            OnCompare::Version => self.version = keys::read_state(value).map_err(io::Error::other)?.0.0,
+            OnCompare::KvSize => self.kv_bytes += (key.len() - KV_PREFIX + value.len()) as u64,
+            OnCompare::Hash => self.others = self.others.wrapping_add(hash_128(&[key, value])),
+            OnCompare::Ignore => {}
         }
         Ok(())
     }
@@ -70,7 +71,7 @@ impl TakenNow {
         (key, value): (&[u8], &Bytes),
     ) -> io::Result<()> {
         let (begun, summary) = self.0.entry(id).or_default();
-        if key.first() == Some(&b'A') {
+        if RecordKind::Actor.has(key) {
             *begun = Some(Taken {
                 namespace: actor.namespace.clone(),
                 name: actor.name.clone(),

@@ -15,6 +15,7 @@ use super::missing_key;
 use crate::calls::dedup::{WINDOW, WINDOW_LONG};
 use crate::store::commit::{Commit, Write};
 use crate::store::keys::{self, DedupRecord, copied};
+use crate::store::kinds::RecordKind;
 
 /// Records that one step reads, and about how many bytes.
 const STEP_MAX: usize = 1024;
@@ -52,7 +53,7 @@ impl Upkeep {
     }
 
     fn restore_keys(&mut self, reader: &GroupReader, commit: &mut Commit) -> io::Result<()> {
-        let rows = self.actors.next(reader, b"A")?;
+        let rows = self.actors.next(reader, RecordKind::Actor)?;
         self.has_all_keys = rows.is_empty();
         for (key, record) in rows {
             let record = codec::decode(&record).map_err(io::Error::other)?;
@@ -68,7 +69,7 @@ impl Upkeep {
     }
 
     fn expire_answers(&mut self, reader: &GroupReader, commit: &mut Commit, now: WallMs) -> io::Result<()> {
-        let rows = self.answers.next(reader, b"D")?;
+        let rows = self.answers.next(reader, RecordKind::Answer)?;
         self.again_at = rows.is_empty().then(|| Instant::now() + EXPIRE_EVERY);
         for (key, record) in rows {
             let record: DedupRecord = codec::decode(&record).map_err(io::Error::other)?;
@@ -87,8 +88,8 @@ struct Walk(Option<Bytes>);
 
 impl Walk {
     /// The next records. Empty at the end, and then the walk begins again.
-    fn next(&mut self, reader: &GroupReader, kind: &[u8]) -> io::Result<Vec<(Bytes, Bytes)>> {
-        let prefix = copied(kind);
+    fn next(&mut self, reader: &GroupReader, kind: RecordKind) -> io::Result<Vec<(Bytes, Bytes)>> {
+        let prefix = copied(kind.prefix());
         let mut rows = reader.page(self.0.as_deref().unwrap_or(&prefix), limit!(STEP_MAX), STEP_BYTES)?;
         rows.retain(|(key, _)| key.starts_with(&prefix));
         self.0 = rows.last().map(|(key, _)| key.clone());

@@ -12,20 +12,20 @@ use super::delivery::{AGAIN, LOST};
 use super::records::{self, ConnRecord};
 use super::subscribers::{Phase, Subscriber};
 use crate::shard::Shard;
-use crate::store::keys;
+use crate::store::kinds::RecordKind;
 use crate::store::records::Prefix;
 
 impl Shard {
     /// The records of this kind: those of one actor, or at the take-over those of all.
     pub(super) fn conn_records(
         &self,
-        kind: u8,
+        kind: RecordKind,
         only: Option<ActorId>,
     ) -> std::io::Result<Vec<(Bytes, Bytes)>> {
         let Some(actor) = only else {
-            return self.commit.scan_all(&[kind]);
+            return self.commit.scan_all(kind);
         };
-        let range = Prefix::of(keys::with_id(kind, actor, &[]));
+        let range = Prefix::of_actor(kind, actor);
         self.commit.scan(range.start(), range.end(), usize::MAX)
     }
 
@@ -35,11 +35,11 @@ impl Shard {
         let due = Instant::now() + LOST;
         let mut closing = Vec::new();
         let mut left = BTreeSet::new();
-        for (key, _) in self.conn_records(b'L', only)? {
+        for (key, _) in self.conn_records(RecordKind::DisconnectMark, only)? {
             let mark = records::parse_conn(&key);
             left.insert(mark.ok_or_else(|| bad("mark of an ended connection"))?.1);
         }
-        for (key, value) in self.conn_records(b'C', only)? {
+        for (key, value) in self.conn_records(RecordKind::Connection, only)? {
             let (actor, conn) = records::parse_conn(&key).ok_or_else(|| bad("key of a connection"))?;
             if self.was_taken_over(actor)? {
                 // Its gateway learns with the next poll that it has ended.
@@ -93,7 +93,7 @@ impl Shard {
     /// Adds the events of earlier owners to the queues of their connections.
     fn load_told(&mut self, only: Option<ActorId>) -> std::io::Result<()> {
         let bad = |what: &str| std::io::Error::new(std::io::ErrorKind::InvalidData, what.to_owned());
-        for (key, value) in self.conn_records(b'E', only)? {
+        for (key, value) in self.conn_records(RecordKind::Events, only)? {
             let (actor, version) = records::parse_told(&key).ok_or_else(|| bad("key of an event"))?;
             let Some(room) = self.connections.rooms.get_mut(&actor) else {
                 continue;

@@ -11,22 +11,23 @@ use clinch_types::codec::CodecError;
 use clinch_types::{ActorId, ConnId, ConnItem, ConnKind, codec};
 
 use crate::store::keys::with_id;
+use crate::store::kinds::RecordKind;
 
 pub(crate) fn conn(id: ActorId, conn: ConnId) -> Vec<u8> {
-    with_id(b'C', id, &conn.0.to_be_bytes())
+    with_id(RecordKind::Connection, id, &conn.0.to_be_bytes())
 }
 
 /// Key of the mark that the turn which ends a connection has run. No owner runs it again, but the gateway still gets the
 /// pending events.
 pub(crate) fn left(id: ActorId, conn: ConnId) -> Vec<u8> {
-    with_id(b'L', id, &conn.0.to_be_bytes())
+    with_id(RecordKind::DisconnectMark, id, &conn.0.to_be_bytes())
 }
 
 pub(crate) fn told(id: ActorId, version: u64) -> Vec<u8> {
-    with_id(b'E', id, &version.to_be_bytes())
+    with_id(RecordKind::Events, id, &version.to_be_bytes())
 }
 
-/// The actor in a `C`, `L` or `E` key, and the rest of the key.
+/// The actor in a key of a connection or of its events, and the rest of the key.
 fn parse<const N: usize>(key: &[u8]) -> Option<(ActorId, [u8; N])> {
     let (id, rest) = key.get(1..)?.split_first_chunk::<16>()?;
     Some((ActorId::from_bytes(*id).ok()?, rest.try_into().ok()?))

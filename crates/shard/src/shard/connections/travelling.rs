@@ -12,14 +12,7 @@ use clinch_types::{ActorId, CallError, ConnId, ConnItem, Grant};
 use super::delivery::AGAIN;
 use super::subscribers::Deliveries;
 use crate::shard::Shard;
-
-/// The kinds of records that connections have.
-const KINDS: [u8; 3] = *b"CLE";
-
-/// Whether this is the key of a connection, or of its events.
-pub(in crate::shard) fn is_of_conn(key: &[u8]) -> bool {
-    key.first().is_some_and(|kind| KINDS.contains(kind))
-}
+use crate::store::kinds::{OnMove, RecordKind};
 
 impl Shard {
     /// Why a connection cannot change now.
@@ -30,7 +23,7 @@ impl Shard {
     /// The records of the connections of an actor, and of their events.
     pub(in crate::shard) fn conn_rows(&self, actor: ActorId) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let mut rows = Vec::new();
-        for kind in KINDS {
+        for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendWithConnections) {
             let found = self.conn_records(kind, Some(actor))?;
             rows.extend(found.into_iter().map(|(key, value)| (key.into(), value.into())));
         }

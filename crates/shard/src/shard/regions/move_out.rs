@@ -19,7 +19,8 @@ use tokio::time::Instant;
 use crate::regions::moves::{BYTES_MAX, Departure, Leaving, Luggage, ROWS_MAX, Reported, Step};
 use crate::shard::Shard;
 use crate::store::keys::{self, ActorRecord, KeyHash};
-use crate::store::records::{Prefix, awake_mark};
+use crate::store::kinds::{OnMove, RecordKind};
+use crate::store::records::Prefix;
 use crate::{Ended, Finished, PendingCall};
 
 /// How long an actor may take until it is quiet: its turns, its connections and its one-way sends.
@@ -34,17 +35,17 @@ const TRAVELLING_MAX: usize = 16;
 impl Shard {
     /// Continues with the moves that earlier owners have begun.
     pub(in crate::shard) fn load_moves(&mut self) -> io::Result<()> {
-        for (key, value) in self.commit.scan_all(b"J")? {
+        for (key, value) in self.commit.scan_all(RecordKind::MoveOut)? {
             let id = keys::parse_actor(&key)?;
             let departure: Departure = codec::decode(&value).map_err(io::Error::other)?;
             self.stay(id, departure);
         }
-        for (key, value) in self.commit.scan_all(b"N")? {
+        for (key, value) in self.commit.scan_all(RecordKind::MoveIn)? {
             let id = keys::parse_actor(&key)?;
             let luggage: Luggage = codec::decode(&value).map_err(io::Error::other)?;
             self.expect(id, luggage.generation);
         }
-        for (key, value) in self.commit.scan_all(b"U")? {
+        for (key, value) in self.commit.scan_all(RecordKind::EpochOffset)? {
             let ahead = codec::decode(&value).map_err(io::Error::other)?;
             self.moves.ahead.insert(keys::parse_actor(&key)?, ahead);
         }
@@ -459,20 +460,14 @@ impl Shard {
         at: fn(&[u8]) -> Vec<u8>,
     ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let mut rows = Vec::new();
-        for key in [
-            keys::record(id),
-            keys::directory(hash),
-            keys::state(id),
-            keys::kv_bytes(id),
-            awake_mark(id),
-        ] {
-            let key = at(&key);
+        for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendOne) {
+            let key = at(&keys::single(kind, id, hash));
             if let Some(value) = self.commit.get(&key)? {
                 rows.push((key, value.to_vec()));
             }
         }
         let before = at(&[]).len();
-        for kind in *b"VIQH" {
+        for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendAll) {
             let range = Prefix::of(at(&keys::with_id(kind, id, &[])));
             let left = (ROWS_MAX + 1).saturating_sub(rows.len());
             for (key, value) in self.commit.scan(range.start(), range.end(), left)? {

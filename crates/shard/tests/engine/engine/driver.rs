@@ -55,6 +55,7 @@ impl Driver {
                         let next = Shard::take_over(self.context.clone(), self.shard.term());
                         std::mem::replace(&mut self.shard, next.expect("a readable store")).abandon(None, 0);
                     }
+                    Message::With(call) => call(&mut self.shard),
                     Message::Stop(done) => {
                         let (rest, rested) = oneshot::channel();
                         self.shard.rest(rest);
@@ -114,6 +115,9 @@ impl Driver {
             let Some((batch, turns)) = self.in_flight.take() else {
                 return;
             };
+            if let Some(log) = &mut *self.engine.0.log.lock() {
+                log.push(batch.clone());
+            }
             self.engine.0.group.apply(batch).expect("a sound batch");
             {
                 let mut committed = self.engine.0.committed.lock();
