@@ -87,7 +87,7 @@ impl Shard {
         version: Version,
     ) {
         debug_assert!(
-            !self.given.slots.contains(id.slot()),
+            !self.given().contains(id.slot()),
             "actor {id} belongs to another shard"
         );
         let used = self.clock.seconds();

@@ -13,6 +13,7 @@ mod copying;
 mod discarding;
 mod driving;
 mod effects;
+mod features;
 mod firing;
 pub(crate) mod inspect;
 mod journeys;
@@ -22,7 +23,7 @@ mod listing;
 mod planted;
 mod queues;
 mod regions;
-mod splitting;
+
 mod state;
 mod status;
 mod ticking;
@@ -59,7 +60,7 @@ use crate::durable::schedules::Schedules;
 use crate::regions::moves::Moves;
 use crate::runtime::host::{Internal, ShardHost};
 use crate::runtime::offload::LongActions;
-use crate::split::slots::Given;
+use crate::split::splitting::SplitState;
 use crate::store::commit::Commit;
 use crate::store::purges::Purges;
 use crate::{Context, Fault, PendingCall, Provisional, Release, Work};
@@ -87,10 +88,7 @@ pub struct Shard {
     copying: Copying,
     connections: Connections,
     background: Background,
-    /// The slots that have left this shard.
-    given: Given,
-    /// The last key of which [`Shard::clear_given`] has looked at the record.
-    cleared_upto: Vec<u8>,
+    split: SplitState,
     purges: Purges,
     diagnostics: Diagnostics,
     /// Cancelled when the epoch ends. Running turns see it.
@@ -103,7 +101,8 @@ impl Shard {
     /// # Errors
     /// When the store cannot be read.
     pub fn take_over(context: Arc<Context>, term: Epoch) -> Result<Self, Fault> {
-        let given = Given::load(&context.reader).map_err(|error| Fault::unreadable(&error))?;
+        let split = SplitState::load(&context.reader).map_err(|error| Fault::unreadable(&error))?;
+        let given = split.given();
         let epoch = Epoch(term.0 + given.ahead);
         let store = Arc::new(Provisional::hiding(context.reader.clone(), given.hidden()));
         let clock = ShardClock::start(context.clock.clone());
@@ -126,8 +125,7 @@ impl Shard {
             copying: Copying::default(),
             connections: Connections::default(),
             background: Background::default(),
-            given,
-            cleared_upto: Vec::new(),
+            split,
             purges: Purges::default(),
             diagnostics: Diagnostics::new(clock.born()),
             cancelled: context.tasks.stop().child_token(),

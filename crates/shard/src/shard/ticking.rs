@@ -24,7 +24,7 @@ impl Shard {
         self.sleep_idle();
         self.calls.expire(&mut self.commit, self.clock.steady());
         self.purge();
-        self.clear_given();
+        self.splitter().clear_given();
         if self.calls.has_much_garbage() {
             self.calls.clear(&mut self.commit, self.context.clock.wall());
         }

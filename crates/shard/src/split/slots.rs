@@ -1,7 +1,7 @@
 //! The slots that splits have given to other shards, and the records that go with them.
 //!
 //! Invariant: from the commit of the record on, no owner of this shard serves these slots, nor sees what is left of their actors.
-//! Not here: copying the records to the other shard (`clinch`), deleting them here (`shard::splitting`).
+//! Not here: copying the records to the other shard (`clinch`), deleting them here (`splitting`).
 
 use std::io;
 

@@ -1,17 +1,16 @@
-//! The part of an owner in a split of its shard: it records what changes during the copy, gives the slots away, and deletes what
-//! is left of their actors.
+//! The steps of an owner in a split of its shard: it gives the slots away, and deletes what is left of their actors.
 //!
 //! Not here: the copy itself and the order of the steps (`clinch`).
 
-use std::sync::Arc;
+use std::io;
 
+use clinch_storage::GroupReader;
 use clinch_types::{ActorId, codec, limit, planted};
-use tokio::sync::oneshot;
 
-use super::Shard;
+use crate::Context;
 use crate::split::slots::Given;
-use crate::store::changes::Changes;
-use crate::store::commit::Write;
+
+use crate::store::commit::{Commit, Write};
 use crate::store::keys;
 use crate::store::slot_set::SlotSet;
 
@@ -19,27 +18,43 @@ use crate::store::slot_set::SlotSet;
 const CLEAR_MAX: usize = 2048;
 const CLEAR_BYTES: usize = 1 << 20;
 
-impl Shard {
-    /// Records from now on which keys are written. `begun` gets the record when all earlier writes are applied: then the store can be
-    /// copied.
-    pub fn begin_copy(&mut self, begun: oneshot::Sender<Arc<Changes>>) {
-        self.commit.record_changes(begun);
+/// What the splits of a shard have left to one ownership.
+pub(crate) struct SplitState {
+    /// The slots that have left this shard.
+    given: Given,
+    /// The last key of which [`Splitter::clear_given`] has looked at the record.
+    cleared_upto: Vec<u8>,
+}
+
+impl SplitState {
+    pub(crate) fn load(reader: &GroupReader) -> io::Result<Self> {
+        Ok(Self {
+            given: Given::load(reader)?,
+            cleared_upto: Vec::new(),
+        })
     }
 
-    /// The slots that have left this shard. Calls for them must not be admitted.
-    pub fn given(&self) -> &SlotSet {
-        &self.given.slots
+    pub(crate) fn given(&self) -> &Given {
+        &self.given
     }
+}
 
-    /// Gives slots to another shard, which must have all records of their actors. When the batch is committed, this ownership must
-    /// end: the next one does not see the actors.
-    pub fn give_away(&mut self, slots: &SlotSet) {
+/// The parts of a shard that a split needs.
+pub(crate) struct Splitter<'a> {
+    pub(crate) state: &'a mut SplitState,
+    pub(crate) commit: &'a mut Commit,
+    pub(crate) context: &'a Context,
+}
+
+impl Splitter<'_> {
+    /// Gives slots to another shard. The ownership must end when the batch is committed.
+    pub(crate) fn give_away(&mut self, slots: &SlotSet) {
         let mut given = Given {
             slots: slots.clone(),
             is_cleared: planted!("split-fires-twice"),
-            ahead: self.given.ahead + 1,
+            ahead: self.state.given.ahead + 1,
         };
-        given.slots.unite(&self.given.slots);
+        given.slots.unite(&self.state.given.slots);
         self.write_given(given);
     }
 
@@ -48,33 +63,33 @@ impl Shard {
         self.commit
             .put_encoded(keys::given(), record, "the slots given away");
         self.commit.end(ActorId::default());
-        self.given = given;
+        self.state.given = given;
     }
 
     /// Deletes records of actors whose slots have left, some with each tick.
-    pub(super) fn clear_given(&mut self) {
-        if self.given.is_cleared || self.given.slots.is_empty() || self.commit.full() {
+    pub(crate) fn clear_given(&mut self) {
+        if self.state.given.is_cleared || self.state.given.slots.is_empty() || self.commit.full() {
             return;
         }
         let page = self
             .context
             .reader
-            .page(&self.cleared_upto, limit!(CLEAR_MAX), CLEAR_BYTES);
+            .page(&self.state.cleared_upto, limit!(CLEAR_MAX), CLEAR_BYTES);
         let rows = match page {
             Ok(rows) => rows,
             Err(error) => return self.commit.unreadable(&error),
         };
         let is_last = rows.is_empty();
         if let Some((key, _)) = rows.last() {
-            self.cleared_upto = key.to_vec();
+            self.state.cleared_upto = key.to_vec();
         }
         for (key, value) in rows {
-            if self.given.slots.has(&key, &value) {
+            if self.state.given.slots.has(&key, &value) {
                 self.commit.write(key.to_vec(), Write::Delete);
             }
         }
         if is_last {
-            let given = self.given.clone();
+            let given = self.state.given.clone();
             tracing::info!(shard = %self.context.id, "the records that a split has moved are deleted here");
             self.write_given(Given {
                 is_cleared: true,
