@@ -81,6 +81,11 @@ impl Context {
     pub(crate) fn next_turn(&self) -> u64 {
         self.turns.fetch_add(1, Ordering::Relaxed)
     }
+
+    /// Whether all actors of a namespace live in this region.
+    pub(crate) fn is_only_home(&self, namespace: &str) -> bool {
+        (self.regions)().pinned.get(namespace) == Some(&self.region)
+    }
 }
 
 impl fmt::Debug for Context {

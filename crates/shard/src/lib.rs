@@ -32,9 +32,10 @@ pub use crashes::signal_handler::listen as listen_for_crashes;
 pub use crashes::watchdog::{ShardThread, Watchdog};
 pub use events::{EventBatch, EventHub, EventStream};
 pub use regions::copies::{
-    CopyFilter, CopyMark, CopyPart, LostActor, LostActors, LostQuery, Page, Row, Side, Summary, Wanted, Which,
+    CopyFilter, CopyMark, CopyPart, Discard, DiscardStep, LostActor, LostActors, LostQuery, Page, Row, Side,
+    Summary, Wanted, Which,
 };
-pub use shard::{Asked, Discard, DiscardStep, Finished, Held, Prefetched, Shard, WaitingBatch};
+pub use shard::{Asked, Finished, Held, Prefetched, Shard, WaitingBatch};
 pub use split::slots::{first_record, given_slots, goes_along};
 pub use store::changes::Changes;
 pub use store::config::ProposerConfig;

@@ -4,6 +4,7 @@
 //! Invariant: nothing here changes what runs.
 //! Not here: answering questions about it (`shard::status`).
 
+pub(crate) mod display;
 pub(crate) mod turn_log;
 mod wake_failures;
 pub(crate) mod warnings;

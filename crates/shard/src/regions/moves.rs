@@ -5,15 +5,19 @@
 //! Not here: the steps of a move (`shard::regions::move_out`).
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_actor::Error;
-use clinch_types::{ActorId, CallReply, Epoch, RegionId, RequestId, Slot};
+use clinch_types::{ActorId, CallReply, Epoch, RegionId, RequestId, Slot, codec};
 use tokio::time::Instant;
 
 use crate::PendingCall;
-use crate::store::keys::{DedupRecord, KeyHash};
+use crate::store::commit::Commit;
+use crate::store::keys::{self, DedupRecord, KeyHash};
+use crate::store::kinds::{OnMove, RecordKind};
+use crate::store::records::Prefix;
 
 /// Maximum size of everything that an actor has, in bytes: it travels in one message.
 pub(crate) const BYTES_MAX: usize = 8 << 20;
@@ -138,4 +142,56 @@ pub(crate) enum Reported {
         generation: u64,
         result: Result<CallReply, Error>,
     },
+}
+
+/// The stored records of an actor that is about to come.
+pub(crate) fn luggage_of(commit: &Commit, id: ActorId) -> io::Result<Option<Luggage>> {
+    let bytes = commit.get(&keys::luggage(id))?;
+    bytes
+        .map(|bytes| codec::decode(&bytes).map_err(io::Error::other))
+        .transpose()
+}
+
+/// Deletes them.
+pub(crate) fn drop_luggage(commit: &mut Commit, luggage: &Luggage) {
+    commit.delete(keys::luggage(luggage.id));
+    let index = keys::luggage_by_key(luggage.slot, luggage.key());
+    // Another actor may have got the key since, and may be expected as well.
+    match commit.get(&index) {
+        Ok(Some(id)) if id[..] == luggage.id.as_bytes()[..] => commit.delete(index),
+        Ok(_) => {}
+        Err(error) => commit.unreadable(&error),
+    }
+}
+
+/// The records that a move sends of a sleeping actor, without those of its connections. The first one names the actor.
+/// `at` says where the records are: at their keys, or at those of copies.
+pub(crate) fn rows_at(
+    commit: &Commit,
+    id: ActorId,
+    hash: KeyHash,
+    at: fn(&[u8]) -> Vec<u8>,
+) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    let mut rows = Vec::new();
+    for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendOne) {
+        let key = at(&keys::single(kind, id, hash));
+        if let Some(value) = commit.get(&key)? {
+            rows.push((key, value.to_vec()));
+        }
+    }
+    let before = at(&[]).len();
+    for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendAll) {
+        let range = Prefix::of(at(&keys::with_id(kind, id, &[])));
+        let left = (ROWS_MAX + 1).saturating_sub(rows.len());
+        for (key, value) in commit.scan(range.start(), range.end(), left)? {
+            if let Some(schedule) = keys::schedule_in_list(&key[before..], &value)
+                && let schedule = at(&schedule)
+                && let Some(value) = commit.get(&schedule)?
+            {
+                rows.push((schedule, value.to_vec()));
+            }
+            rows.push((key.to_vec(), value.to_vec()));
+        }
+    }
+    Ok(rows)
 }

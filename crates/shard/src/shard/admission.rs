@@ -81,14 +81,16 @@ impl Shard {
         if let Target::Key {
             namespace, name, key, ..
         } = &target
-            && let Some(error) = self.not_served(namespace)
-            && !self.has_own(namespace, KeyHash::of(namespace, name, key))?
+            && let Some(error) = self.serving().not_served(namespace)
+            && !self
+                .serving()
+                .has_own(namespace, KeyHash::of(namespace, name, key))?
         {
             self.answer_after(self.commit.horizon(), open, Err(error));
             return Ok(());
         }
         if let Target::Key { namespace, .. } = &target
-            && self.is_behind(namespace, homing)
+            && self.serving().is_behind(namespace, homing)
         {
             let reason =
                 format!("this node does not know yet that all actors of {namespace:?} live in this region");
@@ -186,24 +188,9 @@ impl Shard {
         if let Some(id) = self.actors.with_key(hash) {
             return Ok(Some(id));
         }
-        match self.id_of(hash)? {
+        match self.commit.id_of(hash)? {
             Some(id) => Ok(self.wake_by_id(id, if_active)?.then_some(id)),
             None => Ok(None),
-        }
-    }
-
-    /// The actor with this key, awake or not.
-    pub(super) fn id_of(&self, hash: KeyHash) -> std::io::Result<Option<ActorId>> {
-        let Some(bytes) = self.commit.get(&keys::directory(hash))? else {
-            return Ok(None);
-        };
-        let id = <[u8; 16]>::try_from(&bytes[..]).ok();
-        match id.and_then(|bytes| ActorId::from_bytes(bytes).ok()) {
-            Some(id) => Ok(Some(id)),
-            None => Err(std::io::Error::new(
-                std::io::ErrorKind::InvalidData,
-                "a directory record is no actor id",
-            )),
         }
     }
 
@@ -227,8 +214,8 @@ impl Shard {
                 format!("record of actor {id}: {e}"),
             )
         })?;
-        if let Some(error) = self.not_served(&record.namespace)
-            && !self.is_own(id, &record.namespace)?
+        if let Some(error) = self.serving().not_served(&record.namespace)
+            && !self.serving().is_own(id, &record.namespace)?
         {
             self.actors.start_failed(id, error);
             return Ok(true);

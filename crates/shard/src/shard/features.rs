@@ -1,13 +1,16 @@
 //! Lends each feature the parts of the shard that it needs, and passes the requests of the driver on to it.
 //!
 //! Invariant: a feature is a type outside this folder, so it can reach nothing but what it gets here.
-//! Not here: the rules of the features (`crate::split`).
+//! Not here: the rules of the features (`crate::split`, `crate::regions::copies`).
 
+use std::any::Any;
 use std::sync::Arc;
 
+use clinch_actor::Error;
 use tokio::sync::oneshot;
 
 use super::Shard;
+use crate::regions::copies::{Copies, CopyPart, DiscardStep, Serving};
 use crate::split::splitting::Splitter;
 use crate::{Changes, SlotSet};
 
@@ -35,5 +38,46 @@ impl Shard {
     /// end: the next one does not see the actors.
     pub fn give_away(&mut self, slots: &SlotSet) {
         self.splitter().give_away(slots);
+    }
+
+    pub(super) fn copies(&mut self) -> Copies<'_> {
+        Copies {
+            state: &mut self.copies,
+            commit: &mut self.commit,
+            context: &self.context,
+        }
+    }
+
+    pub(super) fn serving(&self) -> Serving<'_> {
+        Serving {
+            state: &self.copies,
+            commit: &self.commit,
+            context: &self.context,
+        }
+    }
+
+    /// Only a promotion needs the moves, so they are no part of [`Copies`].
+    pub(super) fn tick_copies(&mut self) {
+        let mut copies = Copies {
+            state: &mut self.copies,
+            commit: &mut self.commit,
+            context: &self.context,
+        };
+        copies.tick(&mut self.moves);
+    }
+
+    /// Stores the next records of a copy. `done` gets an answer after their commit. It is dropped if they cannot be stored now.
+    pub fn store_copy(&mut self, part: CopyPart, done: oneshot::Sender<Result<Box<dyn Any + Send>, Error>>) {
+        self.copies().store(part, done);
+    }
+
+    /// Deletes the next records. `done` gets the new [`DiscardStep`] after the commit. It is dropped if nothing can be deleted now.
+    pub fn discard(&mut self, step: DiscardStep, done: oneshot::Sender<Result<Box<dyn Any + Send>, Error>>) {
+        self.copies().discard(step, done);
+    }
+
+    /// Whether the ownership must end now, and begin again.
+    pub fn must_begin_again(&self) -> bool {
+        self.copies.must_begin_again(&self.commit)
     }
 }

@@ -40,7 +40,7 @@ impl Shard {
             if self.commit.get(&keys::schedule(due, actor, schedule))?.is_none() {
                 return Ok(());
             }
-            if self.is_elsewhere(actor)? {
+            if self.serving().is_elsewhere(actor)? {
                 // If this region gets the actor back, the next owner finds the schedule.
                 return Ok(());
             }

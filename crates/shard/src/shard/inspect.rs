@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Shard;
 use super::turns::TurnFor;
+use crate::diagnostics::display::{map, value};
 use crate::store::kinds::RecordKind;
 use crate::store::records::{self, MessageRecord, Prefix};
 use crate::{PendingCall, Running};
@@ -20,21 +21,6 @@ use crate::{PendingCall, Running};
 const MESSAGES_MAX: usize = 100;
 /// Most connections that are shown.
 const CONNS_MAX: usize = 1000;
-
-/// A map with these members.
-pub(crate) fn map(members: impl IntoIterator<Item = (&'static str, Value)>) -> Value {
-    Value::Map(
-        members
-            .into_iter()
-            .map(|(name, value)| (name.into(), value))
-            .collect(),
-    )
-}
-
-/// Decodes stored CBOR for display. Bytes that cannot be decoded are shown as null.
-pub(crate) fn value(bytes: &[u8]) -> Value {
-    clinch_actor::decode::<clinch_actor::Any>("a stored value", bytes).map_or(Value::Null, |any| any.0)
-}
 
 impl Shard {
     /// Shows the actor as the last executed turn has left it. The answer waits for the commit.

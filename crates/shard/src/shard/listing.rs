@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clinch_types::{ActorId, ActorView, CallError, ListRequest, ViewReply, codec, limit};
 
 use super::Shard;
+use crate::regions::moves;
 use crate::store::keys::{self, ActorRecord};
 use crate::store::kinds::RecordKind;
 
@@ -19,7 +20,7 @@ impl Shard {
             shard: self.context.id,
             reason: format!("the store cannot be read: {error}"),
         };
-        match self.not_served(&request.namespace) {
+        match self.serving().not_served(&request.namespace) {
             Some(error @ CallError::Unavailable { .. }) => return Err(error),
             // A list cannot follow the namespace to its home.
             Some(_) => {
@@ -112,7 +113,9 @@ impl Shard {
             if expected.is_missing || !is_listed(*id) {
                 continue;
             }
-            let mut rows = self.luggage_of(*id)?.into_iter().flat_map(|luggage| luggage.rows);
+            let mut rows = moves::luggage_of(&self.commit, *id)?
+                .into_iter()
+                .flat_map(|luggage| luggage.rows);
             let record = rows.find(|(at, _)| *at == key);
             found.extend(record.map(|(key, value)| (key.into(), value.into())));
         }

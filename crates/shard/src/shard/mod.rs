@@ -9,14 +9,13 @@ mod admission;
 mod background;
 mod clock;
 pub(crate) mod connections;
-mod copying;
-mod discarding;
+
 mod driving;
 mod effects;
 mod features;
 mod firing;
-pub(crate) mod inspect;
-mod journeys;
+mod inspect;
+
 mod launching;
 mod life;
 mod listing;
@@ -40,15 +39,14 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub use self::discarding::{Discard, DiscardStep};
 pub use self::driving::{Asked, Finished, Held, Prefetched, WaitingBatch};
 
 use self::background::Background;
 use self::clock::ShardClock;
 use self::connections::subscribers::Connections;
-use self::copying::Copying;
 use self::turns::Reading;
 use crate::calls::Calls;
+use crate::regions::copies::CopiesState;
 use crate::runtime::actors::Actors;
 
 use crate::context::Ownership;
@@ -85,7 +83,7 @@ pub struct Shard {
     senders: Senders,
     outbox: Outbox,
     moves: Moves,
-    copying: Copying,
+    copies: CopiesState,
     connections: Connections,
     background: Background,
     split: SplitState,
@@ -122,7 +120,7 @@ impl Shard {
             senders: Senders::default(),
             outbox: Outbox::new(context.clone(), ownership),
             moves: Moves::default(),
-            copying: Copying::default(),
+            copies: CopiesState::default(),
             connections: Connections::default(),
             background: Background::default(),
             split,
@@ -140,12 +138,23 @@ impl Shard {
         let records = self.calls.load(&self.commit, self.clock.steady())?;
         self.purges.load(&self.commit)?;
         self.crashed_turns.load(&mut self.commit, &self.context)?;
-        self.load_copies()?;
+        self.copies().load()?;
         self.load_sends()?;
         self.load_conns(None)?;
         self.load_moves()?;
         self.background.load(&self.commit)?;
         tracing::info!(shard = %self.context.id, epoch = %self.epoch, dedup_records = records, "shard taken over");
+        Ok(())
+    }
+
+    /// Loads the one-way sends that earlier owners left. Those of actors that another region serves never leave from here.
+    fn load_sends(&mut self) -> std::io::Result<()> {
+        let mut outbox = std::mem::replace(
+            &mut self.outbox,
+            Outbox::new(self.context.clone(), self.ownership),
+        );
+        outbox.load(&self.commit, |id| Ok(!self.serving().is_elsewhere(id)?))?;
+        self.outbox = outbox;
         Ok(())
     }
 
@@ -225,7 +234,10 @@ impl Shard {
             fp!("owner.answered");
         }
         self.after_commit(&batch.actors);
-        self.continue_adoption();
+        if self.copies.is_promoting() {
+            // With a step after each commit, a promotion takes no longer than its writes.
+            self.tick_copies();
+        }
         released
     }
 

@@ -41,14 +41,14 @@ impl Shard {
             Target::Id(id) => Some(*id),
             Target::Key {
                 namespace, name, key, ..
-            } => self.id_of(KeyHash::of(namespace, name, key))?,
+            } => self.commit.id_of(KeyHash::of(namespace, name, key))?,
         };
         if let Some(error) = id.and_then(|id| self.leaves(id, &[])) {
             // The question may come from the region to which the actor moves.
             self.answer(open, Err(error));
             return Ok(());
         }
-        if let Some(error) = id.map(|id| self.refusal_of(id)).transpose()?.flatten() {
+        if let Some(error) = id.map(|id| self.serving().refusal_of(id)).transpose()?.flatten() {
             self.answer_after(self.commit.horizon(), open, Err(error));
             return Ok(());
         }

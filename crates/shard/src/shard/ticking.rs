@@ -59,7 +59,7 @@ impl Shard {
         if !planted!("purge-too-slow") {
             self.purge();
         }
-        if let Err(error) = self.tend_copies() {
+        if let Err(error) = self.copies().tend() {
             self.commit.unreadable(&error);
         }
     }

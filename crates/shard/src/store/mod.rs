@@ -7,6 +7,7 @@
 pub(crate) mod changes;
 pub(crate) mod commit;
 pub(crate) mod config;
+mod directory;
 pub(crate) mod fault;
 pub(crate) mod keys;
 pub(crate) mod kinds;

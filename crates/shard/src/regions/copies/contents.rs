@@ -11,7 +11,7 @@ use clinch_actor::{Any, decode, encode_around};
 use clinch_storage::GroupReader;
 use clinch_types::{ActorId, codec};
 
-use crate::shard::inspect::{map, value};
+use crate::diagnostics::display::{map, value};
 use crate::store::keys::{self, KV_PREFIX};
 use crate::store::kinds::RecordKind;
 use crate::store::records::{self, MessageRecord, Prefix};

@@ -1,7 +1,7 @@
 //! Reads what a lost region has, and what its copy had when it took over, so that an operator sees the difference.
 //!
 //! Invariant: memory is bounded by one page, however many actors there are and however much they have.
-//! Not here: comparing both (`clinch`), deleting the old records (`shard::discarding`).
+//! Not here: comparing both (`clinch`), deleting the old records (`discard`).
 
 use std::io;
 use std::ops::Bound;

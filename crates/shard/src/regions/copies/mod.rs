@@ -3,12 +3,20 @@
 //! A copied record has the letter of [`RecordKind::Copy`] before its key, so it is out of sight of everything else. A mark for each source shard says how far
 //! the copy is. The writes of a copy are those of the source's log, in their order. They are absolute, so repeating one is harmless.
 //! Invariant: once a copy is whole, it shows the source as it was after one entry of its log.
-//! Not here: storing the records (`shard::copying`), asking for them (`clinch`).
+//! This file chooses the records in the source. The region with the copy stores them (`store`, `upkeep`), and promotes them when the
+//! source is lost (`promote`, `moving_in`, `serving`). Later, both sides can be compared (`summary`, `lost`, `contents`), and the old
+//! records discarded (`discard`).
+//! Not here: asking for the records (crate `clinch`).
 
 mod contents;
+mod discard;
 mod lost;
 #[cfg(test)]
 mod lost_tests;
+mod moving_in;
+mod promote;
+mod serving;
+mod state;
 mod store;
 mod summary;
 #[cfg(test)]
@@ -30,11 +38,13 @@ use crate::store::owners::owner_of;
 use crate::store::records::Prefix;
 use crate::store::slot_set::SlotSet;
 
+pub use self::discard::{Discard, DiscardStep};
 pub use self::lost::{LostActor, LostActors, LostQuery, Side, Which};
-pub(crate) use self::store::{missing_key, store_part};
+pub(crate) use self::serving::Serving;
+pub(crate) use self::state::{Copies, CopiesState};
+use self::store::{missing_key, store_part};
 pub use self::summary::Summary;
-pub(crate) use self::summary::{Taken, TakenNow};
-pub(crate) use self::upkeep::Upkeep;
+use self::summary::{Taken, TakenNow};
 
 /// A record, or the deletion of one.
 pub type Row = (Vec<u8>, Option<Vec<u8>>);

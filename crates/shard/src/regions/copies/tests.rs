@@ -11,7 +11,8 @@ use clinch_storage::{Batch, BatchBuilder, GroupId, MemoryGroup};
 use clinch_types::{ActorId, Key, RegionId, ShardId, Slot, WallMs, codec};
 
 use super::store::CopyStore;
-use super::{CopyFilter, CopyMark, CopyPart, Page, Row, Upkeep, Wanted, store_part};
+use super::upkeep::Upkeep;
+use super::{CopyFilter, CopyMark, CopyPart, Page, Row, Wanted, store_part};
 use crate::Provisional;
 use crate::store::commit::Commit;
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};

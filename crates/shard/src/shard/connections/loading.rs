@@ -41,7 +41,7 @@ impl Shard {
         }
         for (key, value) in self.conn_records(RecordKind::Connection, only)? {
             let (actor, conn) = records::parse_conn(&key).ok_or_else(|| bad("key of a connection"))?;
-            if self.was_taken_over(actor)? {
+            if self.serving().was_taken_over(actor)? {
                 // Its gateway learns with the next poll that it has ended.
                 continue;
             }

@@ -12,7 +12,7 @@ use clinch_types::{
 use crate::PendingCall;
 use crate::regions::homes::{GrantRecord, Known, Place, next_home};
 use crate::shard::Shard;
-use crate::store::keys::{self, ActorRecord, KeyHash, copied};
+use crate::store::keys::{self, KeyHash};
 
 impl Shard {
     /// Answers a call whose key belongs to another region. Returns every other call. Then a new actor may be created here.
@@ -24,7 +24,9 @@ impl Shard {
         open: PendingCall,
     ) -> io::Result<Option<PendingCall>> {
         if let Target::Id(id) = target
-            && let Some(error) = self.only_copied(*id)?
+            && self.copies.keeps_copies()
+            && !self.actors.contains(id)
+            && let Some(error) = self.serving().only_copied(*id)?
         {
             self.answer_after(self.commit.horizon(), open, Err(error));
             return Ok(None);
@@ -49,12 +51,12 @@ impl Shard {
                 Target::Key { .. } => Ok(Some(open)),
             };
         };
-        if self.is_only_home(namespace) {
+        if self.context.is_only_home(namespace) {
             // The caller does not know yet that the other region is lost.
             return Ok(Some(open));
         }
         let hash = KeyHash::of(namespace, name, key);
-        if self.actors.with_key(hash).is_some() || self.id_of(hash)?.is_some() {
+        if self.actors.with_key(hash).is_some() || self.commit.id_of(hash)?.is_some() {
             return Ok(Some(open));
         }
         let creates = match op {
@@ -149,19 +151,6 @@ impl Shard {
         }
     }
 
-    /// Why this region does not serve an actor of which it has no more than a copy.
-    fn only_copied(&self, id: ActorId) -> io::Result<Option<CallError>> {
-        if !self.keeps_copies() || self.actors.contains(&id) || self.commit.get(&keys::record(id))?.is_some()
-        {
-            return Ok(None);
-        }
-        let Some(record) = self.commit.get(&copied(&keys::record(id)))? else {
-            return Ok(None);
-        };
-        let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
-        Ok(self.not_served(&record.namespace))
-    }
-
     /// Checks whether a new actor may be in this region, if [`Shard::keep`] does not know.
     pub(in crate::shard) fn check_region(
         &self,
@@ -179,7 +168,7 @@ impl Shard {
                 Err(ActorError::new("validation", "invalid_input", text).into())
             }
             Some(Homing::Pinned) => Ok(()),
-            None if self.is_only_home(namespace) => Ok(()),
+            None if self.context.is_only_home(namespace) => Ok(()),
             // The cluster has got a second region, and the node that has sent the call does not know it yet.
             None => match self.grant_of(slot, hash)? {
                 Some(Grant { region, .. }) if region != me => Err(CallError::Unavailable {
@@ -189,11 +178,6 @@ impl Shard {
                 Some(_) | None => Ok(()),
             },
         })
-    }
-
-    /// Whether all actors of a namespace live in this region.
-    pub(in crate::shard) fn is_only_home(&self, namespace: &str) -> bool {
-        (self.context.regions)().pinned.get(namespace) == Some(&self.context.region)
     }
 
     pub(in crate::shard) fn grant_of(&self, slot: Slot, hash: KeyHash) -> io::Result<Option<Grant>> {

@@ -9,7 +9,7 @@ use clinch_actor::Error;
 use clinch_types::{ActorError, ActorId, CallOp, CallReply, Grant, Target, Version, codec, group, planted};
 use tokio::time::Instant;
 
-use crate::regions::moves::{Expected, Luggage, Reported};
+use crate::regions::moves::{self, Expected, Luggage, Reported};
 use crate::shard::Shard;
 use crate::store::keys::{self, KeyHash};
 use crate::{PendingCall, Release};
@@ -119,29 +119,11 @@ impl Shard {
         }
         // The move was given up.
         self.moves.expected.remove(&id);
-        if let Some(luggage) = self.luggage_of(id)? {
-            self.drop_luggage(&luggage);
+        if let Some(luggage) = moves::luggage_of(&self.commit, id)? {
+            moves::drop_luggage(&mut self.commit, &luggage);
             self.commit.end(id);
         }
         Ok(())
-    }
-
-    pub(in crate::shard) fn luggage_of(&self, id: ActorId) -> io::Result<Option<Luggage>> {
-        let bytes = self.commit.get(&keys::luggage(id))?;
-        bytes
-            .map(|bytes| codec::decode(&bytes).map_err(io::Error::other))
-            .transpose()
-    }
-
-    pub(in crate::shard) fn drop_luggage(&mut self, luggage: &Luggage) {
-        self.commit.delete(keys::luggage(luggage.id));
-        let index = keys::luggage_by_key(luggage.slot, luggage.key());
-        // Another actor may have got the key since, and may be expected as well.
-        match self.commit.get(&index) {
-            Ok(Some(id)) if id[..] == luggage.id.as_bytes()[..] => self.commit.delete(index),
-            Ok(_) => {}
-            Err(error) => self.commit.unreadable(&error),
-        }
     }
 
     /// An expected actor has left its old region, if that has given the grant of this generation. Returns whether it is here now.
@@ -149,14 +131,13 @@ impl Shard {
         if !self.moves.expected.contains_key(&id) {
             return Ok(false);
         }
-        let Some(luggage) = self
-            .luggage_of(id)?
-            .filter(|luggage| luggage.generation == generation)
+        let Some(luggage) =
+            moves::luggage_of(&self.commit, id)?.filter(|luggage| luggage.generation == generation)
         else {
             return Ok(false);
         };
         self.moves.expected.remove(&id);
-        self.drop_luggage(&luggage);
+        moves::drop_luggage(&mut self.commit, &luggage);
         let grant = Grant {
             region: self.context.region,
             generation,

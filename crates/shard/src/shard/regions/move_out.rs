@@ -16,11 +16,11 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
-use crate::regions::moves::{BYTES_MAX, Departure, Leaving, Luggage, ROWS_MAX, Reported, Step};
+use crate::regions::moves::{self, BYTES_MAX, Departure, Leaving, Luggage, ROWS_MAX, Reported, Step};
 use crate::shard::Shard;
 use crate::store::keys::{self, ActorRecord, KeyHash};
-use crate::store::kinds::{OnMove, RecordKind};
-use crate::store::records::Prefix;
+use crate::store::kinds::RecordKind;
+
 use crate::{Ended, Finished, PendingCall};
 
 /// How long an actor may take until it is quiet: its turns, its connections and its one-way sends.
@@ -63,7 +63,7 @@ impl Shard {
             Target::Id(id) => Some(*id),
             Target::Key {
                 namespace, name, key, ..
-            } => self.id_of(KeyHash::of(namespace, name, key))?,
+            } => self.commit.id_of(KeyHash::of(namespace, name, key))?,
         };
         match id {
             Some(id) => self.begin_move(id, to, Some(open)),
@@ -272,7 +272,7 @@ impl Shard {
             return Ok(());
         };
         let (to, departure) = (leaving.to, leaving.departure);
-        let mut rows = self.rows_to_move(id, KeyHash(departure.hash))?;
+        let mut rows = moves::rows_at(&self.commit, id, KeyHash(departure.hash), <[u8]>::to_vec)?;
         // Events that wait for connections count only with their bytes: a busy actor always has many.
         let count = rows.len();
         rows.extend(self.conn_rows(id)?);
@@ -365,8 +365,8 @@ impl Shard {
         let reply = self.reply_about(id)?;
         let hash = KeyHash(departure.hash);
         self.schedules.remove_all(&mut self.commit, id);
-        let rows = self.rows_to_move(id, hash)?;
-        self.keep_as_copy(&rows)?;
+        let rows = moves::rows_at(&self.commit, id, hash, <[u8]>::to_vec)?;
+        self.copies().keep_as_copy(&rows)?;
         if let Some((_, record)) = rows.first() {
             self.moves.note_departed(id, to, record.clone());
         }
@@ -441,45 +441,5 @@ impl Shard {
         self.put_grant(keys::grant(departure.slot, KeyHash(departure.hash)), grant);
         self.commit.delete(keys::departure(id));
         self.commit.end(id);
-    }
-
-    /// The records of a sleeping actor.
-    pub(in crate::shard) fn rows_to_move(
-        &self,
-        id: ActorId,
-        hash: KeyHash,
-    ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        self.rows_at(id, hash, <[u8]>::to_vec)
-    }
-
-    /// As [`Shard::rows_to_move`]. `at` says where the records are: at their keys, or at those of copies.
-    pub(in crate::shard) fn rows_at(
-        &self,
-        id: ActorId,
-        hash: KeyHash,
-        at: fn(&[u8]) -> Vec<u8>,
-    ) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let mut rows = Vec::new();
-        for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendOne) {
-            let key = at(&keys::single(kind, id, hash));
-            if let Some(value) = self.commit.get(&key)? {
-                rows.push((key, value.to_vec()));
-            }
-        }
-        let before = at(&[]).len();
-        for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendAll) {
-            let range = Prefix::of(at(&keys::with_id(kind, id, &[])));
-            let left = (ROWS_MAX + 1).saturating_sub(rows.len());
-            for (key, value) in self.commit.scan(range.start(), range.end(), left)? {
-                if let Some(schedule) = keys::schedule_in_list(&key[before..], &value)
-                    && let schedule = at(&schedule)
-                    && let Some(value) = self.commit.get(&schedule)?
-                {
-                    rows.push((schedule, value.to_vec()));
-                }
-                rows.push((key.to_vec(), value.to_vec()));
-            }
-        }
-        Ok(rows)
     }
 }

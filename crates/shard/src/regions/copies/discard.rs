@@ -12,9 +12,9 @@ use clinch_actor::Error;
 use clinch_types::{ActorId, codec, limit};
 use tokio::sync::oneshot;
 
-use super::Shard;
+use super::Taken;
+use super::state::Copies;
 use crate::Release;
-use crate::regions::copies::Taken;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::{OnDiscard, RecordKind};
 use crate::store::owners::answered_by;
@@ -52,14 +52,14 @@ pub struct DiscardStep {
     pub is_done: bool,
 }
 
-impl Shard {
+impl Copies<'_> {
     /// Deletes the next records. `done` gets the new [`DiscardStep`] after the commit. It is dropped if nothing can be deleted now.
-    pub fn discard(
+    pub(crate) fn discard(
         &mut self,
         mut step: DiscardStep,
         done: oneshot::Sender<Result<Box<dyn std::any::Any + Send>, Error>>,
     ) {
-        if self.commit.full() || !self.knows_its_actors() {
+        if self.commit.full() || !self.serving().knows_its_actors() {
             // Soon there is room, or this node has heard from the cluster.
             return;
         }
@@ -186,7 +186,7 @@ impl Shard {
             }
         }
         let hash = KeyHash::of(&record.namespace, &record.name, &record.key);
-        if self.id_of(hash)? == Some(id) {
+        if self.commit.id_of(hash)? == Some(id) {
             self.commit.delete(keys::directory(hash));
         }
         Ok(left)

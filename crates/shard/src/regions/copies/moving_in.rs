@@ -1,6 +1,6 @@
 //! Decides about the actors that were on their way to this region when the other one was lost.
 //!
-//! Not here: moves between regions that answer (`regions::move_out`), the take-over itself (`copying`).
+//! Not here: moves between regions that answer (`shard::regions::move_in`), the promotion itself (`promote`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,24 +8,27 @@ use std::io;
 use bytes::Bytes;
 use clinch_types::{ActorId, codec};
 
-use super::Shard;
+use super::state::Copies;
 use crate::store::kinds::RecordKind;
 
-use crate::regions::moves::{Expected, Luggage};
+use crate::regions::moves::{self, Expected, Luggage, Moves};
 use crate::store::keys::{self, ActorRecord, copied};
 
-impl Shard {
+impl Copies<'_> {
     /// Before copies take over: decides about the actors that were on their way here from the lost region. What has arrived of them becomes
     /// a copy like the others, if it is newer. Returns `false` if some are left for the next batch.
-    pub(super) fn end_journeys(&mut self, namespaces: &BTreeSet<String>) -> io::Result<bool> {
-        let expected: Vec<(ActorId, Expected)> = self
-            .moves
+    pub(super) fn end_journeys(
+        &mut self,
+        namespaces: &BTreeSet<String>,
+        moves: &mut Moves,
+    ) -> io::Result<bool> {
+        let expected: Vec<(ActorId, Expected)> = moves
             .expected
             .iter()
             .map(|(id, expected)| (*id, *expected))
             .collect();
         for (id, expected) in expected {
-            let Some(luggage) = self.luggage_of(id)? else {
+            let Some(luggage) = moves::luggage_of(self.commit, id)? else {
                 continue;
             };
             let record = luggage.rows.iter().find(|(key, _)| *key == keys::record(id));
@@ -38,7 +41,7 @@ impl Shard {
                 return Ok(false);
             }
             if !expected.is_missing && self.is_newer_than_copy(&luggage)? {
-                for (key, _) in self.rows_at(id, luggage.key(), copied)? {
+                for (key, _) in moves::rows_at(self.commit, id, luggage.key(), copied)? {
                     self.commit.delete(key);
                 }
                 // The answers among the rows are floors, which no copy has.
@@ -53,8 +56,8 @@ impl Shard {
                     self.commit.put_encoded(key, codec::encode(answer), "an answer");
                 }
             }
-            self.moves.expected.remove(&id);
-            self.drop_luggage(&luggage);
+            moves.expected.remove(&id);
+            moves::drop_luggage(self.commit, &luggage);
             self.commit.end(id);
         }
         Ok(true)

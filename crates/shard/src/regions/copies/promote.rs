@@ -1,0 +1,283 @@
+//! Stores the copies that this region keeps of another one, and promotes them when that region is lost.
+//!
+//! Invariant: a promoted copy is written again as ordinary records, while its actors are refused. Then the ownership of the shard ends,
+//! and the next one finds the actors like any others.
+//! Not here: what is copied (`super`), refusing the actors (`serving`), asking for the records (crate `clinch`).
+
+use std::collections::BTreeSet;
+use std::io;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use clinch_actor::Error;
+use clinch_types::{ActorId, Version, codec, limit};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::serving::serves;
+use super::state::Copies;
+use super::{CopyMark, CopyPart, TakenNow, missing_key, store_part};
+use crate::Release;
+use crate::regions::moves::Moves;
+use crate::store::keys::{self, ActorRecord, KeyHash, copied};
+use crate::store::kinds::RecordKind;
+use crate::store::owners::owner_of;
+use crate::store::records::Prefix;
+
+/// A part is stored only if the batch being filled stays below this size: one entry has to fit into a frame.
+const BATCH_MAX: usize = 6 << 20;
+/// Records that one step of a take-over writes, and about how many bytes.
+const STEP_MAX: usize = 1024;
+const STEP_BYTES: usize = 512 << 10;
+/// Versions and epochs of an actor grow by this with a take-over. The lost region may have used some that the copy does not have.
+pub(super) const JUMP: u64 = 1 << 32;
+
+/// How far the take-over of copies is.
+pub(super) struct Adoption {
+    namespaces: BTreeSet<String>,
+    /// The last batch that may have copied records. Nothing is read before it is applied.
+    after: u64,
+    /// The last record that was looked at.
+    upto: Vec<u8>,
+}
+
+impl Copies<'_> {
+    pub(crate) fn load(&mut self) -> io::Result<()> {
+        self.state.homes = (self.context.regions)();
+        self.load_marks()
+    }
+
+    /// Stores the next records of a copy. `done` gets an answer after their commit. It is dropped if they cannot be stored now.
+    pub(crate) fn store(
+        &mut self,
+        part: CopyPart,
+        done: oneshot::Sender<Result<Box<dyn std::any::Any + Send>, Error>>,
+    ) {
+        let bytes: usize = part
+            .rows
+            .iter()
+            .map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len))
+            .sum();
+        let page: usize = part
+            .page
+            .iter()
+            .flat_map(|page| &page.rows)
+            .map(|(key, value)| key.len() + value.len())
+            .sum();
+        let homes = (self.context.regions)();
+        let is_taken_over = |namespace: &String| homes.pinned.get(namespace) == Some(&self.context.region);
+        // The answer of the source may be from before that.
+        let marks = self.state.marks.iter().chain([&part.mark]);
+        let takes_over = marks.flat_map(|mark| &mark.namespaces).any(is_taken_over);
+        if takes_over || self.commit.has_pending() && self.commit.pending_bytes() + bytes + page > BATCH_MAX {
+            return;
+        }
+        match self.write_copy(part) {
+            Ok(()) => {
+                let release = Release::Update {
+                    done,
+                    value: Box::new(()),
+                };
+                self.commit.end_with(ActorId::default(), release);
+            }
+            Err(error) => self.commit.unreadable(&error),
+        }
+    }
+
+    fn write_copy(&mut self, part: CopyPart) -> io::Result<()> {
+        store_part(part, self.commit)?;
+        self.load_marks()
+    }
+
+    fn load_marks(&mut self) -> io::Result<()> {
+        let marks = Prefix::of_kind(RecordKind::CopyMark);
+        let marks = self.commit.scan(marks.start(), marks.end(), usize::MAX)?;
+        let marks = marks
+            .into_iter()
+            .map(|(_, value)| codec::decode(&value).map_err(io::Error::other));
+        self.state.marks = marks.collect::<io::Result<_>>()?;
+        Ok(())
+    }
+
+    /// Continues to take over copies whose namespaces live here now, and notices when another region has taken something over.
+    pub(crate) fn tick(&mut self, moves: &mut Moves) {
+        let (homes, me) = ((self.context.regions)(), self.context.region);
+        if !Arc::ptr_eq(&homes, &self.state.homes) {
+            let before = std::mem::replace(&mut self.state.homes, homes.clone());
+            // A copy that takes over has no actors before its records are written.
+            let has_changed = |name: &String| {
+                serves(&before, me, name) != serves(&homes, me, name)
+                    && !self.serving().is_taking_over(&homes, name)
+            };
+            let known = before.pinned.keys().chain(before.copies.to.keys());
+            if known.chain(homes.copies.left.keys()).any(has_changed) {
+                self.begin_again();
+            }
+        }
+        if self.state.marks.is_empty() {
+            return;
+        }
+        let names = self.state.marks.iter().flat_map(|mark| &mark.namespaces);
+        let ours: BTreeSet<String> = names
+            .filter(|name| homes.pinned.get(*name) == Some(&me))
+            .cloned()
+            .collect();
+        let done = if ours.is_empty() {
+            self.tend()
+        } else {
+            self.adopt_some(ours, moves)
+        };
+        if let Err(error) = done {
+            self.commit.unreadable(&error);
+        }
+    }
+
+    /// Writes some copied records of these namespaces as ordinary ones.
+    fn adopt_some(&mut self, namespaces: BTreeSet<String>, moves: &mut Moves) -> io::Result<()> {
+        if self.commit.full() || self.state.must_begin_again.is_some() {
+            return Ok(());
+        }
+        // Another namespace may follow while the records are written. Then all of them are looked at again.
+        let adoption = self
+            .state
+            .adoption
+            .take()
+            .filter(|known| known.namespaces == namespaces);
+        if adoption.is_none() && !self.end_journeys(&namespaces, moves)? {
+            return Ok(());
+        }
+        let adoption = self.state.adoption.insert(adoption.unwrap_or_else(|| Adoption {
+            namespaces: namespaces.clone(),
+            after: self.commit.horizon(),
+            upto: RecordKind::Copy.prefix().to_vec(),
+        }));
+        if self.commit.committed() < adoption.after {
+            return Ok(());
+        }
+        let page = self
+            .context
+            .reader
+            .page(&adoption.upto, limit!(STEP_MAX), STEP_BYTES)?;
+        let rows: Vec<(Bytes, Bytes)> = page
+            .into_iter()
+            .take_while(|(key, _)| RecordKind::Copy.has(key))
+            .collect();
+        let Some((last, _)) = rows.last() else {
+            return self.end_adoption(&namespaces);
+        };
+        adoption.upto = last.to_vec();
+        let mut taken = TakenNow::default();
+        for (key, value) in &rows {
+            let inner = &key[1..];
+            let Some(id) = owner_of(inner, value) else {
+                continue;
+            };
+            match self.record_to_adopt(id)? {
+                Some(record) if !namespaces.contains(&record.namespace) => continue,
+                Some(record) => {
+                    taken.add(id, &record, (inner, value))?;
+                    self.adopt(id, inner, value)?;
+                    if RecordKind::Actor.has(inner)
+                        && let Some(key) = missing_key(self.commit, &record)?
+                    {
+                        self.commit.put(key, Bytes::copy_from_slice(id.as_bytes()));
+                    }
+                }
+                // The actor has come to this region since it was copied, or its key has another actor here.
+                None => {}
+            }
+            self.commit.delete(key.to_vec());
+        }
+        taken.store(self.commit)?;
+        self.commit.end(ActorId::default());
+        Ok(())
+    }
+
+    /// The record of an actor of which this region has a copy. `None` if the copy is out of date.
+    fn record_to_adopt(&self, id: ActorId) -> io::Result<Option<ActorRecord>> {
+        if let Some(record) = self.commit.get(&keys::record(id))? {
+            let record = codec::decode(&record).map_err(io::Error::other)?;
+            return Ok(self.serving().is_adopted(id)?.then_some(record));
+        }
+        let Some(record) = self.commit.get(&copied(&keys::record(id)))? else {
+            return Ok(None);
+        };
+        let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
+        let key = KeyHash::of(&record.namespace, &record.name, &record.key);
+        Ok(self
+            .commit
+            .id_of(key)?
+            .is_none_or(|own| own == id)
+            .then_some(record))
+    }
+
+    fn adopt(&mut self, id: ActorId, key: &[u8], value: &Bytes) -> io::Result<()> {
+        let value = match RecordKind::of(key) {
+            Some(RecordKind::State) => {
+                let (version, code, state) = keys::read_state(value).map_err(io::Error::other)?;
+                keys::write_state(Version(version.0 + JUMP), code, &state).into()
+            }
+            // Written with the record of the actor.
+            Some(RecordKind::EpochOffset) => return Ok(()),
+            Some(RecordKind::Actor) => {
+                let before = self.commit.get(&copied(&keys::ahead(id)))?;
+                let before: u64 = before
+                    .map_or(Ok(0), |ahead| codec::decode(&ahead))
+                    .map_err(io::Error::other)?;
+                self.commit
+                    .put_encoded(keys::ahead(id), codec::encode(&(before + JUMP)), "an epoch");
+                value.clone()
+            }
+            _ => value.clone(),
+        };
+        self.commit.put(key.to_vec(), value);
+        Ok(())
+    }
+
+    /// All records are written. The next ownership serves the actors.
+    fn end_adoption(&mut self, namespaces: &BTreeSet<String>) -> io::Result<()> {
+        let marks = Prefix::of_kind(RecordKind::CopyMark);
+        for (key, value) in self.commit.scan(marks.start(), marks.end(), usize::MAX)? {
+            let mut mark: CopyMark = codec::decode(&value).map_err(io::Error::other)?;
+            mark.namespaces.retain(|name| !namespaces.contains(name));
+            if mark.namespaces.is_empty() {
+                self.commit.delete(key.to_vec());
+            } else {
+                self.commit
+                    .put_encoded(key.to_vec(), codec::encode(&mark), "the mark of a copy");
+            }
+        }
+        self.commit.end(ActorId::default());
+        self.begin_again();
+        tracing::info!(shard = %self.context.id, ?namespaces, "this region has taken over the actors of a copy");
+        Ok(())
+    }
+
+    /// Looks after the copied records, unless they are being taken over.
+    pub(crate) fn tend(&mut self) -> io::Result<()> {
+        if !self.state.keeps_copies() || self.state.adoption.is_some() {
+            return Ok(());
+        }
+        let now = self.context.clock.wall();
+        self.state.upkeep.step(&self.context.reader, self.commit, now)
+    }
+
+    fn begin_again(&mut self) {
+        self.state.must_begin_again.get_or_insert_with(Instant::now);
+    }
+
+    /// Keeps what an actor has at its departure as its copy, until the other region sends newer records.
+    pub(crate) fn keep_as_copy(&mut self, rows: &[(Vec<u8>, Vec<u8>)]) -> io::Result<()> {
+        let Some((_, record)) = rows.first().filter(|_| !self.state.marks.is_empty()) else {
+            return Ok(());
+        };
+        let record: ActorRecord = codec::decode(record).map_err(io::Error::other)?;
+        if self.state.has_copies_of(&record.namespace) {
+            for (key, value) in rows {
+                self.commit.put(copied(key), Bytes::copy_from_slice(value));
+            }
+        }
+        Ok(())
+    }
+}

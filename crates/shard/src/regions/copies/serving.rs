@@ -1,0 +1,142 @@
+//! Decides whether this region serves a namespace or an actor, where copies may have been promoted.
+//!
+//! Invariant: of two regions, only the home of a namespace serves it. A region that was lost learns of the new home before it serves
+//! anything that had a copy.
+//! Not here: the promotion (`promote`), the home of a key in a namespace that spans regions (`regions::homes`).
+
+use std::io;
+use std::sync::Arc;
+
+use clinch_types::{ActorId, CallError, Grant, Homes, Homing, RegionId, codec};
+
+use super::promote::JUMP;
+use super::state::CopiesState;
+use crate::Context;
+use crate::store::commit::Commit;
+use crate::store::keys::{self, ActorRecord, KeyHash, copied};
+
+/// Whether a region serves what it has of a namespace.
+pub(super) fn serves(homes: &Homes, me: RegionId, namespace: &str) -> bool {
+    let is_home = homes.pinned.get(namespace).is_none_or(|home| *home == me);
+    is_home && !(homes.copies.may_be_old && homes.copies.to.contains_key(namespace))
+}
+
+/// The parts of a shard that say what it serves.
+pub(crate) struct Serving<'a> {
+    pub(crate) state: &'a CopiesState,
+    pub(crate) commit: &'a Commit,
+    pub(crate) context: &'a Context,
+}
+
+impl Serving<'_> {
+    /// Why this region does not serve the actors of a namespace. They may be here from before another region took it over.
+    pub(crate) fn not_served(&self, namespace: &str) -> Option<CallError> {
+        let (known, me) = (&self.state.homes, self.context.region);
+        // A copy may take over at any moment.
+        if serves(known, me, namespace) && !self.state.has_copies_of(namespace) {
+            return None;
+        }
+        // The last look may have been before the namespace came here.
+        let homes = (self.context.regions)();
+        if let Some(&region) = homes.pinned.get(namespace).filter(|home| **home != me) {
+            let generation = Grant::PINNED;
+            return Some(Grant { region, generation }.refusal());
+        }
+        let reason = if !serves(&homes, me, namespace) {
+            format!(
+                "this node has not heard from the cluster since its start, and another region may have taken over namespace {namespace:?}"
+            )
+        } else if self.is_taking_over(&homes, namespace) {
+            let name = homes.name_of(me);
+            format!("region {name} is taking over namespace {namespace:?}")
+        } else {
+            return None;
+        };
+        let shard = self.context.id;
+        Some(CallError::Unavailable { shard, reason })
+    }
+
+    /// Whether a call comes from a node that knows more than this one: that the namespace has only this region now. Its copies may have
+    /// the key of the call.
+    pub(crate) fn is_behind(&self, namespace: &str, homing: Option<Homing>) -> bool {
+        homing == Some(Homing::Pinned)
+            && self.state.has_copies_of(namespace)
+            && !self.context.is_only_home(namespace)
+    }
+
+    /// Whether the copies of a namespace become the actors of this region.
+    pub(super) fn is_taking_over(&self, homes: &Homes, namespace: &str) -> bool {
+        self.state.has_copies_of(namespace) && homes.pinned.get(namespace) == Some(&self.context.region)
+    }
+
+    /// Whether this region serves an actor although it is taking the namespace over: the actor was here before.
+    pub(crate) fn is_own(&self, id: ActorId, namespace: &str) -> io::Result<bool> {
+        let is_here = self.is_taking_over(&(self.context.regions)(), namespace);
+        Ok(is_here && self.commit.get(&keys::record(id))?.is_some() && !self.is_adopted(id)?)
+    }
+
+    /// As [`Self::is_own`], for a key.
+    pub(crate) fn has_own(&self, namespace: &str, key: KeyHash) -> io::Result<bool> {
+        match self.commit.id_of(key)? {
+            Some(id) => self.is_own(id, namespace),
+            None => Ok(false),
+        }
+    }
+
+    /// Whether the records of an actor come from a copy.
+    pub(super) fn is_adopted(&self, id: ActorId) -> io::Result<bool> {
+        let Some(ahead) = self.commit.get(&keys::ahead(id))? else {
+            return Ok(false);
+        };
+        let ahead: u64 = codec::decode(&ahead).map_err(io::Error::other)?;
+        Ok(ahead >= JUMP)
+    }
+
+    /// Whether the actors in memory are those that this region serves, as far as this node knows.
+    pub(crate) fn knows_its_actors(&self) -> bool {
+        let homes = (self.context.regions)();
+        self.state.must_begin_again.is_none()
+            && !homes.copies.may_be_old
+            && Arc::ptr_eq(&homes, &self.state.homes)
+    }
+
+    /// Whether another region serves a sleeping actor, although its records are here.
+    pub(crate) fn is_elsewhere(&self, id: ActorId) -> io::Result<bool> {
+        Ok(self.refusal_of(id)?.is_some())
+    }
+
+    /// Whether another region has taken an actor over, whose old records are here.
+    pub(crate) fn was_taken_over(&self, id: ActorId) -> io::Result<bool> {
+        Ok(self
+            .refusal_of(id)?
+            .is_some_and(|error| Grant::of(&error).is_some()))
+    }
+
+    /// Why this region does not serve an actor whose records are here.
+    pub(crate) fn refusal_of(&self, id: ActorId) -> io::Result<Option<CallError>> {
+        let homes = &self.state.homes;
+        if homes.pinned.is_empty() && homes.copies.to.is_empty() {
+            return Ok(None);
+        }
+        let Some(record) = self.commit.get(&keys::record(id))? else {
+            return Ok(None);
+        };
+        let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
+        match self.not_served(&record.namespace) {
+            Some(error) if !self.is_own(id, &record.namespace)? => Ok(Some(error)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Why this region does not serve an actor that is not awake, and of which it has no more than a copy.
+    pub(crate) fn only_copied(&self, id: ActorId) -> io::Result<Option<CallError>> {
+        if self.commit.get(&keys::record(id))?.is_some() {
+            return Ok(None);
+        }
+        let Some(record) = self.commit.get(&copied(&keys::record(id)))? else {
+            return Ok(None);
+        };
+        let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
+        Ok(self.not_served(&record.namespace))
+    }
+}

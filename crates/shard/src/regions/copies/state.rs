@@ -1,0 +1,74 @@
+//! What an owner keeps in memory about copies, and the parts of the shard with which it changes them.
+//!
+//! Not here: the changes (`promote`, `discard`), what follows for calls (`serving`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clinch_types::Homes;
+use tokio::time::Instant;
+
+use super::CopyMark;
+use super::promote::Adoption;
+use super::serving::Serving;
+use super::upkeep::Upkeep;
+use crate::Context;
+use crate::store::commit::Commit;
+
+/// How long an ownership that must begin again waits for a moment without a batch.
+const RESTART_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The copies of a shard in one epoch.
+#[derive(Default)]
+pub(crate) struct CopiesState {
+    /// The marks of the source shards.
+    pub(super) marks: Vec<CopyMark>,
+    /// What this node knew of the regions at the last look.
+    pub(super) homes: Arc<Homes>,
+    /// The copies that are being promoted.
+    pub(super) adoption: Option<Adoption>,
+    pub(super) upkeep: Upkeep,
+    /// Since when the ownership must begin again, because the actors of the shard have changed.
+    pub(super) must_begin_again: Option<Instant>,
+}
+
+impl CopiesState {
+    /// Whether this shard has records of another region.
+    pub(crate) fn keeps_copies(&self) -> bool {
+        !self.marks.is_empty()
+    }
+
+    /// Whether this shard keeps copies of actors in this namespace.
+    pub(crate) fn has_copies_of(&self, namespace: &str) -> bool {
+        let mut marks = self.marks.iter();
+        marks.any(|mark| mark.namespaces.contains(namespace))
+    }
+
+    /// Whether the ownership must end now, and begin again.
+    pub(crate) fn must_begin_again(&self, commit: &Commit) -> bool {
+        let since = self.must_begin_again;
+        since.is_some_and(|since| !commit.busy() || since.elapsed() >= RESTART_WAIT_MAX)
+    }
+
+    /// Whether copies are being promoted.
+    pub(crate) fn is_promoting(&self) -> bool {
+        self.adoption.is_some()
+    }
+}
+
+/// The parts of a shard that storing, promoting and discarding need.
+pub(crate) struct Copies<'a> {
+    pub(crate) state: &'a mut CopiesState,
+    pub(crate) commit: &'a mut Commit,
+    pub(crate) context: &'a Context,
+}
+
+impl Copies<'_> {
+    pub(super) fn serving(&self) -> Serving<'_> {
+        Serving {
+            state: self.state,
+            commit: self.commit,
+            context: self.context,
+        }
+    }
+}
