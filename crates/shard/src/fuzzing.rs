@@ -11,8 +11,8 @@ use clinch_types::{
 };
 
 use crate::calls::rejections::RejectionRecord;
+use crate::connections::records::{self as conn_records, ConnRecord, ToldItem, ToldRecord};
 use crate::crashes::notes::CrashRecord;
-use crate::shard::connections::records::{self as conn_records, ConnRecord, ToldItem, ToldRecord};
 use crate::store::keys::{self, ActorRecord, DedupRecord};
 use crate::store::kinds::RecordKind;
 use crate::store::records::{self, MessageRecord, SendRecord};

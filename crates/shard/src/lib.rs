@@ -8,11 +8,11 @@
 //! Not here: the choice of a shard's owner, its Raft log and its lease (crate `clinch`), and the network.
 
 mod calls;
+mod connections;
 mod context;
 mod crashes;
 mod diagnostics;
 mod durable;
-mod events;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -26,11 +26,11 @@ mod store;
 
 pub use calls::reply::{HttpSeat, RemoteCaller, ReplyTo};
 pub use calls::stale::{StaleRead, max_age};
+pub use connections::events::{EventBatch, EventHub, EventStream};
 pub use context::{Context, KnownRegions, Replicas};
 pub use crashes::notes::CrashNotes;
 pub use crashes::signal_handler::listen as listen_for_crashes;
 pub use crashes::watchdog::{ShardThread, Watchdog};
-pub use events::{EventBatch, EventHub, EventStream};
 pub use regions::copies::{
     CopyFilter, CopyMark, CopyPart, Discard, DiscardStep, LostActor, LostActors, LostQuery, Page, Row, Side,
     Summary, Wanted, Which,

@@ -3,10 +3,11 @@
 //! Invariant: a call with a request number is in `pending` from its admission until its answer leaves. A retry in that time joins
 //! the pending call and is not executed.
 //! The folder also has the tables of recorded answers (`dedup`) and of rejected queue messages (`rejections`), where answers go (`reply`),
-//! and reads that need no turn (`stale`).
+//! the epochs that they name (`epochs`), and reads that need no turn (`stale`).
 //! Not here: finding the actor of a call (`crate::shard::admission`).
 
 pub(crate) mod dedup;
+pub(crate) mod epochs;
 pub(crate) mod rejections;
 pub(crate) mod reply;
 pub(crate) mod stale;

@@ -103,7 +103,7 @@ pub(crate) enum Release {
     /// Background work that a turn has spawned.
     Spawn { turn: Arc<Turn>, spawns: Vec<Spawn> },
     /// Events and messages of a turn for connections of its actor.
-    Deliver(crate::shard::connections::subscribers::Deliveries),
+    Deliver(crate::connections::subscribers::Deliveries),
     /// One-way sends of an actor.
     Sends {
         source: clinch_types::ActorId,

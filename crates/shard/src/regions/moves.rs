@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_actor::Error;
-use clinch_types::{ActorId, CallReply, Epoch, RegionId, RequestId, Slot, codec};
+use clinch_types::{ActorId, CallReply, Epoch, RegionId, RequestId, ShardId, Slot, codec};
 use tokio::time::Instant;
 
 use crate::PendingCall;
+use crate::calls::epochs::Epochs;
 use crate::store::commit::Commit;
 use crate::store::keys::{self, DedupRecord, KeyHash};
 use crate::store::kinds::{OnMove, RecordKind};
@@ -129,6 +130,21 @@ impl Moves {
 
     pub(crate) fn ahead_of(&self, id: ActorId) -> u64 {
         self.ahead.get(&id).copied().unwrap_or(0)
+    }
+
+    /// Whether an actor must not wake, because its records travel.
+    pub(crate) fn travels(&self, id: ActorId) -> bool {
+        let leaving = self.leaving.get(&id);
+        leaving.is_some_and(|leaving| leaving.step != Step::Settling)
+    }
+
+    /// The epochs of the actors, in the ownership with this epoch.
+    pub(crate) fn epochs(&self, shard: ShardId, epoch: Epoch) -> Epochs<'_> {
+        Epochs {
+            shard,
+            epoch,
+            offsets: &self.ahead,
+        }
     }
 }
 

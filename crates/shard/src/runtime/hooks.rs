@@ -1,6 +1,6 @@
 //! Runs the hooks of an actor's life in order, each within its time limit.
 //!
-//! Not here: when they run (`shard::life`), the hooks of connections (`connections::visitors`).
+//! Not here: when they run (`shard::life`), the hooks of connections (`shard::connection_hooks`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -15,7 +15,7 @@ use clinch_actor::{
 use clinch_types::{ActorId, CallError, Epoch, NodeId, WallMs, codec};
 use tokio::sync::oneshot;
 
-use crate::shard::connections::subscribers::OpenConnections;
+use crate::connections::subscribers::OpenConnections;
 use crate::store::keys;
 use crate::store::records::{self, MessageRecord, Prefix};
 use crate::{Asked, Context, Provisional};

@@ -10,11 +10,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use clinch_actor::{BoxFuture, Error, Life, StateArc};
+use clinch_seams::Tasks;
 use clinch_types::{ActorId, code, group};
 use futures_util::FutureExt;
 use tokio::time::Instant;
-
-use clinch_seams::Tasks;
 
 use crate::context::Ownership;
 use crate::durable::outbox::Attempt;

@@ -202,7 +202,7 @@ impl Shard {
         if if_active {
             return Ok(false);
         }
-        if self.travels(id)
+        if self.moves.travels(id)
             && let Some(error) = self.leaves(id, &[])
         {
             self.actors.start_failed(id, error);

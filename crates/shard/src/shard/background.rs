@@ -262,7 +262,7 @@ impl Shard {
     /// node stops, the mark stays, and the next owner wakes the actor.
     pub(super) fn asleep(&mut self, id: ActorId) {
         let runs = self.actors.get(&id).is_some_and(|slot| slot.actor_type.has_run());
-        if runs && self.background.resting.is_none() && !self.travels(id) {
+        if runs && self.background.resting.is_none() && !self.moves.travels(id) {
             self.unmark(id);
         }
     }

@@ -73,7 +73,7 @@ impl Shard {
                     state: output.into(),
                     ..*seat
                 };
-                self.open_conn(id, seat);
+                self.connections().open_conn(id, seat);
                 self.write_turn(id, left, Some((open, Vec::new())));
                 if destroy {
                     self.start_destroy(id, None, Vec::new());
@@ -81,7 +81,7 @@ impl Shard {
             }
             Running::Disconnect { open, conn } => {
                 let destroy = left.effects.destroy;
-                self.drop_conn(conn, open.is_some());
+                self.connections().drop_conn(conn, open.is_some());
                 self.write_turn(id, left, open.map(|open| (open, Vec::new())));
                 if destroy {
                     self.start_destroy(id, None, Vec::new());
@@ -283,7 +283,9 @@ impl Shard {
             }
         }
         self.outbox.write(&mut self.commit, id, version, effects.sends);
-        let told = self.tell_conns(id, version, &effects.events, effects.conns, true);
+        let told = self
+            .connections()
+            .tell_conns(id, version, &effects.events, effects.conns, true);
         if let Some(told) = told {
             // Added before the answer, so that the events are on their way before the caller gets the answer.
             self.commit.end_with(id, Release::Deliver(told));

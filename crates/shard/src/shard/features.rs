@@ -1,16 +1,19 @@
 //! Lends each feature the parts of the shard that it needs, and passes the requests of the driver on to it.
 //!
 //! Invariant: a feature is a type outside this folder, so it can reach nothing but what it gets here.
-//! Not here: the rules of the features (`crate::split`, `crate::regions::copies`).
+//! Not here: the rules of the features (`crate::split`, `crate::regions::copies`, `crate::connections`).
 
 use std::any::Any;
+use std::io;
 use std::sync::Arc;
 
 use clinch_actor::Error;
+use clinch_types::ActorId;
 use tokio::sync::oneshot;
 
 use super::Shard;
-use crate::regions::copies::{Copies, CopyPart, DiscardStep, Serving};
+use crate::connections::Connections;
+use crate::regions::copies::{Copies, CopiesState, CopyPart, DiscardStep, Serving};
 use crate::split::splitting::Splitter;
 use crate::{Changes, SlotSet};
 
@@ -79,5 +82,36 @@ impl Shard {
     /// Whether the ownership must end now, and begin again.
     pub fn must_begin_again(&self) -> bool {
         self.copies.must_begin_again(&self.commit)
+    }
+
+    pub(super) fn connections(&mut self) -> Connections<'_> {
+        self.connections_and_copies().0
+    }
+
+    fn connections_and_copies(&mut self) -> (Connections<'_>, &CopiesState) {
+        let connections = Connections {
+            table: &mut self.connections,
+            seats: self.host.seats(),
+            commit: &mut self.commit,
+            calls: &mut self.calls,
+            actors: &self.actors,
+            registry: &self.context.registry,
+            epochs: self.moves.epochs(self.context.id, self.epoch),
+        };
+        (connections, &self.copies)
+    }
+
+    /// Loads the connections of one actor, or at the take-over those of all actors that this region serves.
+    pub(super) fn load_conns(&mut self, only: Option<ActorId>) -> io::Result<()> {
+        let context = &*self.context.clone();
+        let (mut connections, state) = self.connections_and_copies();
+        connections.load(only, |commit, id| {
+            Serving {
+                state,
+                commit,
+                context,
+            }
+            .was_taken_over(id)
+        })
     }
 }

@@ -241,10 +241,10 @@ impl Shard {
         self.delete_single_records(id, hash, OnDestroy::DeleteFirst);
         self.schedules.remove_all(&mut self.commit, id);
         let is_lossy = slot.actor_type.options().durability != Durability::Replicated;
-        if let Some(told) = self.drop_conns_of(id, is_lossy) {
+        if let Some(told) = self.connections().drop_conns_of(id, is_lossy) {
             self.commit.end_with(id, Release::Deliver(told));
         }
-        let has_conns = self.has_conns(id);
+        let has_conns = self.connections.has(id);
         if let Err(error) = self.purges.begin(&mut self.commit, id, has_conns) {
             self.commit.unreadable(&error);
         }

@@ -8,21 +8,19 @@
 mod admission;
 mod background;
 mod clock;
-pub(crate) mod connections;
-
+mod connection_hooks;
+mod connection_ops;
 mod driving;
 mod effects;
 mod features;
 mod firing;
 mod inspect;
-
 mod launching;
 mod life;
 mod listing;
 mod planted;
 mod queues;
 mod regions;
-
 mod state;
 mod status;
 mod ticking;
@@ -32,9 +30,7 @@ mod write_back;
 use std::sync::Arc;
 
 use clinch_actor::{ActorType, Error};
-use clinch_types::{
-    ActorId, CallError, CallMeta, CallReply, Epoch, NodeId, Version, code, fp, group, planted,
-};
+use clinch_types::{ActorId, CallError, CallMeta, CallReply, Epoch, NodeId, Version, code, fp, group};
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -43,19 +39,18 @@ pub use self::driving::{Asked, Finished, Held, Prefetched, WaitingBatch};
 
 use self::background::Background;
 use self::clock::ShardClock;
-use self::connections::subscribers::Connections;
 use self::turns::Reading;
 use crate::calls::Calls;
-use crate::regions::copies::CopiesState;
-use crate::runtime::actors::Actors;
-
+use crate::connections::subscribers::ConnectionTable;
 use crate::context::Ownership;
 use crate::crashes::policy::CrashedTurns;
 use crate::diagnostics::Diagnostics;
 use crate::durable::outbox::Outbox;
 use crate::durable::queue_waiters::Senders;
 use crate::durable::schedules::Schedules;
+use crate::regions::copies::CopiesState;
 use crate::regions::moves::Moves;
+use crate::runtime::actors::Actors;
 use crate::runtime::host::{Internal, ShardHost};
 use crate::runtime::offload::LongActions;
 use crate::split::splitting::SplitState;
@@ -84,7 +79,7 @@ pub struct Shard {
     outbox: Outbox,
     moves: Moves,
     copies: CopiesState,
-    connections: Connections,
+    connections: ConnectionTable,
     background: Background,
     split: SplitState,
     purges: Purges,
@@ -121,7 +116,7 @@ impl Shard {
             outbox: Outbox::new(context.clone(), ownership),
             moves: Moves::default(),
             copies: CopiesState::default(),
-            connections: Connections::default(),
+            connections: ConnectionTable::default(),
             background: Background::default(),
             split,
             purges: Purges::default(),
@@ -158,19 +153,10 @@ impl Shard {
         Ok(())
     }
 
-    /// The epoch of an actor. It may be ahead of that of the shard, if the actor has come from another region.
-    fn epoch_of(&self, id: ActorId) -> Epoch {
-        Epoch(self.epoch.0 + self.moves.ahead_of(id))
-    }
-
     pub(super) fn call_meta(&self, id: ActorId, version: Version, created: bool) -> CallMeta {
-        CallMeta {
-            actor: id,
-            shard: self.context.id,
-            epoch: self.epoch_of(id),
-            version,
-            created,
-        }
+        self.moves
+            .epochs(self.context.id, self.epoch)
+            .call_meta(id, version, created)
     }
 
     /// Answers at once. Only for errors that do not depend on uncommitted turns.
@@ -180,10 +166,7 @@ impl Shard {
 
     /// Answers once batch `seq` is committed and the lease is known to hold.
     pub(super) fn answer_after(&mut self, seq: u64, open: PendingCall, result: Result<CallReply, CallError>) {
-        if planted!("answer-lost") && open.request.seq % 16 == 7 {
-            return;
-        }
-        self.commit.after(seq, Release::answer(open, result));
+        self.commit.answer_after(seq, open, result);
     }
 
     /// Sends an answer, or starts what else waited for its commit.
@@ -193,12 +176,9 @@ impl Shard {
                 request,
                 reply,
                 result,
-            } => {
-                for other in self.calls.answered(request) {
-                    self.hand_out(other, result.clone());
-                }
-                self.hand_out(reply, result);
-            }
+            } => self
+                .connections
+                .send_answer(&mut self.calls, request, reply, result),
             // The interleaved action may have ended. Its write stands.
             Release::Update { done, value } => drop(done.send(Ok(value))),
             Release::Spawn { turn, spawns } => {
@@ -206,7 +186,7 @@ impl Shard {
                     turn.host.spawn(&turn, spawn);
                 }
             }
-            Release::Deliver(told) => self.deliver(told),
+            Release::Deliver(told) => self.connections().deliver(told),
             Release::Sends { source, numbers } => self.outbox.committed(&mut self.commit, source, numbers),
         }
     }
@@ -277,7 +257,8 @@ impl Shard {
         for open in self.senders.take_all().chain(movers.collect::<Vec<_>>()) {
             self.answer(open, Err(moved()));
         }
-        self.take_polls()
+        self.connections
+            .take_polls()
             .into_iter()
             .for_each(|open| self.answer(open, Err(moved())));
         for other in self.calls.take_all() {

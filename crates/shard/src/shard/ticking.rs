@@ -18,7 +18,7 @@ impl Shard {
         };
         self.fire_due(due_by);
         self.tick_beside();
-        self.tick_conns();
+        self.connections().tick_conns();
         self.tick_moves();
         self.tick_copies();
         self.sleep_idle();

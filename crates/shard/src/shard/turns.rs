@@ -11,7 +11,7 @@ use clinch_types::{ActorId, CallError, CallReply, RequestId, codec, planted};
 use tokio::time::Instant;
 
 use super::Shard;
-use super::connections::visitors::Visited;
+use super::connection_hooks::Visited;
 use super::launching::Unfinished;
 use crate::crashes::policy::Verdict;
 use crate::diagnostics::turn_log::Begun;

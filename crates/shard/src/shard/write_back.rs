@@ -55,8 +55,11 @@ impl Shard {
         {
             self.background.save_at(Instant::now() + time, id);
         }
-        if let Some(told) = self.tell_conns(id, version, &effects.events, Vec::new(), false) {
-            self.deliver(told);
+        if let Some(told) = self
+            .connections()
+            .tell_conns(id, version, &effects.events, Vec::new(), false)
+        {
+            self.connections().deliver(told);
         }
         if !effects.events.is_empty() {
             self.context.events.publish(EventBatch {

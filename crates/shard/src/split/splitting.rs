@@ -9,7 +9,6 @@ use clinch_types::{ActorId, codec, limit, planted};
 
 use crate::Context;
 use crate::split::slots::Given;
-
 use crate::store::commit::{Commit, Write};
 use crate::store::keys;
 use crate::store::slot_set::SlotSet;

@@ -16,13 +16,13 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use clinch_storage::{Batch, BatchBuilder};
 use clinch_types::codec::CodecError;
-use clinch_types::{ActorId, limits, planted};
+use clinch_types::{ActorId, CallError, CallReply, limits, planted};
 use tokio::sync::oneshot;
 
 use crate::store::changes::Changes;
 use crate::store::kinds::RecordKind;
 use crate::store::records::Prefix;
-use crate::{EventBatch, Fault, ProposerConfig, Provisional, Release};
+use crate::{EventBatch, Fault, PendingCall, ProposerConfig, Provisional, Release};
 
 /// Most bytes that a write takes in an entry besides its key and value.
 const WRITE_COST: usize = 16;
@@ -261,6 +261,14 @@ impl Commit {
             .entry(seq.max(self.committed))
             .or_insert_with(|| Vec::with_capacity(READS_USUAL))
             .push(release);
+    }
+
+    /// As [`Commit::after`], for the answer to a call.
+    pub(crate) fn answer_after(&mut self, seq: u64, open: PendingCall, result: Result<CallReply, CallError>) {
+        if planted!("answer-lost") && open.request.seq % 16 == 7 {
+            return;
+        }
+        self.after(seq, Release::answer(open, result));
     }
 
     /// Whether the batch being filled has any writes.

@@ -9,10 +9,9 @@ use bytes::Bytes;
 use clinch_types::{ActorId, codec};
 
 use super::state::Copies;
-use crate::store::kinds::RecordKind;
-
 use crate::regions::moves::{self, Expected, Luggage, Moves};
 use crate::store::keys::{self, ActorRecord, copied};
+use crate::store::kinds::RecordKind;
 
 impl Copies<'_> {
     /// Before copies take over: decides about the actors that were on their way here from the lost region. What has arrived of them becomes

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-
 use std::sync::Arc;
 
 use bytes::Bytes;

@@ -16,11 +16,11 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
+use crate::connections::moves::conn_rows;
 use crate::regions::moves::{self, BYTES_MAX, Departure, Leaving, Luggage, ROWS_MAX, Reported, Step};
 use crate::shard::Shard;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::RecordKind;
-
 use crate::{Ended, Finished, PendingCall};
 
 /// How long an actor may take until it is quiet: its turns, its connections and its one-way sends.
@@ -120,7 +120,7 @@ impl Shard {
         let hash = KeyHash::of(&record.namespace, &record.name, &record.key);
         let newest = self.grant_of(slot, hash)?.map_or(0, |grant| grant.generation);
         // Events of actors with a lower durability are not stored, so the new region could not deliver them.
-        let closes_conns = self.may_have_lost(id);
+        let closes_conns = self.connections().may_have_lost(id);
         let leaving = Leaving {
             to,
             step: Step::Settling,
@@ -189,16 +189,10 @@ impl Shard {
         }
     }
 
-    /// Whether an actor must not wake, because its records travel.
-    pub(in crate::shard) fn travels(&self, id: ActorId) -> bool {
-        let leaving = self.moves.leaving.get(&id);
-        leaving.is_some_and(|leaving| leaving.step != Step::Settling)
-    }
-
     /// Takes the next step of each move.
     pub(in crate::shard) fn tick_moves(&mut self) {
         let ids: Vec<ActorId> = self.moves.leaving.keys().copied().collect();
-        let travelling = ids.iter().filter(|id| self.travels(**id)).count();
+        let travelling = ids.iter().filter(|id| self.moves.travels(**id)).count();
         let mut room = TRAVELLING_MAX.saturating_sub(travelling);
         for id in ids {
             if let Err(error) = self.continue_move(id, &mut room) {
@@ -212,10 +206,11 @@ impl Shard {
     fn continue_move(&mut self, id: ActorId, room: &mut usize) -> io::Result<()> {
         let closes_conns = self.closes(id).is_some();
         if closes_conns {
-            self.close_conns_of(id, "the actor moves to another region");
+            self.connections()
+                .close_conns_of(id, "the actor moves to another region");
         }
         let (has_conns, has_sends, is_awake) = (
-            closes_conns && self.has_conns(id),
+            closes_conns && self.connections.has(id),
             self.outbox.has_sends_of(id),
             self.actors.contains(&id),
         );
@@ -275,7 +270,7 @@ impl Shard {
         let mut rows = moves::rows_at(&self.commit, id, KeyHash(departure.hash), <[u8]>::to_vec)?;
         // Events that wait for connections count only with their bytes: a busy actor always has many.
         let count = rows.len();
-        rows.extend(self.conn_rows(id)?);
+        rows.extend(conn_rows(&self.commit, id)?);
         // The floors do not count towards the limits: the application cannot delete them.
         let floors = self.calls.floors_of(id, self.context.clock.wall())?;
         let bytes_max = BYTES_MAX + codec::encode(&floors).map_err(io::Error::other)?.len();
@@ -285,13 +280,13 @@ impl Shard {
             slot: departure.slot,
             hash: departure.hash,
             generation: departure.generation,
-            epoch: self.epoch_of(id),
+            epoch: self.moves.epochs(self.context.id, self.epoch).of(id),
             rows,
             answers: self.calls.answers_of(id, self.context.clock.wall()),
         };
         let luggage = match codec::encode(&luggage) {
             Ok(luggage) if luggage.len() <= bytes_max && count <= ROWS_MAX => luggage,
-            _ if self.has_conns(id) && !leaving.closes_conns => {
+            _ if self.connections.has(id) && !leaving.closes_conns => {
                 self.move_without_conns(id);
                 return Ok(());
             }
@@ -381,7 +376,7 @@ impl Shard {
         };
         self.put_grant(keys::grant(departure.slot, hash), grant);
         self.put_grant(keys::moved(id), grant);
-        self.pass_conns_on(id, grant)?;
+        self.connections().pass_conns_on(id, grant)?;
         self.context.events.end(|actor| actor == id);
         tracing::info!(actor = %id, region = %to, "an actor has moved to another region");
         for sender in self.senders.take_of(id) {
@@ -409,7 +404,8 @@ impl Shard {
         }
         if leaving.step != Step::Settling {
             // Some calls of a connection were refused, and its later calls must not run before their retries.
-            self.close_conns_of(id, "the actor could not move to another region");
+            self.connections()
+                .close_conns_of(id, "the actor could not move to another region");
             self.wake_again(id);
         }
         if let Some(open) = leaving.open {
@@ -428,7 +424,8 @@ impl Shard {
         leaving.departure.generation = noted.generation.saturating_add(1);
         (leaving.step, leaving.closes_conns) = (Step::Settling, true);
         self.stay(id, noted);
-        self.close_conns_of(id, "the actor moves to another region");
+        self.connections()
+            .close_conns_of(id, "the actor moves to another region");
         self.wake_again(id);
     }
 

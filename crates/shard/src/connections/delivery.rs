@@ -9,13 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_actor::Durability;
-use clinch_types::{ActorId, CallReply, ConnId, ConnItem, ConnReply, Epoch, Polled, Version, codec, planted};
+use clinch_types::{
+    ActorId, CallError, CallReply, ConnId, ConnItem, ConnReply, Epoch, Polled, RequestId, Version, codec,
+    planted,
+};
 use tokio::time::Instant;
 
-use crate::PendingCall;
-use crate::shard::Shard;
-use crate::shard::connections::subscribers::{Deliveries, Phase};
-use crate::shard::connections::{WAITING_MAX, unknown};
+use crate::calls::Calls;
+use crate::connections::subscribers::{ConnectionTable, Deliveries, Phase};
+use crate::connections::{Connections, WAITING_MAX, unknown};
+use crate::{PendingCall, ReplyTo};
 
 /// How long a poll waits for an item before it gets an empty answer.
 const HOLD: Duration = Duration::from_secs(10);
@@ -26,16 +29,16 @@ pub(super) const AGAIN: u16 = 1012;
 /// The reason in that close.
 pub(super) const EVENTS_LOST: &str = "events may have been lost";
 
-impl Shard {
+impl Connections<'_> {
     /// Adds the items of a committed turn to the queues of their connections, and answers the polls that wait for them.
-    pub(in crate::shard) fn deliver(&mut self, deliveries: Deliveries) {
+    pub(crate) fn deliver(&mut self, deliveries: Deliveries) {
         let Deliveries {
             actor,
             version,
             items,
         } = deliveries;
         // The highest version is that of a close, not of a turn.
-        if let Some(room) = self.connections.rooms.get_mut(&actor)
+        if let Some(room) = self.table.rooms.get_mut(&actor)
             && version < u64::MAX
         {
             room.delivered = room.delivered.max(version);
@@ -43,7 +46,7 @@ impl Shard {
         let (mut touched, mut slow) = (BTreeSet::new(), BTreeSet::new());
         for (item, conns) in items {
             for conn in conns {
-                let Some(line) = self.connections.lines.get_mut(&conn) else {
+                let Some(line) = self.table.lines.get_mut(&conn) else {
                     continue;
                 };
                 if line.is_told_its_end() {
@@ -68,12 +71,7 @@ impl Shard {
 
     /// Answers the waiting poll of a connection, if there are items for it.
     pub(super) fn answer_poll(&mut self, conn: ConnId) {
-        let Some(line) = self
-            .connections
-            .lines
-            .get_mut(&conn)
-            .filter(|line| line.poll.is_some())
-        else {
+        let Some(line) = self.table.lines.get_mut(&conn).filter(|line| line.poll.is_some()) else {
             return;
         };
         let (actor, items) = (line.actor, line.page());
@@ -89,10 +87,10 @@ impl Shard {
     }
 
     fn answer_polled(&mut self, actor: ActorId, open: PendingCall, items: Vec<(u64, ConnItem)>) {
-        let epoch = self.epoch_of(actor);
+        let epoch = self.epochs.of(actor);
         match codec::encode(&Polled { epoch, items }) {
             Ok(output) => {
-                let meta = self.call_meta(actor, Version::default(), false);
+                let meta = self.epochs.call_meta(actor, Version::default(), false);
                 self.answer(open, Ok(CallReply { meta, output }));
             }
             Err(error) => self
@@ -103,32 +101,32 @@ impl Shard {
 
     /// Handles a poll: drops the items that the gateway acknowledges, and waits for new ones. `sent`: in a feed, the version up to
     /// which all items are on the way to the gateway.
-    pub(in crate::shard) fn poll(
+    pub(crate) fn poll(
         &mut self,
         conn: ConnId,
         (seen, sent): (u64, Option<u64>),
         epoch: Epoch,
         open: PendingCall,
     ) {
-        let Some(line) = self.connections.lines.get(&conn) else {
+        let Some(line) = self.table.lines.get(&conn) else {
             // The answer waits for a check of the lease: a deposed owner does not know newer connections.
             let error = unknown(conn).into();
-            return self.answer_after(self.commit.horizon(), open, Err(error));
+            return self.commit.answer_after(self.commit.horizon(), open, Err(error));
         };
         let (actor, gone) = (line.actor, line.phase == Phase::Gone);
-        let is_new = epoch != Epoch(0) && epoch != self.epoch_of(actor);
+        let is_new = epoch != Epoch(0) && epoch != self.epochs.of(actor);
         if is_new
             && line.phase == Phase::Open
             && self.may_have_lost(actor)
             && self.begin_close(conn, AGAIN, EVENTS_LOST)
-            && let Some(line) = self.connections.lines.get_mut(&conn)
+            && let Some(line) = self.table.lines.get_mut(&conn)
         {
             line.waiting.clear();
             let (code, reason) = (AGAIN, EVENTS_LOST.to_owned());
             line.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
             self.commit.end(actor);
         }
-        let Some(line) = self.connections.lines.get_mut(&conn) else {
+        let Some(line) = self.table.lines.get_mut(&conn) else {
             return;
         };
         if !(planted!("told-again") && is_new) {
@@ -151,30 +149,30 @@ impl Shard {
     }
 
     /// Whether events of the last owner may be lost: the durability of the actor type allows it.
-    pub(in crate::shard) fn may_have_lost(&mut self, actor: ActorId) -> bool {
+    pub(crate) fn may_have_lost(&mut self, actor: ActorId) -> bool {
         let kind = self.type_of(actor);
         kind.is_some_and(|kind| kind.options().durability != Durability::Replicated)
     }
 
     fn set_due(&mut self, conn: ConnId, at: Instant) {
-        let Some(line) = self.connections.lines.get_mut(&conn) else {
+        let Some(line) = self.table.lines.get_mut(&conn) else {
             return;
         };
-        self.connections.due.remove(&(line.due, conn));
+        self.table.due.remove(&(line.due, conn));
         line.due = at;
-        self.connections.due.insert((at, conn));
+        self.table.due.insert((at, conn));
     }
 
     /// Answers polls that have waited for long, and ends connections whose gateway is silent.
-    pub(in crate::shard) fn tick_conns(&mut self) {
+    pub(crate) fn tick_conns(&mut self) {
         let now = Instant::now();
-        while let Some(&(at, conn)) = self.connections.due.first()
+        while let Some(&(at, conn)) = self.table.due.first()
             && at <= now
         {
             // Due again later, in case the connection cannot be ended now.
             self.set_due(conn, now + LOST);
-            let Some(line) = self.connections.lines.get_mut(&conn) else {
-                self.connections.due.pop_first();
+            let Some(line) = self.table.lines.get_mut(&conn) else {
+                self.table.due.pop_first();
                 continue;
             };
             let actor = line.actor;
@@ -187,25 +185,48 @@ impl Shard {
                 (None, Phase::Gone) => self.settle_conn(conn),
                 (None, Phase::Open | Phase::Closing(..)) => {
                     tracing::info!(%conn, %actor, "the gateway of a connection is silent; the connection is ended");
-                    self.connections.leaving.push(conn);
+                    self.table.leaving.push(conn);
                 }
             }
         }
     }
+}
 
+impl ConnectionTable {
     /// Takes all waiting polls, because this owner can no longer answer them.
-    pub(in crate::shard) fn take_polls(&mut self) -> Vec<PendingCall> {
-        self.connections
-            .lines
+    pub(crate) fn take_polls(&mut self) -> Vec<PendingCall> {
+        self.lines
             .values_mut()
             .filter_map(|line| line.poll.take())
             .collect()
     }
 
+    /// Sends the answer of a request to its caller, and to the retries that have joined it.
+    pub(crate) fn send_answer(
+        &self,
+        calls: &mut Calls,
+        request: RequestId,
+        reply: ReplyTo,
+        result: Result<CallReply, CallError>,
+    ) {
+        for other in calls.answered(request) {
+            self.hand_out(other, result.clone());
+        }
+        self.hand_out(reply, result);
+    }
+
+    /// Sends an answer to one caller. Over a connection, it says which events the client must get first.
+    fn hand_out(&self, to: ReplyTo, result: Result<CallReply, CallError>) {
+        match to {
+            ReplyTo::Conn(conn, inner) => inner.send(result.map(|reply| self.over_conn(conn, reply))),
+            other => other.send(result),
+        }
+    }
+
     /// Adds to an answer the version up to which the client must have received events before it.
-    pub(in crate::shard) fn over_conn(&self, conn: ConnId, reply: CallReply) -> CallReply {
+    fn over_conn(&self, conn: ConnId, reply: CallReply) -> CallReply {
         let CallReply { meta, output } = reply;
-        let line = self.connections.lines.get(&conn);
+        let line = self.lines.get(&conn);
         // The limit keeps the answer from waiting for a close, which is delivered after all answers.
         let after = line.map_or(0, |line| line.last).min(meta.version.0);
         match codec::encode(&ConnReply { after, output }) {

@@ -16,13 +16,13 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
+use super::Shard;
+use super::turns::TurnFor;
+use crate::connections::unknown;
 use crate::crashes::notes::short_name;
 use crate::runtime::hooks::in_time;
 use crate::runtime::run::Exclusive;
-use crate::shard::Shard;
-use crate::shard::connections::unknown;
-use crate::shard::turns::TurnFor;
-use crate::{Caller, Guarded, PendingCall, ReplyTo, Running, Work};
+use crate::{Caller, Guarded, PendingCall, Running, Work};
 
 /// CBOR null: the state of connections that keep none.
 pub(super) const NULL: &[u8] = &[0xf6];
@@ -112,7 +112,7 @@ impl Shard {
 
     /// Finds the connection of a call to an action. If the actor type has connection hooks, this starts the action within them
     /// and returns `None`. It also returns `None` if the connection has ended.
-    pub(in crate::shard) fn admit_visitor(
+    pub(super) fn admit_visitor(
         &mut self,
         id: ActorId,
         mut open: PendingCall,
@@ -208,8 +208,8 @@ impl Shard {
     }
 
     /// Opens a connection.
-    pub(in crate::shard) fn start_connect(&mut self, id: ActorId, mut open: PendingCall, seat: ConnSeat) {
-        if let Err(error) = self.check_conns(id) {
+    pub(super) fn start_connect(&mut self, id: ActorId, mut open: PendingCall, seat: ConnSeat) {
+        if let Err(error) = self.connections.check_conns(id) {
             let error = self.explain(id, open.request, &error);
             return self.answer(open, Err(error));
         }
@@ -243,13 +243,7 @@ impl Shard {
     }
 
     /// Runs `on_message` for a message of a raw WebSocket.
-    pub(in crate::shard) fn start_message(
-        &mut self,
-        id: ActorId,
-        open: PendingCall,
-        conn: ConnId,
-        frame: Frame,
-    ) {
+    pub(super) fn start_message(&mut self, id: ActorId, open: PendingCall, conn: ConnId, frame: Frame) {
         let Some(seat) = self.host.seats().get(id, conn) else {
             return self.conn_ended(open, conn);
         };
@@ -274,12 +268,7 @@ impl Shard {
     }
 
     /// Runs `on_request`.
-    pub(in crate::shard) fn start_request(
-        &mut self,
-        id: ActorId,
-        mut open: PendingCall,
-        request: HttpRequest,
-    ) {
+    pub(super) fn start_request(&mut self, id: ActorId, mut open: PendingCall, request: HttpRequest) {
         let Some(slot) = self.actors.get(&id) else {
             return;
         };
@@ -303,7 +292,7 @@ impl Shard {
     }
 
     /// Runs `can_publish`, and adds the message to the queue if that allows it.
-    pub(in crate::shard) fn start_publish(
+    pub(super) fn start_publish(
         &mut self,
         id: ActorId,
         mut open: PendingCall,
@@ -333,13 +322,7 @@ impl Shard {
     }
 
     /// The hooks have admitted the client. Starts what it asked for.
-    pub(in crate::shard) fn pass_guard(
-        &mut self,
-        id: ActorId,
-        mut open: PendingCall,
-        then: Guarded,
-        turn: &Arc<Turn>,
-    ) {
+    pub(super) fn pass_guard(&mut self, id: ActorId, mut open: PendingCall, then: Guarded, turn: &Arc<Turn>) {
         match then {
             Guarded::Push { queue, body, wait } => self.push(id, open, &queue, body, wait),
             Guarded::Action { index, args } => {
@@ -356,13 +339,7 @@ impl Shard {
     }
 
     /// Runs `can_subscribe`, and subscribes the connection if that allows it.
-    pub(in crate::shard) fn start_subscribe(
-        &mut self,
-        id: ActorId,
-        open: PendingCall,
-        conn: ConnId,
-        event: String,
-    ) {
+    pub(super) fn start_subscribe(&mut self, id: ActorId, open: PendingCall, conn: ConnId, event: String) {
         let Some(seat) = self.host.seats().get(id, conn) else {
             return self.conn_ended(open, conn);
         };
@@ -382,7 +359,7 @@ impl Shard {
         let allowed = std::panic::catch_unwind(ask)
             .unwrap_or_else(|_| Err(Error::internal("`can_subscribe` panicked")));
         match allowed {
-            Ok(()) => self.subscribe(conn, event, true, open),
+            Ok(()) => self.connections().subscribe(conn, event, true, open),
             Err(error) => {
                 let seq = self.actors.get(&id).map_or(0, |slot| slot.seen());
                 let error = self.explain(id, open.request, &error);
@@ -392,15 +369,10 @@ impl Shard {
     }
 
     /// Ends a connection: runs `on_disconnect` if the actor has it, and deletes the record.
-    pub(in crate::shard) fn start_disconnect(
-        &mut self,
-        id: ActorId,
-        open: Option<PendingCall>,
-        conn: ConnId,
-    ) {
-        let Some(seat) = self.unlist_conn(conn) else {
+    pub(super) fn start_disconnect(&mut self, id: ActorId, open: Option<PendingCall>, conn: ConnId) {
+        let Some(seat) = self.connections().unlist_conn(conn) else {
             if open.is_some() {
-                self.settle_conn(conn);
+                self.connections().settle_conn(conn);
             }
             return self.disconnected(id, open);
         };
@@ -443,8 +415,8 @@ impl Shard {
     }
 
     /// Ends a connection that has no hook, or whose hook failed.
-    pub(in crate::shard) fn end_conn(&mut self, id: ActorId, open: Option<PendingCall>, conn: ConnId) {
-        self.drop_conn(conn, open.is_some());
+    pub(super) fn end_conn(&mut self, id: ActorId, open: Option<PendingCall>, conn: ConnId) {
+        self.connections().drop_conn(conn, open.is_some());
         self.actors.changes_beside(&self.commit, id);
         self.commit.end(id);
         self.disconnected(id, open);
@@ -466,23 +438,26 @@ impl Shard {
     }
 
     /// Begins the end of a connection whose client has gone. Wakes the actor if it has `on_disconnect`.
-    pub(in crate::shard) fn begin_disconnect(
+    pub(super) fn begin_disconnect(
         &mut self,
         conn: ConnId,
         open: Option<PendingCall>,
     ) -> std::io::Result<()> {
-        let Some(id) = self.actor_of(conn) else {
+        let Some(id) = self.connections.actor_of(conn) else {
             if let Some(open) = open {
-                self.settle_conn(conn);
+                self.connections().settle_conn(conn);
                 self.disconnected(ActorId::default(), Some(open));
             }
             return Ok(());
         };
-        let hook = self.type_of(id).is_some_and(|kind| kind.conn_hooks().disconnect);
+        let hook = self
+            .connections()
+            .type_of(id)
+            .is_some_and(|kind| kind.conn_hooks().disconnect);
         // A busy actor may have queued work of this connection. That runs before the end.
         let is_busy = self.actors.get(&id).is_some_and(|slot| !slot.idle());
         if !hook && !is_busy {
-            self.unlist_conn(conn);
+            self.connections().unlist_conn(conn);
             self.end_conn(id, open, conn);
             return Ok(());
         }
@@ -500,17 +475,9 @@ impl Shard {
         Ok(())
     }
 
-    /// Sends an answer. Over a connection, it says which events the client must get first.
-    pub(in crate::shard) fn hand_out(&self, to: ReplyTo, result: Result<CallReply, CallError>) {
-        match to {
-            ReplyTo::Conn(conn, inner) => inner.send(result.map(|reply| self.over_conn(conn, reply))),
-            other => other.send(result),
-        }
-    }
-
     /// Starts the turns that end connections which an actor has closed or whose gateway is silent.
-    pub(in crate::shard) fn end_closing_connections(&mut self) {
-        for conn in self.take_leaving() {
+    pub(super) fn end_closing_connections(&mut self) {
+        for conn in self.connections.take_leaving(|actor| self.moves.travels(actor)) {
             if let Err(error) = self.begin_disconnect(conn, None) {
                 self.commit.unreadable(&error);
             }

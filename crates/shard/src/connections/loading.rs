@@ -11,37 +11,43 @@ use super::TOO_SLOW;
 use super::delivery::{AGAIN, LOST};
 use super::records::{self, ConnRecord};
 use super::subscribers::{Phase, Subscriber};
-use crate::shard::Shard;
+use crate::connections::Connections;
+use crate::store::commit::Commit;
 use crate::store::kinds::RecordKind;
 use crate::store::records::Prefix;
 
-impl Shard {
-    /// The records of this kind: those of one actor, or at the take-over those of all.
-    pub(super) fn conn_records(
-        &self,
-        kind: RecordKind,
-        only: Option<ActorId>,
-    ) -> std::io::Result<Vec<(Bytes, Bytes)>> {
-        let Some(actor) = only else {
-            return self.commit.scan_all(kind);
-        };
-        let range = Prefix::of_actor(kind, actor);
-        self.commit.scan(range.start(), range.end(), usize::MAX)
-    }
+/// The records of this kind: those of one actor, or at the take-over those of all.
+pub(super) fn stored(
+    commit: &Commit,
+    kind: RecordKind,
+    only: Option<ActorId>,
+) -> std::io::Result<Vec<(Bytes, Bytes)>> {
+    let Some(actor) = only else {
+        return commit.scan_all(kind);
+    };
+    let range = Prefix::of_actor(kind, actor);
+    commit.scan(range.start(), range.end(), usize::MAX)
+}
 
-    /// Loads the connections that earlier owners left, or only those of an actor that has come from another region.
-    pub(in crate::shard) fn load_conns(&mut self, only: Option<ActorId>) -> std::io::Result<()> {
+impl Connections<'_> {
+    /// Loads the connections that earlier owners left, or only those of an actor that has come from another region. Leaves out
+    /// those of actors that another region serves.
+    pub(crate) fn load(
+        &mut self,
+        only: Option<ActorId>,
+        is_elsewhere: impl Fn(&Commit, ActorId) -> std::io::Result<bool>,
+    ) -> std::io::Result<()> {
         let bad = |what: &str| std::io::Error::new(std::io::ErrorKind::InvalidData, what.to_owned());
         let due = Instant::now() + LOST;
         let mut closing = Vec::new();
         let mut left = BTreeSet::new();
-        for (key, _) in self.conn_records(RecordKind::DisconnectMark, only)? {
+        for (key, _) in stored(self.commit, RecordKind::DisconnectMark, only)? {
             let mark = records::parse_conn(&key);
             left.insert(mark.ok_or_else(|| bad("mark of an ended connection"))?.1);
         }
-        for (key, value) in self.conn_records(RecordKind::Connection, only)? {
+        for (key, value) in stored(self.commit, RecordKind::Connection, only)? {
             let (actor, conn) = records::parse_conn(&key).ok_or_else(|| bad("key of a connection"))?;
-            if self.serving().was_taken_over(actor)? {
+            if is_elsewhere(self.commit, actor)? {
                 // Its gateway learns with the next poll that it has ended.
                 continue;
             }
@@ -59,26 +65,21 @@ impl Shard {
                     }
                     closing.push((conn, code, reason));
                     if !left.contains(&conn) {
-                        self.connections.leaving.push(conn);
+                        self.table.leaving.push(conn);
                     }
                 }
-                None => self.host.seats().put(actor, line.seat.clone()),
+                None => self.seats.put(actor, line.seat.clone()),
             }
-            self.connections
-                .rooms
-                .entry(actor)
-                .or_default()
-                .conns
-                .insert(conn);
-            self.connections.due.insert((due, conn));
-            self.connections.lines.insert(conn, line);
+            self.table.rooms.entry(actor).or_default().conns.insert(conn);
+            self.table.due.insert((due, conn));
+            self.table.lines.insert(conn, line);
         }
-        if !self.connections.lines.is_empty() && !planted!("told-forgotten") {
+        if !self.table.lines.is_empty() && !planted!("told-forgotten") {
             self.load_told(only)?;
         }
         // The events from before the close are delivered, and then the close.
         for (conn, code, reason) in closing {
-            if let Some(line) = self.connections.lines.get_mut(&conn) {
+            if let Some(line) = self.table.lines.get_mut(&conn) {
                 line.phase = if left.contains(&conn) {
                     Phase::Gone
                 } else {
@@ -93,9 +94,9 @@ impl Shard {
     /// Adds the events of earlier owners to the queues of their connections.
     fn load_told(&mut self, only: Option<ActorId>) -> std::io::Result<()> {
         let bad = |what: &str| std::io::Error::new(std::io::ErrorKind::InvalidData, what.to_owned());
-        for (key, value) in self.conn_records(RecordKind::Events, only)? {
+        for (key, value) in stored(self.commit, RecordKind::Events, only)? {
             let (actor, version) = records::parse_told(&key).ok_or_else(|| bad("key of an event"))?;
-            let Some(room) = self.connections.rooms.get_mut(&actor) else {
+            let Some(room) = self.table.rooms.get_mut(&actor) else {
                 continue;
             };
             let items = records::read_told(&value).map_err(|e| bad(&format!("events of {actor}: {e}")))?;
@@ -105,7 +106,7 @@ impl Shard {
             for told in items {
                 let (to, item) = (told.to(), Arc::new(told.item));
                 for conn in &room.conns {
-                    if let Some(line) = self.connections.lines.get_mut(conn)
+                    if let Some(line) = self.table.lines.get_mut(conn)
                         && line.hears(to, &item, version)
                     {
                         line.push(version, item.clone());

@@ -7,43 +7,36 @@
 use std::io;
 use std::sync::Arc;
 
-use clinch_types::{ActorId, CallError, ConnId, ConnItem, Grant};
+use clinch_types::{ActorId, ConnId, ConnItem, Grant};
 
 use super::delivery::AGAIN;
+use super::loading::stored;
 use super::subscribers::Deliveries;
-use crate::shard::Shard;
+use crate::connections::Connections;
+use crate::store::commit::Commit;
 use crate::store::kinds::{OnMove, RecordKind};
 
-impl Shard {
-    /// Why a connection cannot change now.
-    pub(super) fn conn_travels(&self, conn: ConnId) -> Option<CallError> {
-        self.leaves(self.actor_of(conn)?, &[])
+/// The records of the connections of an actor, and of their events.
+pub(crate) fn conn_rows(commit: &Commit, actor: ActorId) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    let mut rows = Vec::new();
+    for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendWithConnections) {
+        let found = stored(commit, kind, Some(actor))?;
+        rows.extend(found.into_iter().map(|(key, value)| (key.into(), value.into())));
     }
+    Ok(rows)
+}
 
-    /// The records of the connections of an actor, and of their events.
-    pub(in crate::shard) fn conn_rows(&self, actor: ActorId) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-        let mut rows = Vec::new();
-        for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendWithConnections) {
-            let found = self.conn_records(kind, Some(actor))?;
-            rows.extend(found.into_iter().map(|(key, value)| (key.into(), value.into())));
-        }
-        Ok(rows)
-    }
-
+impl Connections<'_> {
     /// Deletes the connections of an actor that leaves with this batch. After its commit, the gateways poll in the new region.
-    pub(in crate::shard) fn pass_conns_on(&mut self, actor: ActorId, grant: Grant) -> io::Result<()> {
-        for (key, _) in self.conn_rows(actor)? {
+    pub(crate) fn pass_conns_on(&mut self, actor: ActorId, grant: Grant) -> io::Result<()> {
+        for (key, _) in conn_rows(self.commit, actor)? {
             self.commit.delete(key);
         }
-        for conn in self.connections.rooms.remove(&actor).unwrap_or_default().conns {
-            self.host.seats().remove(actor, conn);
-            if let Some(poll) = self
-                .connections
-                .lines
-                .get_mut(&conn)
-                .and_then(|line| line.poll.take())
-            {
-                self.answer_after(self.commit.horizon(), poll, Err(grant.refusal()));
+        for conn in self.table.rooms.remove(&actor).unwrap_or_default().conns {
+            self.seats.remove(actor, conn);
+            if let Some(poll) = self.table.lines.get_mut(&conn).and_then(|line| line.poll.take()) {
+                self.commit
+                    .answer_after(self.commit.horizon(), poll, Err(grant.refusal()));
             }
             self.remove_line(conn);
         }
@@ -51,8 +44,8 @@ impl Shard {
     }
 
     /// Ends connections that cannot travel. Clients connect again, and then reach the region that has the actor.
-    pub(in crate::shard) fn close_conns_of(&mut self, actor: ActorId, reason: &str) {
-        let conns: Vec<ConnId> = match self.connections.rooms.get(&actor) {
+    pub(crate) fn close_conns_of(&mut self, actor: ActorId, reason: &str) {
+        let conns: Vec<ConnId> = match self.table.rooms.get(&actor) {
             Some(room) => room.conns.iter().copied().collect(),
             None => return,
         };

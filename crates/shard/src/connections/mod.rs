@@ -4,36 +4,39 @@
 //! versions, and is kept until the gateway acknowledges it. What may have to be delivered again is in the store, so a new owner
 //! continues where the old one ended. A connection that cannot get all of its events is closed; none is skipped silently.
 //! Connections neither wake their actor nor keep it awake.
-//! Not here: the turns that open, use and end connections (`connections::visitors`), the polls of gateways
-//! (`connections::delivery`), sockets (crate `clinch_gateway`).
+//! The folder also has their table in memory (`subscribers`), their records (`records`, `loading`), the polls of gateways (`delivery`),
+//! their part in a move (`moves`), and the listeners in this process (`events`).
+//! Not here: the turns that open, use and end connections (`shard::connection_hooks`), sockets (crate `clinch_gateway`).
 
-pub(crate) mod delivery;
+mod delivery;
+pub(crate) mod events;
 mod loading;
-pub(crate) mod operations;
+pub(crate) mod moves;
 pub(crate) mod records;
 pub(crate) mod subscribers;
-pub(super) mod travelling;
-pub(crate) mod visitors;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use clinch_actor::{Audience, ConnOp, ConnSeat, EventOut};
+use clinch_actor::{Audience, ConnOp, ConnSeat, EventOut, Registry};
 use clinch_types::{
-    ActorError, ActorId, CallReply, ConnId, ConnItem, Version, codec, group, limits, planted,
+    ActorError, ActorId, CallError, CallReply, ConnId, ConnItem, Version, codec, group, limits, planted,
 };
 use tokio::time::Instant;
 
 use crate::PendingCall;
-use crate::shard::Shard;
-use crate::shard::connections::delivery::{AGAIN, EVENTS_LOST, LOST};
-use crate::shard::connections::records::{ConnRecord, ToldItem, ToldRecord};
-use crate::shard::connections::subscribers::{Deliveries, Phase, Subscriber};
+use crate::calls::Calls;
+use crate::calls::epochs::Epochs;
+use crate::connections::delivery::{AGAIN, EVENTS_LOST, LOST};
+use crate::connections::records::{ConnRecord, ToldItem, ToldRecord};
+use crate::connections::subscribers::{ConnectionTable, Deliveries, OpenConnections, Phase, Subscriber};
+use crate::runtime::actors::Actors;
+use crate::store::commit::Commit;
 use crate::store::keys;
 
 /// Most bytes that may wait for a connection when another turn has something for it. With more, the client reads too slowly and
 /// is disconnected.
-pub(super) const WAITING_MAX: usize = 4 << 20;
+const WAITING_MAX: usize = 4 << 20;
 /// Most turns of an actor whose events are kept in the store, so that they can be delivered again. As many small events as fit into
 /// [`WAITING_MAX`]: a busy actor has thousands of turns before a quick reader in another region can acknowledge the first.
 const TOLD_MAX: usize = 65_536;
@@ -43,54 +46,46 @@ const TOLD_MIN: usize = 16;
 const TOO_SLOW: u16 = 1013;
 
 /// The error for a connection that this owner does not know.
-pub(super) fn unknown(conn: ConnId) -> ActorError {
+pub(crate) fn unknown(conn: ConnId) -> ActorError {
     let message = format!("there is no connection {conn}, it has ended");
     ActorError::new(group::ACTOR, "connection_ended", message)
 }
 
-impl Shard {
-    /// Refuses a further connection if the actor has the maximum.
-    pub(in crate::shard) fn check_conns(&self, actor: ActorId) -> Result<(), clinch_actor::Error> {
-        let room = self.connections.rooms.get(&actor).map(|room| &room.conns);
-        if room.is_none_or(|conns| conns.len() < limits::CONNS_MAX) {
-            return Ok(());
-        }
-        // Connections that have ended do not count.
-        let conns = room.into_iter().flatten();
-        let open = conns.filter(|conn| self.actor_of(**conn).is_some()).count();
-        if open < limits::CONNS_MAX {
-            return Ok(());
-        }
-        let max = limits::CONNS_MAX;
-        let message = format!("actor {actor} has {open} open connections, at most {max} are allowed");
-        Err(clinch_actor::Error::new(
-            group::ACTOR,
-            "too_many_connections",
-            message,
-        ))
+/// The parts of a shard that its connections need.
+pub(crate) struct Connections<'a> {
+    pub(crate) table: &'a mut ConnectionTable,
+    /// The same connections, as turns see them.
+    pub(crate) seats: &'a OpenConnections,
+    pub(crate) commit: &'a mut Commit,
+    pub(crate) calls: &'a mut Calls,
+    pub(crate) actors: &'a Actors,
+    pub(crate) registry: &'a Registry,
+    pub(crate) epochs: Epochs<'a>,
+}
+
+impl Connections<'_> {
+    /// Answers at once. Only for what does not depend on uncommitted turns.
+    fn answer(&mut self, open: PendingCall, result: Result<CallReply, CallError>) {
+        self.table
+            .send_answer(self.calls, open.request, open.reply, result);
     }
 
     /// Opens a connection. Its record is written with the turn that is being committed.
-    pub(in crate::shard) fn open_conn(&mut self, actor: ActorId, seat: ConnSeat) {
+    pub(crate) fn open_conn(&mut self, actor: ActorId, seat: ConnSeat) {
         let opened = self.actors.get(&actor).map_or(0, |slot| slot.version.0 + 1);
         let (conn, due) = (seat.id, Instant::now() + LOST);
         let seat = Arc::new(seat);
-        self.host.seats().put(actor, seat.clone());
-        self.connections
-            .rooms
-            .entry(actor)
-            .or_default()
-            .conns
-            .insert(conn);
-        self.connections.due.insert((due, conn));
-        self.connections
+        self.seats.put(actor, seat.clone());
+        self.table.rooms.entry(actor).or_default().conns.insert(conn);
+        self.table.due.insert((due, conn));
+        self.table
             .lines
             .insert(conn, Subscriber::new(actor, seat, opened, due));
         self.put_conn(conn);
     }
 
     fn put_conn(&mut self, conn: ConnId) {
-        let Some(line) = self.connections.lines.get(&conn) else {
+        let Some(line) = self.table.lines.get(&conn) else {
             return;
         };
         let (actor, record) = (line.actor, line.record());
@@ -104,7 +99,7 @@ impl Shard {
 
     /// Finds the recipients of the events and messages of an executed turn. Writes them to the store now, and returns them for
     /// delivery after the commit. `is_durable`: the turn is written.
-    pub(in crate::shard) fn tell_conns(
+    pub(crate) fn tell_conns(
         &mut self,
         actor: ActorId,
         version: Version,
@@ -112,7 +107,7 @@ impl Shard {
         ops: Vec<ConnOp>,
         is_durable: bool,
     ) -> Option<Deliveries> {
-        if !self.connections.rooms.contains_key(&actor) || (events.is_empty() && ops.is_empty()) {
+        if !self.table.rooms.contains_key(&actor) || (events.is_empty() && ops.is_empty()) {
             return None;
         }
         let mut told: Vec<ToldItem> = events
@@ -145,7 +140,7 @@ impl Shard {
             self.keep_told(actor, version.0, told);
         }
         for (conn, code, reason) in closed {
-            if let Some(line) = self.connections.lines.get_mut(&conn) {
+            if let Some(line) = self.table.lines.get_mut(&conn) {
                 line.unsubscribe_all(version.0);
             }
             if self.begin_close(conn, code, &reason) {
@@ -162,12 +157,7 @@ impl Shard {
 
     fn set_conn_state(&mut self, actor: ActorId, conn: ConnId, state: bytes::Bytes) {
         // A call without a socket has a connection that is not stored.
-        let Some(line) = self
-            .connections
-            .lines
-            .get_mut(&conn)
-            .filter(|line| line.actor == actor)
-        else {
+        let Some(line) = self.table.lines.get_mut(&conn).filter(|line| line.actor == actor) else {
             return;
         };
         line.seat = Arc::new(ConnSeat {
@@ -175,7 +165,7 @@ impl Shard {
             ..ConnSeat::clone(&line.seat)
         });
         if line.phase == Phase::Open {
-            self.host.seats().put(actor, line.seat.clone());
+            self.seats.put(actor, line.seat.clone());
             self.put_conn(conn);
         }
     }
@@ -187,11 +177,11 @@ impl Shard {
         version: u64,
         told: &[ToldItem],
     ) -> Vec<(Arc<ConnItem>, Vec<ConnId>)> {
-        let Some(room) = self.connections.rooms.get(&actor) else {
+        let Some(room) = self.table.rooms.get(&actor) else {
             return Vec::new();
         };
         let hears = |conn: &ConnId, to, item: &ConnItem| {
-            let line = self.connections.lines.get(conn);
+            let line = self.table.lines.get(conn);
             line.is_some_and(|line| line.hears(to, item, version))
         };
         told.iter()
@@ -200,7 +190,7 @@ impl Shard {
                 let to = told.to();
                 let heard = match to {
                     Audience::One(conn) => {
-                        let line = self.connections.lines.get(&conn);
+                        let line = self.table.lines.get(&conn);
                         let is_open = line.is_some_and(|line| line.actor == actor && line.is_open());
                         Vec::from_iter(is_open.then_some(conn))
                     }
@@ -222,23 +212,23 @@ impl Shard {
             Ok(bytes) => bytes,
             Err(error) => return self.commit.fail(format!("events cannot be encoded: {error}")),
         };
-        let Some(room) = self.connections.rooms.get_mut(&actor) else {
+        let Some(room) = self.table.rooms.get_mut(&actor) else {
             return;
         };
         room.told.push_back((version, bytes.len()));
         room.told_bytes += bytes.len();
         self.commit.put(records::told(actor, version), bytes.into());
-        let Some(room) = self.connections.rooms.get(&actor) else {
+        let Some(room) = self.table.rooms.get(&actor) else {
             return;
         };
         if room.told.len() < TOLD_MIN && room.told_bytes < WAITING_MAX {
             return;
         }
-        let needed = |conn: &ConnId| self.connections.lines.get(conn)?.waiting.front().map(|(v, _)| *v);
+        let needed = |conn: &ConnId| self.table.lines.get(conn)?.waiting.front().map(|(v, _)| *v);
         let needed = room.conns.iter().filter_map(needed).min().unwrap_or(u64::MAX);
         let mut slow = BTreeSet::new();
         loop {
-            let Some(room) = self.connections.rooms.get_mut(&actor) else {
+            let Some(room) = self.table.rooms.get_mut(&actor) else {
                 return;
             };
             let Some(&(oldest, len)) = room.told.front() else {
@@ -252,9 +242,9 @@ impl Shard {
             room.told.pop_front();
             room.told_bytes -= len;
             self.commit.delete(records::told(actor, oldest));
-            let room = self.connections.rooms.get(&actor);
+            let room = self.table.rooms.get(&actor);
             let behind = |conn: &&ConnId| {
-                let line = self.connections.lines.get(conn);
+                let line = self.table.lines.get(conn);
                 line.and_then(|line| line.waiting.front())
                     .is_some_and(|(v, _)| *v <= oldest)
             };
@@ -271,9 +261,9 @@ impl Shard {
     }
 
     /// Begins to close a connection. Returns `false` if it is closing already.
-    pub(super) fn begin_close(&mut self, conn: ConnId, code: u16, reason: &str) -> bool {
+    fn begin_close(&mut self, conn: ConnId, code: u16, reason: &str) -> bool {
         let Some(line) = self
-            .connections
+            .table
             .lines
             .get_mut(&conn)
             .filter(|line| line.phase == Phase::Open)
@@ -282,20 +272,20 @@ impl Shard {
         };
         line.phase = Phase::Closing(code, reason.to_owned());
         let actor = line.actor;
-        self.host.seats().remove(actor, conn);
+        self.seats.remove(actor, conn);
         self.put_conn(conn);
-        self.connections.leaving.push(conn);
+        self.table.leaving.push(conn);
         true
     }
 
     /// Closes a connection whose client reads too slowly, and discards what waits for it.
-    pub(super) fn cut(&mut self, conn: ConnId) {
+    fn cut(&mut self, conn: ConnId) {
         // An ended connection gets all of its pending events or none.
         self.forget_ended(conn);
         self.note_gap(conn);
         let reason = "too slow: too many events were waiting";
         if self.begin_close(conn, TOO_SLOW, reason)
-            && let Some(line) = self.connections.lines.get_mut(&conn)
+            && let Some(line) = self.table.lines.get_mut(&conn)
         {
             tracing::info!(%conn, actor = %line.actor, bytes = line.bytes, "a connection reads too slowly and is ended");
             line.waiting.clear();
@@ -309,7 +299,7 @@ impl Shard {
     /// Notes in the store that some events of a closing connection are deleted there. This owner has them in memory, but a
     /// later owner must not deliver the rest.
     fn note_gap(&mut self, conn: ConnId) {
-        let line = self.connections.lines.get(&conn);
+        let line = self.table.lines.get(&conn);
         let Some(line) = line.filter(|line| matches!(line.phase, Phase::Closing(..))) else {
             return;
         };
@@ -320,7 +310,7 @@ impl Shard {
     }
 
     /// The type of an actor that may be asleep.
-    pub(in crate::shard) fn type_of(&mut self, actor: ActorId) -> Option<Arc<dyn clinch_actor::ActorType>> {
+    pub(crate) fn type_of(&mut self, actor: ActorId) -> Option<Arc<dyn clinch_actor::ActorType>> {
         if let Some(slot) = self.actors.get(&actor) {
             return Some(slot.actor_type.clone());
         }
@@ -332,44 +322,29 @@ impl Shard {
             }
         };
         let record: keys::ActorRecord = codec::decode(&bytes).ok()?;
-        self.actor_type(&record.name)
-    }
-
-    /// Takes the connections whose end still needs its turn. Those that travel stay until the move has ended.
-    pub(in crate::shard) fn take_leaving(&mut self) -> Vec<ConnId> {
-        let all = std::mem::take(&mut self.connections.leaving).into_iter();
-        let (now, later) = all.partition(|conn| self.conn_travels(*conn).is_none());
-        self.connections.leaving = later;
-        now
-    }
-
-    /// The actor of a connection that has not ended.
-    pub(in crate::shard) fn actor_of(&self, conn: ConnId) -> Option<ActorId> {
-        let line = self.connections.lines.get(&conn);
-        line.filter(|line| line.phase != Phase::Gone)
-            .map(|line| line.actor)
+        self.registry.get(&record.name).cloned()
     }
 
     /// Removes a connection from the list that turns see. Returns its seat, unless it has ended.
-    pub(in crate::shard) fn unlist_conn(&mut self, conn: ConnId) -> Option<Arc<ConnSeat>> {
+    pub(crate) fn unlist_conn(&mut self, conn: ConnId) -> Option<Arc<ConnSeat>> {
         let line = self
-            .connections
+            .table
             .lines
             .get(&conn)
             .filter(|line| line.phase != Phase::Gone)?;
-        self.host.seats().remove(line.actor, conn);
+        self.seats.remove(line.actor, conn);
         Some(line.seat.clone())
     }
 
     /// Ends a connection in the turn that is being committed. `is_over`: the gateway has reported the end. If the actor closed
     /// the connection instead, the gateway still gets all pending events, from this owner or the next.
-    pub(in crate::shard) fn drop_conn(&mut self, conn: ConnId, is_over: bool) {
-        let Some(line) = self.connections.lines.get_mut(&conn) else {
+    pub(crate) fn drop_conn(&mut self, conn: ConnId, is_over: bool) {
+        let Some(line) = self.table.lines.get_mut(&conn) else {
             return;
         };
         let actor = line.actor;
         let phase = std::mem::replace(&mut line.phase, Phase::Gone);
-        self.host.seats().remove(actor, conn);
+        self.seats.remove(actor, conn);
         if !is_over && matches!(phase, Phase::Closing(..)) {
             if !planted!("leaves-again") {
                 let mark = bytes::Bytes::from_static(&[codec::FORMAT]);
@@ -382,7 +357,7 @@ impl Shard {
     }
 
     /// The gateway of an ended connection has acknowledged everything, or is lost. Deletes what is left of the connection.
-    pub(super) fn settle_conn(&mut self, conn: ConnId) {
+    pub(crate) fn settle_conn(&mut self, conn: ConnId) {
         if let Some(actor) = self.forget_ended(conn) {
             self.commit.end(actor);
         }
@@ -390,11 +365,11 @@ impl Shard {
 
     /// Deletes a connection if it has ended. Returns its actor if anything was in the store.
     fn forget_ended(&mut self, conn: ConnId) -> Option<ActorId> {
-        let line = self.connections.lines.get(&conn)?;
+        let line = self.table.lines.get(&conn)?;
         let actor = (line.phase == Phase::Gone).then_some(line.actor)?;
         self.remove_line(conn);
         // Only a connection that is still listed has records in the store.
-        self.connections.rooms.get(&actor)?.conns.get(&conn)?;
+        self.table.rooms.get(&actor)?.conns.get(&conn)?;
         self.commit.delete(records::left(actor, conn));
         self.forget_conn(actor, conn);
         Some(actor)
@@ -405,12 +380,12 @@ impl Shard {
         if !planted!("leaves-again") {
             self.commit.delete(records::conn(actor, conn));
         }
-        let Some(room) = self.connections.rooms.get_mut(&actor) else {
+        let Some(room) = self.table.rooms.get_mut(&actor) else {
             return;
         };
         room.conns.remove(&conn);
         if room.conns.is_empty()
-            && let Some(room) = self.connections.rooms.remove(&actor)
+            && let Some(room) = self.table.rooms.remove(&actor)
         {
             for (version, _) in room.told {
                 self.commit.delete(records::told(actor, version));
@@ -422,15 +397,8 @@ impl Shard {
     /// so that a later owner can deliver them.
     ///
     /// `is_lossy`: the durability of the actor type allows a change of owner to lose events.
-    pub(in crate::shard) fn drop_conns_of(&mut self, actor: ActorId, is_lossy: bool) -> Option<Deliveries> {
-        let conns: Vec<ConnId> = self
-            .connections
-            .rooms
-            .get(&actor)?
-            .conns
-            .iter()
-            .copied()
-            .collect();
+    pub(crate) fn drop_conns_of(&mut self, actor: ActorId, is_lossy: bool) -> Option<Deliveries> {
+        let conns: Vec<ConnId> = self.table.rooms.get(&actor)?.conns.iter().copied().collect();
         let (code, reason) = (1000, String::new());
         // A later owner cannot look up the type of a destroyed actor, so the record says whether events may be missing.
         let stored = if is_lossy {
@@ -443,7 +411,7 @@ impl Shard {
             if self.begin_close(conn, stored.0, stored.1) {
                 closed.push(conn);
             }
-            if self.actor_of(conn).is_some() {
+            if self.table.actor_of(conn).is_some() {
                 self.drop_conn(conn, false);
             }
         }
@@ -454,14 +422,9 @@ impl Shard {
         })
     }
 
-    /// Whether the actor has connections that are not settled.
-    pub(in crate::shard) fn has_conns(&self, actor: ActorId) -> bool {
-        self.connections.has(actor)
-    }
-
-    pub(super) fn remove_line(&mut self, conn: ConnId) {
-        if let Some(line) = self.connections.lines.remove(&conn) {
-            self.connections.due.remove(&(line.due, conn));
+    fn remove_line(&mut self, conn: ConnId) {
+        if let Some(line) = self.table.lines.remove(&conn) {
+            self.table.due.remove(&(line.due, conn));
             if let Some(open) = line.poll {
                 self.answer(open, Err(unknown(conn).into()));
             }
@@ -469,21 +432,23 @@ impl Shard {
     }
 
     /// Begins or ends a subscription. It applies to turns that begin later.
-    pub(in crate::shard) fn subscribe(&mut self, conn: ConnId, event: String, on: bool, open: PendingCall) {
+    pub(crate) fn subscribe(&mut self, conn: ConnId, event: String, on: bool, open: PendingCall) {
         let known = self
-            .connections
+            .table
             .lines
             .get(&conn)
             .filter(|line| line.phase == Phase::Open);
         let Some(actor) = known.map(|line| line.actor) else {
-            return self.answer_after(self.commit.horizon(), open, Err(unknown(conn).into()));
+            return self
+                .commit
+                .answer_after(self.commit.horizon(), open, Err(unknown(conn).into()));
         };
         let version = match self.version_now(actor) {
             Ok(version) => version,
             Err(error) => return self.commit.unreadable(&error),
         };
-        let room = self.connections.rooms.get(&actor);
-        let Some(line) = self.connections.lines.get_mut(&conn) else {
+        let room = self.table.rooms.get(&actor);
+        let Some(line) = self.table.lines.get_mut(&conn) else {
             return;
         };
         let delivered = room.map_or(0, |room| room.delivered);
@@ -505,9 +470,10 @@ impl Shard {
             self.put_conn(conn);
             self.commit.end(actor);
         }
-        let meta = self.call_meta(actor, Version(version), false);
+        let meta = self.epochs.call_meta(actor, Version(version), false);
         let output = Vec::new();
-        self.answer_after(self.commit.horizon(), open, Ok(CallReply { meta, output }));
+        self.commit
+            .answer_after(self.commit.horizon(), open, Ok(CallReply { meta, output }));
     }
 
     /// The version of an actor, awake or asleep. Includes executed turns that are not committed.

@@ -1,53 +1,54 @@
 //! Sorts the operations that reach the shard from outside: those that only connections need are handled at once, the others
 //! become work of the actor.
 //!
-//! Not here: the turns of that work (`visitors`).
+//! Not here: the turns of that work (`connection_hooks`).
 
 use bytes::Bytes;
 use clinch_actor::{ConnSeat, Frame};
 use clinch_types::{ActorError, ActorId, CallOp, code, group};
 
-use super::visitors::NULL;
-use crate::shard::Shard;
+use super::Shard;
+use super::connection_hooks::NULL;
 use crate::{PendingCall, Work};
 
 impl Shard {
     /// Whether the actor type has hooks that check messages from outside.
-    pub(in crate::shard) fn guards_queues(&self, id: ActorId) -> bool {
+    pub(super) fn guards_queues(&self, id: ActorId) -> bool {
         let hooks = self.actors.get(&id).map(|slot| slot.actor_type.conn_hooks());
         hooks.is_some_and(|hooks| hooks.any || hooks.can_publish)
     }
 
     /// Handles operations on connections that do not need the actor. Returns all others.
-    pub(in crate::shard) fn give_conns(
+    pub(super) fn give_conns(
         &mut self,
         op: CallOp,
         open: PendingCall,
     ) -> std::io::Result<Option<(CallOp, PendingCall)>> {
         if let CallOp::Subscribe { conn, .. } | CallOp::Disconnect { conn } = &op
-            && let Some(error) = self.conn_travels(*conn)
+            && let Some(actor) = self.connections.actor_of(*conn)
+            && let Some(error) = self.leaves(actor, &[])
         {
             self.answer(open, Err(error));
             return Ok(None);
         }
         match op {
-            CallOp::Poll { conn, seen, epoch } => self.poll(conn, (seen, None), epoch, open),
+            CallOp::Poll { conn, seen, epoch } => self.connections().poll(conn, (seen, None), epoch, open),
             CallOp::Follow {
                 conn,
                 seen,
                 sent,
                 epoch,
-            } => self.poll(conn, (seen, Some(sent)), epoch, open),
+            } => self.connections().poll(conn, (seen, Some(sent)), epoch, open),
             CallOp::Disconnect { conn } => self.begin_disconnect(conn, Some(open))?,
             CallOp::Subscribe { conn, event, on } => {
-                let actor = self.actor_of(conn).filter(|_| on);
+                let actor = self.connections.actor_of(conn).filter(|_| on);
                 let asks = actor
-                    .and_then(|id| self.type_of(id))
+                    .and_then(|id| self.connections().type_of(id))
                     .is_some_and(|kind| kind.conn_hooks().can_subscribe);
                 if asks {
                     return Ok(Some((CallOp::Subscribe { conn, event, on }, open)));
                 }
-                self.subscribe(conn, event, on, open);
+                self.connections().subscribe(conn, event, on, open);
             }
             other => return Ok(Some((other, open))),
         }
@@ -55,7 +56,7 @@ impl Shard {
     }
 
     /// The work of an operation that may come from outside. `None` if it is handled already.
-    pub(in crate::shard) fn visit_of(&mut self, id: ActorId, op: CallOp, open: PendingCall) -> Option<Work> {
+    pub(super) fn visit_of(&mut self, id: ActorId, op: CallOp, open: PendingCall) -> Option<Work> {
         match op {
             CallOp::Push { queue, body, wait } => {
                 let guarded = open.caller.is_some() && self.guards_queues(id);
@@ -122,7 +123,7 @@ impl Shard {
 ///
 /// # Errors
 /// If `text` is set and the data is not UTF-8.
-pub(in crate::shard) fn frame(text: bool, data: Vec<u8>) -> Result<Frame, ActorError> {
+pub(super) fn frame(text: bool, data: Vec<u8>) -> Result<Frame, ActorError> {
     if !text {
         return Ok(Frame::Binary(data.into()));
     }

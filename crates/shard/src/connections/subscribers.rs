@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use clinch_actor::{Audience, ConnSeat};
-use clinch_types::{ActorId, ConnId, ConnItem, limit};
+use clinch_types::{ActorId, ConnId, ConnItem, group, limit, limits};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::PendingCall;
-use crate::shard::connections::records::ConnRecord;
+use crate::connections::records::ConnRecord;
 
 /// What an item counts besides its content.
 const ITEM_BYTES: usize = 64;
@@ -52,22 +52,63 @@ impl OpenConnections {
 
 /// All connections of a shard.
 #[derive(Default)]
-pub(crate) struct Connections {
+pub(crate) struct ConnectionTable {
     pub(super) lines: BTreeMap<ConnId, Subscriber>,
     pub(super) rooms: HashMap<ActorId, ActorConnections>,
     /// When a connection needs attention: its poll must be answered, or its gateway counts as lost.
     pub(super) due: BTreeSet<(Instant, ConnId)>,
-    /// Connections whose end still needs its turn.
+    /// ConnectionTable whose end still needs its turn.
     pub(super) leaving: Vec<ConnId>,
 }
 
-impl Connections {
+impl ConnectionTable {
     /// The open connections of an actor.
     pub(crate) fn of(&self, actor: ActorId) -> impl Iterator<Item = &Subscriber> {
         let conns = self.rooms.get(&actor).into_iter().flat_map(|room| &room.conns);
         conns
             .filter_map(|conn| self.lines.get(conn))
             .filter(|line| line.is_open())
+    }
+
+    /// Whether the actor has connections that are not settled, so that the store still needs its events.
+    pub(crate) fn has(&self, actor: ActorId) -> bool {
+        self.rooms.contains_key(&actor)
+    }
+
+    /// Refuses a further connection if the actor has the maximum.
+    pub(crate) fn check_conns(&self, actor: ActorId) -> Result<(), clinch_actor::Error> {
+        let room = self.rooms.get(&actor).map(|room| &room.conns);
+        if room.is_none_or(|conns| conns.len() < limits::CONNS_MAX) {
+            return Ok(());
+        }
+        // Connections that have ended do not count.
+        let conns = room.into_iter().flatten();
+        let open = conns.filter(|conn| self.actor_of(**conn).is_some()).count();
+        if open < limits::CONNS_MAX {
+            return Ok(());
+        }
+        let max = limits::CONNS_MAX;
+        let message = format!("actor {actor} has {open} open connections, at most {max} are allowed");
+        Err(clinch_actor::Error::new(
+            group::ACTOR,
+            "too_many_connections",
+            message,
+        ))
+    }
+
+    /// The actor of a connection that has not ended.
+    pub(crate) fn actor_of(&self, conn: ConnId) -> Option<ActorId> {
+        let line = self.lines.get(&conn);
+        line.filter(|line| line.phase != Phase::Gone)
+            .map(|line| line.actor)
+    }
+
+    /// Takes the connections whose end still needs its turn. Those of actors that move stay until the move has ended.
+    pub(crate) fn take_leaving(&mut self, is_moving: impl Fn(ActorId) -> bool) -> Vec<ConnId> {
+        let all = std::mem::take(&mut self.leaving).into_iter();
+        let (later, now) = all.partition(|conn| self.actor_of(*conn).is_some_and(&is_moving));
+        self.leaving = later;
+        now
     }
 }
 
@@ -101,13 +142,6 @@ pub(super) enum Phase {
     Closing(u16, String),
     /// Ended. Kept until the gateway has acknowledged everything.
     Gone,
-}
-
-impl Connections {
-    /// Whether the actor has connections that are not settled, so that the store still needs its events.
-    pub(crate) fn has(&self, actor: ActorId) -> bool {
-        self.rooms.contains_key(&actor)
-    }
 }
 
 /// The connections of one actor.
