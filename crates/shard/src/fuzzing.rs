@@ -11,7 +11,7 @@ use clinch_types::{
 };
 
 use crate::calls::rejections::RejectionRecord;
-use crate::connections::records::{self as conn_records, ConnRecord, ToldItem, ToldRecord};
+use crate::connections::records::{self as conn_records, ConnRecord, EventItem, EventsRecord};
 use crate::crashes::notes::CrashRecord;
 use crate::store::keys::{self, ActorRecord, DedupRecord};
 use crate::store::kinds::RecordKind;
@@ -45,8 +45,8 @@ pub fn rows(bytes: &[u8]) -> String {
         Some(RecordKind::Answer) => dedup(key, &value),
         Some(RecordKind::Events) => format!(
             "{}; {}",
-            found(conn_records::parse_told(key)),
-            again::<ToldRecord>(&value)
+            found(conn_records::parse_events(key)),
+            again::<EventsRecord>(&value)
         ),
         Some(RecordKind::Crash) => format!(
             "{}; {}",
@@ -197,8 +197,8 @@ fn sound_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         name: "said".into(),
         args: vec![0x80],
     };
-    let told = ToldRecord {
-        items: vec![ToldItem::new(Audience::EveryoneBut(ConnId(2)), event)],
+    let events = EventsRecord {
+        items: vec![EventItem::new(Audience::EveryoneBut(ConnId(2)), event)],
     };
     let actor = ActorRecord {
         namespace: "default".into(),
@@ -245,7 +245,7 @@ fn sound_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         (keys::dedup(request(0)), encoded((8_u64, due))),
         (keys::dedup(request(9)), encoded(answer)),
         (conn_records::conn(id, ConnId(2)), encoded(conn)),
-        (conn_records::told(id, 4), encoded(told)),
+        (conn_records::events(id, 4), encoded(events)),
         (keys::rejection(request(9)), encoded(rejection)),
     ]
 }

@@ -5,6 +5,20 @@
 //! concurrently (G2, G3). The effects of a turn are kept or dropped as a whole (G4). No answer and no event leaves before its
 //! batch is committed (G6).
 //! The entry point is [`Shard`]. Its driver proposes the batches and reports when they are committed.
+//!
+//! | folder | subject |
+//! |---|---|
+//! | `shard` | [`Shard`] and the rules of a turn. Only this folder sees its fields |
+//! | `calls` | pending calls, deduplication, replies, stale reads |
+//! | `runtime` | activations, and running user code |
+//! | `durable` | what an actor keeps beside its state: KV, queues, schedules, outbox |
+//! | `connections` | connections, subscriptions, delivery |
+//! | `regions` | homes, moves and copies |
+//! | `split` | a shard's part in its split |
+//! | `crashes` | turns that end or block the process |
+//! | `diagnostics` | turn log, warnings, wake failures |
+//! | `store` | record kinds, keys, formats, and the only way to write |
+//!
 //! Not here: the choice of a shard's owner, its Raft log and its lease (crate `clinch`), and the network.
 
 mod calls;

@@ -24,7 +24,7 @@ pub(crate) const WINDOW_LONG: Duration = Duration::from_secs(24 * 3600);
 const TIDY_MIN: usize = 1024;
 /// Most records that one batch deletes. After a change of owner, all of them expire at the same time.
 pub(crate) const CLEAR_MAX: usize = 8192;
-/// Most floors that travel with an actor.
+/// Most floors that move with an actor.
 const FLOORS_MAX: usize = 16_384;
 /// Time between two checks of all sessions.
 const SWEEP: Duration = Duration::from_secs(30);
@@ -150,7 +150,7 @@ impl Dedup {
             .map(|(id, session)| (*id, session.floor))
     }
 
-    /// Takes over a floor that has come with an actor from another region. The next batch writes it.
+    /// Stores a floor that has come with an actor from another region. The next batch writes it.
     pub(crate) fn take_floor(&mut self, actor: ActorId, session: SessionId, floor: u64, now: WallMs) {
         let entry = self.sessions.entry(session).or_default();
         entry.used = now;
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn g5_a_request_is_new_once_then_answered_then_settled() {
+    fn g5_request_is_new_once_then_answered_then_settled() {
         let mut dedup = Dedup::default();
         assert_eq!(dedup.look(request(1)), Known::New);
         dedup.record(request(1), 4, WallMs(0), false, Arc::new(reply(1)));
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn g5_a_name_that_is_used_again_after_its_window_keeps_its_new_answer() {
+    fn g5_idempotency_key_reused_after_its_window_keeps_the_new_answer() {
         let mut dedup = Dedup::default();
         dedup.record(request(1), 1, WallMs(0), true, Arc::new(reply(1)));
         let later = WallMs(0).after(WINDOW_LONG + Duration::from_secs(1));
@@ -374,7 +374,7 @@ mod tests {
 
     /// A batch must fit into a frame, however many records expire at the same time.
     #[test]
-    fn records_are_cleared_away_in_parts() {
+    fn dedup_records_are_deleted_in_parts() {
         let mut dedup = Dedup::default();
         for seq in 1..=2 * CLEAR_MAX as u64 + 1 {
             dedup.record(request(seq), 0, WallMs(0), false, Arc::new(reply(1)));
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn g5_a_new_owner_that_loads_the_floor_refuses_a_late_copy() {
+    fn g5_new_owner_that_loads_the_floor_refuses_a_late_copy() {
         let mut dedup = Dedup::default();
         dedup.load_floor(SessionId(9), 2, WallMs(5));
         dedup.load(
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_acknowledged_takes_no_memory_however_much_of_it_there_was() {
+    fn acknowledged_answers_take_no_memory() {
         let mut dedup = Dedup::default();
         for seq in 1..=100_000 {
             dedup.record(request(seq), seq, WallMs(seq / 100), false, Arc::new(reply(seq)));
@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_outlive_their_window_only_if_the_user_named_them() {
+    fn answers_outlive_the_short_window_only_with_an_idempotency_key() {
         let mut dedup = Dedup::default();
         dedup.record(request(1), 1, WallMs(0), false, Arc::new(reply(1)));
         dedup.record(request(2), 1, WallMs(0), true, Arc::new(reply(2)));

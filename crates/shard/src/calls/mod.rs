@@ -181,7 +181,7 @@ impl Calls {
         found.map(|(request, reply)| (request, record(reply))).collect()
     }
 
-    /// The records of the floors that travel with an actor. Without them, the next region would execute a late copy of a request
+    /// The records of the floors that move with an actor. Without them, the next region would execute a late copy of a request
     /// whose answer is acknowledged and deleted.
     pub(crate) fn floors_of(&self, id: ActorId, now: WallMs) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let floors = self
@@ -195,7 +195,7 @@ impl Calls {
         floors.map(row).collect()
     }
 
-    /// Takes over one of these records.
+    /// Stores one of these records.
     pub(crate) fn take_floor(
         &mut self,
         id: ActorId,
@@ -208,8 +208,8 @@ impl Calls {
         Ok(())
     }
 
-    /// Takes over an answer of another region. An older copy may be here, if the actor has been here before.
-    pub(crate) fn take_over(
+    /// Stores an answer of another region. An older copy may be here, if the actor has been here before.
+    pub(crate) fn take_answer(
         &mut self,
         commit: &mut Commit,
         request: RequestId,

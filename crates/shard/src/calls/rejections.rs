@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_is_kept_until_it_is_acknowledged_or_old() {
+    fn rejection_is_kept_until_it_is_acknowledged_or_old() {
         let mut rejections = rejections();
         let first = rejections.look(request(1));
         assert_eq!(first.map(|(seq, error)| (seq, &*error.code)), Some((7, "no")));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_that_is_written_again_is_not_deleted() {
+    fn rejection_that_is_written_again_is_not_deleted() {
         let mut rejections = rejections();
         rejections.acknowledge(SessionId(9), 2);
         let error = ActorError::new("user", "no", "again");

@@ -113,10 +113,10 @@ pub(crate) enum Release {
 
 impl Release {
     /// The answer to this call.
-    pub(crate) fn answer(open: PendingCall, result: Result<CallReply, CallError>) -> Self {
+    pub(crate) fn answer(call: PendingCall, result: Result<CallReply, CallError>) -> Self {
         Self::Call {
-            request: open.request,
-            reply: open.reply,
+            request: call.request,
+            reply: call.reply,
             result,
         }
     }

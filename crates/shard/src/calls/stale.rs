@@ -240,7 +240,7 @@ impl Found {
             region: if is_copy { id.region() } else { context.region },
             shard: context.id,
             created: record.created,
-            ahead: read(&keys::ahead(id)).map_or(Some(0), |bytes| codec::decode(&bytes).ok())?,
+            ahead: read(&keys::epoch_offset(id)).map_or(Some(0), |bytes| codec::decode(&bytes).ok())?,
         });
         Some(Self {
             actor_type,

@@ -38,30 +38,33 @@ impl Connections<'_> {
             items,
         } = deliveries;
         // The highest version is that of a close, not of a turn.
-        if let Some(room) = self.table.rooms.get_mut(&actor)
+        if let Some(of_actor) = self.table.by_actor.get_mut(&actor)
             && version < u64::MAX
         {
-            room.delivered = room.delivered.max(version);
+            of_actor.delivered = of_actor.delivered.max(version);
         }
         let (mut touched, mut slow) = (BTreeSet::new(), BTreeSet::new());
         for (item, conns) in items {
             for conn in conns {
-                let Some(line) = self.table.lines.get_mut(&conn) else {
+                let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
                     continue;
                 };
-                if line.is_told_its_end() {
+                if subscriber.ends_with_close() {
                     continue;
                 }
-                if !touched.contains(&conn) && line.bytes > WAITING_MAX && line.phase == Phase::Open {
+                if !touched.contains(&conn)
+                    && subscriber.bytes > WAITING_MAX
+                    && subscriber.phase == Phase::Open
+                {
                     slow.insert(conn);
                 }
                 touched.insert(conn);
-                line.push(version, item.clone());
+                subscriber.push(version, item.clone());
             }
         }
         for conn in touched {
             if slow.contains(&conn) {
-                self.cut(conn);
+                self.close_slow(conn);
                 self.commit.end(actor);
             } else {
                 self.answer_poll(conn)
@@ -71,27 +74,34 @@ impl Connections<'_> {
 
     /// Answers the waiting poll of a connection, if there are items for it.
     pub(super) fn answer_poll(&mut self, conn: ConnId) {
-        let Some(line) = self.table.lines.get_mut(&conn).filter(|line| line.poll.is_some()) else {
+        let Some(subscriber) = self
+            .table
+            .subscribers
+            .get_mut(&conn)
+            .filter(|subscriber| subscriber.poll.is_some())
+        else {
             return;
         };
-        let (actor, items) = (line.actor, line.page());
+        let (actor, items) = (subscriber.actor, subscriber.page());
         if items.is_empty() {
             return;
         }
-        let Some(open) = line.poll.take() else { return };
+        let Some(call) = subscriber.poll.take() else {
+            return;
+        };
         if planted!("told-once") {
-            line.forget(items.last().map_or(0, |(version, _)| *version));
+            subscriber.forget(items.last().map_or(0, |(version, _)| *version));
         }
         self.set_due(conn, Instant::now() + LOST);
-        self.answer_polled(actor, open, items);
+        self.answer_polled(actor, call, items);
     }
 
-    fn answer_polled(&mut self, actor: ActorId, open: PendingCall, items: Vec<(u64, ConnItem)>) {
+    fn answer_polled(&mut self, actor: ActorId, call: PendingCall, items: Vec<(u64, ConnItem)>) {
         let epoch = self.epochs.of(actor);
         match codec::encode(&Polled { epoch, items }) {
             Ok(output) => {
                 let meta = self.epochs.call_meta(actor, Version::default(), false);
-                self.answer(open, Ok(CallReply { meta, output }));
+                self.answer(call, Ok(CallReply { meta, output }));
             }
             Err(error) => self
                 .commit
@@ -106,41 +116,41 @@ impl Connections<'_> {
         conn: ConnId,
         (seen, sent): (u64, Option<u64>),
         epoch: Epoch,
-        open: PendingCall,
+        call: PendingCall,
     ) {
-        let Some(line) = self.table.lines.get(&conn) else {
+        let Some(subscriber) = self.table.subscribers.get(&conn) else {
             // The answer waits for a check of the lease: a deposed owner does not know newer connections.
             let error = unknown(conn).into();
-            return self.commit.answer_after(self.commit.horizon(), open, Err(error));
+            return self.commit.answer_after(self.commit.horizon(), call, Err(error));
         };
-        let (actor, gone) = (line.actor, line.phase == Phase::Gone);
+        let (actor, gone) = (subscriber.actor, subscriber.phase == Phase::Gone);
         let is_new = epoch != Epoch(0) && epoch != self.epochs.of(actor);
         if is_new
-            && line.phase == Phase::Open
+            && subscriber.phase == Phase::Open
             && self.may_have_lost(actor)
             && self.begin_close(conn, AGAIN, EVENTS_LOST)
-            && let Some(line) = self.table.lines.get_mut(&conn)
+            && let Some(subscriber) = self.table.subscribers.get_mut(&conn)
         {
-            line.waiting.clear();
+            subscriber.waiting.clear();
             let (code, reason) = (AGAIN, EVENTS_LOST.to_owned());
-            line.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
+            subscriber.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
             self.commit.end(actor);
         }
-        let Some(line) = self.table.lines.get_mut(&conn) else {
+        let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
             return;
         };
         if !(planted!("told-again") && is_new) {
-            line.forget(seen);
+            subscriber.forget(seen);
         }
         // If the turn that ended the connection is not committed, the client must wait for the reason of the close.
-        if gone && line.has_end && line.waiting.is_empty() {
+        if gone && subscriber.has_end && subscriber.waiting.is_empty() {
             self.settle_conn(conn);
-            return self.answer(open, Err(unknown(conn).into()));
+            return self.answer(call, Err(unknown(conn).into()));
         }
         // The gateway waits for one poll at a time, so the older one ends. A feed would repeat that poll after an answer, and two feeds
         // would replace each other's polls for ever. Without an answer, the older feed gives up.
-        let was_fed = std::mem::replace(&mut line.sent, sent).is_some();
-        let older = line.poll.replace(open);
+        let was_fed = std::mem::replace(&mut subscriber.sent, sent).is_some();
+        let older = subscriber.poll.replace(call);
         if let Some(older) = older.filter(|_| !was_fed) {
             self.answer_polled(actor, older, Vec::new());
         }
@@ -155,11 +165,11 @@ impl Connections<'_> {
     }
 
     fn set_due(&mut self, conn: ConnId, at: Instant) {
-        let Some(line) = self.table.lines.get_mut(&conn) else {
+        let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
             return;
         };
-        self.table.due.remove(&(line.due, conn));
-        line.due = at;
+        self.table.due.remove(&(subscriber.due, conn));
+        subscriber.due = at;
         self.table.due.insert((at, conn));
     }
 
@@ -171,21 +181,21 @@ impl Connections<'_> {
         {
             // Due again later, in case the connection cannot be ended now.
             self.set_due(conn, now + LOST);
-            let Some(line) = self.table.lines.get_mut(&conn) else {
+            let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
                 self.table.due.pop_first();
                 continue;
             };
-            let actor = line.actor;
-            match (line.poll.take(), &line.phase) {
-                (Some(open), _) => {
+            let actor = subscriber.actor;
+            match (subscriber.poll.take(), &subscriber.phase) {
+                (Some(call), _) => {
                     // A gateway that is alive polls again at once.
                     self.set_due(conn, now + LOST.saturating_sub(HOLD));
-                    self.answer_polled(actor, open, Vec::new());
+                    self.answer_polled(actor, call, Vec::new());
                 }
                 (None, Phase::Gone) => self.settle_conn(conn),
                 (None, Phase::Open | Phase::Closing(..)) => {
                     tracing::info!(%conn, %actor, "the gateway of a connection is silent; the connection is ended");
-                    self.table.leaving.push(conn);
+                    self.table.closing.push(conn);
                 }
             }
         }
@@ -195,9 +205,9 @@ impl Connections<'_> {
 impl ConnectionTable {
     /// Takes all waiting polls, because this owner can no longer answer them.
     pub(crate) fn take_polls(&mut self) -> Vec<PendingCall> {
-        self.lines
+        self.subscribers
             .values_mut()
-            .filter_map(|line| line.poll.take())
+            .filter_map(|subscriber| subscriber.poll.take())
             .collect()
     }
 
@@ -226,9 +236,11 @@ impl ConnectionTable {
     /// Adds to an answer the version up to which the client must have received events before it.
     fn over_conn(&self, conn: ConnId, reply: CallReply) -> CallReply {
         let CallReply { meta, output } = reply;
-        let line = self.lines.get(&conn);
+        let subscriber = self.subscribers.get(&conn);
         // The limit keeps the answer from waiting for a close, which is delivered after all answers.
-        let after = line.map_or(0, |line| line.last).min(meta.version.0);
+        let after = subscriber
+            .map_or(0, |subscriber| subscriber.last)
+            .min(meta.version.0);
         match codec::encode(&ConnReply { after, output }) {
             Ok(output) => CallReply { meta, output },
             // Cannot happen: outputs are much smaller than a frame.

@@ -53,63 +53,63 @@ impl Connections<'_> {
             }
             let record: ConnRecord =
                 codec::decode(&value).map_err(|e| bad(&format!("record of connection {conn}: {e}")))?;
-            let mut line = Subscriber::new(actor, Arc::new(record.seat(conn)), record.opened, due);
+            let mut subscriber = Subscriber::new(actor, Arc::new(record.seat(conn)), record.opened, due);
             for (event, mark) in record.subscriptions {
-                line.subscriptions.entry(event).or_default().push(mark);
+                subscriber.subscriptions.entry(event).or_default().push(mark);
             }
             match record.closing {
                 Some((code, reason)) => {
                     // Some events of this connection are missing, so no event after the gap may be delivered.
                     if matches!(code, TOO_SLOW | AGAIN) || self.may_have_lost(actor) {
-                        line.phase = Phase::Closing(code, reason.clone());
+                        subscriber.phase = Phase::Closing(code, reason.clone());
                     }
                     closing.push((conn, code, reason));
                     if !left.contains(&conn) {
-                        self.table.leaving.push(conn);
+                        self.table.closing.push(conn);
                     }
                 }
-                None => self.seats.put(actor, line.seat.clone()),
+                None => self.seats.put(actor, subscriber.seat.clone()),
             }
-            self.table.rooms.entry(actor).or_default().conns.insert(conn);
+            self.table.by_actor.entry(actor).or_default().conns.insert(conn);
             self.table.due.insert((due, conn));
-            self.table.lines.insert(conn, line);
+            self.table.subscribers.insert(conn, subscriber);
         }
-        if !self.table.lines.is_empty() && !planted!("told-forgotten") {
-            self.load_told(only)?;
+        if !self.table.subscribers.is_empty() && !planted!("told-forgotten") {
+            self.load_events(only)?;
         }
         // The events from before the close are delivered, and then the close.
         for (conn, code, reason) in closing {
-            if let Some(line) = self.table.lines.get_mut(&conn) {
-                line.phase = if left.contains(&conn) {
+            if let Some(subscriber) = self.table.subscribers.get_mut(&conn) {
+                subscriber.phase = if left.contains(&conn) {
                     Phase::Gone
                 } else {
                     Phase::Closing(code, reason.clone())
                 };
-                line.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
+                subscriber.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
             }
         }
         Ok(())
     }
 
     /// Adds the events of earlier owners to the queues of their connections.
-    fn load_told(&mut self, only: Option<ActorId>) -> std::io::Result<()> {
+    fn load_events(&mut self, only: Option<ActorId>) -> std::io::Result<()> {
         let bad = |what: &str| std::io::Error::new(std::io::ErrorKind::InvalidData, what.to_owned());
         for (key, value) in stored(self.commit, RecordKind::Events, only)? {
-            let (actor, version) = records::parse_told(&key).ok_or_else(|| bad("key of an event"))?;
-            let Some(room) = self.table.rooms.get_mut(&actor) else {
+            let (actor, version) = records::parse_events(&key).ok_or_else(|| bad("key of an event"))?;
+            let Some(of_actor) = self.table.by_actor.get_mut(&actor) else {
                 continue;
             };
-            let items = records::read_told(&value).map_err(|e| bad(&format!("events of {actor}: {e}")))?;
-            room.told.push_back((version, value.len()));
-            room.told_bytes += value.len();
-            room.delivered = version;
-            for told in items {
-                let (to, item) = (told.to(), Arc::new(told.item));
-                for conn in &room.conns {
-                    if let Some(line) = self.table.lines.get_mut(conn)
-                        && line.hears(to, &item, version)
+            let items = records::read_events(&value).map_err(|e| bad(&format!("events of {actor}: {e}")))?;
+            of_actor.stored.push_back((version, value.len()));
+            of_actor.stored_bytes += value.len();
+            of_actor.delivered = version;
+            for emitted in items {
+                let (to, item) = (emitted.to(), Arc::new(emitted.item));
+                for conn in &of_actor.conns {
+                    if let Some(subscriber) = self.table.subscribers.get_mut(conn)
+                        && subscriber.hears(to, &item, version)
                     {
-                        line.push(version, item.clone());
+                        subscriber.push(version, item.clone());
                     }
                 }
             }

@@ -28,7 +28,7 @@ use crate::PendingCall;
 use crate::calls::Calls;
 use crate::calls::epochs::Epochs;
 use crate::connections::delivery::{AGAIN, EVENTS_LOST, LOST};
-use crate::connections::records::{ConnRecord, ToldItem, ToldRecord};
+use crate::connections::records::{ConnRecord, EventItem, EventsRecord};
 use crate::connections::subscribers::{ConnectionTable, Deliveries, OpenConnections, Phase, Subscriber};
 use crate::runtime::actors::Actors;
 use crate::store::commit::Commit;
@@ -39,9 +39,9 @@ use crate::store::keys;
 const WAITING_MAX: usize = 4 << 20;
 /// Most turns of an actor whose events are kept in the store, so that they can be delivered again. As many small events as fit into
 /// [`WAITING_MAX`]: a busy actor has thousands of turns before a quick reader in another region can acknowledge the first.
-const TOLD_MAX: usize = 65_536;
+const STORED_TURNS_MAX: usize = 65_536;
 /// Number of stored turns from which it is worth checking which are still needed.
-const TOLD_MIN: usize = 16;
+const STORED_TURNS_MIN: usize = 16;
 /// Close code for a client that reads too slowly.
 const TOO_SLOW: u16 = 1013;
 
@@ -65,30 +65,33 @@ pub(crate) struct Connections<'a> {
 
 impl Connections<'_> {
     /// Answers at once. Only for what does not depend on uncommitted turns.
-    fn answer(&mut self, open: PendingCall, result: Result<CallReply, CallError>) {
+    fn answer(&mut self, call: PendingCall, result: Result<CallReply, CallError>) {
         self.table
-            .send_answer(self.calls, open.request, open.reply, result);
+            .send_answer(self.calls, call.request, call.reply, result);
     }
 
     /// Opens a connection. Its record is written with the turn that is being committed.
     pub(crate) fn open_conn(&mut self, actor: ActorId, seat: ConnSeat) {
-        let opened = self.actors.get(&actor).map_or(0, |slot| slot.version.0 + 1);
+        let opened = self
+            .actors
+            .get(&actor)
+            .map_or(0, |activation| activation.version.0 + 1);
         let (conn, due) = (seat.id, Instant::now() + LOST);
         let seat = Arc::new(seat);
         self.seats.put(actor, seat.clone());
-        self.table.rooms.entry(actor).or_default().conns.insert(conn);
+        self.table.by_actor.entry(actor).or_default().conns.insert(conn);
         self.table.due.insert((due, conn));
         self.table
-            .lines
+            .subscribers
             .insert(conn, Subscriber::new(actor, seat, opened, due));
         self.put_conn(conn);
     }
 
     fn put_conn(&mut self, conn: ConnId) {
-        let Some(line) = self.table.lines.get(&conn) else {
+        let Some(subscriber) = self.table.subscribers.get(&conn) else {
             return;
         };
-        let (actor, record) = (line.actor, line.record());
+        let (actor, record) = (subscriber.actor, subscriber.record());
         self.put_conn_record(actor, conn, &record);
     }
 
@@ -99,7 +102,7 @@ impl Connections<'_> {
 
     /// Finds the recipients of the events and messages of an executed turn. Writes them to the store now, and returns them for
     /// delivery after the commit. `is_durable`: the turn is written.
-    pub(crate) fn tell_conns(
+    pub(crate) fn prepare_deliveries(
         &mut self,
         actor: ActorId,
         version: Version,
@@ -107,14 +110,14 @@ impl Connections<'_> {
         ops: Vec<ConnOp>,
         is_durable: bool,
     ) -> Option<Deliveries> {
-        if !self.table.rooms.contains_key(&actor) || (events.is_empty() && ops.is_empty()) {
+        if !self.table.by_actor.contains_key(&actor) || (events.is_empty() && ops.is_empty()) {
             return None;
         }
-        let mut told: Vec<ToldItem> = events
+        let mut emitted: Vec<EventItem> = events
             .iter()
             .map(|event| {
                 let (name, args) = (event.name.clone(), event.args.to_vec());
-                ToldItem::new(event.to, ConnItem::Event { name, args })
+                EventItem::new(event.to, ConnItem::Event { name, args })
             })
             .collect();
         let mut closed = Vec::new();
@@ -123,7 +126,7 @@ impl Connections<'_> {
                 ConnOp::State { conn, state } => self.set_conn_state(actor, conn, state),
                 ConnOp::Message { conn, text, data } => {
                     let data = data.into();
-                    told.push(ToldItem::new(
+                    emitted.push(EventItem::new(
                         Audience::One(conn),
                         ConnItem::Message { text, data },
                     ));
@@ -131,17 +134,17 @@ impl Connections<'_> {
                 ConnOp::Close { conn, code, reason } => closed.push((conn, code, reason)),
             }
         }
-        let mut items = self.addressed(actor, version.0, &told);
+        let mut items = self.addressed(actor, version.0, &emitted);
         // What has no recipient is not stored: a subscription applies only to later turns.
         let mut heard = items.iter().map(|(_, conns)| !conns.is_empty());
-        told.retain(|_| heard.next().unwrap_or(false));
+        emitted.retain(|_| heard.next().unwrap_or(false));
         items.retain(|(_, conns)| !conns.is_empty());
-        if is_durable && !told.is_empty() {
-            self.keep_told(actor, version.0, told);
+        if is_durable && !emitted.is_empty() {
+            self.store_events(actor, version.0, emitted);
         }
         for (conn, code, reason) in closed {
-            if let Some(line) = self.table.lines.get_mut(&conn) {
-                line.unsubscribe_all(version.0);
+            if let Some(subscriber) = self.table.subscribers.get_mut(&conn) {
+                subscriber.unsubscribe_all(version.0);
             }
             if self.begin_close(conn, code, &reason) {
                 items.push((Arc::new(ConnItem::Close { code, reason }), vec![conn]));
@@ -157,15 +160,20 @@ impl Connections<'_> {
 
     fn set_conn_state(&mut self, actor: ActorId, conn: ConnId, state: bytes::Bytes) {
         // A call without a socket has a connection that is not stored.
-        let Some(line) = self.table.lines.get_mut(&conn).filter(|line| line.actor == actor) else {
+        let Some(subscriber) = self
+            .table
+            .subscribers
+            .get_mut(&conn)
+            .filter(|subscriber| subscriber.actor == actor)
+        else {
             return;
         };
-        line.seat = Arc::new(ConnSeat {
+        subscriber.seat = Arc::new(ConnSeat {
             state,
-            ..ConnSeat::clone(&line.seat)
+            ..ConnSeat::clone(&subscriber.seat)
         });
-        if line.phase == Phase::Open {
-            self.seats.put(actor, line.seat.clone());
+        if subscriber.phase == Phase::Open {
+            self.seats.put(actor, subscriber.seat.clone());
             self.put_conn(conn);
         }
     }
@@ -175,26 +183,28 @@ impl Connections<'_> {
         &self,
         actor: ActorId,
         version: u64,
-        told: &[ToldItem],
+        emitted: &[EventItem],
     ) -> Vec<(Arc<ConnItem>, Vec<ConnId>)> {
-        let Some(room) = self.table.rooms.get(&actor) else {
+        let Some(of_actor) = self.table.by_actor.get(&actor) else {
             return Vec::new();
         };
         let hears = |conn: &ConnId, to, item: &ConnItem| {
-            let line = self.table.lines.get(conn);
-            line.is_some_and(|line| line.hears(to, item, version))
+            let subscriber = self.table.subscribers.get(conn);
+            subscriber.is_some_and(|subscriber| subscriber.hears(to, item, version))
         };
-        told.iter()
-            .map(|told| {
-                let item = Arc::new(told.item.clone());
-                let to = told.to();
+        emitted
+            .iter()
+            .map(|emitted| {
+                let item = Arc::new(emitted.item.clone());
+                let to = emitted.to();
                 let heard = match to {
                     Audience::One(conn) => {
-                        let line = self.table.lines.get(&conn);
-                        let is_open = line.is_some_and(|line| line.actor == actor && line.is_open());
+                        let subscriber = self.table.subscribers.get(&conn);
+                        let is_open = subscriber
+                            .is_some_and(|subscriber| subscriber.actor == actor && subscriber.is_open());
                         Vec::from_iter(is_open.then_some(conn))
                     }
-                    Audience::Everyone | Audience::EveryoneBut(_) => room
+                    Audience::Everyone | Audience::EveryoneBut(_) => of_actor
                         .conns
                         .iter()
                         .copied()
@@ -207,91 +217,93 @@ impl Connections<'_> {
     }
 
     /// Stores the events of a turn, and deletes those that no connection needs any more.
-    fn keep_told(&mut self, actor: ActorId, version: u64, items: Vec<ToldItem>) {
-        let bytes = match codec::encode(&ToldRecord { items }) {
+    fn store_events(&mut self, actor: ActorId, version: u64, items: Vec<EventItem>) {
+        let bytes = match codec::encode(&EventsRecord { items }) {
             Ok(bytes) => bytes,
             Err(error) => return self.commit.fail(format!("events cannot be encoded: {error}")),
         };
-        let Some(room) = self.table.rooms.get_mut(&actor) else {
+        let Some(of_actor) = self.table.by_actor.get_mut(&actor) else {
             return;
         };
-        room.told.push_back((version, bytes.len()));
-        room.told_bytes += bytes.len();
-        self.commit.put(records::told(actor, version), bytes.into());
-        let Some(room) = self.table.rooms.get(&actor) else {
+        of_actor.stored.push_back((version, bytes.len()));
+        of_actor.stored_bytes += bytes.len();
+        self.commit.put(records::events(actor, version), bytes.into());
+        let Some(of_actor) = self.table.by_actor.get(&actor) else {
             return;
         };
-        if room.told.len() < TOLD_MIN && room.told_bytes < WAITING_MAX {
+        if of_actor.stored.len() < STORED_TURNS_MIN && of_actor.stored_bytes < WAITING_MAX {
             return;
         }
-        let needed = |conn: &ConnId| self.table.lines.get(conn)?.waiting.front().map(|(v, _)| *v);
-        let needed = room.conns.iter().filter_map(needed).min().unwrap_or(u64::MAX);
+        let needed = |conn: &ConnId| self.table.subscribers.get(conn)?.waiting.front().map(|(v, _)| *v);
+        let needed = of_actor.conns.iter().filter_map(needed).min().unwrap_or(u64::MAX);
         let mut slow = BTreeSet::new();
         loop {
-            let Some(room) = self.table.rooms.get_mut(&actor) else {
+            let Some(of_actor) = self.table.by_actor.get_mut(&actor) else {
                 return;
             };
-            let Some(&(oldest, len)) = room.told.front() else {
+            let Some(&(oldest, len)) = of_actor.stored.front() else {
                 break;
             };
-            let full = room.told.len() > TOLD_MAX || room.told_bytes > WAITING_MAX;
+            let full = of_actor.stored.len() > STORED_TURNS_MAX || of_actor.stored_bytes > WAITING_MAX;
             // These are not in the queues yet, so a later owner may have to deliver them.
-            if oldest > room.delivered || (oldest >= needed && !full) {
+            if oldest > of_actor.delivered || (oldest >= needed && !full) {
                 break;
             }
-            room.told.pop_front();
-            room.told_bytes -= len;
-            self.commit.delete(records::told(actor, oldest));
-            let room = self.table.rooms.get(&actor);
+            of_actor.stored.pop_front();
+            of_actor.stored_bytes -= len;
+            self.commit.delete(records::events(actor, oldest));
+            let of_actor = self.table.by_actor.get(&actor);
             let behind = |conn: &&ConnId| {
-                let line = self.table.lines.get(conn);
-                line.and_then(|line| line.waiting.front())
+                let subscriber = self.table.subscribers.get(conn);
+                subscriber
+                    .and_then(|subscriber| subscriber.waiting.front())
                     .is_some_and(|(v, _)| *v <= oldest)
             };
             if oldest >= needed {
                 slow.extend(
-                    room.into_iter()
-                        .flat_map(|room| room.conns.iter().filter(behind).copied()),
+                    of_actor
+                        .into_iter()
+                        .flat_map(|of_actor| of_actor.conns.iter().filter(behind).copied()),
                 );
             }
         }
         for conn in slow {
-            self.cut(conn);
+            self.close_slow(conn);
         }
     }
 
     /// Begins to close a connection. Returns `false` if it is closing already.
     fn begin_close(&mut self, conn: ConnId, code: u16, reason: &str) -> bool {
-        let Some(line) = self
+        let Some(subscriber) = self
             .table
-            .lines
+            .subscribers
             .get_mut(&conn)
-            .filter(|line| line.phase == Phase::Open)
+            .filter(|subscriber| subscriber.phase == Phase::Open)
         else {
             return false;
         };
-        line.phase = Phase::Closing(code, reason.to_owned());
-        let actor = line.actor;
+        subscriber.phase = Phase::Closing(code, reason.to_owned());
+        let actor = subscriber.actor;
         self.seats.remove(actor, conn);
         self.put_conn(conn);
-        self.table.leaving.push(conn);
+        self.table.closing.push(conn);
         true
     }
 
     /// Closes a connection whose client reads too slowly, and discards what waits for it.
-    fn cut(&mut self, conn: ConnId) {
+    fn close_slow(&mut self, conn: ConnId) {
         // An ended connection gets all of its pending events or none.
         self.forget_ended(conn);
         self.note_gap(conn);
         let reason = "too slow: too many events were waiting";
         if self.begin_close(conn, TOO_SLOW, reason)
-            && let Some(line) = self.table.lines.get_mut(&conn)
+            && let Some(subscriber) = self.table.subscribers.get_mut(&conn)
         {
-            tracing::info!(%conn, actor = %line.actor, bytes = line.bytes, "a connection reads too slowly and is ended");
-            line.waiting.clear();
-            line.bytes = 0;
+            tracing::info!(%conn, actor = %subscriber.actor, bytes = subscriber.bytes, "a connection reads too slowly and is ended");
+            subscriber.waiting.clear();
+            subscriber.bytes = 0;
             let (code, reason) = (TOO_SLOW, reason.to_owned());
-            line.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
+            subscriber.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
             self.answer_poll(conn);
         }
     }
@@ -299,20 +311,21 @@ impl Connections<'_> {
     /// Notes in the store that some events of a closing connection are deleted there. This owner has them in memory, but a
     /// later owner must not deliver the rest.
     fn note_gap(&mut self, conn: ConnId) {
-        let line = self.table.lines.get(&conn);
-        let Some(line) = line.filter(|line| matches!(line.phase, Phase::Closing(..))) else {
+        let subscriber = self.table.subscribers.get(&conn);
+        let Some(subscriber) = subscriber.filter(|subscriber| matches!(subscriber.phase, Phase::Closing(..)))
+        else {
             return;
         };
-        let actor = line.actor;
-        let mut record = line.record();
+        let actor = subscriber.actor;
+        let mut record = subscriber.record();
         record.closing = Some((AGAIN, EVENTS_LOST.to_owned()));
         self.put_conn_record(actor, conn, &record);
     }
 
     /// The type of an actor that may be asleep.
     pub(crate) fn type_of(&mut self, actor: ActorId) -> Option<Arc<dyn clinch_actor::ActorType>> {
-        if let Some(slot) = self.actors.get(&actor) {
-            return Some(slot.actor_type.clone());
+        if let Some(activation) = self.actors.get(&actor) {
+            return Some(activation.actor_type.clone());
         }
         let bytes = match self.commit.get(&keys::record(actor)) {
             Ok(bytes) => bytes?,
@@ -327,32 +340,32 @@ impl Connections<'_> {
 
     /// Removes a connection from the list that turns see. Returns its seat, unless it has ended.
     pub(crate) fn unlist_conn(&mut self, conn: ConnId) -> Option<Arc<ConnSeat>> {
-        let line = self
+        let subscriber = self
             .table
-            .lines
+            .subscribers
             .get(&conn)
-            .filter(|line| line.phase != Phase::Gone)?;
-        self.seats.remove(line.actor, conn);
-        Some(line.seat.clone())
+            .filter(|subscriber| subscriber.phase != Phase::Gone)?;
+        self.seats.remove(subscriber.actor, conn);
+        Some(subscriber.seat.clone())
     }
 
     /// Ends a connection in the turn that is being committed. `is_over`: the gateway has reported the end. If the actor closed
     /// the connection instead, the gateway still gets all pending events, from this owner or the next.
     pub(crate) fn drop_conn(&mut self, conn: ConnId, is_over: bool) {
-        let Some(line) = self.table.lines.get_mut(&conn) else {
+        let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
             return;
         };
-        let actor = line.actor;
-        let phase = std::mem::replace(&mut line.phase, Phase::Gone);
+        let actor = subscriber.actor;
+        let phase = std::mem::replace(&mut subscriber.phase, Phase::Gone);
         self.seats.remove(actor, conn);
         if !is_over && matches!(phase, Phase::Closing(..)) {
             if !planted!("leaves-again") {
                 let mark = bytes::Bytes::from_static(&[codec::FORMAT]);
-                self.commit.put(records::left(actor, conn), mark);
+                self.commit.put(records::disconnect_mark(actor, conn), mark);
             }
             return;
         }
-        self.remove_line(conn);
+        self.remove_subscriber(conn);
         self.forget_conn(actor, conn);
     }
 
@@ -365,12 +378,12 @@ impl Connections<'_> {
 
     /// Deletes a connection if it has ended. Returns its actor if anything was in the store.
     fn forget_ended(&mut self, conn: ConnId) -> Option<ActorId> {
-        let line = self.table.lines.get(&conn)?;
-        let actor = (line.phase == Phase::Gone).then_some(line.actor)?;
-        self.remove_line(conn);
+        let subscriber = self.table.subscribers.get(&conn)?;
+        let actor = (subscriber.phase == Phase::Gone).then_some(subscriber.actor)?;
+        self.remove_subscriber(conn);
         // Only a connection that is still listed has records in the store.
-        self.table.rooms.get(&actor)?.conns.get(&conn)?;
-        self.commit.delete(records::left(actor, conn));
+        self.table.by_actor.get(&actor)?.conns.get(&conn)?;
+        self.commit.delete(records::disconnect_mark(actor, conn));
         self.forget_conn(actor, conn);
         Some(actor)
     }
@@ -380,15 +393,15 @@ impl Connections<'_> {
         if !planted!("leaves-again") {
             self.commit.delete(records::conn(actor, conn));
         }
-        let Some(room) = self.table.rooms.get_mut(&actor) else {
+        let Some(of_actor) = self.table.by_actor.get_mut(&actor) else {
             return;
         };
-        room.conns.remove(&conn);
-        if room.conns.is_empty()
-            && let Some(room) = self.table.rooms.remove(&actor)
+        of_actor.conns.remove(&conn);
+        if of_actor.conns.is_empty()
+            && let Some(of_actor) = self.table.by_actor.remove(&actor)
         {
-            for (version, _) in room.told {
-                self.commit.delete(records::told(actor, version));
+            for (version, _) in of_actor.stored {
+                self.commit.delete(records::events(actor, version));
             }
         }
     }
@@ -398,7 +411,7 @@ impl Connections<'_> {
     ///
     /// `is_lossy`: the durability of the actor type allows a change of owner to lose events.
     pub(crate) fn drop_conns_of(&mut self, actor: ActorId, is_lossy: bool) -> Option<Deliveries> {
-        let conns: Vec<ConnId> = self.table.rooms.get(&actor)?.conns.iter().copied().collect();
+        let conns: Vec<ConnId> = self.table.by_actor.get(&actor)?.conns.iter().copied().collect();
         let (code, reason) = (1000, String::new());
         // A later owner cannot look up the type of a destroyed actor, so the record says whether events may be missing.
         let stored = if is_lossy {
@@ -422,49 +435,53 @@ impl Connections<'_> {
         })
     }
 
-    fn remove_line(&mut self, conn: ConnId) {
-        if let Some(line) = self.table.lines.remove(&conn) {
-            self.table.due.remove(&(line.due, conn));
-            if let Some(open) = line.poll {
-                self.answer(open, Err(unknown(conn).into()));
+    fn remove_subscriber(&mut self, conn: ConnId) {
+        if let Some(subscriber) = self.table.subscribers.remove(&conn) {
+            self.table.due.remove(&(subscriber.due, conn));
+            if let Some(call) = subscriber.poll {
+                self.answer(call, Err(unknown(conn).into()));
             }
         }
     }
 
     /// Begins or ends a subscription. It applies to turns that begin later.
-    pub(crate) fn subscribe(&mut self, conn: ConnId, event: String, on: bool, open: PendingCall) {
+    pub(crate) fn subscribe(&mut self, conn: ConnId, event: String, on: bool, call: PendingCall) {
         let known = self
             .table
-            .lines
+            .subscribers
             .get(&conn)
-            .filter(|line| line.phase == Phase::Open);
-        let Some(actor) = known.map(|line| line.actor) else {
+            .filter(|subscriber| subscriber.phase == Phase::Open);
+        let Some(actor) = known.map(|subscriber| subscriber.actor) else {
             return self
                 .commit
-                .answer_after(self.commit.horizon(), open, Err(unknown(conn).into()));
+                .answer_after(self.commit.horizon(), call, Err(unknown(conn).into()));
         };
         let version = match self.version_now(actor) {
             Ok(version) => version,
             Err(error) => return self.commit.unreadable(&error),
         };
-        let room = self.table.rooms.get(&actor);
-        let Some(line) = self.table.lines.get_mut(&conn) else {
+        let of_actor = self.table.by_actor.get(&actor);
+        let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
             return;
         };
-        let delivered = room.map_or(0, |room| room.delivered);
-        let first = line.waiting.front().map_or(u64::MAX, |(version, _)| *version);
+        let delivered = of_actor.map_or(0, |of_actor| of_actor.delivered);
+        let first = subscriber
+            .waiting
+            .front()
+            .map_or(u64::MAX, |(version, _)| *version);
         let needed = |began, ended| {
-            let told = room.into_iter().flat_map(|room| &room.told);
-            told.map(|(version, _)| *version)
-                .any(|told| told > began && told <= ended && (told > delivered || told >= first))
+            let emitted = of_actor.into_iter().flat_map(|of_actor| &of_actor.stored);
+            emitted.map(|(version, _)| *version).any(|emitted| {
+                emitted > began && emitted <= ended && (emitted > delivered || emitted >= first)
+            })
         };
-        let changed = line.subscribe(event.clone(), on, version, needed);
-        if on && changed && line.kept() > limits::SUBSCRIPTIONS_MAX {
-            line.subscribe(event, false, version, |_, _| false);
-            let (have, max) = (line.kept(), limits::SUBSCRIPTIONS_MAX);
+        let changed = subscriber.subscribe(event.clone(), on, version, needed);
+        if on && changed && subscriber.kept() > limits::SUBSCRIPTIONS_MAX {
+            subscriber.subscribe(event, false, version, |_, _| false);
+            let (have, max) = (subscriber.kept(), limits::SUBSCRIPTIONS_MAX);
             let message = format!("this connection has {have} subscriptions, at most {max} are allowed");
             let error = ActorError::new(group::ACTOR, "too_many_subscriptions", message);
-            return self.answer(open, Err(error.into()));
+            return self.answer(call, Err(error.into()));
         }
         if changed {
             self.put_conn(conn);
@@ -473,13 +490,13 @@ impl Connections<'_> {
         let meta = self.epochs.call_meta(actor, Version(version), false);
         let output = Vec::new();
         self.commit
-            .answer_after(self.commit.horizon(), open, Ok(CallReply { meta, output }));
+            .answer_after(self.commit.horizon(), call, Ok(CallReply { meta, output }));
     }
 
     /// The version of an actor, awake or asleep. Includes executed turns that are not committed.
     fn version_now(&self, actor: ActorId) -> std::io::Result<u64> {
-        if let Some(slot) = self.actors.get(&actor) {
-            return Ok(slot.version.0);
+        if let Some(activation) = self.actors.get(&actor) {
+            return Ok(activation.version.0);
         }
         let stored = self.commit.get(&keys::state(actor))?;
         let read = |bytes| keys::read_state(&bytes).map_err(std::io::Error::other);

@@ -1,7 +1,7 @@
-//! The connections of an actor that moves to another region. Their records travel with the actor, and the new region loads them as a
+//! The connections of an actor that moves to another region. Their records move with the actor, and the new region loads them as a
 //! new owner does. The sockets stay at their gateways.
 //!
-//! Invariant: while the records travel, no subscription changes and no connection ends here.
+//! Invariant: while the records are under way, no subscription changes and no connection ends here.
 //! Not here: the move itself (`shard::regions::move_out`), loading the records (`loading`).
 
 use std::io;
@@ -28,25 +28,30 @@ pub(crate) fn conn_rows(commit: &Commit, actor: ActorId) -> io::Result<Vec<(Vec<
 
 impl Connections<'_> {
     /// Deletes the connections of an actor that leaves with this batch. After its commit, the gateways poll in the new region.
-    pub(crate) fn pass_conns_on(&mut self, actor: ActorId, grant: Grant) -> io::Result<()> {
+    pub(crate) fn move_conns_out(&mut self, actor: ActorId, grant: Grant) -> io::Result<()> {
         for (key, _) in conn_rows(self.commit, actor)? {
             self.commit.delete(key);
         }
-        for conn in self.table.rooms.remove(&actor).unwrap_or_default().conns {
+        for conn in self.table.by_actor.remove(&actor).unwrap_or_default().conns {
             self.seats.remove(actor, conn);
-            if let Some(poll) = self.table.lines.get_mut(&conn).and_then(|line| line.poll.take()) {
+            if let Some(poll) = self
+                .table
+                .subscribers
+                .get_mut(&conn)
+                .and_then(|subscriber| subscriber.poll.take())
+            {
                 self.commit
                     .answer_after(self.commit.horizon(), poll, Err(grant.refusal()));
             }
-            self.remove_line(conn);
+            self.remove_subscriber(conn);
         }
         Ok(())
     }
 
-    /// Ends connections that cannot travel. Clients connect again, and then reach the region that has the actor.
+    /// Ends connections that cannot move. Clients connect again, and then reach the region that has the actor.
     pub(crate) fn close_conns_of(&mut self, actor: ActorId, reason: &str) {
-        let conns: Vec<ConnId> = match self.table.rooms.get(&actor) {
-            Some(room) => room.conns.iter().copied().collect(),
+        let conns: Vec<ConnId> = match self.table.by_actor.get(&actor) {
+            Some(of_actor) => of_actor.conns.iter().copied().collect(),
             None => return,
         };
         let closed: Vec<ConnId> = conns

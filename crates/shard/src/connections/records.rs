@@ -19,11 +19,11 @@ pub(crate) fn conn(id: ActorId, conn: ConnId) -> Vec<u8> {
 
 /// Key of the mark that the turn which ends a connection has run. No owner runs it again, but the gateway still gets the
 /// pending events.
-pub(crate) fn left(id: ActorId, conn: ConnId) -> Vec<u8> {
+pub(crate) fn disconnect_mark(id: ActorId, conn: ConnId) -> Vec<u8> {
     with_id(RecordKind::DisconnectMark, id, &conn.0.to_be_bytes())
 }
 
-pub(crate) fn told(id: ActorId, version: u64) -> Vec<u8> {
+pub(crate) fn events(id: ActorId, version: u64) -> Vec<u8> {
     with_id(RecordKind::Events, id, &version.to_be_bytes())
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn parse_conn(key: &[u8]) -> Option<(ActorId, ConnId)> {
     Some((id, ConnId(u128::from_be_bytes(conn))))
 }
 
-pub(crate) fn parse_told(key: &[u8]) -> Option<(ActorId, u64)> {
+pub(crate) fn parse_events(key: &[u8]) -> Option<(ActorId, u64)> {
     let (id, version) = parse::<8>(key)?;
     Some((id, u64::from_be_bytes(version)))
 }
@@ -73,12 +73,12 @@ impl ConnRecord {
 
 /// The events and messages of one turn for connections.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct ToldRecord {
-    pub(crate) items: Vec<ToldItem>,
+pub(crate) struct EventsRecord {
+    pub(crate) items: Vec<EventItem>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct ToldItem {
+pub(crate) struct EventItem {
     to: ToldTo,
     pub(crate) item: ConnItem,
 }
@@ -90,7 +90,7 @@ enum ToldTo {
     One(ConnId),
 }
 
-impl ToldItem {
+impl EventItem {
     pub(crate) fn new(to: Audience, item: ConnItem) -> Self {
         let to = match to {
             Audience::Everyone => ToldTo::Everyone,
@@ -109,8 +109,8 @@ impl ToldItem {
     }
 }
 
-pub(crate) fn read_told(bytes: &[u8]) -> Result<Vec<ToldItem>, CodecError> {
-    codec::decode::<ToldRecord>(bytes).map(|record| record.items)
+pub(crate) fn read_events(bytes: &[u8]) -> Result<Vec<EventItem>, CodecError> {
+    codec::decode::<EventsRecord>(bytes).map(|record| record.items)
 }
 
 #[cfg(test)]
@@ -122,9 +122,9 @@ mod tests {
     fn records_of_connections_read_back_and_keep_their_bytes() {
         let actor = ActorId::new(RegionId(0), Slot(3), 9);
         assert_eq!(parse_conn(&conn(actor, ConnId(7))), Some((actor, ConnId(7))));
-        assert_eq!(parse_told(&told(actor, 300)), Some((actor, 300)));
-        assert!(told(actor, 255) < told(actor, 256));
-        assert_eq!(parse_told(b"E"), None);
+        assert_eq!(parse_events(&events(actor, 300)), Some((actor, 300)));
+        assert!(events(actor, 255) < events(actor, 256));
+        assert_eq!(parse_events(b"E"), None);
         let record = ConnRecord {
             kind: ConnKind::Raw,
             path: "/p".into(),
@@ -140,18 +140,18 @@ mod tests {
             b"\x01\x01\x02/p\x01\x01\xa0\x01\xf6\x04\x01\x01e\x05\x01\xfb\xe8\x03\x01r"
         );
         assert_eq!(codec::decode::<ConnRecord>(&bytes), Ok(record));
-        let item = ToldItem::new(
+        let item = EventItem::new(
             Audience::EveryoneBut(ConnId(2)),
             ConnItem::Message {
                 text: true,
                 data: vec![b'x'],
             },
         );
-        let bytes = codec::encode(&ToldRecord {
+        let bytes = codec::encode(&EventsRecord {
             items: vec![item.clone()],
         })
         .unwrap();
         assert_eq!(bytes, b"\x01\x01\x01\x02\x01\x01\x01x");
-        assert_eq!(read_told(&bytes), Ok(vec![item]));
+        assert_eq!(read_events(&bytes), Ok(vec![item]));
     }
 }

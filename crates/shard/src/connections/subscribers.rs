@@ -53,36 +53,40 @@ impl OpenConnections {
 /// All connections of a shard.
 #[derive(Default)]
 pub(crate) struct ConnectionTable {
-    pub(super) lines: BTreeMap<ConnId, Subscriber>,
-    pub(super) rooms: HashMap<ActorId, ActorConnections>,
+    pub(super) subscribers: BTreeMap<ConnId, Subscriber>,
+    pub(super) by_actor: HashMap<ActorId, ActorConnections>,
     /// When a connection needs attention: its poll must be answered, or its gateway counts as lost.
     pub(super) due: BTreeSet<(Instant, ConnId)>,
     /// ConnectionTable whose end still needs its turn.
-    pub(super) leaving: Vec<ConnId>,
+    pub(super) closing: Vec<ConnId>,
 }
 
 impl ConnectionTable {
     /// The open connections of an actor.
     pub(crate) fn of(&self, actor: ActorId) -> impl Iterator<Item = &Subscriber> {
-        let conns = self.rooms.get(&actor).into_iter().flat_map(|room| &room.conns);
+        let conns = self
+            .by_actor
+            .get(&actor)
+            .into_iter()
+            .flat_map(|of_actor| &of_actor.conns);
         conns
-            .filter_map(|conn| self.lines.get(conn))
-            .filter(|line| line.is_open())
+            .filter_map(|conn| self.subscribers.get(conn))
+            .filter(|subscriber| subscriber.is_open())
     }
 
     /// Whether the actor has connections that are not settled, so that the store still needs its events.
     pub(crate) fn has(&self, actor: ActorId) -> bool {
-        self.rooms.contains_key(&actor)
+        self.by_actor.contains_key(&actor)
     }
 
     /// Refuses a further connection if the actor has the maximum.
     pub(crate) fn check_conns(&self, actor: ActorId) -> Result<(), clinch_actor::Error> {
-        let room = self.rooms.get(&actor).map(|room| &room.conns);
-        if room.is_none_or(|conns| conns.len() < limits::CONNS_MAX) {
+        let of_actor = self.by_actor.get(&actor).map(|of_actor| &of_actor.conns);
+        if of_actor.is_none_or(|conns| conns.len() < limits::CONNS_MAX) {
             return Ok(());
         }
         // Connections that have ended do not count.
-        let conns = room.into_iter().flatten();
+        let conns = of_actor.into_iter().flatten();
         let open = conns.filter(|conn| self.actor_of(**conn).is_some()).count();
         if open < limits::CONNS_MAX {
             return Ok(());
@@ -98,16 +102,17 @@ impl ConnectionTable {
 
     /// The actor of a connection that has not ended.
     pub(crate) fn actor_of(&self, conn: ConnId) -> Option<ActorId> {
-        let line = self.lines.get(&conn);
-        line.filter(|line| line.phase != Phase::Gone)
-            .map(|line| line.actor)
+        let subscriber = self.subscribers.get(&conn);
+        subscriber
+            .filter(|subscriber| subscriber.phase != Phase::Gone)
+            .map(|subscriber| subscriber.actor)
     }
 
     /// Takes the connections whose end still needs its turn. Those of actors that move stay until the move has ended.
-    pub(crate) fn take_leaving(&mut self, is_moving: impl Fn(ActorId) -> bool) -> Vec<ConnId> {
-        let all = std::mem::take(&mut self.leaving).into_iter();
+    pub(crate) fn take_closing(&mut self, is_moving: impl Fn(ActorId) -> bool) -> Vec<ConnId> {
+        let all = std::mem::take(&mut self.closing).into_iter();
         let (later, now) = all.partition(|conn| self.actor_of(*conn).is_some_and(&is_moving));
-        self.leaving = later;
+        self.closing = later;
         now
     }
 }
@@ -149,8 +154,8 @@ pub(super) enum Phase {
 pub(super) struct ActorConnections {
     pub(super) conns: BTreeSet<ConnId>,
     /// Versions whose items are in the store, with their size.
-    pub(super) told: VecDeque<(u64, usize)>,
-    pub(super) told_bytes: usize,
+    pub(super) stored: VecDeque<(u64, usize)>,
+    pub(super) stored_bytes: usize,
     /// Items up to this version have been added to the queues of the connections.
     pub(super) delivered: u64,
 }
@@ -164,7 +169,7 @@ pub(crate) struct Deliveries {
 
 impl Subscriber {
     /// Whether the queue ends with a final close, because the connection was cut or its actor destroyed. Nothing may follow it.
-    pub(super) fn is_told_its_end(&self) -> bool {
+    pub(super) fn ends_with_close(&self) -> bool {
         self.waiting
             .back()
             .is_some_and(|(version, _)| *version == u64::MAX)

@@ -14,7 +14,7 @@ use clinch_storage::{Batch, BatchBuilder};
 use clinch_types::{NodeId, WallMs, codec, hash_128};
 use rustc_hash::FxHasher;
 
-use crate::crashes::signal_handler::{self, LastWords};
+use crate::crashes::signal_handler::{self, CrashReporter};
 use crate::store::keys;
 
 /// How long the commit of a note may take.
@@ -103,19 +103,19 @@ pub(crate) struct RunningTurn<'a> {
 }
 
 /// Runs the future of a turn so that a crash of its code is reported.
-pub(crate) async fn with_last_words<T>(
+pub(crate) async fn with_crash_report<T>(
     notes: CrashNotes,
     turn: Arc<Turn>,
     mut future: BoxFuture<'static, T>,
 ) -> T {
-    let words = RunningTurn {
+    let reporter = RunningTurn {
         turn: &turn,
         notes: &notes,
     };
-    std::future::poll_fn(|context| signal_handler::with(&words, || future.as_mut().poll(context))).await
+    std::future::poll_fn(|context| signal_handler::with(&reporter, || future.as_mut().poll(context))).await
 }
 
-impl LastWords for RunningTurn<'_> {
+impl CrashReporter for RunningTurn<'_> {
     fn report(&self) {
         // This thread does nothing but report crashes, so it may block.
         let is_noted = self.notes.runtime.block_on(self.notes.note(self.turn, true));

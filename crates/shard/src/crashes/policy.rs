@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_that_ended_one_node_runs_again_only_if_the_shard_can_lose_another() {
+    fn turn_that_ended_one_node_runs_again_only_if_the_shard_can_lose_another() {
         let turns = crashes(&[1000]);
         let verdict = |at, nodes: &[u64]| turns.verdict(7, WallMs(at), &up(nodes, 3));
         assert_eq!(verdict(4000, &[1, 2, 3]), Verdict::Run);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_that_ended_two_nodes_is_refused_for_a_while_and_longer_each_time() {
+    fn turn_that_ended_two_nodes_is_refused_for_a_while_and_longer_each_time() {
         let refused = |turns: &CrashedTurns, at| match turns.verdict(7, WallMs(at), &up(&[1, 2, 3], 3)) {
             Verdict::Refuse(reason) => Some(reason),
             _ => None,

@@ -32,32 +32,32 @@ const FAULTS: [libc::c_int; 5] = [
 ];
 
 /// The code that runs on a thread, and how to report that it ends the process.
-pub(crate) trait LastWords: Sync {
+pub(crate) trait CrashReporter: Sync {
     /// Reports it. Runs on a different thread than the code that crashed.
     fn report(&self);
 }
 
 thread_local! {
-    /// Points to the `&dyn LastWords` of the code that runs on this thread.
+    /// Points to the `&dyn CrashReporter` of the code that runs on this thread.
     static RUNNING: Cell<*const ()> = const { Cell::new(ptr::null()) };
 }
 
-/// The `LastWords` of the thread that crashed first.
+/// The `CrashReporter` of the thread that crashed first.
 static CRASHED: AtomicPtr<()> = AtomicPtr::new(ptr::null_mut());
 static IS_REPORTED: AtomicBool = AtomicBool::new(false);
 /// The pipe that wakes the reporting thread.
 static BELL: AtomicI32 = AtomicI32::new(-1);
 static BEFORE: [OnceLock<libc::sigaction>; FAULTS.len()] = [const { OnceLock::new() }; FAULTS.len()];
 
-/// Runs code, and reports with `words` if it ends the process.
-pub(crate) fn with<T>(words: &dyn LastWords, run: impl FnOnce() -> T) -> T {
+/// Runs code, and reports with `reporter` if it ends the process.
+pub(crate) fn with<T>(reporter: &dyn CrashReporter, run: impl FnOnce() -> T) -> T {
     struct Restore(*const ());
     impl Drop for Restore {
         fn drop(&mut self) {
             RUNNING.set(self.0);
         }
     }
-    let _restore = Restore(RUNNING.replace(ptr::from_ref(&words).cast()));
+    let _restore = Restore(RUNNING.replace(ptr::from_ref(&reporter).cast()));
     run()
 }
 
@@ -107,10 +107,10 @@ fn report_crash(mut calls: PipeReader) {
     if calls.read_exact(&mut byte).is_err() {
         return;
     }
-    let words = CRASHED.load(Ordering::Acquire).cast::<&dyn LastWords>();
-    if !words.is_null() {
+    let reporter = CRASHED.load(Ordering::Acquire).cast::<&dyn CrashReporter>();
+    if !reporter.is_null() {
         // SAFETY: it points into the stack of the crashed thread, which waits in `tell` and never returns to that code.
-        unsafe { *words }.report();
+        unsafe { *reporter }.report();
     }
     IS_REPORTED.store(true, Ordering::Release);
 }

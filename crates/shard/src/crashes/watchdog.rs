@@ -1,5 +1,5 @@
 //! Watches for turns that block the thread of their shard. While one does, nothing else of the shard runs, so a separate thread
-//! watches. It reports such turns, and keeps the other shards of the node going. Turns in lanes are watched in the same way.
+//! watches. It reports such turns, and keeps the other shards of the node going. Offloaded turns are watched in the same way.
 //!
 //! Not here: turns that wait without blocking, which delay only their own actor (`diagnostics::warnings`).
 
@@ -24,14 +24,14 @@ const LONG: Duration = Duration::from_secs(1);
 #[derive(Clone, Default)]
 pub struct Watchdog {
     threads: Arc<Mutex<Vec<Arc<Mutex<Seen>>>>>,
-    /// The free lanes of the node. There are none until a thread watches them.
-    lanes: Arc<OnceLock<Arc<Semaphore>>>,
+    /// One permit for each turn that the node may offload. There are none until a thread watches them.
+    offload_permits: Arc<OnceLock<Arc<Semaphore>>>,
 }
 
 struct Seen {
     turn: Option<Arc<Turn>>,
     /// How long the turn must have run when it is logged next.
-    told_at: Duration,
+    log_at: Duration,
     /// Notes that a turn blocks, because the turn may end the process, for example by using all memory.
     notes: CrashNotes,
 }
@@ -44,7 +44,7 @@ pub struct ShardThread {
 }
 
 /// The right to run one turn on another thread.
-pub(crate) struct Lane {
+pub(crate) struct Offload {
     pub(crate) thread: ShardThread,
     _permit: OwnedSemaphorePermit,
 }
@@ -54,7 +54,7 @@ impl Watchdog {
     pub fn enter(&self, notes: CrashNotes) -> ShardThread {
         let seen = Arc::new(Mutex::new(Seen {
             turn: None,
-            told_at: LONG,
+            log_at: LONG,
             notes,
         }));
         self.threads.lock().push(Arc::clone(&seen));
@@ -74,7 +74,8 @@ impl Watchdog {
         }
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         if processors > 1 {
-            self.lanes.get_or_init(|| Arc::new(Semaphore::new(processors)));
+            self.offload_permits
+                .get_or_init(|| Arc::new(Semaphore::new(processors)));
         }
         let (stop_tx, stop_rx) = std::sync::mpsc::channel::<()>();
         let (runtime, noting) = (tokio::runtime::Handle::current(), tasks.clone());
@@ -107,11 +108,11 @@ impl Watchdog {
             let Some(turn) = seen.turn.clone() else { continue };
             let ran = turn.began.elapsed();
             is_blocked |= ran >= LOOK;
-            if ran < seen.told_at {
+            if ran < seen.log_at {
                 continue;
             }
-            let notes = (seen.told_at == LONG).then(|| seen.notes.clone());
-            seen.told_at = ran * 2;
+            let notes = (seen.log_at == LONG).then(|| seen.notes.clone());
+            seen.log_at = ran * 2;
             drop(seen);
             metrics::counter!(TURNS_BLOCKING).increment(1);
             let actor = &turn.actor;
@@ -140,15 +141,21 @@ impl ShardThread {
     /// Notes that the shard's thread runs this turn, until the returned guard is dropped.
     pub(crate) fn runs(&self, turn: Arc<Turn>) -> InTurn<'_> {
         let mut seen = self.seen.lock();
-        (seen.turn, seen.told_at) = (Some(turn), LONG);
+        (seen.turn, seen.log_at) = (Some(turn), LONG);
         InTurn(self)
     }
 
-    /// A lane for a turn of this shard, if one is free.
-    pub(crate) fn lane(&self) -> Option<Lane> {
-        let permit = self.watchdog.lanes.get()?.clone().try_acquire_owned().ok()?;
+    /// The right to offload a turn of this shard, if a permit is free.
+    pub(crate) fn offload(&self) -> Option<Offload> {
+        let permit = self
+            .watchdog
+            .offload_permits
+            .get()?
+            .clone()
+            .try_acquire_owned()
+            .ok()?;
         let notes = self.seen.lock().notes.clone();
-        Some(Lane {
+        Some(Offload {
             thread: self.watchdog.enter(notes),
             _permit: permit,
         })

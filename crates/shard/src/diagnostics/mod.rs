@@ -58,7 +58,7 @@ impl Diagnostics {
         let ending = Ending {
             actor: id,
             begun: Begun::of(turn),
-            open: running.open(),
+            call: running.call(),
             late: Duration::from_millis(late),
             exclusive: true,
             at,
@@ -72,7 +72,7 @@ impl Diagnostics {
         &mut self,
         id: ActorId,
         begun: Begun,
-        open: &PendingCall,
+        call: &PendingCall,
         outcome: &Outcome<Result<Vec<u8>, Error>>,
         (at, here): (Instant, bool),
     ) {
@@ -83,7 +83,7 @@ impl Diagnostics {
         let ending = Ending {
             actor: id,
             begun,
-            open: Some(open),
+            call: Some(call),
             late: Duration::ZERO,
             exclusive: false,
             at,
@@ -108,7 +108,7 @@ impl Diagnostics {
         let ending = Ending {
             actor: id,
             begun: Begun::of(turn),
-            open: None,
+            call: None,
             late: Duration::ZERO,
             exclusive: true,
             at: Instant::now(),

@@ -90,7 +90,7 @@ pub(crate) struct Ending<'a> {
     pub(crate) actor: ActorId,
     pub(crate) begun: Begun,
     /// The call that waits for the turn.
-    pub(crate) open: Option<&'a PendingCall>,
+    pub(crate) call: Option<&'a PendingCall>,
     /// How long a turn without a call has waited.
     pub(crate) late: Duration,
     pub(crate) exclusive: bool,
@@ -137,17 +137,17 @@ impl TurnLog {
 
     fn push(&mut self, ending: &Ending<'_>, end: End) -> u64 {
         let Ending {
-            actor, begun, open, ..
+            actor, begun, call, ..
         } = ending;
-        let waited = open.map_or(ending.late, |open| {
-            begun.at.saturating_duration_since(open.arrived)
+        let waited = call.map_or(ending.late, |call| {
+            begun.at.saturating_duration_since(call.arrived)
         });
         let record = TurnRecord {
             actor: *actor,
-            request: open.map_or_else(RequestId::default, |open| open.request),
+            request: call.map_or_else(RequestId::default, |call| call.request),
             what: begun.what,
             end,
-            trace: open.and_then(|open| open.trace.clone()),
+            trace: call.and_then(|call| call.trace.clone()),
             began: begun.wall,
             batch: None,
             ended_us: self.age(ending.at),
@@ -276,7 +276,7 @@ impl TurnRecord {
         (self.exclusive && asked).then(|| Duration::from_micros(self.ran_us.into()))
     }
 
-    pub(crate) fn told(&self, number: u64, epoch: Epoch) -> TurnTrace {
+    pub(crate) fn trace_of(&self, number: u64, epoch: Epoch) -> TurnTrace {
         TurnTrace {
             number,
             epoch,
@@ -330,7 +330,7 @@ mod tests {
                 wall: WallMs(began),
                 at,
             },
-            open: None,
+            call: None,
             late: Duration::from_millis(3),
             exclusive: true,
             at: at + Duration::from_millis(ran),
@@ -338,18 +338,18 @@ mod tests {
         turns.ended(&ending, &Outcome::Done(()), None)
     }
 
-    fn told(turns: &TurnLog) -> Vec<TurnTrace> {
+    fn trace_of(turns: &TurnLog) -> Vec<TurnTrace> {
         turns
             .newest()
-            .map(|(number, record)| record.told(number, Epoch(1)))
+            .map(|(number, record)| record.trace_of(number, Epoch(1)))
             .collect()
     }
 
     #[test]
-    fn as_many_as_fit_are_remembered_the_newest_first() {
+    fn turn_log_keeps_the_newest_turns_up_to_its_limit() {
         let (mut turns, born) = turns();
         assert_eq!(
-            (told(&turns).len(), turns.ring.capacity()),
+            (trace_of(&turns).len(), turns.ring.capacity()),
             (0, 0),
             "an empty log takes no memory"
         );
@@ -369,14 +369,14 @@ mod tests {
         turns.wrote(2, 1);
         turns.committed(1, born);
         assert!(
-            told(&turns)
+            trace_of(&turns)
                 .iter()
                 .all(|t| t.outcome == TurnOutcome::Ok && t.commit_us.is_none())
         );
     }
 
     #[test]
-    fn times_are_those_of_waiting_running_and_committing() {
+    fn turn_log_has_wait_run_and_commit_times() {
         let (mut turns, born) = turns();
         let first = run(&mut turns, born, 1, (10, 5));
         let (read, second) = (
@@ -387,7 +387,7 @@ mod tests {
         turns.wrote(second, 8);
         turns.committed(7, born + Duration::from_millis(40));
         let times = |turns: &TurnLog, number: u64| {
-            let all = told(turns);
+            let all = trace_of(turns);
             let turn = all.iter().find(|turn| turn.number == number).unwrap();
             (turn.began.0, turn.waited_us, turn.ran_us, turn.commit_us)
         };
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_that_ended_badly_stays_what_it_was_called_first() {
+    fn turn_log_keeps_the_first_failure_of_a_turn() {
         let (mut turns, born) = turns();
         let number = run(&mut turns, born, 1, (0, 1));
         turns.failed(number, "actor", "state_too_large");
@@ -414,6 +414,6 @@ mod tests {
             group: "actor".into(),
             code: "state_too_large".into(),
         };
-        assert_eq!(told(&turns)[0].outcome, outcome);
+        assert_eq!(trace_of(&turns)[0].outcome, outcome);
     }
 }

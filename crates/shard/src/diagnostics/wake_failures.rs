@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_in_a_row_are_counted_from_the_first_until_it_is_well() {
+    fn wake_failures_are_counted_from_the_first_until_a_success() {
         let (mut crashes, id) = (WakeFailures::default(), actor(1));
         crashes.note(id, "user", "no_deal", WallMs(10), None);
         crashes.note(id, "actor", "hook_timed_out", WallMs(20), Some(WallMs(1020)));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_try_is_the_earliest_that_has_not_passed() {
+    fn wake_retry_time_is_the_earliest_that_has_not_passed() {
         let (mut crashes, id) = (WakeFailures::default(), actor(1));
         crashes.tried_again_at(id, WallMs(50), WallMs(10));
         assert_eq!(crashes.of(id), None, "nothing went wrong");
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn one_more_than_fit_forgets_the_one_that_began_first() {
+    fn wake_failures_beyond_the_limit_evict_the_oldest() {
         let mut crashes = WakeFailures::default();
         for number in 0..=CRASHES_MAX as u64 {
             let began = WallMs(1000 + number);

@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn an_actor_is_hot_from_half_of_the_time_or_a_thousand_turns_a_second() {
+    fn actor_is_hot_from_half_of_the_time_or_a_thousand_turns_a_second() {
         assert_eq!(hot(&used(49, 999, 999)), None);
         let message = hot(&used(50, 1, 9)).unwrap().message;
         assert!(
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_state_is_large_above_its_limit() {
+    fn state_is_large_above_its_limit() {
         assert_eq!(large(limits::STATE_WARN), None);
         let message = large(limits::STATE_WARN + 1).unwrap().message;
         assert!(
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_is_short_lived_when_twenty_and_most_of_its_actors_were() {
+    fn type_is_short_lived_when_twenty_and_most_of_its_actors_were() {
         let lives = |made, short| Lives { made, short, at: 0 };
         assert_eq!(short_lived("job", lives(19, 19)), None);
         assert!(short_lived("job", lives(20, 20)).is_some());
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn lives_are_forgotten_by_halves() {
+    fn lifetime_counts_decay_by_halves() {
         let mut usage = Usage::new(Instant::now());
         let job = meta("shop", "job");
         for _ in 0..40 {
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_takes_most_is_found_by_one_window_and_measured_by_the_next() {
+    fn hot_actor_is_found_in_one_window_and_measured_in_the_next() {
         let born = Instant::now();
         let mut usage = Usage::new(born);
         let mut now = born;

@@ -37,7 +37,7 @@ const EXPIRE: Duration = Duration::from_secs(23 * 3600);
 const TURN_BITS: u32 = 12;
 
 /// Source and target of sends that must arrive in order.
-pub(crate) type Lane = (ActorId, u128);
+pub(crate) type QueueId = (ActorId, u128);
 
 #[derive(Debug, Default)]
 struct Waiting {
@@ -50,19 +50,19 @@ struct Waiting {
 pub(crate) struct Outbox {
     context: Arc<Context>,
     ownership: Ownership,
-    lanes: BTreeMap<Lane, Waiting>,
+    queues: BTreeMap<QueueId, Waiting>,
     /// Number of sends by source, for the limit.
     counts: HashMap<ActorId, usize>,
-    /// Lanes with a send that may leave, in order.
-    ready: VecDeque<Lane>,
-    /// Lanes that pause after a failed attempt.
+    /// Queues with a send that may leave, in order.
+    ready: VecDeque<QueueId>,
+    /// Queues that pause after a failed attempt.
     paused: BTreeMap<(Instant, ActorId, u128), ()>,
     in_flight: usize,
 }
 
 /// The end of an attempt to deliver a send.
 pub(crate) struct Attempt {
-    lane: Lane,
+    queue: QueueId,
     number: u64,
     ownership: Ownership,
     result: Result<(), Error>,
@@ -73,7 +73,7 @@ impl Outbox {
         Self {
             context,
             ownership,
-            lanes: BTreeMap::new(),
+            queues: BTreeMap::new(),
             counts: HashMap::new(),
             ready: VecDeque::new(),
             paused: BTreeMap::new(),
@@ -82,7 +82,7 @@ impl Outbox {
     }
 
     fn add(&mut self, source: ActorId, target: u128, number: u64) {
-        let waiting = self.lanes.entry((source, target)).or_default();
+        let waiting = self.queues.entry((source, target)).or_default();
         waiting.numbers.push_back(number);
         if !waiting.busy && waiting.numbers.len() == 1 {
             self.ready.push_back((source, target));
@@ -179,8 +179,8 @@ impl Outbox {
         while self.in_flight < limit!(IN_FLIGHT_MAX)
             && let Some((source, target)) = self.ready.pop_front()
         {
-            let lane = self.lanes.get(&(source, target));
-            let Some(&number) = lane.and_then(|l| l.numbers.front()) else {
+            let queue = self.queues.get(&(source, target));
+            let Some(&number) = queue.and_then(|l| l.numbers.front()) else {
                 continue;
             };
             match read(commit, source, number) {
@@ -190,13 +190,13 @@ impl Outbox {
         }
     }
 
-    fn launch(&mut self, commit: &mut Commit, lane: Lane, number: u64, record: SendRecord) {
-        let (source, target) = lane;
+    fn launch(&mut self, commit: &mut Commit, queue: QueueId, number: u64, record: SendRecord) {
+        let (source, target) = queue;
         if record.at.after(EXPIRE) <= self.context.clock.wall() {
             tracing::error!(%source, target = ?record.target, "a send has not arrived within 23 h; it is given up");
-            return self.arrived(commit, lane, number);
+            return self.arrived(commit, queue, number);
         }
-        let Some(waiting) = self.lanes.get_mut(&lane) else {
+        let Some(waiting) = self.queues.get_mut(&queue) else {
             return;
         };
         waiting.busy = true;
@@ -232,7 +232,7 @@ impl Outbox {
             drop(
                 ended
                     .send(Finished(Ended::Sent(Attempt {
-                        lane,
+                        queue,
                         number,
                         ownership,
                         result,
@@ -249,51 +249,54 @@ impl Outbox {
             return;
         }
         let Attempt {
-            lane, number, result, ..
+            queue,
+            number,
+            result,
+            ..
         } = attempt;
         self.in_flight = self.in_flight.saturating_sub(1);
         match result {
-            Ok(()) => self.arrived(commit, lane, number),
+            Ok(()) => self.arrived(commit, queue, number),
             Err(error) if is_final(&error) => {
                 if !error.is(group::GUARD, "request_settled") {
-                    tracing::warn!(source = %lane.0, %error, "the target of a send refused it");
+                    tracing::warn!(source = %queue.0, %error, "the target of a send refused it");
                 }
-                self.arrived(commit, lane, number);
+                self.arrived(commit, queue, number);
             }
             Err(error) => {
-                tracing::debug!(source = %lane.0, %error, "a send is tried again");
-                if let Some(waiting) = self.lanes.get_mut(&lane) {
+                tracing::debug!(source = %queue.0, %error, "a send is tried again");
+                if let Some(waiting) = self.queues.get_mut(&queue) {
                     let pause = PAUSE_MIN
                         .saturating_mul(1 << waiting.tries.min(16))
                         .min(PAUSE_MAX);
                     waiting.tries += 1;
                     waiting.busy = false;
-                    self.paused.insert((Instant::now() + pause, lane.0, lane.1), ());
+                    self.paused.insert((Instant::now() + pause, queue.0, queue.1), ());
                 }
             }
         }
         self.pump(commit);
     }
 
-    /// Removes the first send of a lane, and lets the next one leave.
-    fn arrived(&mut self, commit: &mut Commit, lane: Lane, number: u64) {
-        if let Some(waiting) = self.lanes.get_mut(&lane) {
+    /// Removes the first send of a queue, and lets the next one leave.
+    fn arrived(&mut self, commit: &mut Commit, queue: QueueId, number: u64) {
+        if let Some(waiting) = self.queues.get_mut(&queue) {
             waiting.numbers.retain(|n| *n != number);
             (waiting.busy, waiting.tries) = (false, 0);
             if waiting.numbers.is_empty() {
-                drop(self.lanes.remove(&lane))
+                drop(self.queues.remove(&queue))
             } else {
-                self.ready.push_back(lane)
+                self.ready.push_back(queue)
             }
         }
-        if let Some(count) = self.counts.get_mut(&lane.0) {
+        if let Some(count) = self.counts.get_mut(&queue.0) {
             *count = count.saturating_sub(1);
             if *count == 0 {
-                self.counts.remove(&lane.0);
+                self.counts.remove(&queue.0);
             }
         }
-        commit.delete(records::send(lane.0, number));
-        commit.end(lane.0);
+        commit.delete(records::send(queue.0, number));
+        commit.end(queue.0);
     }
 }
 

@@ -11,36 +11,36 @@ use crate::PendingCall;
 
 /// The waiting senders of a shard.
 #[derive(Default)]
-pub(crate) struct Senders {
-    waiting: BTreeMap<RequestId, Sender>,
+pub(crate) struct QueueWaiters {
+    waiting: BTreeMap<RequestId, QueueWaiter>,
     /// Those that have a timeout, in order of it.
     by_timeout: BTreeSet<(Instant, RequestId)>,
 }
 
 /// The sender of a queue message, while it waits.
-pub(crate) struct Sender {
+pub(crate) struct QueueWaiter {
     /// The actor that owns the queue.
     pub(crate) actor: ActorId,
-    pub(crate) open: PendingCall,
+    pub(crate) call: PendingCall,
     /// When the wait times out; `None`: never.
     pub(crate) until: Option<Instant>,
 }
 
-impl Senders {
-    pub(crate) fn add(&mut self, request: RequestId, sender: Sender) {
+impl QueueWaiters {
+    pub(crate) fn add(&mut self, request: RequestId, waiter: QueueWaiter) {
         // A repeated request starts its timeout anew.
         self.take(request);
-        self.by_timeout.extend(sender.until.map(|until| (until, request)));
-        self.waiting.insert(request, sender);
+        self.by_timeout.extend(waiter.until.map(|until| (until, request)));
+        self.waiting.insert(request, waiter);
     }
 
     /// Removes and returns the call of this sender.
     pub(crate) fn take(&mut self, request: RequestId) -> Option<PendingCall> {
-        let sender = self.waiting.remove(&request)?;
-        if let Some(until) = sender.until {
+        let waiter = self.waiting.remove(&request)?;
+        if let Some(until) = waiter.until {
             self.by_timeout.remove(&(until, request));
         }
-        Some(sender.open)
+        Some(waiter.call)
     }
 
     /// Removes and returns a call whose timeout has passed.
@@ -51,7 +51,7 @@ impl Senders {
 
     /// Removes and returns the calls that wait for messages of this actor.
     pub(crate) fn take_of(&mut self, actor: ActorId) -> Vec<PendingCall> {
-        let of_actor = self.waiting.iter().filter(|(_, sender)| sender.actor == actor);
+        let of_actor = self.waiting.iter().filter(|(_, waiter)| waiter.actor == actor);
         let requests: Vec<RequestId> = of_actor.map(|(request, _)| *request).collect();
         requests
             .into_iter()
@@ -63,7 +63,7 @@ impl Senders {
         self.by_timeout.clear();
         std::mem::take(&mut self.waiting)
             .into_values()
-            .map(|sender| sender.open)
+            .map(|waiter| waiter.call)
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -20,7 +20,7 @@ const COUNT_BITS: u32 = 10;
 
 /// Counts of an awake actor's queues. Loaded when first needed.
 #[derive(Debug, Default)]
-pub(crate) struct Stock {
+pub(crate) struct QueueCounts {
     /// Number of messages in all queues.
     messages: usize,
     /// The last message number of each queue.
@@ -43,22 +43,22 @@ pub(crate) struct Settled {
     pub(crate) result: Result<Vec<u8>, ActorError>,
 }
 
-impl Stock {
+impl QueueCounts {
     pub(crate) fn load(commit: &Commit, id: ActorId) -> io::Result<Self> {
         let range = Prefix::of_actor(RecordKind::QueueMessage, id);
-        let mut stock = Self::default();
+        let mut queue_counts = Self::default();
         for (key, value) in commit.scan(range.start(), range.end(), usize::MAX)? {
             let record: MessageRecord = codec::decode(&value).map_err(io::Error::other)?;
             let Some((queue, number)) = records::parse_message(&key) else {
                 return Err(io::Error::other("malformed key"));
             };
-            stock.messages += 1;
-            stock.tails.insert(queue.to_owned(), number.0);
+            queue_counts.messages += 1;
+            queue_counts.tails.insert(queue.to_owned(), number.0);
             if let Some((request, _)) = record.waiter {
-                stock.waiters.insert(request, (queue.to_owned(), number));
+                queue_counts.waiters.insert(request, (queue.to_owned(), number));
             }
         }
-        Ok(stock)
+        Ok(queue_counts)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn g7_nothing_is_taken_before_it_is_due_and_the_far_future_stays_on_disk() {
+    fn g7_timers_are_not_taken_early_and_distant_ones_stay_on_disk() {
         let mut timers = Timers::default();
         let actor = ActorId::default();
         timers.loaded(WallMs(100));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_cannot_be_fired_is_tried_again_with_growing_pauses_until_it_is_removed() {
+    fn timer_that_cannot_fire_is_retried_with_backoff_until_removed() {
         let (mut timers, actor) = (Timers::default(), ActorId::default());
         timers.loaded(WallMs(1000));
         let entry = (WallMs(50), actor, ScheduleId(1));

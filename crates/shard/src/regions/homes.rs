@@ -75,7 +75,7 @@ impl Known {
 
 /// The region to ask next for an actor whose id region `me` does not know. `born` is the region in the id.
 ///
-/// Only namespaces that a copy has taken over have actors that a region lacks although their ids name it. So the region in the id asks the
+/// Only namespaces whose copy was promoted have actors that a region lacks although their ids name it. So the region in the id asks the
 /// homes of these, one after the other. `None` if `me` is the last one, or if the region in the id never lost a namespace.
 pub(crate) fn next_home(homes: &Homes, me: RegionId, born: RegionId) -> Option<RegionId> {
     let left = homes.copies.left.iter().filter(|(_, from)| from.contains(&born));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn the_directory_creates_keys_and_gives_them_away() {
+    fn directory_region_creates_keys_and_grants_them() {
         let here = Place::Here { record: None };
         assert_eq!(known(0, None, None).place(Some(RegionId(0))), here);
         assert_eq!(
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn another_region_needs_a_grant_and_keeps_it() {
+    fn grant_is_needed_and_stored_outside_the_directory_region() {
         let wish = Some(RegionId(1));
         assert_eq!(known(1, None, None).place(wish), elsewhere(0, 0, false));
         let record = Some(grant(1, 1));
@@ -169,7 +169,7 @@ mod tests {
 
     /// Callers with answers of any age, in any order: a key never has two actors, and each caller finds the actor.
     #[test]
-    fn a_key_has_one_actor_over_all_regions() {
+    fn key_has_one_actor_over_all_regions() {
         for seed in 0..300 {
             let rng = NodeRng::new(Some(seed));
             let below = |limit: usize| (rng.u128() % limit as u128) as usize;
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_id_is_looked_for_in_each_home_of_a_lost_namespace_once() {
+    fn unknown_id_is_looked_for_in_each_home_of_a_lost_namespace_once() {
         let [eu, us, asia] = [0, 1, 2].map(RegionId);
         let homes = |shop: RegionId, game: RegionId| {
             let mut homes = Homes::default();

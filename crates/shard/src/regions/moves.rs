@@ -1,8 +1,8 @@
-//! Actors on their way to another region: what travels, and how far each move is.
+//! Actors on their way to another region: what is sent, and how far each move is.
 //!
 //! Invariant: an actor is in one region. Its old region commits that the actor has left, under a grant that no earlier or later move has.
 //! The new region serves it only for a call that brings this grant, or for an answer of the old region.
-//! Not here: the steps of a move (`shard::regions::move_out`).
+//! Not here: the steps of a move (`shard::regions`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -20,7 +20,7 @@ use crate::store::keys::{self, DedupRecord, KeyHash};
 use crate::store::kinds::{OnMove, RecordKind};
 use crate::store::records::Prefix;
 
-/// Maximum size of everything that an actor has, in bytes: it travels in one message.
+/// Maximum size of everything that an actor has, in bytes: it is sent in one message.
 pub(crate) const BYTES_MAX: usize = 8 << 20;
 /// Maximum number of its records.
 pub(crate) const ROWS_MAX: usize = 20_000;
@@ -29,7 +29,7 @@ const LISTED_FOR: Duration = Duration::from_secs(3);
 
 /// The note of a region that an actor is about to leave. After a crash, the next owner ends the move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Departure {
+pub(crate) struct MoveNote {
     pub(crate) slot: Slot,
     pub(crate) hash: u128,
     /// The generation of the grant under which the actor leaves.
@@ -38,7 +38,7 @@ pub(crate) struct Departure {
 
 /// Everything that an actor has. The new region stores it until the actor has left the old one.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Luggage {
+pub(crate) struct MovedRecords {
     pub(crate) id: ActorId,
     pub(crate) slot: Slot,
     pub(crate) hash: u128,
@@ -51,7 +51,7 @@ pub(crate) struct Luggage {
     pub(crate) answers: Vec<(RequestId, DedupRecord)>,
 }
 
-impl Luggage {
+impl MovedRecords {
     pub(crate) fn key(&self) -> KeyHash {
         KeyHash(self.hash)
     }
@@ -60,32 +60,32 @@ impl Luggage {
 /// How far a move is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Connections end that cannot travel, and one-way sends arrive.
+    /// Connections end that cannot move, and one-way sends arrive.
     Settling,
     /// The actor falls asleep.
     Sleeping,
-    /// The departure is noted in this batch.
+    /// The move is noted in this batch.
     Noting(u64),
     /// The new region gets the records.
     Sending,
 }
 
 /// An actor that leaves this region.
-pub(crate) struct Leaving {
+pub(crate) struct OutgoingMove {
     pub(crate) to: RegionId,
     pub(crate) step: Step,
-    /// Whether its connections are closed instead of travelling.
+    /// Whether its connections are closed instead of moved.
     pub(crate) closes_conns: bool,
     /// Until when the actor must be ready to leave.
     pub(crate) until: Instant,
-    pub(crate) departure: Departure,
+    pub(crate) note: MoveNote,
     /// Who has asked for the move.
-    pub(crate) open: Option<PendingCall>,
+    pub(crate) call: Option<PendingCall>,
 }
 
 /// An actor whose records are here, and which may still be in its old region.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Expected {
+pub(crate) struct IncomingMove {
     pub(crate) generation: u64,
     /// When to ask for it. `None` while a question is under way.
     pub(crate) ask_at: Option<Instant>,
@@ -96,16 +96,16 @@ pub(crate) struct Expected {
 /// The moves of a shard in one epoch.
 #[derive(Default)]
 pub(crate) struct Moves {
-    pub(crate) leaving: BTreeMap<ActorId, Leaving>,
-    pub(crate) expected: BTreeMap<ActorId, Expected>,
-    /// What the epochs of actors from other regions are ahead of those of the shard.
-    pub(crate) ahead: BTreeMap<ActorId, u64>,
+    pub(crate) outgoing: BTreeMap<ActorId, OutgoingMove>,
+    pub(crate) incoming: BTreeMap<ActorId, IncomingMove>,
+    /// For actors from other regions: the actor's epoch minus the shard's.
+    pub(crate) epoch_offsets: BTreeMap<ActorId, u64>,
     /// The actors that have just left, oldest first. A list may have asked their new region before they came.
-    departed: VecDeque<Departed>,
+    moved_away: VecDeque<MovedAway>,
 }
 
 /// An actor that has just left.
-pub(crate) struct Departed {
+pub(crate) struct MovedAway {
     pub(crate) id: ActorId,
     pub(crate) to: RegionId,
     pub(crate) record: Vec<u8>,
@@ -114,28 +114,28 @@ pub(crate) struct Departed {
 
 impl Moves {
     /// Notes that an actor has left with this record.
-    pub(crate) fn note_departed(&mut self, id: ActorId, to: RegionId, record: Vec<u8>) {
+    pub(crate) fn note_moved_away(&mut self, id: ActorId, to: RegionId, record: Vec<u8>) {
         let at = Instant::now();
-        self.departed
+        self.moved_away
             .retain(|old| old.id != id && at < old.at + LISTED_FOR);
-        self.departed.push_back(Departed { id, to, record, at });
+        self.moved_away.push_back(MovedAway { id, to, record, at });
     }
 
     /// The actors that have left so lately that lists still have them.
-    pub(crate) fn departed(&self) -> impl Iterator<Item = &Departed> {
-        self.departed
+    pub(crate) fn moved_away(&self) -> impl Iterator<Item = &MovedAway> {
+        self.moved_away
             .iter()
-            .filter(|departed| departed.at.elapsed() < LISTED_FOR)
+            .filter(|moved_away| moved_away.at.elapsed() < LISTED_FOR)
     }
 
-    pub(crate) fn ahead_of(&self, id: ActorId) -> u64 {
-        self.ahead.get(&id).copied().unwrap_or(0)
+    pub(crate) fn epoch_offset_of(&self, id: ActorId) -> u64 {
+        self.epoch_offsets.get(&id).copied().unwrap_or(0)
     }
 
-    /// Whether an actor must not wake, because its records travel.
-    pub(crate) fn travels(&self, id: ActorId) -> bool {
-        let leaving = self.leaving.get(&id);
-        leaving.is_some_and(|leaving| leaving.step != Step::Settling)
+    /// Whether an actor must not wake, because its records are under way.
+    pub(crate) fn is_under_way(&self, id: ActorId) -> bool {
+        let outgoing = self.outgoing.get(&id);
+        outgoing.is_some_and(|outgoing| outgoing.step != Step::Settling)
     }
 
     /// The epochs of the actors, in the ownership with this epoch.
@@ -143,7 +143,7 @@ impl Moves {
         Epochs {
             shard,
             epoch,
-            offsets: &self.ahead,
+            offsets: &self.epoch_offsets,
         }
     }
 }
@@ -152,7 +152,7 @@ impl Moves {
 pub(crate) enum Reported {
     /// The new region has stored the records, or not.
     Received { id: ActorId, result: Result<(), Error> },
-    /// Where an expected actor is.
+    /// Where an incoming actor is.
     Found {
         id: ActorId,
         generation: u64,
@@ -161,20 +161,20 @@ pub(crate) enum Reported {
 }
 
 /// The stored records of an actor that is about to come.
-pub(crate) fn luggage_of(commit: &Commit, id: ActorId) -> io::Result<Option<Luggage>> {
-    let bytes = commit.get(&keys::luggage(id))?;
+pub(crate) fn moved_records(commit: &Commit, id: ActorId) -> io::Result<Option<MovedRecords>> {
+    let bytes = commit.get(&keys::move_in(id))?;
     bytes
         .map(|bytes| codec::decode(&bytes).map_err(io::Error::other))
         .transpose()
 }
 
-/// Deletes them.
-pub(crate) fn drop_luggage(commit: &mut Commit, luggage: &Luggage) {
-    commit.delete(keys::luggage(luggage.id));
-    let index = keys::luggage_by_key(luggage.slot, luggage.key());
-    // Another actor may have got the key since, and may be expected as well.
+/// Deletes the stored records of an actor that was about to come.
+pub(crate) fn delete_moved_records(commit: &mut Commit, moved: &MovedRecords) {
+    commit.delete(keys::move_in(moved.id));
+    let index = keys::move_in_by_key(moved.slot, moved.key());
+    // Another actor may have got the key since, and may be incoming as well.
     match commit.get(&index) {
-        Ok(Some(id)) if id[..] == luggage.id.as_bytes()[..] => commit.delete(index),
+        Ok(Some(id)) if id[..] == moved.id.as_bytes()[..] => commit.delete(index),
         Ok(_) => {}
         Err(error) => commit.unreadable(&error),
     }

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::ReplyTo;
-use crate::durable::queues::Stock;
+use crate::durable::queues::QueueCounts;
 
 /// A call that has been admitted.
 pub(crate) struct PendingCall {
@@ -64,53 +64,53 @@ pub(crate) enum Guarded {
 pub(crate) enum Work {
     /// A call of an action.
     Action {
-        open: PendingCall,
+        call: PendingCall,
         index: usize,
         args: Bytes,
     },
     /// Show the actor in the inspector.
-    Inspect { open: PendingCall },
+    Inspect { call: PendingCall },
     /// Replace the state by one that an operator wrote.
-    ReplaceState { open: PendingCall, state: Bytes },
+    ReplaceState { call: PendingCall, state: Bytes },
     /// Empty the queues.
-    ClearQueues { open: PendingCall },
+    ClearQueues { call: PendingCall },
     /// Return the description of the actor. It is awake, so it exists.
-    Resolve { open: PendingCall },
+    Resolve { call: PendingCall },
     /// Destroy the actor.
-    Destroy { open: PendingCall },
+    Destroy { call: PendingCall },
     /// A schedule is due.
     Fire { id: ScheduleId, due: WallMs },
     /// A message for one of the actor's queues.
     Push {
-        open: PendingCall,
+        call: PendingCall,
         queue: String,
         body: Vec<u8>,
         wait: Wait,
     },
     /// A client connects.
-    Connect { open: PendingCall, seat: Box<ConnSeat> },
+    Connect { call: PendingCall, seat: Box<ConnSeat> },
     /// A message of a raw WebSocket.
     Message {
-        open: PendingCall,
+        call: PendingCall,
         conn: ConnId,
         frame: Frame,
     },
     /// A connection subscribes to an event that needs permission.
     Subscribe {
-        open: PendingCall,
+        call: PendingCall,
         conn: ConnId,
         event: String,
     },
     /// A connection ends.
-    Disconnect { open: Option<PendingCall>, conn: ConnId },
+    Disconnect { call: Option<PendingCall>, conn: ConnId },
     /// A raw HTTP request.
     Request {
-        open: PendingCall,
+        call: PendingCall,
         request: Box<HttpRequest>,
     },
     /// An action without `self` has ended well and has effects. They are committed as a turn, together with its answer.
     Settle {
-        open: PendingCall,
+        call: PendingCall,
         turn: Arc<Turn>,
         output: Vec<u8>,
         /// Number of the action in the turn log.
@@ -132,21 +132,21 @@ pub(crate) enum Work {
 }
 
 impl Work {
-    /// The call that waits for this work, if there is one.
-    pub(crate) fn caller(&self) -> Option<&PendingCall> {
+    /// The call that waits for this work to begin, if there is one.
+    pub(crate) fn call(&self) -> Option<&PendingCall> {
         match self {
-            Self::Action { open, .. }
-            | Self::Inspect { open }
-            | Self::ReplaceState { open, .. }
-            | Self::ClearQueues { open }
-            | Self::Resolve { open }
-            | Self::Destroy { open }
-            | Self::Push { open, .. }
-            | Self::Connect { open, .. }
-            | Self::Message { open, .. }
-            | Self::Subscribe { open, .. }
-            | Self::Request { open, .. } => Some(open),
-            Self::Disconnect { open, .. } => open.as_ref(),
+            Self::Action { call, .. }
+            | Self::Inspect { call }
+            | Self::ReplaceState { call, .. }
+            | Self::ClearQueues { call }
+            | Self::Resolve { call }
+            | Self::Destroy { call }
+            | Self::Push { call, .. }
+            | Self::Connect { call, .. }
+            | Self::Message { call, .. }
+            | Self::Subscribe { call, .. }
+            | Self::Request { call, .. } => Some(call),
+            Self::Disconnect { call, .. } => call.as_ref(),
             Self::Fire { .. }
             | Self::Settle { .. }
             | Self::Read { .. }
@@ -155,26 +155,44 @@ impl Work {
         }
     }
 
-    /// As [`Work::caller`], for work that will not run.
-    pub(crate) fn into_caller(self) -> Option<PendingCall> {
+    /// The call that must be answered if this work does not run.
+    pub(crate) fn into_call(self) -> Option<PendingCall> {
         match self {
-            Self::Action { open, .. }
-            | Self::Inspect { open }
-            | Self::ReplaceState { open, .. }
-            | Self::ClearQueues { open }
-            | Self::Resolve { open }
-            | Self::Destroy { open }
-            | Self::Push { open, .. }
-            | Self::Connect { open, .. }
-            | Self::Message { open, .. }
-            | Self::Subscribe { open, .. }
-            | Self::Request { open, .. } => Some(open),
-            Self::Disconnect { open, .. } => open,
-            Self::Fire { .. }
-            | Self::Settle { .. }
-            | Self::Read { .. }
-            | Self::Update { .. }
-            | Self::Sleep => None,
+            Self::Action { call, .. }
+            | Self::Resolve { call }
+            | Self::Inspect { call }
+            | Self::ReplaceState { call, .. }
+            | Self::ClearQueues { call }
+            | Self::Destroy { call }
+            | Self::Push { call, .. }
+            | Self::Connect { call, .. }
+            | Self::Message { call, .. }
+            | Self::Subscribe { call, .. }
+            | Self::Request { call, .. }
+            | Self::Settle { call, .. } => Some(call),
+            Self::Disconnect { call, .. } => call,
+            Self::Fire { .. } | Self::Read { .. } | Self::Update { .. } | Self::Sleep => None,
+        }
+    }
+
+    /// Whether it comes from an interleaved action or from background work of the same actor.
+    pub(crate) fn is_asked_from_inside(&self) -> bool {
+        match self {
+            Self::Read { .. } | Self::Update { .. } | Self::Settle { .. } => true,
+            Self::Action { .. }
+            | Self::Resolve { .. }
+            | Self::Inspect { .. }
+            | Self::ReplaceState { .. }
+            | Self::ClearQueues { .. }
+            | Self::Destroy { .. }
+            | Self::Fire { .. }
+            | Self::Push { .. }
+            | Self::Connect { .. }
+            | Self::Message { .. }
+            | Self::Subscribe { .. }
+            | Self::Disconnect { .. }
+            | Self::Request { .. }
+            | Self::Sleep => false,
         }
     }
 }
@@ -186,31 +204,31 @@ pub(crate) enum Running {
         created: bool,
     },
     Action {
-        open: PendingCall,
+        call: PendingCall,
     },
     Fire {
         entry: Box<ScheduleEntry>,
     },
     Connect {
-        open: PendingCall,
+        call: PendingCall,
         seat: Box<ConnSeat>,
     },
     Disconnect {
-        open: Option<PendingCall>,
+        call: Option<PendingCall>,
         conn: ConnId,
     },
     /// A raw HTTP request. Its answer has a limit of its own.
     Request {
-        open: PendingCall,
+        call: PendingCall,
     },
     /// The hooks that admit a client run, and `then` follows.
     Guard {
-        open: PendingCall,
+        call: PendingCall,
         then: Guarded,
     },
     /// `on_destroy`, after the turn or call that asked for the destruction.
     Destroy {
-        open: Option<PendingCall>,
+        call: Option<PendingCall>,
         output: Vec<u8>,
     },
     Sleep,
@@ -242,7 +260,7 @@ pub(crate) struct Activation {
     pub(crate) actor_type: Arc<dyn ActorType>,
     pub(crate) life: Arc<Life>,
     /// The counts of its queues, once they are loaded.
-    pub(crate) stock: Option<Box<Stock>>,
+    pub(crate) queue_counts: Option<Box<QueueCounts>>,
     /// The state in memory is newer than the stored one.
     pub(crate) unsaved: bool,
     /// Checksum of the last state that this activation has written. With it, a change is seen without a read of the store.
@@ -264,13 +282,25 @@ pub(crate) struct Activation {
 
 impl Running {
     /// The call that waits for this turn, if there is one.
-    pub(crate) fn open(&self) -> Option<&PendingCall> {
+    pub(crate) fn call(&self) -> Option<&PendingCall> {
         match self {
-            Self::Action { open }
-            | Self::Connect { open, .. }
-            | Self::Request { open }
-            | Self::Guard { open, .. } => Some(open),
-            Self::Destroy { open, .. } | Self::Disconnect { open, .. } => open.as_ref(),
+            Self::Action { call }
+            | Self::Connect { call, .. }
+            | Self::Request { call }
+            | Self::Guard { call, .. } => Some(call),
+            Self::Destroy { call, .. } | Self::Disconnect { call, .. } => call.as_ref(),
+            Self::Start { .. } | Self::Fire { .. } | Self::Sleep => None,
+        }
+    }
+
+    /// As [`Running::call`], for a turn that will not end.
+    pub(crate) fn into_call(self) -> Option<PendingCall> {
+        match self {
+            Self::Action { call }
+            | Self::Connect { call, .. }
+            | Self::Request { call }
+            | Self::Guard { call, .. } => Some(call),
+            Self::Destroy { call, .. } | Self::Disconnect { call, .. } => call,
             Self::Start { .. } | Self::Fire { .. } | Self::Sleep => None,
         }
     }
@@ -331,7 +361,7 @@ impl Activation {
     }
 
     /// Whether the actor has work to finish before the node stops.
-    pub(crate) fn has_last_words(&self) -> bool {
+    pub(crate) fn has_work_before_stop(&self) -> bool {
         self.must_save() || self.actor_type.has_hook(Hook::OnSleep) || self.life.has_tasks()
     }
 
@@ -379,63 +409,6 @@ impl PendingCall {
             trace: (request.trace != [0; 25]).then(|| Box::new(request.trace)),
             reply,
             created: false,
-        }
-    }
-}
-
-impl Work {
-    /// Whether it comes from an interleaved action or from background work of the same actor.
-    pub(crate) fn is_asked_from_inside(&self) -> bool {
-        match self {
-            Self::Read { .. } | Self::Update { .. } | Self::Settle { .. } => true,
-            Self::Action { .. }
-            | Self::Resolve { .. }
-            | Self::Inspect { .. }
-            | Self::ReplaceState { .. }
-            | Self::ClearQueues { .. }
-            | Self::Destroy { .. }
-            | Self::Fire { .. }
-            | Self::Push { .. }
-            | Self::Connect { .. }
-            | Self::Message { .. }
-            | Self::Subscribe { .. }
-            | Self::Disconnect { .. }
-            | Self::Request { .. }
-            | Self::Sleep => false,
-        }
-    }
-
-    /// The call that waits for this work, if there is one.
-    pub(crate) fn into_open(self) -> Option<PendingCall> {
-        match self {
-            Self::Action { open, .. }
-            | Self::Resolve { open }
-            | Self::Inspect { open }
-            | Self::ReplaceState { open, .. }
-            | Self::ClearQueues { open }
-            | Self::Destroy { open }
-            | Self::Push { open, .. }
-            | Self::Connect { open, .. }
-            | Self::Message { open, .. }
-            | Self::Subscribe { open, .. }
-            | Self::Request { open, .. }
-            | Self::Settle { open, .. } => Some(open),
-            Self::Disconnect { open, .. } => open,
-            Self::Fire { .. } | Self::Read { .. } | Self::Update { .. } | Self::Sleep => None,
-        }
-    }
-}
-
-impl Running {
-    /// The call that waits for this turn, if there is one.
-    pub(crate) fn into_open(self) -> Option<PendingCall> {
-        match self {
-            Self::Action { open }
-            | Self::Connect { open, .. }
-            | Self::Request { open }
-            | Self::Guard { open, .. } => Some(open),
-            Self::Destroy { open, .. } | Self::Disconnect { open, .. } => open,
-            Self::Start { .. } | Self::Fire { .. } | Self::Sleep => None,
         }
     }
 }

@@ -13,7 +13,7 @@ use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
 use crate::Activation;
-use crate::durable::queues::Stock;
+use crate::durable::queues::QueueCounts;
 use crate::seeded_map::SeededMap;
 use crate::store::commit::Commit;
 use crate::store::keys::KeyHash;
@@ -116,18 +116,18 @@ impl Actors {
     }
 
     /// The counts of the actor's queues. `None` if the actor is not awake, or if the store fails, which ends the ownership.
-    pub(crate) fn stock(&mut self, commit: &mut Commit, id: ActorId) -> Option<&mut Stock> {
+    pub(crate) fn queue_counts(&mut self, commit: &mut Commit, id: ActorId) -> Option<&mut QueueCounts> {
         let actor = self.awake.get_mut(&id)?;
-        if actor.stock.is_none() {
-            match Stock::load(commit, id) {
-                Ok(stock) => actor.stock = Some(Box::new(stock)),
+        if actor.queue_counts.is_none() {
+            match QueueCounts::load(commit, id) {
+                Ok(queue_counts) => actor.queue_counts = Some(Box::new(queue_counts)),
                 Err(error) => {
                     commit.fail(format!("the queues of actor {id} cannot be read: {error}"));
                     return None;
                 }
             }
         }
-        actor.stock.as_deref_mut()
+        actor.queue_counts.as_deref_mut()
     }
 
     /// Notes that the batch being filled changes queues, schedules or connections of the actor, which its turns can read.

@@ -1,8 +1,8 @@
-//! Decides which turns leave the task of their shard for a lane: another thread of the node. So a shard can use all processors.
+//! Decides which turns leave the task of their shard for another thread of the node. So a shard can use all processors.
 //!
 //! A turn leaves only if its action has computed for long several times in a row, and if it has probably waited for the last of these
-//! turns. For all other turns, the way to a lane and back would take longer than it saves.
-//! Not here: running a turn (`shard::launching`), the free lanes of the node (`crashes::watchdog`).
+//! turns. For all other turns, the way to another thread and back would take longer than it saves.
+//! Not here: running a turn (`shard::launching`), the permits for other threads (`crashes::watchdog`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// A turn that uses its thread for this time is long.
 const LONG: Duration = Duration::from_micros(200);
-/// Long turns in a row from which an action may use lanes. A single one may only have lost its processor for a moment.
+/// Long turns in a row from which an action may be offloaded. A single one may only have lost its processor for a moment.
 const IN_A_ROW: u32 = 4;
 
 /// The actions of a shard whose last turn in place was long.
@@ -54,8 +54,8 @@ impl LongActions {
         }
     }
 
-    /// Whether the turn should run in a lane.
-    pub(crate) fn wants_lane(&self, turn: &Turn) -> bool {
+    /// Whether the turn should be offloaded.
+    pub(crate) fn wants_offload(&self, turn: &Turn) -> bool {
         self.0.iter().any(|last| {
             last.is_of(turn)
                 && last.in_a_row >= IN_A_ROW

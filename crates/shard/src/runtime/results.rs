@@ -42,18 +42,18 @@ pub(crate) fn answer_of(
 /// Converts an error for the caller. Internal causes go to the log, under a reference that the caller gets.
 pub(crate) fn explain(context: &Context, id: ActorId, request: RequestId, error: &Error) -> CallError {
     let reference = format!("{:012x}", context.rng.u128() as u64 & 0xffff_ffff_ffff);
-    let told = error.clone().into_definite().into_call_error(&reference);
+    let shown = error.clone().into_definite().into_call_error(&reference);
     let Some(cause) = error.internal_cause() else {
-        return told;
+        return shown;
     };
     tracing::error!(actor = %id, %request, reference, cause = %cause, "internal error in actor code");
-    match told {
-        CallError::Failed(mut told) if context.expose_errors => {
+    match shown {
+        CallError::Failed(mut shown) if context.expose_errors => {
             let causes = std::iter::successors(Some(cause as &dyn std::error::Error), |cause| cause.source());
             let causes: Vec<String> = causes.map(ToString::to_string).collect();
-            told.message = format!("Internal error: {} (reference {reference})", causes.join(": "));
-            CallError::Failed(told)
+            shown.message = format!("Internal error: {} (reference {reference})", causes.join(": "));
+            CallError::Failed(shown)
         }
-        told => told,
+        shown => shown,
     }
 }

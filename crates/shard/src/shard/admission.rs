@@ -70,7 +70,7 @@ impl Shard {
         deadline: Instant,
         reply: ReplyTo,
     ) -> std::io::Result<()> {
-        let open = PendingCall::of(&mut request, self.clock.now(), deadline, reply);
+        let call = PendingCall::of(&mut request, self.clock.now(), deadline, reply);
         let CallRequest {
             target,
             op,
@@ -86,7 +86,7 @@ impl Shard {
                 .serving()
                 .has_own(namespace, KeyHash::of(namespace, name, key))?
         {
-            self.answer_after(self.commit.horizon(), open, Err(error));
+            self.answer_after(self.commit.horizon(), call, Err(error));
             return Ok(());
         }
         if let Target::Key { namespace, .. } = &target
@@ -97,36 +97,36 @@ impl Shard {
             let shard = self.context.id;
             self.answer_after(
                 self.commit.horizon(),
-                open,
+                call,
                 Err(CallError::Unavailable { shard, reason }),
             );
             return Ok(());
         }
-        // The id in a call with records only leads to this shard. No region that has taken over from this one knows it.
+        // The id in a call with records only leads to this shard. No region with a promoted copy of this one knows it.
         let is_arrival = matches!((&op, &target), (CallOp::Receive { .. }, Target::Id(id)) if id.region() == self.context.region);
         let homing = homing.filter(|_| !is_arrival);
-        let Some(open) = self.keep(&target, (&op, if_active), homing, open)? else {
+        let Some(call) = self.redirect_to_home(&target, (&op, if_active), homing, call)? else {
             return Ok(());
         };
-        let Some((op, open)) = self.give_conns(op, open)? else {
+        let Some((op, call)) = self.handle_conn_op(op, call)? else {
             return Ok(());
         };
-        let (op, open) = match op {
-            CallOp::Receive { luggage } => return self.receive(&luggage, open),
-            CallOp::Move { region } => return self.move_away(&target, region, open),
-            op => (op, open),
+        let (op, call) = match op {
+            CallOp::Receive { luggage: moved } => return self.begin_move_in(&moved, call),
+            CallOp::Move { region } => return self.move_target(&target, region, call),
+            op => (op, call),
         };
         if op.is_look() {
-            return self.look_at(&target, &op, open);
+            return self.look_at(&target, &op, call);
         }
         match target {
             Target::Id(id) => {
                 if !self.actors.contains(&id) && !self.wake_by_id(id, if_active)? {
                     let error = self.missing(if_active, format!("there is no actor {id}"));
-                    self.answer_after(self.commit.horizon(), open, Err(error.into()));
+                    self.answer_after(self.commit.horizon(), call, Err(error.into()));
                     return Ok(());
                 }
-                self.give(id, op, open);
+                self.enqueue_call(id, op, call);
             }
             Target::Key {
                 namespace,
@@ -137,9 +137,9 @@ impl Shard {
                 let hash = found.hash_of(&namespace, &name, &key);
                 if let Some(id) = self.find(hash, if_active)? {
                     if matches!(op, CallOp::Create) {
-                        self.refuse_duplicate(id, &key, open);
+                        self.refuse_duplicate(id, &key, call);
                     } else {
-                        self.give(id, op, open);
+                        self.enqueue_call(id, op, call);
                     }
                     return Ok(());
                 }
@@ -151,15 +151,15 @@ impl Shard {
                 let Some(create) = create.filter(|_| !if_active) else {
                     let name = clinch_types::hosted::shown_name(&name);
                     let error = self.missing(if_active, format!("there is no actor {name} with key {key}"));
-                    self.answer_after(self.commit.horizon(), open, Err(error.into()));
+                    self.answer_after(self.commit.horizon(), call, Err(error.into()));
                     return Ok(());
                 };
                 let slot = clinch_types::slot_of(&namespace, &name, &key);
                 if let Err(error) = self.check_region(&namespace, homing, (slot, hash), create.region)? {
-                    self.answer(open, Err(error));
+                    self.answer(call, Err(error));
                     return Ok(());
                 }
-                self.create((namespace, name, key), slot, create, op, open);
+                self.create((namespace, name, key), slot, create, op, call);
             }
         }
         Ok(())
@@ -174,13 +174,13 @@ impl Shard {
         ActorError::new(group::ACTOR, code, message)
     }
 
-    fn refuse_duplicate(&mut self, id: ActorId, key: &Key, open: PendingCall) {
+    fn refuse_duplicate(&mut self, id: ActorId, key: &Key, call: PendingCall) {
         let message = format!("the key {key} is taken by actor {id}");
         let error = Error::new(group::ACTOR, code::DUPLICATE_KEY, message)
             .with("existing_actor_id", id.to_string())
             .with("key", key.to_string());
         let seq = self.actors.get(&id).map_or(0, |s| s.seen());
-        self.answer_after(seq, open, Err(error.into_call_error("")));
+        self.answer_after(seq, call, Err(error.into_call_error("")));
     }
 
     /// The awake actor with this key. Wakes it if it sleeps, unless `if_active` is set.
@@ -202,8 +202,8 @@ impl Shard {
         if if_active {
             return Ok(false);
         }
-        if self.moves.travels(id)
-            && let Some(error) = self.leaves(id, &[])
+        if self.moves.is_under_way(id)
+            && let Some(error) = self.refusal_while_moving(id, &[])
         {
             self.actors.start_failed(id, error);
             return Ok(true);
@@ -230,23 +230,23 @@ impl Shard {
         slot: Slot,
         spec: CreateSpec,
         op: CallOp,
-        mut open: PendingCall,
+        mut call: PendingCall,
     ) {
         let Some(actor_type) = self.actor_type(&name) else {
             let error = self.not_registered(&name);
-            return self.answer(open, Err(error.into()));
+            return self.answer(call, Err(error.into()));
         };
         if let CallOp::Action { name: action, .. } = &op
             && actor_type.action(action).is_none()
         {
-            return self.answer(open, Err(no_action(&name, action).into()));
+            return self.answer(call, Err(no_action(&name, action).into()));
         }
         let id = ActorId::new(self.context.region, slot, self.context.rng.u128());
         let meta = self.meta(id, &namespace, &name, key, self.context.clock.wall());
-        open.created = true;
+        call.created = true;
         let input = spec.input.map(Bytes::from);
         self.create_actor(id, meta, actor_type, input);
-        self.give(id, op, open);
+        self.enqueue_call(id, op, call);
     }
 
     pub(super) fn not_registered(&self, name: &str) -> ActorError {
@@ -274,30 +274,30 @@ impl Shard {
             region: self.context.region,
             shard: self.context.id,
             created,
-            ahead: self.moves.ahead_of(id),
+            ahead: self.moves.epoch_offset_of(id),
         })
     }
 
     /// Queues a call for an actor in memory, and starts it if the actor is free.
-    fn give(&mut self, id: ActorId, op: CallOp, open: PendingCall) {
+    fn enqueue_call(&mut self, id: ActorId, op: CallOp, call: PendingCall) {
         let is_new = matches!(op, CallOp::Connect { .. });
         let refusal = self
-            .leaves(id, &open.chain)
-            .or_else(|| self.closes(id).filter(|_| is_new));
+            .refusal_while_moving(id, &call.chain)
+            .or_else(|| self.refusal_of_new_conns(id).filter(|_| is_new));
         if let Some(error) = refusal {
-            return self.answer(open, Err(error));
+            return self.answer(call, Err(error));
         }
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             // Creating or waking the actor failed at once, before this call was queued.
             let error = self.actors.why_not_awake(self.context.id, id);
             self.actors.take_start_error(id);
-            return self.answer(open, Err(error));
+            return self.answer(call, Err(error));
         };
-        let limit = slot.actor_type.options().queue_max;
-        if slot.busy.as_ref().is_some_and(|b| b.queue.len() >= limit) {
+        let limit = activation.actor_type.options().queue_max;
+        if activation.busy.as_ref().is_some_and(|b| b.queue.len() >= limit) {
             let what = format!("the queue of actor {id}");
             return self.answer(
-                open,
+                call,
                 Err(CallError::Overloaded {
                     what,
                     limit: limit as u64,
@@ -305,9 +305,9 @@ impl Shard {
             );
         }
         let work = match op {
-            CallOp::Action { name, args } => match slot.actor_type.action(&name) {
+            CallOp::Action { name, args } => match activation.actor_type.action(&name) {
                 Some(index) => Work::Action {
-                    open,
+                    call,
                     index,
                     // The turn clones the arguments. Cloning `Bytes` allocates once, unless they are static.
                     args: if args == NO_ARGS {
@@ -317,13 +317,13 @@ impl Shard {
                     },
                 },
                 None => {
-                    let error = no_action(&slot.meta.name, &name);
-                    return self.answer(open, Err(error.into()));
+                    let error = no_action(&activation.meta.name, &name);
+                    return self.answer(call, Err(error.into()));
                 }
             },
-            CallOp::Resolve | CallOp::Create => Work::Resolve { open },
-            CallOp::Destroy => Work::Destroy { open },
-            other => match self.visit_of(id, other, open) {
+            CallOp::Resolve | CallOp::Create => Work::Resolve { call },
+            CallOp::Destroy => Work::Destroy { call },
+            other => match self.work_of_op(id, other, call) {
                 Some(work) => work,
                 None => return,
             },
@@ -334,15 +334,15 @@ impl Shard {
     /// Starts the work, or queues it. Refuses a call that would wait for itself.
     pub(super) fn enqueue(&mut self, id: ActorId, work: Work) {
         let used = self.clock.seconds();
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        slot.used = used;
-        if slot.is_free_for(&work) && !self.commit.full() {
+        activation.used = used;
+        if activation.is_free_for(&work) && !self.commit.full() {
             self.start(id, work);
             return self.pump(id);
         }
-        slot.busy().queue.push_back(work);
+        activation.busy().queue.push_back(work);
         self.pump(id);
         self.refuse_deadlocks(id);
     }
@@ -352,37 +352,42 @@ impl Shard {
         let Some(busy) = self.actors.get_mut(&id).and_then(|s| s.busy.as_mut()) else {
             return;
         };
-        let Some(open) = busy.queue.back().and_then(Work::caller) else {
+        let Some(call) = busy.queue.back().and_then(Work::call) else {
             return;
         };
-        if !open.chain.contains(&id) || self.reenter(id) {
+        if !call.chain.contains(&id) || self.reenter(id) {
             return;
         }
         let Some(busy) = self.actors.get_mut(&id).and_then(|s| s.busy.as_mut()) else {
             return;
         };
-        let Some(open) = busy.queue.pop_back().and_then(Work::into_caller) else {
+        let Some(call) = busy.queue.pop_back().and_then(Work::into_call) else {
             return;
         };
-        let chain = open.chain.iter().copied().chain([id]).collect();
-        self.answer(open, Err(CallError::Deadlock { chain }));
+        let chain = call.chain.iter().copied().chain([id]).collect();
+        self.answer(call, Err(CallError::Deadlock { chain }));
     }
 
     /// Starts a call that its own actor waits for, if the actor type is reentrant and the action does not take `&mut self`.
     fn reenter(&mut self, id: ActorId) -> bool {
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return false;
         };
-        let kinds = slot.actor_type.clone();
+        let kinds = activation.actor_type.clone();
         let admits = kinds.options().reentrant;
-        let Some(queue) = slot.busy.as_mut().map(|busy| &mut busy.queue).filter(|_| admits) else {
+        let Some(queue) = activation
+            .busy
+            .as_mut()
+            .map(|busy| &mut busy.queue)
+            .filter(|_| admits)
+        else {
             return false;
         };
         let fits = matches!(queue.back(), Some(Work::Action { index, .. })
             if kinds.actions()[*index].kind != clinch_actor::ActionKind::Exclusive);
         match queue.pop_back_if(|_| fits) {
-            Some(Work::Action { open, index, args }) => {
-                self.start_reentrant(id, open, index, args);
+            Some(Work::Action { call, index, args }) => {
+                self.start_reentrant(id, call, index, args);
                 true
             }
             _ => false,

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Finished, Shard};
-use crate::crashes::notes::with_last_words;
+use crate::crashes::notes::with_crash_report;
 use crate::runtime::spawned::{beside_turn, run_beside};
 use crate::store::commit::Commit;
 use crate::store::kinds::RecordKind;
@@ -108,21 +108,21 @@ impl Shard {
 
     /// Starts the `run` hook of an awake actor, if its type has one and it is not running.
     pub(super) fn start_run(&mut self, id: ActorId) {
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let (life, actor_type) = (slot.life.clone(), slot.actor_type.clone());
+        let (life, actor_type) = (activation.life.clone(), activation.actor_type.clone());
         if !actor_type.has_run() || life.is_running() || life.stop().is_cancelled() {
             return;
         }
-        let turn = beside_turn(slot.meta.clone(), life.clone(), self.host.clone());
+        let turn = beside_turn(activation.meta.clone(), life.clone(), self.host.clone());
         let Some(run) = actor_type.run(turn.clone()) else {
             return;
         };
         if let Some(error) = self.crashed_turns.judge(&turn, &self.context).refusal() {
             return self.run_ended(id, &life, Err(error));
         }
-        let run = Box::pin(with_last_words(self.context.crash_notes.clone(), turn, run));
+        let run = Box::pin(with_crash_report(self.context.crash_notes.clone(), turn, run));
         life.set_running(true);
         let ended = self.context.ended.clone();
         let report = life.clone();
@@ -145,20 +145,20 @@ impl Shard {
     /// A `run` hook has ended.
     pub(super) fn run_ended(&mut self, id: ActorId, life: &Arc<Life>, outcome: Result<(), Error>) {
         life.set_running(false);
-        let Some(slot) = self.actors.get_mut(&id).filter(|s| Arc::ptr_eq(&s.life, life)) else {
+        let Some(activation) = self.actors.get_mut(&id).filter(|s| Arc::ptr_eq(&s.life, life)) else {
             return;
         };
         match outcome {
             Ok(()) => {
-                slot.run_failures = 0;
+                activation.run_failures = 0;
                 self.diagnostics.wake_failures.forget(id);
             }
             Err(_) if life.stop().is_cancelled() => {}
             Err(error) => {
                 let pause = RESTART_MIN
-                    .saturating_mul(1 << slot.run_failures.min(16))
+                    .saturating_mul(1 << activation.run_failures.min(16))
                     .min(RESTART_MAX);
-                slot.run_failures = slot.run_failures.saturating_add(1);
+                activation.run_failures = activation.run_failures.saturating_add(1);
                 tracing::error!(actor = %id, %error, pause_ms = pause.as_millis() as u64, "a `run` hook failed; it is begun again");
                 self.background.restarts.insert((Instant::now() + pause, id));
                 let now = self.context.clock.wall();
@@ -211,32 +211,33 @@ impl Shard {
 
     /// Whether background work keeps the actor awake: spawned work that asked for it, or messages for the `run` hook.
     pub(super) fn kept_awake(&mut self, id: ActorId) -> bool {
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return false;
         };
-        if slot.life.is_held() {
+        if activation.life.is_held() {
             return true;
         }
-        let runs = slot.actor_type.has_run() && (slot.life.is_running() || slot.run_failures > 0);
+        let runs =
+            activation.actor_type.has_run() && (activation.life.is_running() || activation.run_failures > 0);
         runs && self
             .actors
-            .stock(&mut self.commit, id)
-            .is_some_and(|stock| !stock.is_empty())
+            .queue_counts(&mut self.commit, id)
+            .is_some_and(|queue_counts| !queue_counts.is_empty())
     }
 
     /// Signals the background work of an actor that falls asleep to stop. Returns `true` if there is none to wait for.
     pub(super) fn stop_background(&mut self, id: ActorId) -> bool {
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return true;
         };
-        let life = slot.life.clone();
-        if slot.actor_type.has_run() || life.has_tasks() {
+        let life = activation.life.clone();
+        if activation.actor_type.has_run() || life.has_tasks() {
             life.end();
         }
         if !life.has_tasks() {
             return true;
         }
-        slot.busy().stopping = true;
+        activation.busy().stopping = true;
         let ended = self.context.ended.clone();
         self.context.tasks.spawn_until_stop(async move {
             // Each task ends by itself, at most `background_timeout` after the signal.
@@ -248,10 +249,10 @@ impl Shard {
 
     /// All background work of an actor that falls asleep has ended.
     pub(super) fn quiet(&mut self, id: ActorId, life: &Arc<Life>) {
-        let Some(slot) = self.actors.get_mut(&id).filter(|s| Arc::ptr_eq(&s.life, life)) else {
+        let Some(activation) = self.actors.get_mut(&id).filter(|s| Arc::ptr_eq(&s.life, life)) else {
             return;
         };
-        let busy = slot.busy();
+        let busy = activation.busy();
         // The last request of the work may have destroyed the actor.
         if std::mem::take(&mut busy.stopping) && busy.running.is_none() {
             self.run_on_sleep(id);
@@ -261,8 +262,11 @@ impl Shard {
     /// An actor falls asleep. Its mark is removed, because now only a call, a schedule or a message needs to wake it. If the
     /// node stops, the mark stays, and the next owner wakes the actor.
     pub(super) fn asleep(&mut self, id: ActorId) {
-        let runs = self.actors.get(&id).is_some_and(|slot| slot.actor_type.has_run());
-        if runs && self.background.resting.is_none() && !self.moves.travels(id) {
+        let runs = self
+            .actors
+            .get(&id)
+            .is_some_and(|activation| activation.actor_type.has_run());
+        if runs && self.background.resting.is_none() && !self.moves.is_under_way(id) {
             self.unmark(id);
         }
     }
@@ -272,12 +276,16 @@ impl Shard {
         let mut actors: Vec<(ActorId, Arc<Life>)> = self
             .actors
             .iter()
-            .filter(|(_, slot)| slot.has_last_words())
-            .map(|(id, slot)| (*id, slot.life.clone()))
+            .filter(|(_, activation)| activation.has_work_before_stop())
+            .map(|(id, activation)| (*id, activation.life.clone()))
             .collect();
         actors.sort_unstable_by_key(|(id, _)| *id);
         // An actor that already falls asleep would be woken again by a second `Sleep` in its queue.
-        let is_due = |id: &ActorId| self.actors.get(id).is_some_and(|slot| !slot.falls_asleep());
+        let is_due = |id: &ActorId| {
+            self.actors
+                .get(id)
+                .is_some_and(|activation| !activation.falls_asleep())
+        };
         let ids: Vec<ActorId> = actors.iter().map(|(id, _)| *id).filter(is_due).collect();
         self.background.resting = Some((actors, done));
         for id in ids {
@@ -295,7 +303,7 @@ impl Shard {
         let awake = |(id, life): &(ActorId, Arc<Life>)| {
             self.actors
                 .get(id)
-                .is_some_and(|slot| Arc::ptr_eq(&slot.life, life))
+                .is_some_and(|activation| Arc::ptr_eq(&activation.life, life))
         };
         // An actor leaves memory when its own writes are committed. Writes of other actors are not waited for.
         if actors.iter().any(awake) {

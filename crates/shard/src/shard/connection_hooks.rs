@@ -38,8 +38,8 @@ struct Inner {
 }
 
 /// The seat of a connection that lasts as long as its call.
-fn passing(open: &PendingCall, caller: &Caller) -> ConnSeat {
-    let RequestId { session, seq } = open.request;
+fn seat_for_call(call: &PendingCall, caller: &Caller) -> ConnSeat {
+    let RequestId { session, seq } = call.request;
     ConnSeat {
         id: ConnId(session.0.wrapping_add(u128::from(seq))),
         kind: ConnKind::Once,
@@ -88,7 +88,7 @@ impl Shard {
     fn turn_of(
         &self,
         id: ActorId,
-        open: &PendingCall,
+        call: &PendingCall,
         (what, payload): (&'static str, Bytes),
         visit: Visit,
         deadline: Instant,
@@ -96,8 +96,8 @@ impl Shard {
         let init = TurnFor {
             what,
             began: Instant::now(),
-            request: open.request,
-            chain: &open.chain,
+            request: call.request,
+            chain: &call.chain,
             origin: Origin::Call,
             kind: ActionKind::Exclusive,
             deadline,
@@ -112,39 +112,39 @@ impl Shard {
 
     /// Finds the connection of a call to an action. If the actor type has connection hooks, this starts the action within them
     /// and returns `None`. It also returns `None` if the connection has ended.
-    pub(super) fn admit_visitor(
+    pub(super) fn admit_client(
         &mut self,
         id: ActorId,
-        mut open: PendingCall,
+        mut call: PendingCall,
         index: usize,
         args: Bytes,
-    ) -> Option<Visited> {
-        let visited = |open, args, visit| {
-            Some(Visited {
-                open,
+    ) -> Option<Admitted> {
+        let admitted = |call, args, visit| {
+            Some(Admitted {
+                call,
                 index,
                 args,
                 visit,
             })
         };
-        let Some(mut caller) = open.caller.take() else {
-            return visited(open, args, None);
+        let Some(mut caller) = call.caller.take() else {
+            return admitted(call, args, None);
         };
         if let Some(seat) = caller.seat.take() {
-            return visited(open, args, Some(Visit::new(caller.door, Some(seat))));
+            return admitted(call, args, Some(Visit::new(caller.door, Some(seat))));
         }
         if let Some(conn) = caller.door.conn {
             let Some(seat) = self.host.seats().get(id, conn) else {
-                self.conn_ended(open, conn);
+                self.conn_ended(call, conn);
                 return None;
             };
-            return visited(open, args, Some(Visit::new(caller.door, Some(seat))));
+            return admitted(call, args, Some(Visit::new(caller.door, Some(seat))));
         }
         let actor_type = self.actors.get(&id)?.actor_type.clone();
-        let seat = passing(&open, &caller);
+        let seat = seat_for_call(&call, &caller);
         if !actor_type.conn_hooks().any {
             let visit = Visit::new(caller.door, Some(Arc::new(seat)));
-            return visited(open, args, Some(visit));
+            return admitted(call, args, Some(visit));
         }
         let visit = Visit::new(caller.door, None);
         let (kind, what) = (actor_type.actions()[index].kind, actor_type.actions()[index].name);
@@ -171,61 +171,69 @@ impl Shard {
                     run,
                     payload,
                 };
-                self.launch_visit(id, open, visit, seat, inner, |open| Running::Guard { open, then });
+                self.launch_visit(id, call, visit, seat, inner, |call| Running::Guard { call, then });
                 return None;
             }
         };
         let inner = Inner { what, run, payload };
-        self.launch_visit(id, open, visit, seat, inner, |open| Running::Action { open });
+        self.launch_visit(id, call, visit, seat, inner, |call| Running::Action { call });
         None
     }
 
     fn launch_visit(
         &mut self,
         id: ActorId,
-        open: PendingCall,
-        visitor: Visit,
+        call: PendingCall,
+        client: Visit,
         seat: ConnSeat,
         inner: Inner,
         running: impl FnOnce(PendingCall) -> Running,
     ) {
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
+        let actor_type = activation.actor_type.clone();
         let options = actor_type.options();
         let limit = options.connect_timeout + options.action_timeout + options.disconnect_timeout;
         let deadline = Instant::now() + limit;
-        let Some(turn) = self.turn_of(id, &open, (inner.what, inner.payload.clone()), visitor, deadline)
+        let Some(turn) = self.turn_of(id, &call, (inner.what, inner.payload.clone()), client, deadline)
         else {
             return;
         };
-        let Some(state) = self.actors.get_mut(&id).and_then(|slot| slot.state.take()) else {
+        let Some(state) = self
+            .actors
+            .get_mut(&id)
+            .and_then(|activation| activation.state.take())
+        else {
             return;
         };
         let future = Box::pin(visit(actor_type, turn.clone(), state, seat, inner));
-        self.launch(id, future, running(open), turn, deadline);
+        self.launch(id, future, running(call), turn, deadline);
     }
 
     /// Opens a connection.
-    pub(super) fn start_connect(&mut self, id: ActorId, mut open: PendingCall, seat: ConnSeat) {
+    pub(super) fn start_connect(&mut self, id: ActorId, mut call: PendingCall, seat: ConnSeat) {
         if let Err(error) = self.connections.check_conns(id) {
-            let error = self.explain(id, open.request, &error);
-            return self.answer(open, Err(error));
+            let error = self.explain(id, call.request, &error);
+            return self.answer(call, Err(error));
         }
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
+        let actor_type = activation.actor_type.clone();
         let limit = actor_type.options().connect_timeout;
         // The hooks have their own limit. This one ends hooks that ignore it.
         let deadline = Instant::now() + limit * 2;
-        let door = open.caller.take().map(|caller| caller.door).unwrap_or_default();
+        let door = call.caller.take().map(|caller| caller.door).unwrap_or_default();
         let work = ("connect", seat.params.clone().unwrap_or_default());
-        let Some(turn) = self.turn_of(id, &open, work, Visit::new(door, None), deadline) else {
+        let Some(turn) = self.turn_of(id, &call, work, Visit::new(door, None), deadline) else {
             return;
         };
-        let Some(state) = self.actors.get_mut(&id).and_then(|slot| slot.state.take()) else {
+        let Some(state) = self
+            .actors
+            .get_mut(&id)
+            .and_then(|activation| activation.state.take())
+        else {
             return;
         };
         let hooks = actor_type.connect(state, turn.clone(), seat.clone());
@@ -234,7 +242,7 @@ impl Shard {
             id,
             future,
             Running::Connect {
-                open,
+                call,
                 seat: Box::new(seat),
             },
             turn,
@@ -243,39 +251,43 @@ impl Shard {
     }
 
     /// Runs `on_message` for a message of a raw WebSocket.
-    pub(super) fn start_message(&mut self, id: ActorId, open: PendingCall, conn: ConnId, frame: Frame) {
+    pub(super) fn start_message(&mut self, id: ActorId, call: PendingCall, conn: ConnId, frame: Frame) {
         let Some(seat) = self.host.seats().get(id, conn) else {
-            return self.conn_ended(open, conn);
+            return self.conn_ended(call, conn);
         };
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
+        let actor_type = activation.actor_type.clone();
         let deadline = Instant::now() + actor_type.options().action_timeout;
         let visit = Visit::new(Door::default(), Some(seat));
         let data = match &frame {
             Frame::Text(text) => short_name(&[text.as_bytes()]),
             Frame::Binary(data) => data.clone(),
         };
-        let Some(turn) = self.turn_of(id, &open, ("on_message", data), visit, deadline) else {
+        let Some(turn) = self.turn_of(id, &call, ("on_message", data), visit, deadline) else {
             return;
         };
-        let Some(state) = self.actors.get_mut(&id).and_then(|slot| slot.state.take()) else {
+        let Some(state) = self
+            .actors
+            .get_mut(&id)
+            .and_then(|activation| activation.state.take())
+        else {
             return;
         };
         let future = actor_type.message(state, turn.clone(), frame);
-        self.launch(id, future, Running::Action { open }, turn, deadline);
+        self.launch(id, future, Running::Action { call }, turn, deadline);
     }
 
     /// Runs `on_request`.
-    pub(super) fn start_request(&mut self, id: ActorId, mut open: PendingCall, request: HttpRequest) {
-        let Some(slot) = self.actors.get(&id) else {
+    pub(super) fn start_request(&mut self, id: ActorId, mut call: PendingCall, request: HttpRequest) {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
-        let caller = open.caller.take().unwrap_or_default();
-        let seat = passing(&open, &caller);
-        let body = open.reply.take_body();
+        let actor_type = activation.actor_type.clone();
+        let caller = call.caller.take().unwrap_or_default();
+        let seat = seat_for_call(&call, &caller);
+        let body = call.reply.take_body();
         let body_text = match &request.body {
             HttpBody::Whole(bytes) => &bytes[..],
             HttpBody::Streamed { .. } => &[],
@@ -288,24 +300,24 @@ impl Shard {
             payload,
         };
         let visit = Visit::new(caller.door, None);
-        self.launch_visit(id, open, visit, seat, inner, |open| Running::Request { open });
+        self.launch_visit(id, call, visit, seat, inner, |call| Running::Request { call });
     }
 
     /// Runs `can_publish`, and adds the message to the queue if that allows it.
     pub(super) fn start_publish(
         &mut self,
         id: ActorId,
-        mut open: PendingCall,
+        mut call: PendingCall,
         queue: String,
         body: Vec<u8>,
         wait: Wait,
     ) {
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
-        let caller = open.caller.take().unwrap_or_default();
-        let seat = passing(&open, &caller);
+        let actor_type = activation.actor_type.clone();
+        let caller = call.caller.take().unwrap_or_default();
+        let seat = seat_for_call(&call, &caller);
         let (name, payload) = (queue.clone(), Bytes::copy_from_slice(queue.as_bytes()));
         let run: Inside = Box::new(move |state, turn| {
             let allowed = actor_type.allows(&state, &turn, Access::Publish(&name));
@@ -318,70 +330,72 @@ impl Shard {
         };
         let visit = Visit::new(caller.door, None);
         let then = Guarded::Push { queue, body, wait };
-        self.launch_visit(id, open, visit, seat, inner, |open| Running::Guard { open, then });
+        self.launch_visit(id, call, visit, seat, inner, |call| Running::Guard { call, then });
     }
 
     /// The hooks have admitted the client. Starts what it asked for.
-    pub(super) fn pass_guard(&mut self, id: ActorId, mut open: PendingCall, then: Guarded, turn: &Arc<Turn>) {
+    pub(super) fn pass_guard(&mut self, id: ActorId, mut call: PendingCall, then: Guarded, turn: &Arc<Turn>) {
         match then {
-            Guarded::Push { queue, body, wait } => self.push(id, open, &queue, body, wait),
+            Guarded::Push { queue, body, wait } => self.push(id, call, &queue, body, wait),
             Guarded::Action { index, args } => {
                 let seat = turn.visit().and_then(Visit::seat);
                 let door = Door::default();
-                open.caller = Some(Box::new(Caller {
+                call.caller = Some(Box::new(Caller {
                     door,
                     params: None,
                     seat,
                 }));
-                self.start_action(id, open, index, args);
+                self.start_action(id, call, index, args);
             }
         }
     }
 
     /// Runs `can_subscribe`, and subscribes the connection if that allows it.
-    pub(super) fn start_subscribe(&mut self, id: ActorId, open: PendingCall, conn: ConnId, event: String) {
+    pub(super) fn start_subscribe(&mut self, id: ActorId, call: PendingCall, conn: ConnId, event: String) {
         let Some(seat) = self.host.seats().get(id, conn) else {
-            return self.conn_ended(open, conn);
+            return self.conn_ended(call, conn);
         };
         let deadline = Instant::now();
         let visit = Visit::new(Door::default(), Some(seat));
         let work = ("can_subscribe", Bytes::copy_from_slice(event.as_bytes()));
-        let Some(turn) = self.turn_of(id, &open, work, visit, deadline) else {
+        let Some(turn) = self.turn_of(id, &call, work, visit, deadline) else {
             return;
         };
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let Some(state) = slot.state.clone() else { return };
-        let actor_type = slot.actor_type.clone();
+        let Some(state) = activation.state.clone() else {
+            return;
+        };
+        let actor_type = activation.actor_type.clone();
         let ask =
             std::panic::AssertUnwindSafe(|| actor_type.allows(&state, &turn, Access::Subscribe(&event)));
         let allowed = std::panic::catch_unwind(ask)
             .unwrap_or_else(|_| Err(Error::internal("`can_subscribe` panicked")));
         match allowed {
-            Ok(()) => self.connections().subscribe(conn, event, true, open),
+            Ok(()) => self.connections().subscribe(conn, event, true, call),
             Err(error) => {
-                let seq = self.actors.get(&id).map_or(0, |slot| slot.seen());
-                let error = self.explain(id, open.request, &error);
-                self.answer_after(seq, open, Err(error));
+                let seq = self.actors.get(&id).map_or(0, |activation| activation.seen());
+                let error = self.explain(id, call.request, &error);
+                self.answer_after(seq, call, Err(error));
             }
         }
     }
 
     /// Ends a connection: runs `on_disconnect` if the actor has it, and deletes the record.
-    pub(super) fn start_disconnect(&mut self, id: ActorId, open: Option<PendingCall>, conn: ConnId) {
+    pub(super) fn start_disconnect(&mut self, id: ActorId, call: Option<PendingCall>, conn: ConnId) {
         let Some(seat) = self.connections().unlist_conn(conn) else {
-            if open.is_some() {
+            if call.is_some() {
                 self.connections().settle_conn(conn);
             }
-            return self.disconnected(id, open);
+            return self.disconnected(id, call);
         };
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
+        let actor_type = activation.actor_type.clone();
         if !actor_type.conn_hooks().disconnect {
-            return self.end_conn(id, open, conn);
+            return self.end_conn(id, call, conn);
         }
         let limit = actor_type.options().disconnect_timeout;
         let began = Instant::now();
@@ -389,7 +403,7 @@ impl Shard {
         let init = TurnFor {
             what: "on_disconnect",
             began,
-            request: open.as_ref().map_or_else(RequestId::default, |open| open.request),
+            request: call.as_ref().map_or_else(RequestId::default, |call| call.request),
             chain: &[],
             origin: Origin::Hook,
             kind: ActionKind::Exclusive,
@@ -400,7 +414,11 @@ impl Shard {
         };
         let Some(turn) = self.turn(id, init) else { return };
         turn.set_visit(Visit::new(Door::default(), Some(seat)));
-        let Some(state) = self.actors.get_mut(&id).and_then(|slot| slot.state.take()) else {
+        let Some(state) = self
+            .actors
+            .get_mut(&id)
+            .and_then(|activation| activation.state.take())
+        else {
             return;
         };
         let hook = actor_type.disconnect(state, turn.clone());
@@ -408,45 +426,45 @@ impl Shard {
         self.launch(
             id,
             future,
-            Running::Disconnect { open, conn },
+            Running::Disconnect { call, conn },
             turn,
             deadline + limit,
         );
     }
 
     /// Ends a connection that has no hook, or whose hook failed.
-    pub(super) fn end_conn(&mut self, id: ActorId, open: Option<PendingCall>, conn: ConnId) {
-        self.connections().drop_conn(conn, open.is_some());
+    pub(super) fn end_conn(&mut self, id: ActorId, call: Option<PendingCall>, conn: ConnId) {
+        self.connections().drop_conn(conn, call.is_some());
         self.actors.changes_beside(&self.commit, id);
         self.commit.end(id);
-        self.disconnected(id, open);
+        self.disconnected(id, call);
     }
 
-    fn disconnected(&mut self, id: ActorId, open: Option<PendingCall>) {
-        let Some(open) = open else { return };
+    fn disconnected(&mut self, id: ActorId, call: Option<PendingCall>) {
+        let Some(call) = call else { return };
         let version = self
             .actors
             .get(&id)
-            .map_or_else(Default::default, |slot| slot.version);
+            .map_or_else(Default::default, |activation| activation.version);
         let meta = self.call_meta(id, version, false);
         let output = Vec::new();
-        self.answer_after(self.commit.horizon(), open, Ok(CallReply { meta, output }));
+        self.answer_after(self.commit.horizon(), call, Ok(CallReply { meta, output }));
     }
 
-    fn conn_ended(&mut self, open: PendingCall, conn: ConnId) {
-        self.answer_after(self.commit.horizon(), open, Err(unknown(conn).into()));
+    fn conn_ended(&mut self, call: PendingCall, conn: ConnId) {
+        self.answer_after(self.commit.horizon(), call, Err(unknown(conn).into()));
     }
 
     /// Begins the end of a connection whose client has gone. Wakes the actor if it has `on_disconnect`.
     pub(super) fn begin_disconnect(
         &mut self,
         conn: ConnId,
-        open: Option<PendingCall>,
+        call: Option<PendingCall>,
     ) -> std::io::Result<()> {
         let Some(id) = self.connections.actor_of(conn) else {
-            if let Some(open) = open {
+            if let Some(call) = call {
                 self.connections().settle_conn(conn);
-                self.disconnected(ActorId::default(), Some(open));
+                self.disconnected(ActorId::default(), Some(call));
             }
             return Ok(());
         };
@@ -455,29 +473,32 @@ impl Shard {
             .type_of(id)
             .is_some_and(|kind| kind.conn_hooks().disconnect);
         // A busy actor may have queued work of this connection. That runs before the end.
-        let is_busy = self.actors.get(&id).is_some_and(|slot| !slot.idle());
+        let is_busy = self.actors.get(&id).is_some_and(|activation| !activation.idle());
         if !hook && !is_busy {
             self.connections().unlist_conn(conn);
-            self.end_conn(id, open, conn);
+            self.end_conn(id, call, conn);
             return Ok(());
         }
         if !self.actors.contains(&id) && !self.wake_by_id(id, false)? {
-            self.end_conn(id, open, conn);
+            self.end_conn(id, call, conn);
             return Ok(());
         }
         if self.actors.contains(&id) {
-            self.enqueue(id, Work::Disconnect { open, conn });
-        } else if let Some(open) = open {
+            self.enqueue(id, Work::Disconnect { call, conn });
+        } else if let Some(call) = call {
             // Waking failed. It is tried again as long as the connection exists.
             let (shard, reason) = (self.context.id, format!("actor {id} cannot be woken"));
-            self.answer(open, Err(CallError::Unavailable { shard, reason }));
+            self.answer(call, Err(CallError::Unavailable { shard, reason }));
         }
         Ok(())
     }
 
     /// Starts the turns that end connections which an actor has closed or whose gateway is silent.
     pub(super) fn end_closing_connections(&mut self) {
-        for conn in self.connections.take_leaving(|actor| self.moves.travels(actor)) {
+        for conn in self
+            .connections
+            .take_closing(|actor| self.moves.is_under_way(actor))
+        {
             if let Err(error) = self.begin_disconnect(conn, None) {
                 self.commit.unreadable(&error);
             }
@@ -486,8 +507,8 @@ impl Shard {
 }
 
 /// An action that may start, and the client that called it.
-pub(crate) struct Visited {
-    pub(crate) open: PendingCall,
+pub(crate) struct Admitted {
+    pub(crate) call: PendingCall,
     pub(crate) index: usize,
     pub(crate) args: Bytes,
     pub(crate) visit: Option<Visit>,

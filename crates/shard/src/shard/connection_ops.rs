@@ -14,67 +14,73 @@ use crate::{PendingCall, Work};
 impl Shard {
     /// Whether the actor type has hooks that check messages from outside.
     pub(super) fn guards_queues(&self, id: ActorId) -> bool {
-        let hooks = self.actors.get(&id).map(|slot| slot.actor_type.conn_hooks());
+        let hooks = self
+            .actors
+            .get(&id)
+            .map(|activation| activation.actor_type.conn_hooks());
         hooks.is_some_and(|hooks| hooks.any || hooks.can_publish)
     }
 
     /// Handles operations on connections that do not need the actor. Returns all others.
-    pub(super) fn give_conns(
+    pub(super) fn handle_conn_op(
         &mut self,
         op: CallOp,
-        open: PendingCall,
+        call: PendingCall,
     ) -> std::io::Result<Option<(CallOp, PendingCall)>> {
         if let CallOp::Subscribe { conn, .. } | CallOp::Disconnect { conn } = &op
             && let Some(actor) = self.connections.actor_of(*conn)
-            && let Some(error) = self.leaves(actor, &[])
+            && let Some(error) = self.refusal_while_moving(actor, &[])
         {
-            self.answer(open, Err(error));
+            self.answer(call, Err(error));
             return Ok(None);
         }
         match op {
-            CallOp::Poll { conn, seen, epoch } => self.connections().poll(conn, (seen, None), epoch, open),
+            CallOp::Poll { conn, seen, epoch } => self.connections().poll(conn, (seen, None), epoch, call),
             CallOp::Follow {
                 conn,
                 seen,
                 sent,
                 epoch,
-            } => self.connections().poll(conn, (seen, Some(sent)), epoch, open),
-            CallOp::Disconnect { conn } => self.begin_disconnect(conn, Some(open))?,
+            } => self.connections().poll(conn, (seen, Some(sent)), epoch, call),
+            CallOp::Disconnect { conn } => self.begin_disconnect(conn, Some(call))?,
             CallOp::Subscribe { conn, event, on } => {
                 let actor = self.connections.actor_of(conn).filter(|_| on);
                 let asks = actor
                     .and_then(|id| self.connections().type_of(id))
                     .is_some_and(|kind| kind.conn_hooks().can_subscribe);
                 if asks {
-                    return Ok(Some((CallOp::Subscribe { conn, event, on }, open)));
+                    return Ok(Some((CallOp::Subscribe { conn, event, on }, call)));
                 }
-                self.connections().subscribe(conn, event, on, open);
+                self.connections().subscribe(conn, event, on, call);
             }
-            other => return Ok(Some((other, open))),
+            other => return Ok(Some((other, call))),
         }
         Ok(None)
     }
 
     /// The work of an operation that may come from outside. `None` if it is handled already.
-    pub(super) fn visit_of(&mut self, id: ActorId, op: CallOp, open: PendingCall) -> Option<Work> {
+    pub(super) fn work_of_op(&mut self, id: ActorId, op: CallOp, call: PendingCall) -> Option<Work> {
         match op {
             CallOp::Push { queue, body, wait } => {
-                let guarded = open.caller.is_some() && self.guards_queues(id);
+                let guarded = call.caller.is_some() && self.guards_queues(id);
                 // A message does not wait for running turns, only until the actor has started.
-                let there = self.actors.get(&id).is_some_and(|slot| slot.takes_messages());
+                let there = self
+                    .actors
+                    .get(&id)
+                    .is_some_and(|activation| activation.takes_messages());
                 if there && !self.commit.full() && !guarded {
-                    self.push(id, open, &queue, body, wait);
+                    self.push(id, call, &queue, body, wait);
                     return None;
                 }
                 Some(Work::Push {
-                    open,
+                    call,
                     queue,
                     body,
                     wait,
                 })
             }
             CallOp::Connect { conn, kind, path } => {
-                let params = open.caller.as_ref().and_then(|caller| caller.params.clone());
+                let params = call.caller.as_ref().and_then(|caller| caller.params.clone());
                 let seat = Box::new(ConnSeat {
                     id: conn,
                     kind,
@@ -82,37 +88,37 @@ impl Shard {
                     params,
                     state: Bytes::from_static(NULL),
                 });
-                Some(Work::Connect { open, seat })
+                Some(Work::Connect { call, seat })
             }
             CallOp::Message { conn, text, data } => match frame(text, data) {
-                Ok(frame) => Some(Work::Message { open, conn, frame }),
+                Ok(frame) => Some(Work::Message { call, conn, frame }),
                 Err(error) => {
-                    self.answer(open, Err(error.into()));
+                    self.answer(call, Err(error.into()));
                     None
                 }
             },
-            CallOp::Subscribe { conn, event, .. } => Some(Work::Subscribe { open, conn, event }),
+            CallOp::Subscribe { conn, event, .. } => Some(Work::Subscribe { call, conn, event }),
             CallOp::Http(request) => {
                 let handled = self
                     .actors
                     .get(&id)
-                    .is_some_and(|slot| slot.actor_type.conn_hooks().request);
+                    .is_some_and(|activation| activation.actor_type.conn_hooks().request);
                 if handled {
-                    return Some(Work::Request { open, request });
+                    return Some(Work::Request { call, request });
                 }
                 let message = "the actor has no handler for raw requests";
                 self.answer(
-                    open,
+                    call,
                     Err(ActorError::new("handler", "request_not_defined", message).into()),
                 );
                 None
             }
-            CallOp::Inspect => Some(Work::Inspect { open }),
+            CallOp::Inspect => Some(Work::Inspect { call }),
             CallOp::ReplaceState { state } => {
                 let state = Bytes::from(state);
-                Some(Work::ReplaceState { open, state })
+                Some(Work::ReplaceState { call, state })
             }
-            CallOp::ClearQueues => Some(Work::ClearQueues { open }),
+            CallOp::ClearQueues => Some(Work::ClearQueues { call }),
             // Handled before this function is called.
             _ => None,
         }

@@ -206,11 +206,11 @@ impl Shard {
 
     /// Whether an actor of this shard runs a turn or has calls waiting.
     pub fn is_busy(&self, id: ActorId) -> bool {
-        self.actors.get(&id).is_some_and(|slot| !slot.idle())
+        self.actors.get(&id).is_some_and(|activation| !activation.idle())
     }
 
     /// Whether a call or a batch is unfinished. Senders that wait for the completion of their queue message do not count.
     pub fn has_work(&self) -> bool {
-        self.commit.busy() || self.calls.waiting() > self.senders.len()
+        self.commit.busy() || self.calls.waiting() > self.queue_waiters.len()
     }
 }

@@ -42,7 +42,7 @@ impl TurnResult {
 impl Shard {
     /// Commits an exclusive turn that ended well: its effects become writes, and its answer waits for their commit.
     pub(super) fn commit_turn(&mut self, id: ActorId, running: Running, turn: &Arc<Turn>, output: Vec<u8>) {
-        let tell = !matches!(
+        let runs_hook = !matches!(
             running,
             Running::Start { .. } | Running::Destroy { .. } | Running::Sleep
         );
@@ -51,7 +51,7 @@ impl Shard {
             Running::Request { .. } => Ok(output),
             _ => check_output(output),
         };
-        let checked = output.and_then(|output| Ok((output, self.conclude(id, turn, tell)?)));
+        let checked = output.and_then(|output| Ok((output, self.conclude(id, turn, runs_hook)?)));
         let (output, left) = match checked {
             Ok(checked) => checked,
             Err(error) => {
@@ -62,43 +62,43 @@ impl Shard {
         };
         let (wrote, move_to) = (self.commit.turns(), left.effects.move_to);
         match running {
-            Running::Action { open } => self.commit_action(id, open, left, output),
-            Running::Request { mut open } => {
-                open.reply.put_answer(turn.visit().and_then(Visit::take_answer));
-                self.commit_action(id, open, left, output);
+            Running::Action { call } => self.commit_action(id, call, left, output),
+            Running::Request { mut call } => {
+                call.reply.put_answer(turn.visit().and_then(Visit::take_answer));
+                self.commit_action(id, call, left, output);
             }
-            Running::Connect { open, seat } => {
+            Running::Connect { call, seat } => {
                 let destroy = left.effects.destroy;
                 let seat = clinch_actor::ConnSeat {
                     state: output.into(),
                     ..*seat
                 };
                 self.connections().open_conn(id, seat);
-                self.write_turn(id, left, Some((open, Vec::new())));
+                self.write_turn(id, left, Some((call, Vec::new())));
                 if destroy {
                     self.start_destroy(id, None, Vec::new());
                 }
             }
-            Running::Disconnect { open, conn } => {
+            Running::Disconnect { call, conn } => {
                 let destroy = left.effects.destroy;
-                self.connections().drop_conn(conn, open.is_some());
-                self.write_turn(id, left, open.map(|open| (open, Vec::new())));
+                self.connections().drop_conn(conn, call.is_some());
+                self.write_turn(id, left, call.map(|call| (call, Vec::new())));
                 if destroy {
                     self.start_destroy(id, None, Vec::new());
                 }
             }
-            Running::Guard { open, then } => {
+            Running::Guard { call, then } => {
                 if left.must_write() {
                     self.write_turn(id, left, None);
                 }
-                self.pass_guard(id, open, then, turn);
+                self.pass_guard(id, call, then, turn);
             }
             Running::Start { created } => {
                 if created {
                     self.write_record(id);
                     let second = self.clock.seconds();
-                    if let Some(slot) = self.actors.get(&id) {
-                        self.diagnostics.usage.made(&slot.meta, second);
+                    if let Some(activation) = self.actors.get(&id) {
+                        self.diagnostics.usage.made(&activation.meta, second);
                     }
                 }
                 if created || left.must_write() {
@@ -123,12 +123,12 @@ impl Shard {
                 }
                 self.slept(id);
             }
-            Running::Destroy { open, output } => {
+            Running::Destroy { call, output } => {
                 // Sends and events of `on_destroy` outlive the actor. Everything else is deleted in the same batch.
                 if !left.effects.is_empty() {
                     self.write_turn(id, left, None);
                 }
-                self.erase(id, open, output);
+                self.erase(id, call, output);
             }
         }
         let wrote = self.commit.turns() > wrote;
@@ -137,11 +137,11 @@ impl Shard {
     }
 
     /// Takes state and effects of a turn that ended well, and checks them against the limits.
-    fn conclude(&mut self, id: ActorId, turn: &Arc<Turn>, tell: bool) -> Result<TurnResult, Error> {
+    fn conclude(&mut self, id: ActorId, turn: &Arc<Turn>, runs_hook: bool) -> Result<TurnResult, Error> {
         let state = self.encode_state(id)?;
         let is_changed = self.changed(id, &state);
-        if tell && is_changed {
-            self.tell_change(id, turn)?;
+        if runs_hook && is_changed {
+            self.run_on_state_change(id, turn)?;
         }
         let effects = turn.take_effects();
         let kv_total = self.check(id, &effects)?;
@@ -154,13 +154,15 @@ impl Shard {
     }
 
     /// Runs `on_state_change`. What it asks for belongs to the turn.
-    fn tell_change(&self, id: ActorId, turn: &Arc<Turn>) -> Result<(), Error> {
-        let Some(slot) = self.actors.get(&id) else {
+    fn run_on_state_change(&self, id: ActorId, turn: &Arc<Turn>) -> Result<(), Error> {
+        let Some(activation) = self.actors.get(&id) else {
             return Ok(());
         };
-        let Some(state) = &slot.state else { return Ok(()) };
-        let told = AssertUnwindSafe(|| slot.actor_type.state_changed(state, turn));
-        std::panic::catch_unwind(told).unwrap_or_else(|panic| {
+        let Some(state) = &activation.state else {
+            return Ok(());
+        };
+        let hook = AssertUnwindSafe(|| activation.actor_type.state_changed(state, turn));
+        std::panic::catch_unwind(hook).unwrap_or_else(|panic| {
             Err(Error::internal(format!(
                 "on_state_change panicked: {}",
                 panic_text(&*panic)
@@ -176,9 +178,9 @@ impl Shard {
             .filter(|op| matches!(op, QueueOp::Push { .. }))
             .count();
         if pushes > 0
-            && let Some(stock) = self.actors.stock(&mut self.commit, id)
+            && let Some(queue_counts) = self.actors.queue_counts(&mut self.commit, id)
         {
-            stock.check_room(id, pushes)?;
+            queue_counts.check_room(id, pushes)?;
         }
         check_settled(&self.commit, id, &effects.queue)?;
         schedules::check(&self.commit, id, effects)?;
@@ -190,18 +192,18 @@ impl Shard {
         self.commit.check_kv(id, kv_max, &effects.kv)
     }
 
-    fn commit_action(&mut self, id: ActorId, open: PendingCall, left: TurnResult, output: Vec<u8>) {
+    fn commit_action(&mut self, id: ActorId, call: PendingCall, left: TurnResult, output: Vec<u8>) {
         if left.effects.destroy {
             // The other effects are committed before the end of the actor. The answer leaves when the destruction is committed.
             if left.must_write() {
                 self.write_turn(id, left, None);
             }
-            return self.start_destroy(id, Some(open), output);
+            return self.start_destroy(id, Some(call), output);
         }
         if left.effects.sleep
-            && let Some(slot) = self.actors.get_mut(&id)
+            && let Some(activation) = self.actors.get_mut(&id)
         {
-            slot.busy().sleep = true;
+            activation.busy().sleep = true;
         }
         if !left.must_write() {
             // Nothing to commit: the turn was a read.
@@ -210,22 +212,22 @@ impl Shard {
                 .get(&id)
                 .map_or_else(Default::default, |s| (s.version, s.seen()));
             let reply = CallReply {
-                meta: self.call_meta(id, version, open.created),
+                meta: self.call_meta(id, version, call.created),
                 output,
             };
-            return self.answer_after(seq, open, Ok(reply));
+            return self.answer_after(seq, call, Ok(reply));
         }
         if self.may_hold(id, &left.effects) {
-            return self.hold(id, left.state, left.effects, Some((open, output)));
+            return self.hold(id, left.state, left.effects, Some((call, output)));
         }
-        self.write_turn(id, left, Some((open, output)));
+        self.write_turn(id, left, Some((call, output)));
     }
 
     /// Commits the effects of an action without `self`, as a turn that does not change the state.
     pub(super) fn settle(
         &mut self,
         id: ActorId,
-        open: PendingCall,
+        call: PendingCall,
         turn: &Arc<Turn>,
         output: Vec<u8>,
         noted: u64,
@@ -233,7 +235,7 @@ impl Shard {
         match self.conclude(id, turn, false) {
             Ok(left) => {
                 let wrote = self.commit.turns();
-                self.commit_action(id, open, left, output);
+                self.commit_action(id, call, left, output);
                 let wrote = self.commit.turns() > wrote;
                 if wrote {
                     self.diagnostics.turns.wrote(noted, self.commit.filling());
@@ -243,19 +245,19 @@ impl Shard {
             Err(error) => {
                 self.diagnostics.turns.failed(noted, error.group(), error.code());
                 let seq = self.actors.get(&id).map_or(0, |s| s.seen());
-                let error = self.explain(id, open.request, &error);
-                self.answer_after(seq, open, Err(error));
+                let error = self.explain(id, call.request, &error);
+                self.answer_after(seq, call, Err(error));
             }
         }
     }
 
     /// Writes the effects of a turn into the batch being filled.
     fn write_turn(&mut self, id: ActorId, left: TurnResult, answer: Option<(PendingCall, Vec<u8>)>) {
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        slot.version = Version(slot.version.0 + 1);
-        let version = slot.version;
+        activation.version = Version(activation.version.0 + 1);
+        let version = activation.version;
         let TurnResult {
             state,
             effects,
@@ -283,12 +285,12 @@ impl Shard {
             }
         }
         self.outbox.write(&mut self.commit, id, version, effects.sends);
-        let told = self
-            .connections()
-            .tell_conns(id, version, &effects.events, effects.conns, true);
-        if let Some(told) = told {
+        let deliveries =
+            self.connections()
+                .prepare_deliveries(id, version, &effects.events, effects.conns, true);
+        if let Some(deliveries) = deliveries {
             // Added before the answer, so that the events are on their way before the caller gets the answer.
-            self.commit.end_with(id, Release::Deliver(told));
+            self.commit.end_with(id, Release::Deliver(deliveries));
         }
         let epoch = self.epoch;
         let events = (!effects.events.is_empty()).then(|| EventBatch {
@@ -298,27 +300,27 @@ impl Shard {
             events: effects.events,
         });
         fp!("turn.effects_written");
-        let release = answer.map(|(open, output)| {
+        let release = answer.map(|(call, output)| {
             let reply = CallReply {
-                meta: self.call_meta(id, version, open.created),
+                meta: self.call_meta(id, version, call.created),
                 output,
             };
-            self.recorded(open, reply)
+            self.recorded(call, reply)
         });
         self.commit.end_turn(id, release, events);
     }
 
     /// Answers an interleaved action, and records the answer for deduplication, although the action wrote nothing itself.
-    pub(super) fn commit_answer(&mut self, id: ActorId, open: PendingCall, reply: CallReply) {
-        let release = self.recorded(open, reply);
+    pub(super) fn commit_answer(&mut self, id: ActorId, call: PendingCall, reply: CallReply) {
+        let release = self.recorded(call, reply);
         self.commit.end_with(id, release);
     }
 
     /// Records an answer for retries, in the batch that has the effects of the call. Returns it, to leave with that batch.
-    pub(super) fn recorded(&mut self, open: PendingCall, reply: CallReply) -> Release {
-        let (request, now) = ((open.request, open.long_dedup), self.clock.steady());
+    pub(super) fn recorded(&mut self, call: PendingCall, reply: CallReply) -> Release {
+        let (request, now) = ((call.request, call.long_dedup), self.clock.steady());
         self.calls.record(&mut self.commit, request, &reply, now);
-        Release::answer(open, Ok(reply))
+        Release::answer(call, Ok(reply))
     }
 
     fn write_record(&mut self, id: ActorId) {
@@ -350,7 +352,7 @@ impl Shard {
         work: UpdateState,
         done: oneshot::Sender<Result<Box<dyn std::any::Any + Send>, Error>>,
     ) {
-        let visitor = parent.visit().and_then(clinch_actor::Visit::seat);
+        let seat = parent.visit().and_then(clinch_actor::Visit::seat);
         let began = tokio::time::Instant::now();
         let init = TurnFor {
             what: parent.what,
@@ -365,7 +367,7 @@ impl Shard {
             payload: Bytes::new(),
         };
         let Some(turn) = self.turn(id, init) else { return };
-        if let Some(seat) = visitor {
+        if let Some(seat) = seat {
             // The state of the connection may have changed since the action began.
             let seat = self.host.seats().get(id, seat.id).unwrap_or(seat);
             let door = clinch_types::Door::default();
@@ -375,9 +377,9 @@ impl Shard {
             return;
         };
         let notes = &self.context.crash_notes;
-        let words = RunningTurn { turn: parent, notes };
+        let reporter = RunningTurn { turn: parent, notes };
         let worked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-            let result = signal_handler::with(&words, || work(&mut state, &turn));
+            let result = signal_handler::with(&reporter, || work(&mut state, &turn));
             (state, result)
         }));
         let panicked = worked.is_err();
@@ -385,8 +387,8 @@ impl Shard {
             Ok((state, result)) => (Some(state), result),
             Err(_) => (None, Err(Error::internal("an update of the state panicked"))),
         };
-        if let Some(slot) = self.actors.get_mut(&id) {
-            slot.state = state;
+        if let Some(activation) = self.actors.get_mut(&id) {
+            activation.state = state;
         }
         let checked = result.and_then(|value| Ok((value, self.conclude(id, &turn, true)?)));
         let noted = self
@@ -428,7 +430,7 @@ impl Shard {
         if !planted!("failed-turn-sends") {
             return;
         }
-        let Some(version) = self.actors.get(&id).map(|slot| slot.version) else {
+        let Some(version) = self.actors.get(&id).map(|activation| activation.version) else {
             return;
         };
         let effects = turn.take_effects();
@@ -447,27 +449,27 @@ impl Shard {
         match running {
             Running::Start { created } => self.start_failed(id, created, &error),
             // The actor is destroyed even if `on_destroy` fails.
-            Running::Destroy { open, output } => {
+            Running::Destroy { call, output } => {
                 tracing::error!(actor = %id, %error, "on_destroy failed");
-                self.erase(id, open, output);
+                self.erase(id, call, output);
             }
-            Running::Disconnect { open, conn } => {
+            Running::Disconnect { call, conn } => {
                 self.restore(id);
                 // The connection ends even if `on_disconnect` fails.
                 tracing::error!(actor = %id, %conn, cause = ?error.internal_cause(), %error, "on_disconnect failed");
-                self.end_conn(id, open, conn);
+                self.end_conn(id, call, conn);
             }
-            Running::Action { open }
-            | Running::Request { open }
-            | Running::Connect { open, .. }
-            | Running::Guard { open, .. } => {
+            Running::Action { call }
+            | Running::Request { call }
+            | Running::Connect { call, .. }
+            | Running::Guard { call, .. } => {
                 if !planted!("no-rollback") {
                     self.restore(id);
                 }
                 let seq = self.actors.get(&id).map_or(0, |s| s.seen());
-                let error = self.explain(id, open.request, &error);
+                let error = self.explain(id, call.request, &error);
                 // The error may contain data of turns that are not committed yet, so it waits for their commit (G6).
-                self.answer_after(seq, open, Err(error));
+                self.answer_after(seq, call, Err(error));
             }
             Running::Fire { entry } => {
                 self.restore(id);

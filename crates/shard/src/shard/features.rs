@@ -111,7 +111,7 @@ impl Shard {
                 commit,
                 context,
             }
-            .was_taken_over(id)
+            .is_promoted_elsewhere(id)
         })
     }
 }

@@ -95,10 +95,10 @@ impl Shard {
                 ));
             }
         };
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
+        let actor_type = activation.actor_type.clone();
         let exclusive = actor_type
             .action(&entry.action)
             .filter(|&i| actor_type.actions()[i].kind == ActionKind::Exclusive);
@@ -119,7 +119,9 @@ impl Shard {
             self.actors.changes_beside(&self.commit, id);
             return self.commit.end(id);
         }
-        let Some(state) = slot.state.take() else { return };
+        let Some(state) = activation.state.take() else {
+            return;
+        };
         let began = Instant::now();
         let deadline = began + actor_type.options().action_timeout;
         let init = TurnFor {

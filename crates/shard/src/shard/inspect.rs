@@ -24,7 +24,7 @@ const CONNS_MAX: usize = 1000;
 
 impl Shard {
     /// Shows the actor as the last executed turn has left it. The answer waits for the commit.
-    pub(super) fn inspect(&mut self, id: ActorId, open: PendingCall) {
+    pub(super) fn inspect(&mut self, id: ActorId, call: PendingCall) {
         let shown = self.encode_state(id).and_then(|state| {
             let parts = [
                 ("state", value(&state)),
@@ -43,32 +43,32 @@ impl Shard {
             }
         });
         let result = match shown {
-            Ok(output) => Ok(self.reply_of(id, &open, output)),
-            Err(error) => Err(self.explain(id, open.request, &error)),
+            Ok(output) => Ok(self.reply_of(id, &call, output)),
+            Err(error) => Err(self.explain(id, call.request, &error)),
         };
         // Queues may change without a turn of the actor, so the answer waits for everything that is executed so far.
-        self.answer_after(self.commit.horizon(), open, result);
+        self.answer_after(self.commit.horizon(), call, result);
     }
 
     fn has_state(&self, id: ActorId) -> bool {
         self.actors
             .get(&id)
-            .is_some_and(|slot| slot.actor_type.has_state())
+            .is_some_and(|activation| activation.actor_type.has_state())
     }
 
     /// Replaces the state of the actor by one that an operator wrote.
-    pub(super) fn start_replace(&mut self, id: ActorId, open: PendingCall, state: Bytes) {
-        let Some(slot) = self.actors.get(&id) else {
+    pub(super) fn start_replace(&mut self, id: ActorId, call: PendingCall, state: Bytes) {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
+        let actor_type = activation.actor_type.clone();
         let began = Instant::now();
         let deadline = began + actor_type.options().action_timeout;
         let init = TurnFor {
             what: "replace the state",
             began,
-            request: open.request,
-            chain: &open.chain,
+            request: call.request,
+            chain: &call.chain,
             origin: Origin::Call,
             kind: ActionKind::Exclusive,
             deadline,
@@ -77,21 +77,25 @@ impl Shard {
             payload: Bytes::new(),
         };
         let Some(turn) = self.turn(id, init) else { return };
-        let Some(old) = self.actors.get_mut(&id).and_then(|slot| slot.state.take()) else {
+        let Some(old) = self
+            .actors
+            .get_mut(&id)
+            .and_then(|activation| activation.state.take())
+        else {
             return;
         };
         let future = actor_type.replace(old, turn.clone(), state);
-        self.launch(id, future, Running::Action { open }, turn, deadline);
+        self.launch(id, future, Running::Action { call }, turn, deadline);
     }
 
     /// Removes all messages without a lease from the actor's queues, in one commit. Senders that wait get an error.
-    pub(super) fn clear_queues(&mut self, id: ActorId, open: PendingCall) {
+    pub(super) fn clear_queues(&mut self, id: ActorId, call: PendingCall) {
         let idle = self.idle_messages(id);
         let (output, messages) = match idle.and_then(|idle| Ok((encode(&idle.len())?, idle))) {
             Ok(found) => found,
             Err(error) => {
-                let error = self.explain(id, open.request, &error);
-                return self.answer(open, Err(error));
+                let error = self.explain(id, call.request, &error);
+                return self.answer(call, Err(error));
             }
         };
         for (queue, number) in messages {
@@ -100,16 +104,16 @@ impl Shard {
             self.settle_message(id, &queue, number, Settle::Reject(removed));
         }
         self.commit.end(id);
-        let reply = self.reply_of(id, &open, output);
-        self.commit_answer(id, open, reply);
+        let reply = self.reply_of(id, &call, output);
+        self.commit_answer(id, call, reply);
     }
 
     /// The actor's messages, except those that are leased.
     fn idle_messages(&self, id: ActorId) -> Result<Vec<(String, MessageId)>, Error> {
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return Ok(Vec::new());
         };
-        let leases = slot.life.leases();
+        let leases = activation.life.leases();
         let rows = self.message_rows(id)?;
         let messages = rows.iter().filter_map(|(key, _)| records::parse_message(key));
         let idle = messages.filter(|(queue, number)| leases.is_free(queue, *number));
@@ -117,9 +121,9 @@ impl Shard {
     }
 
     fn shown_conns(&self, id: ActorId) -> Value {
-        let lines = self.connections.of(id).take(CONNS_MAX);
-        let shown = lines.map(|line| {
-            let seat = &line.seat;
+        let subscribers = self.connections.of(id).take(CONNS_MAX);
+        let shown = subscribers.map(|subscriber| {
+            let seat = &subscriber.seat;
             let kind = match seat.kind {
                 ConnKind::Events => "events",
                 ConnKind::Raw => "raw",
@@ -132,7 +136,7 @@ impl Shard {
                 ("state", value(&seat.state)),
                 (
                     "subscriptions",
-                    Value::Array(line.listens_to().map(Value::from).collect()),
+                    Value::Array(subscriber.listens_to().map(Value::from).collect()),
                 ),
                 ("isHibernatable", true.into()),
             ]);

@@ -1,7 +1,7 @@
-//! Where the code of a turn runs: in place or in a lane until it waits, and then in a task.
+//! Where the code of a turn runs: in place or on another thread until it waits, and then in a task.
 //!
 //! Invariant: a turn never ends while its code is running. So its timeout acts only where the code waits.
-//! Not here: which turn may start (`turns`), which turns use lanes (`crate::runtime::offload`).
+//! Not here: which turn may start (`turns`), which turns are offloaded (`crate::runtime::offload`).
 
 use std::sync::Arc;
 
@@ -10,21 +10,21 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::{Finished, Shard};
-use crate::crashes::notes::{RunningTurn, with_last_words};
+use crate::crashes::notes::{RunningTurn, with_crash_report};
 use crate::crashes::signal_handler;
-use crate::crashes::watchdog::{Lane, ShardThread};
+use crate::crashes::watchdog::{Offload, ShardThread};
 use crate::runtime::run::{Outcome, poll_now, spawn};
 use crate::{Context, Ended};
 
 /// A turn that has not ended in place.
 pub(super) struct Unfinished<T> {
     future: BoxFuture<'static, T>,
-    /// Its lane, if it has not begun.
-    lane: Option<Lane>,
+    /// Its right to another thread, if it has not begun.
+    offload: Option<Offload>,
 }
 
 impl Shard {
-    /// Polls a turn once in place, unless it gets a lane. Returns the outcome, or what [`Shard::run_rest`] needs. A turn that has
+    /// Polls a turn once in place, unless it is offloaded. Returns the outcome, or what [`Shard::run_rest`] needs. A turn that has
     /// ended other nodes is refused.
     pub(super) fn run_first<T>(
         &mut self,
@@ -34,35 +34,38 @@ impl Shard {
         if let Some(error) = self.crashed_turns.judge(turn, &self.context).refusal() {
             return Ok(Outcome::Refused(error));
         }
-        if self.long_actions.wants_lane(turn)
+        if self.long_actions.wants_offload(turn)
             && self.crashed_turns.suspect(turn).is_none()
-            && let lane @ Some(_) = self.context.thread.lane()
+            && let offload @ Some(_) = self.context.thread.offload()
         {
-            return Err(Unfinished { future, lane });
+            return Err(Unfinished { future, offload });
         }
         let polled = poll_watched(&self.context, &self.context.thread, turn, future);
         self.long_actions.ran(turn, self.clock.read());
         if polled.is_ok() {
             self.crashed_turns.survived(&mut self.commit, turn);
         }
-        polled.map_err(|future| Unfinished { future, lane: None })
+        polled.map_err(|future| Unfinished {
+            future,
+            offload: None,
+        })
     }
 
     /// Runs the rest of a turn outside of the task of the shard. `end` makes the message about its end.
     pub(super) fn run_rest<T: Send + 'static>(
         &self,
         turn: Arc<Turn>,
-        Unfinished { future, lane }: Unfinished<T>,
+        Unfinished { future, offload }: Unfinished<T>,
         deadline: Instant,
         end: impl FnOnce(Outcome<T>) -> Ended + Send + 'static,
     ) {
-        let Some(lane) = lane else {
+        let Some(offload) = offload else {
             return run_in_task(&self.context, turn, future, deadline, end);
         };
         let context = self.context.clone();
         self.context.tasks.tracker().spawn_blocking(move || {
-            let polled = poll_watched(&context, &lane.thread, &turn, future);
-            drop(lane);
+            let polled = poll_watched(&context, &offload.thread, &turn, future);
+            drop(offload);
             match polled {
                 Ok(outcome) => context.tasks.spawn(report(context.ended.clone(), end(outcome))),
                 Err(future) => run_in_task(&context, turn, future, deadline, end),
@@ -90,7 +93,7 @@ fn run_in_task<T: Send + 'static>(
     deadline: Instant,
     end: impl FnOnce(Outcome<T>) -> Ended + Send + 'static,
 ) {
-    let future = with_last_words(context.crash_notes.clone(), turn, future);
+    let future = with_crash_report(context.crash_notes.clone(), turn, future);
     let shard = context.ended.clone();
     spawn(&context.tasks, future, deadline, move |outcome| {
         report(shard, end(outcome))

@@ -67,8 +67,8 @@ impl Shard {
         let hooked = actor_type.has_hook(Hook::OnWake) || actor_type.has_vars();
         self.insert_activation(id, meta, actor_type, Some(state.clone()), version);
         if hooked {
-            if let Some(slot) = self.actors.get_mut(&id) {
-                slot.state = None;
+            if let Some(activation) = self.actors.get_mut(&id) {
+                activation.state = None;
             }
             self.start_actor(id, false, Some(state), None);
         } else {
@@ -98,7 +98,7 @@ impl Shard {
             meta,
             life: Life::new(actor_type.clone(), self.cancelled.clone()),
             actor_type,
-            stock: None,
+            queue_counts: None,
             unsaved: false,
             written: None,
             run_failures: 0,
@@ -114,10 +114,10 @@ impl Shard {
     }
 
     fn start_actor(&mut self, id: ActorId, created: bool, state: Option<StateArc>, input: Option<Bytes>) {
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
+        let actor_type = activation.actor_type.clone();
         let options = actor_type.options();
         let (hooks, limit): (&'static [Hook], _) = if created {
             (
@@ -151,7 +151,7 @@ impl Shard {
     /// Creation or waking has failed. The actor leaves memory, and all calls that wait for it get the error.
     pub(super) fn start_failed(&mut self, id: ActorId, created: bool, error: &Error) {
         let before = self.diagnostics.wake_failures.take(id);
-        let Some(slot) = self.remove_activation(id) else {
+        let Some(activation) = self.remove_activation(id) else {
             return;
         };
         let error = self.explain(id, RequestId::default(), error);
@@ -161,12 +161,12 @@ impl Shard {
             let now = self.context.clock.wall();
             self.diagnostics.wake_failures.not_woken(id, &error, now);
         }
-        for work in slot.busy.into_iter().flat_map(|b| b.queue) {
+        for work in activation.busy.into_iter().flat_map(|b| b.queue) {
             match work {
                 Work::Fire { id: schedule, due } => self.put_off(id, schedule, due),
                 other => {
-                    if let Some(open) = other.into_open() {
-                        self.answer(open, Err(error.clone()));
+                    if let Some(call) = other.into_call() {
+                        self.answer(call, Err(error.clone()));
                     }
                 }
             }
@@ -192,18 +192,20 @@ impl Shard {
     }
 
     /// Destroys an actor. `on_destroy` runs first, while the state still exists.
-    pub(super) fn start_destroy(&mut self, id: ActorId, open: Option<PendingCall>, output: Vec<u8>) {
-        let Some(slot) = self.actors.get_mut(&id) else {
+    pub(super) fn start_destroy(&mut self, id: ActorId, call: Option<PendingCall>, output: Vec<u8>) {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        if !slot.actor_type.has_hook(Hook::OnDestroy) {
-            return self.erase(id, open, output);
+        if !activation.actor_type.has_hook(Hook::OnDestroy) {
+            return self.erase(id, call, output);
         }
-        let actor_type = slot.actor_type.clone();
-        let Some(state) = slot.state.take() else { return };
+        let actor_type = activation.actor_type.clone();
+        let Some(state) = activation.state.take() else {
+            return;
+        };
         let began = Instant::now();
         let deadline = began + actor_type.options().on_destroy_timeout;
-        let chain = open.as_ref().map(|o| o.chain.clone()).unwrap_or_default();
+        let chain = call.as_ref().map(|o| o.chain.clone()).unwrap_or_default();
         let init = TurnFor {
             what: "on_destroy",
             began,
@@ -223,46 +225,55 @@ impl Shard {
             Some(state),
             &[Hook::OnDestroy],
         ));
-        self.launch(id, future, Running::Destroy { open, output }, turn, deadline);
+        self.launch(id, future, Running::Destroy { call, output }, turn, deadline);
     }
 
     /// Deletes all data of an actor. Its id is never used again (G9).
-    pub(super) fn erase(&mut self, id: ActorId, open: Option<PendingCall>, output: Vec<u8>) {
-        let Some(slot) = self.remove_activation(id) else {
+    pub(super) fn erase(&mut self, id: ActorId, call: Option<PendingCall>, output: Vec<u8>) {
+        let Some(activation) = self.remove_activation(id) else {
             return;
         };
-        let lived = self.context.clock.wall().0.saturating_sub(slot.meta.created.0);
+        let lived = self
+            .context
+            .clock
+            .wall()
+            .0
+            .saturating_sub(activation.meta.created.0);
         let second = self.clock.seconds();
         self.diagnostics
             .usage
-            .destroyed(&slot.meta, std::time::Duration::from_millis(lived), second);
+            .destroyed(&activation.meta, std::time::Duration::from_millis(lived), second);
         fp!("life.erase");
-        let hash = KeyHash::of(&slot.meta.namespace, &slot.meta.name, &slot.meta.key);
+        let hash = KeyHash::of(
+            &activation.meta.namespace,
+            &activation.meta.name,
+            &activation.meta.key,
+        );
         self.delete_single_records(id, hash, OnDestroy::DeleteFirst);
         self.schedules.remove_all(&mut self.commit, id);
-        let is_lossy = slot.actor_type.options().durability != Durability::Replicated;
-        if let Some(told) = self.connections().drop_conns_of(id, is_lossy) {
-            self.commit.end_with(id, Release::Deliver(told));
+        let is_lossy = activation.actor_type.options().durability != Durability::Replicated;
+        if let Some(deliveries) = self.connections().drop_conns_of(id, is_lossy) {
+            self.commit.end_with(id, Release::Deliver(deliveries));
         }
         let has_conns = self.connections.has(id);
         if let Err(error) = self.purges.begin(&mut self.commit, id, has_conns) {
             self.commit.unreadable(&error);
         }
         self.delete_single_records(id, hash, OnDestroy::DeleteLast);
-        let version = Version(slot.version.0 + 1);
-        let release = open.map(|open| {
+        let version = Version(activation.version.0 + 1);
+        let release = call.map(|call| {
             let reply = CallReply {
-                meta: self.call_meta(id, version, open.created),
+                meta: self.call_meta(id, version, call.created),
                 output,
             };
-            self.recorded(open, reply)
+            self.recorded(call, reply)
         });
-        self.forget_ahead(id);
+        self.forget_epoch_offset(id);
         self.commit.end_turn(id, release, None);
         let seq = self.commit.horizon();
         self.dismiss_senders(id, seq);
         let shard = self.context.id;
-        for work in slot.busy.into_iter().flat_map(|b| b.queue) {
+        for work in activation.busy.into_iter().flat_map(|b| b.queue) {
             match work {
                 Work::Read { done, .. } | Work::Update { done, .. } => {
                     let gone = format!("actor {id} has been destroyed");
@@ -271,10 +282,10 @@ impl Shard {
                     drop(done.send(Err(gone)));
                 }
                 other => {
-                    if let Some(open) = other.into_open() {
+                    if let Some(call) = other.into_call() {
                         // A retry of a call by key may create a new actor. A retry of a call by id gets an error.
                         let reason = format!("actor {id} was destroyed while the call waited for it");
-                        self.answer_after(seq, open, Err(CallError::Unavailable { shard, reason }));
+                        self.answer_after(seq, call, Err(CallError::Unavailable { shard, reason }));
                     }
                 }
             }
@@ -299,14 +310,16 @@ impl Shard {
 
     /// The background work has ended. Runs `on_sleep`.
     pub(super) fn run_on_sleep(&mut self, id: ActorId) {
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        if !slot.actor_type.has_hook(Hook::OnSleep) {
+        if !activation.actor_type.has_hook(Hook::OnSleep) {
             return self.slept(id);
         }
-        let actor_type = slot.actor_type.clone();
-        let Some(state) = slot.state.take() else { return };
+        let actor_type = activation.actor_type.clone();
+        let Some(state) = activation.state.take() else {
+            return;
+        };
         let began = Instant::now();
         let deadline = began + actor_type.options().on_sleep_timeout;
         let init = TurnFor {
@@ -330,17 +343,17 @@ impl Shard {
     pub(super) fn slept(&mut self, id: ActorId) {
         self.save_now(id);
         let committed = self.commit.committed();
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        if slot.last_seq > committed {
-            let busy = slot.busy();
+        if activation.last_seq > committed {
+            let busy = activation.busy();
             busy.asleep = true;
             return;
         }
         self.asleep(id);
         let queue = match self.remove_activation(id) {
-            Some(slot) => slot.busy.map(|b| b.queue).unwrap_or_default(),
+            Some(activation) => activation.busy.map(|b| b.queue).unwrap_or_default(),
             None => return,
         };
         if queue.is_empty() {
@@ -364,8 +377,8 @@ impl Shard {
         match work {
             Work::Fire { id: schedule, due } => self.fire_later(id, schedule, due),
             other => {
-                if let Some(open) = other.into_open() {
-                    self.answer(open, Err(error));
+                if let Some(call) = other.into_call() {
+                    self.answer(call, Err(error));
                 }
             }
         }
@@ -374,8 +387,8 @@ impl Shard {
     /// Continues what waits for a commit: stalled turns, and actors that fall asleep.
     pub(super) fn after_commit(&mut self, actors: &[ActorId]) {
         for &id in actors {
-            if let Some(slot) = self.actors.get(&id) {
-                slot.life.queue_changed();
+            if let Some(activation) = self.actors.get(&id) {
+                activation.life.queue_changed();
             }
             let asleep = self
                 .actors
@@ -395,11 +408,11 @@ impl Shard {
     pub(super) fn put_to_sleep(&mut self) {
         self.end_closing_connections();
         for id in self.actors.take_sleepy() {
-            let Some(slot) = self.actors.get_mut(&id) else {
+            let Some(activation) = self.actors.get_mut(&id) else {
                 continue;
             };
-            if slot.idle() && slot.busy.as_ref().is_some_and(|b| b.sleep) {
-                slot.busy().sleep = false;
+            if activation.idle() && activation.busy.as_ref().is_some_and(|b| b.sleep) {
+                activation.busy().sleep = false;
                 if !self.kept_awake(id) {
                     self.enqueue(id, Work::Sleep);
                 }

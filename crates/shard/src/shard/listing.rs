@@ -87,10 +87,10 @@ impl Shard {
                 && request.name.as_ref().is_none_or(|n| *n == record.name);
             if wanted {
                 let mut view = self.view(id, record);
-                if let Some(departed) = self.moves.departed().find(|departed| departed.id == id)
+                if let Some(moved_away) = self.moves.moved_away().find(|moved_away| moved_away.id == id)
                     && self.commit.get(&key).map_err(|e| unreadable(&e))?.is_none()
                 {
-                    view.info.region = departed.to;
+                    view.info.region = moved_away.to;
                 }
                 reply.actors.push(view);
             }
@@ -104,18 +104,25 @@ impl Shard {
     /// The records of the actors that are on their way here, or have just left. The other region may not list them.
     fn moving_after(&self, after: Option<ActorId>) -> std::io::Result<Vec<(Bytes, Bytes)>> {
         let is_listed = |id: ActorId| after.is_none_or(|after| keys::record(id) > keys::record(after));
-        let departed = self.moves.departed().filter(|departed| is_listed(departed.id));
-        let departed =
-            departed.map(|departed| (keys::record(departed.id).into(), departed.record.clone().into()));
-        let mut found: Vec<(Bytes, Bytes)> = departed.collect();
-        for (id, expected) in &self.moves.expected {
+        let moved_away = self
+            .moves
+            .moved_away()
+            .filter(|moved_away| is_listed(moved_away.id));
+        let moved_away = moved_away.map(|moved_away| {
+            (
+                keys::record(moved_away.id).into(),
+                moved_away.record.clone().into(),
+            )
+        });
+        let mut found: Vec<(Bytes, Bytes)> = moved_away.collect();
+        for (id, incoming) in &self.moves.incoming {
             let key = keys::record(*id);
-            if expected.is_missing || !is_listed(*id) {
+            if incoming.is_missing || !is_listed(*id) {
                 continue;
             }
-            let mut rows = moves::luggage_of(&self.commit, *id)?
+            let mut rows = moves::moved_records(&self.commit, *id)?
                 .into_iter()
-                .flat_map(|luggage| luggage.rows);
+                .flat_map(|moved| moved.rows);
             let record = rows.find(|(at, _)| *at == key);
             found.extend(record.map(|(key, value)| (key.into(), value.into())));
         }

@@ -2,7 +2,9 @@
 //!
 //! Invariant: one `Shard` lives for one epoch. Everything in it is either on disk or not promised to any caller, so when the
 //! ownership is lost the `Shard` is dropped, and nothing is rolled back by hand.
-//! The parts of a shard do not know each other, and write only through [`Commit`]. The modules here connect them.
+//! The parts of a shard do not know each other, and write only through [`Commit`]. The modules here connect them: a call is admitted
+//! (`admission`), runs as a turn (`turns`, `launching`), and leaves its effects (`effects`, `state`), in an actor that wakes and sleeps
+//! (`life`). The driver's methods are in `driving` and `ticking`. Splits, copies and connections borrow their parts in `features`.
 //! Not here: winning and losing the ownership (crate `clinch`).
 
 mod admission;
@@ -46,7 +48,7 @@ use crate::context::Ownership;
 use crate::crashes::policy::CrashedTurns;
 use crate::diagnostics::Diagnostics;
 use crate::durable::outbox::Outbox;
-use crate::durable::queue_waiters::Senders;
+use crate::durable::queue_waiters::QueueWaiters;
 use crate::durable::schedules::Schedules;
 use crate::regions::copies::CopiesState;
 use crate::regions::moves::Moves;
@@ -75,7 +77,7 @@ pub struct Shard {
     crashed_turns: CrashedTurns,
     long_actions: LongActions,
     schedules: Schedules,
-    senders: Senders,
+    queue_waiters: QueueWaiters,
     outbox: Outbox,
     moves: Moves,
     copies: CopiesState,
@@ -96,7 +98,7 @@ impl Shard {
     pub fn take_over(context: Arc<Context>, term: Epoch) -> Result<Self, Fault> {
         let split = SplitState::load(&context.reader).map_err(|error| Fault::unreadable(&error))?;
         let given = split.given();
-        let epoch = Epoch(term.0 + given.ahead);
+        let epoch = Epoch(term.0 + given.epoch_offset);
         let store = Arc::new(Provisional::hiding(context.reader.clone(), given.hidden()));
         let clock = ShardClock::start(context.clock.clone());
         let ownership = context.next_ownership();
@@ -112,7 +114,7 @@ impl Shard {
             crashed_turns: CrashedTurns::default(),
             long_actions: LongActions::default(),
             schedules: Schedules::default(),
-            senders: Senders::default(),
+            queue_waiters: QueueWaiters::default(),
             outbox: Outbox::new(context.clone(), ownership),
             moves: Moves::default(),
             copies: CopiesState::default(),
@@ -160,13 +162,13 @@ impl Shard {
     }
 
     /// Answers at once. Only for errors that do not depend on uncommitted turns.
-    pub(super) fn answer(&mut self, open: PendingCall, result: Result<CallReply, CallError>) {
-        self.let_go(Release::answer(open, result));
+    pub(super) fn answer(&mut self, call: PendingCall, result: Result<CallReply, CallError>) {
+        self.let_go(Release::answer(call, result));
     }
 
     /// Answers once batch `seq` is committed and the lease is known to hold.
-    pub(super) fn answer_after(&mut self, seq: u64, open: PendingCall, result: Result<CallReply, CallError>) {
-        self.commit.answer_after(seq, open, result);
+    pub(super) fn answer_after(&mut self, seq: u64, call: PendingCall, result: Result<CallReply, CallError>) {
+        self.commit.answer_after(seq, call, result);
     }
 
     /// Sends an answer, or starts what else waited for its commit.
@@ -186,7 +188,7 @@ impl Shard {
                     turn.host.spawn(&turn, spawn);
                 }
             }
-            Release::Deliver(told) => self.connections().deliver(told),
+            Release::Deliver(deliveries) => self.connections().deliver(deliveries),
             Release::Sends { source, numbers } => self.outbox.committed(&mut self.commit, source, numbers),
         }
     }
@@ -203,8 +205,8 @@ impl Shard {
             self.context.events.publish(events);
         }
         for actor in &batch.actors {
-            if let Some(slot) = self.actors.get_mut(actor) {
-                slot.settle(batch.seq);
+            if let Some(activation) = self.actors.get_mut(actor) {
+                activation.settle(batch.seq);
             }
         }
         let released = batch.releases.len();
@@ -240,27 +242,27 @@ impl Shard {
             self.turn_away(release, moved());
         }
         for busy in self.actors.take_all().filter_map(|actor| actor.busy) {
-            let running = busy.running.and_then(|(_, running, _)| running.into_open());
-            let waiting = busy.queue.into_iter().filter_map(Work::into_open);
-            for open in running.into_iter().chain(waiting) {
-                self.answer(open, Err(moved()));
+            let running = busy.running.and_then(|(_, running, _)| running.into_call());
+            let waiting = busy.queue.into_iter().filter_map(Work::into_call);
+            for call in running.into_iter().chain(waiting) {
+                self.answer(call, Err(moved()));
             }
         }
         for (_, reading) in std::mem::take(&mut self.reading) {
-            self.answer(reading.open, Err(moved()));
+            self.answer(reading.call, Err(moved()));
         }
         let movers = self
             .moves
-            .leaving
+            .outgoing
             .values_mut()
-            .filter_map(|leaving| leaving.open.take());
-        for open in self.senders.take_all().chain(movers.collect::<Vec<_>>()) {
-            self.answer(open, Err(moved()));
+            .filter_map(|outgoing| outgoing.call.take());
+        for call in self.queue_waiters.take_all().chain(movers.collect::<Vec<_>>()) {
+            self.answer(call, Err(moved()));
         }
         self.connections
             .take_polls()
             .into_iter()
-            .for_each(|open| self.answer(open, Err(moved())));
+            .for_each(|call| self.answer(call, Err(moved())));
         for other in self.calls.take_all() {
             other.send(Err(moved()));
         }
@@ -298,18 +300,21 @@ impl Shard {
             } => (actor, turn.life.clone(), Work::Update { turn, work, done }),
             Internal::Settled { turn, done } => {
                 // In another activation, `done` is dropped, which ends the wait with an error.
-                let slot = self.actors.get(&turn.actor.id);
-                if let Some(slot) = slot.filter(|slot| Arc::ptr_eq(&slot.life, &turn.life)) {
+                let activation = self.actors.get(&turn.actor.id);
+                if let Some(activation) =
+                    activation.filter(|activation| Arc::ptr_eq(&activation.life, &turn.life))
+                {
                     let value = Box::new(());
-                    self.commit.after(slot.seen(), Release::Update { done, value });
+                    self.commit
+                        .after(activation.seen(), Release::Update { done, value });
                 }
                 return;
             }
         };
         // An interleaved action keeps its actor awake, so a missing activation means that the actor was destroyed. Another
         // `Life` means that the action belongs to an activation that has ended.
-        if let Some(slot) = self.actors.get(&actor) {
-            if Arc::ptr_eq(&slot.life, &life) {
+        if let Some(activation) = self.actors.get(&actor) {
+            if Arc::ptr_eq(&activation.life, &life) {
                 return self.enqueue(actor, work);
             }
             let ended = Error::from(CallError::Unavailable {

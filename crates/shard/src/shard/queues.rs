@@ -10,59 +10,59 @@ use clinch_types::{ActorId, CallError, CallReply, Version, Wait, code, group, pl
 use tokio::time::Instant;
 
 use super::Shard;
-use crate::durable::queue_waiters::Sender;
+use crate::durable::queue_waiters::QueueWaiter;
 use crate::durable::queues::{NewMessage, Settled};
 use crate::{PendingCall, Release};
 
 impl Shard {
     /// Adds a message from outside the actor.
-    pub(super) fn push(&mut self, id: ActorId, open: PendingCall, queue: &str, body: Vec<u8>, wait: Wait) {
-        let request = open.request;
+    pub(super) fn push(&mut self, id: ActorId, call: PendingCall, queue: &str, body: Vec<u8>, wait: Wait) {
+        let request = call.request;
         let waits = wait != Wait::Stored;
         let until = match wait {
             // A time that the clock cannot represent means no timeout.
             Wait::DoneWithin(ms) => Instant::now().checked_add(Duration::from_millis(ms)),
             Wait::Stored | Wait::Done => None,
         };
-        let sender = |open| Sender {
+        let sender = |call| QueueWaiter {
             actor: id,
-            open,
+            call,
             until,
         };
         if waits {
             if request.seq == 0 {
                 let message = "a sender that waits needs a request id";
                 let error = Error::new(group::QUEUE, "no_request_id", message);
-                return self.answer(open, Err(error.into_call_error("")));
+                return self.answer(call, Err(error.into_call_error("")));
             }
-            if open.chain.contains(&id) {
+            if call.chain.contains(&id) {
                 // Settling the message needs a turn of this actor, and its present turn waits for the settling.
-                let chain = open.chain.iter().copied().chain([id]).collect();
-                return self.answer(open, Err(CallError::Deadlock { chain }));
+                let chain = call.chain.iter().copied().chain([id]).collect();
+                return self.answer(call, Err(CallError::Deadlock { chain }));
             }
         }
-        let Some(stock) = self.actors.stock(&mut self.commit, id) else {
+        let Some(queue_counts) = self.actors.queue_counts(&mut self.commit, id) else {
             // The store has failed, and the ownership ends.
             let (shard, reason) = (self.context.id, "the queues of the actor cannot be read".into());
-            return self.answer(open, Err(CallError::Unavailable { shard, reason }));
+            return self.answer(call, Err(CallError::Unavailable { shard, reason }));
         };
-        if waits && stock.has_message_of(request) {
+        if waits && queue_counts.has_message_of(request) {
             // A retry after a change of owner. The message exists, and its sender continues to wait.
-            return self.senders.add(request, sender(open));
+            return self.queue_waiters.add(request, sender(call));
         }
-        if let Err(error) = stock.check_room(id, 1) {
+        if let Err(error) = queue_counts.check_room(id, 1) {
             let error = self.explain(id, request, &error);
-            return self.answer(open, Err(error));
+            return self.answer(call, Err(error));
         }
         let message = NewMessage {
             queue,
             body,
-            waiter: waits.then_some((request, open.long_dedup)),
+            waiter: waits.then_some((request, call.long_dedup)),
         };
-        let number = stock.push(&mut self.commit, id, message, self.context.clock.wall());
+        let number = queue_counts.push(&mut self.commit, id, message, self.context.clock.wall());
         self.actors.changes_beside(&self.commit, id);
         if waits {
-            self.senders.add(request, sender(open));
+            self.queue_waiters.add(request, sender(call));
             return self.commit.end(id);
         }
         let output = match clinch_actor::encode(&number) {
@@ -74,13 +74,13 @@ impl Shard {
             }
         };
         let reply = CallReply {
-            meta: self.call_meta(id, self.version_of(id), open.created),
+            meta: self.call_meta(id, self.version_of(id), call.created),
             output,
         };
         let release = if planted!("push-again") {
-            Release::answer(open, Ok(reply))
+            Release::answer(call, Ok(reply))
         } else {
-            self.recorded(open, reply)
+            self.recorded(call, reply)
         };
         self.commit.end_with(id, release);
     }
@@ -92,9 +92,9 @@ impl Shard {
     /// Writes a message that a turn adds to a queue of its own actor.
     pub(super) fn push_own(&mut self, id: ActorId, queue: &str, body: Vec<u8>) {
         let now = self.context.clock.wall();
-        if let Some(stock) = self.actors.stock(&mut self.commit, id) {
+        if let Some(queue_counts) = self.actors.queue_counts(&mut self.commit, id) {
             let waiter = None;
-            stock.push(&mut self.commit, id, NewMessage { queue, body, waiter }, now);
+            queue_counts.push(&mut self.commit, id, NewMessage { queue, body, waiter }, now);
         }
     }
 
@@ -104,10 +104,10 @@ impl Shard {
             actor.life.leases().settled(queue, number);
         }
         let now = self.context.clock.wall();
-        let Some(stock) = self.actors.stock(&mut self.commit, id) else {
+        let Some(queue_counts) = self.actors.queue_counts(&mut self.commit, id) else {
             return;
         };
-        let Some(settled) = stock.settle(&mut self.commit, id, (queue, number), how, now) else {
+        let Some(settled) = queue_counts.settle(&mut self.commit, id, (queue, number), how, now) else {
             return;
         };
         let Settled { waiter, result } = settled;
@@ -125,27 +125,27 @@ impl Shard {
             }
         };
         // Without a pending call here, the sender has not reached this owner yet. Its retry finds the recorded answer.
-        if let Some(open) = self.senders.take(waiter.0) {
-            self.commit.end_with(id, Release::answer(open, result));
+        if let Some(call) = self.queue_waiters.take(waiter.0) {
+            self.commit.end_with(id, Release::answer(call, result));
         }
     }
 
     /// Answers senders whose timeout has passed. Their messages stay in the queue.
     pub(super) fn end_timed_out_senders(&mut self) {
-        while let Some(open) = self.senders.take_timed_out(Instant::now()) {
+        while let Some(call) = self.queue_waiters.take_timed_out(Instant::now()) {
             let message = "no turn has finished the message before the timeout; it stays in its queue";
             let error = Error::new(group::QUEUE, code::TIMED_OUT, message);
             // The answer waits for the batch that has the message, so the message is stored when the sender gets this error.
-            self.answer_after(self.commit.horizon(), open, Err(error.into_call_error("")));
+            self.answer_after(self.commit.horizon(), call, Err(error.into_call_error("")));
         }
     }
 
     /// Answers all senders that wait for messages of a destroyed actor.
     pub(super) fn dismiss_senders(&mut self, id: ActorId, seq: u64) {
-        for open in self.senders.take_of(id) {
+        for call in self.queue_waiters.take_of(id) {
             let message = format!("actor {id} was destroyed before it dealt with the message");
             let error = Error::new(group::ACTOR, code::NOT_FOUND, message);
-            self.answer_after(seq, open, Err(error.into_call_error("")));
+            self.answer_after(seq, call, Err(error.into_call_error("")));
         }
     }
 }

@@ -22,12 +22,16 @@ fn checksum(state: &[u8]) -> NonZeroU32 {
 impl Shard {
     /// Whether the encoded state differs from the one the turn began with.
     pub(super) fn changed(&mut self, id: ActorId, state: &Bytes) -> bool {
-        if let Some(slot) = self.actors.get(&id) {
-            if let Some(base) = slot.busy.as_ref().and_then(|busy| busy.base.as_ref()) {
+        if let Some(activation) = self.actors.get(&id) {
+            if let Some(base) = activation.busy.as_ref().and_then(|busy| busy.base.as_ref()) {
                 return base != state;
             }
-            let is_new = slot.version == Version(0);
-            if is_new || slot.written.is_some_and(|written| written != checksum(state)) {
+            let is_new = activation.version == Version(0);
+            if is_new
+                || activation
+                    .written
+                    .is_some_and(|written| written != checksum(state))
+            {
                 return true;
             }
         }
@@ -43,10 +47,10 @@ impl Shard {
 
     /// The encoded state after the last executed turn, and the code version that wrote it.
     pub(super) fn base(&self, id: ActorId) -> Result<Option<(u32, Bytes)>, String> {
-        if let Some(slot) = self.actors.get(&id)
-            && let Some(base) = slot.busy.as_ref().and_then(|b| b.base.clone())
+        if let Some(activation) = self.actors.get(&id)
+            && let Some(base) = activation.busy.as_ref().and_then(|b| b.base.clone())
         {
-            return Ok(Some((slot.actor_type.version(), base)));
+            return Ok(Some((activation.actor_type.version(), base)));
         }
         let stored = self
             .commit
@@ -58,17 +62,17 @@ impl Shard {
     }
 
     pub(super) fn encode_state(&self, id: ActorId) -> Result<Bytes, Error> {
-        let slot = self
+        let activation = self
             .actors
             .get(&id)
             .ok_or_else(|| Error::internal("the actor is gone"))?;
-        let state = slot
+        let state = activation
             .state
             .as_ref()
             .ok_or_else(|| Error::internal("the state is held by another turn"))?;
         let mut out = Vec::with_capacity(64);
-        slot.actor_type.encode(state, &mut out)?;
-        let max = slot.actor_type.options().state_max;
+        activation.actor_type.encode(state, &mut out)?;
+        let max = activation.actor_type.options().state_max;
         if out.len() > max {
             let message = format!("the state has {} bytes, at most {max} are allowed", out.len());
             return Err(Error::new(group::ACTOR, code::STATE_TOO_LARGE, message));
@@ -83,21 +87,25 @@ impl Shard {
     /// Writes a state into the batch being filled.
     pub(super) fn write_state(&mut self, id: ActorId, state: Bytes) {
         let seq = self.commit.filling();
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        let record = Bytes::from(keys::write_state(slot.version, slot.actor_type.version(), &state));
-        if slot.last_seq == seq {
-            self.commit.rewrite(slot.state_at as usize, record);
+        let record = Bytes::from(keys::write_state(
+            activation.version,
+            activation.actor_type.version(),
+            &state,
+        ));
+        if activation.last_seq == seq {
+            self.commit.rewrite(activation.state_at as usize, record);
         } else {
             let at = self.commit.write(keys::state(id), Write::Put(record));
             // A batch has far fewer than 2^32 writes (`batch_turns_max`, `EFFECTS_MAX`).
-            slot.state_at = at as u32;
-            slot.last_seq = seq;
+            activation.state_at = at as u32;
+            activation.last_seq = seq;
         }
-        slot.unsaved = false;
-        slot.written = Some(checksum(&state));
-        slot.busy().base = Some(state);
+        activation.unsaved = false;
+        activation.written = Some(checksum(&state));
+        activation.busy().base = Some(state);
     }
 
     /// Restores the state from the bytes of the last executed turn.
@@ -109,11 +117,11 @@ impl Shard {
                 return;
             }
         };
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        match stored.map(|(code, bytes)| slot.actor_type.decode(code, &bytes)) {
-            Some(Ok(state)) => slot.state = Some(state),
+        match stored.map(|(code, bytes)| activation.actor_type.decode(code, &bytes)) {
+            Some(Ok(state)) => activation.state = Some(state),
             Some(Err(error)) => {
                 // The actor type cannot decode what it has encoded. That concerns this actor, not the shard. The actor leaves
                 // memory, and its next caller gets the error of waking it.

@@ -17,10 +17,10 @@ impl Shard {
     /// The status of an existing actor.
     pub(super) fn status(&self, id: ActorId) -> ActorStatus {
         let crash = self.diagnostics.wake_failures.of(id);
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return crash.map_or(ActorStatus::Sleeping, |crash| ActorStatus::Crashed(crash.clone()));
         };
-        if let Some(busy) = &slot.busy {
+        if let Some(busy) = &activation.busy {
             match busy.running {
                 Some((_, Running::Start { .. }, _)) => return ActorStatus::Starting,
                 Some((_, Running::Sleep | Running::Destroy { .. }, _)) => return ActorStatus::Stopping,
@@ -30,26 +30,26 @@ impl Shard {
         }
         match crash {
             // A `run` hook that has started again counts as running until it fails again.
-            Some(crash) if !slot.life.is_running() => ActorStatus::BackingOff(crash.clone()),
+            Some(crash) if !activation.life.is_running() => ActorStatus::BackingOff(crash.clone()),
             _ => ActorStatus::Running,
         }
     }
 
     /// Answers a look.
-    pub(super) fn look_at(&mut self, target: &Target, op: &CallOp, open: PendingCall) -> std::io::Result<()> {
+    pub(super) fn look_at(&mut self, target: &Target, op: &CallOp, call: PendingCall) -> std::io::Result<()> {
         let id = match target {
             Target::Id(id) => Some(*id),
             Target::Key {
                 namespace, name, key, ..
             } => self.commit.id_of(KeyHash::of(namespace, name, key))?,
         };
-        if let Some(error) = id.and_then(|id| self.leaves(id, &[])) {
+        if let Some(error) = id.and_then(|id| self.refusal_while_moving(id, &[])) {
             // The question may come from the region to which the actor moves.
-            self.answer(open, Err(error));
+            self.answer(call, Err(error));
             return Ok(());
         }
         if let Some(error) = id.map(|id| self.serving().refusal_of(id)).transpose()?.flatten() {
-            self.answer_after(self.commit.horizon(), open, Err(error));
+            self.answer_after(self.commit.horizon(), call, Err(error));
             return Ok(());
         }
         let seen = match id {
@@ -72,7 +72,7 @@ impl Shard {
                 Err(self.missing(false, message).into())
             }
         };
-        self.answer_after(self.commit.horizon(), open, result);
+        self.answer_after(self.commit.horizon(), call, result);
         Ok(())
     }
 
@@ -122,7 +122,7 @@ impl Shard {
             .newest()
             .filter(|(_, turn)| turn.actor() == id && (from..=to).contains(&turn.began()));
         for (number, turn) in matching.by_ref().take(limit) {
-            reply.turns.push(turn.told(number, self.epoch));
+            reply.turns.push(turn.trace_of(number, self.epoch));
         }
         reply.clamped = matching.next().is_some();
         reply.turns.reverse();

@@ -34,17 +34,17 @@ impl Shard {
         let now = self.clock.seconds();
         while let Some(actors) = self.actors.take_idle(now) {
             for id in actors {
-                let Some(slot) = self.actors.get(&id) else {
+                let Some(activation) = self.actors.get(&id) else {
                     continue;
                 };
-                let Some(after) = slot.actor_type.options().sleep_after else {
+                let Some(after) = activation.actor_type.options().sleep_after else {
                     continue;
                 };
-                let slot_used = slot.used;
-                let due = idle_second(slot_used, after);
-                let busy = !slot.idle() || slot.last_seq > self.commit.committed();
+                let used = activation.used;
+                let due = idle_second(used, after);
+                let busy = !activation.idle() || activation.last_seq > self.commit.committed();
                 if due > now || busy || self.kept_awake(id) {
-                    self.actors.check_idle(id, slot_used, after, now + 1);
+                    self.actors.check_idle(id, used, after, now + 1);
                 } else {
                     // If a call arrives while the actor falls asleep, the actor wakes again and gets a new entry in `idle_at`.
                     self.enqueue(id, Work::Sleep);

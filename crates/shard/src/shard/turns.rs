@@ -11,7 +11,7 @@ use clinch_types::{ActorId, CallError, CallReply, RequestId, codec, planted};
 use tokio::time::Instant;
 
 use super::Shard;
-use super::connection_hooks::Visited;
+use super::connection_hooks::Admitted;
 use super::launching::Unfinished;
 use crate::crashes::policy::Verdict;
 use crate::diagnostics::turn_log::Begun;
@@ -21,7 +21,7 @@ use crate::{Ended, PendingCall, Running, Work};
 
 /// A shared or interleaved turn in progress.
 pub(super) struct Reading {
-    pub(super) open: PendingCall,
+    pub(super) call: PendingCall,
     /// The turn, if it is interleaved.
     turn: Option<Arc<Turn>>,
     begun: Begun,
@@ -31,10 +31,12 @@ impl Shard {
     /// Starts the work that the actor can do now. Call it after each change that may allow a turn to start.
     pub(super) fn pump(&mut self, id: ActorId) {
         loop {
-            let Some(slot) = self.actors.get_mut(&id) else {
+            let Some(activation) = self.actors.get_mut(&id) else {
                 return;
             };
-            let Some(busy) = slot.busy.as_mut() else { return };
+            let Some(busy) = activation.busy.as_mut() else {
+                return;
+            };
             // The actor leaves memory soon. Work that arrives now waits until then, and wakes the actor again.
             if busy.running.is_some() || busy.asleep {
                 return;
@@ -52,10 +54,10 @@ impl Shard {
             let Some(front) = busy.queue.get(next) else { break };
             // `shared`: it may run while shared turns run. `writes`: it may add to the batch being filled.
             let (shared, writes) = match front {
-                Work::Action { open, index, .. } => {
+                Work::Action { call, index, .. } => {
                     // For a call from outside, the connection hooks run, and they may change the state.
-                    let visits = open.is_outside() && slot.actor_type.conn_hooks().any;
-                    let kind = slot.actor_type.actions()[*index].kind;
+                    let visits = call.is_outside() && activation.actor_type.conn_hooks().any;
+                    let kind = activation.actor_type.actions()[*index].kind;
                     (
                         kind != ActionKind::Exclusive && !visits,
                         kind != ActionKind::Shared || visits,
@@ -89,47 +91,47 @@ impl Shard {
             self.start(id, work);
         }
         let committed = self.commit.committed();
-        if let Some(slot) = self.actors.get_mut(&id) {
-            if slot.busy.as_ref().is_some_and(|b| b.sleep) && slot.idle() {
+        if let Some(activation) = self.actors.get_mut(&id) {
+            if activation.busy.as_ref().is_some_and(|b| b.sleep) && activation.idle() {
                 self.actors.wants_sleep(id);
                 return;
             }
-            slot.settle(committed);
+            activation.settle(committed);
         }
     }
 
     pub(super) fn start(&mut self, id: ActorId, work: Work) {
         match work {
-            Work::Action { open, index, args } => self.start_action(id, open, index, args),
-            Work::Resolve { open } => self.resolve(id, open),
-            Work::Inspect { open } => self.inspect(id, open),
-            Work::ReplaceState { open, state } => self.start_replace(id, open, state),
-            Work::ClearQueues { open } => self.clear_queues(id, open),
-            Work::Destroy { open } => self.start_destroy(id, Some(open), Vec::new()),
+            Work::Action { call, index, args } => self.start_action(id, call, index, args),
+            Work::Resolve { call } => self.resolve(id, call),
+            Work::Inspect { call } => self.inspect(id, call),
+            Work::ReplaceState { call, state } => self.start_replace(id, call, state),
+            Work::ClearQueues { call } => self.clear_queues(id, call),
+            Work::Destroy { call } => self.start_destroy(id, Some(call), Vec::new()),
             Work::Fire { id: schedule, due } => self.start_fire(id, schedule, due),
             Work::Push {
-                open,
+                call,
                 queue,
                 body,
                 wait,
             } => {
-                if open.caller.is_some() && self.guards_queues(id) {
-                    self.start_publish(id, open, queue, body, wait)
+                if call.caller.is_some() && self.guards_queues(id) {
+                    self.start_publish(id, call, queue, body, wait)
                 } else {
-                    self.push(id, open, &queue, body, wait)
+                    self.push(id, call, &queue, body, wait)
                 }
             }
-            Work::Connect { open, seat } => self.start_connect(id, open, *seat),
-            Work::Message { open, conn, frame } => self.start_message(id, open, conn, frame),
-            Work::Subscribe { open, conn, event } => self.start_subscribe(id, open, conn, event),
-            Work::Disconnect { open, conn } => self.start_disconnect(id, open, conn),
-            Work::Request { open, request } => self.start_request(id, open, *request),
+            Work::Connect { call, seat } => self.start_connect(id, call, *seat),
+            Work::Message { call, conn, frame } => self.start_message(id, call, conn, frame),
+            Work::Subscribe { call, conn, event } => self.start_subscribe(id, call, conn, event),
+            Work::Disconnect { call, conn } => self.start_disconnect(id, call, conn),
+            Work::Request { call, request } => self.start_request(id, call, *request),
             Work::Settle {
-                open,
+                call,
                 turn,
                 output,
                 noted,
-            } => self.settle(id, open, &turn, output, noted),
+            } => self.settle(id, call, &turn, output, noted),
             Work::Read { work, done } => {
                 let Some(state) = self.actors.get(&id).and_then(|s| s.state.clone()) else {
                     return;
@@ -145,9 +147,9 @@ impl Shard {
     }
 
     pub(super) fn turn(&self, id: ActorId, init: TurnFor<'_>) -> Option<Arc<Turn>> {
-        let slot = self.actors.get(&id)?;
+        let activation = self.actors.get(&id)?;
         let turn = Turn::new(TurnInit {
-            actor: slot.meta.clone(),
+            actor: activation.meta.clone(),
             what: init.what,
             began: init.began,
             request: init.request,
@@ -157,7 +159,7 @@ impl Shard {
             deadline: Some(init.deadline),
             input: init.input,
             host: self.host.clone(),
-            life: slot.life.clone(),
+            life: activation.life.clone(),
             fire: init.fire,
         });
         if !init.payload.is_empty() {
@@ -166,33 +168,33 @@ impl Shard {
         Some(turn)
     }
 
-    pub(super) fn start_action(&mut self, id: ActorId, open: PendingCall, index: usize, args: Bytes) {
+    pub(super) fn start_action(&mut self, id: ActorId, call: PendingCall, index: usize, args: Bytes) {
         let now = Instant::now();
-        if open.deadline <= now {
+        if call.deadline <= now {
             let reason = "the call's time was up while it waited for its actor".into();
             let shard = self.context.id;
-            return self.answer(open, Err(CallError::Unavailable { shard, reason }));
+            return self.answer(call, Err(CallError::Unavailable { shard, reason }));
         }
-        let Some(Visited {
-            open,
+        let Some(Admitted {
+            call,
             index,
             args,
             visit,
-        }) = self.admit_visitor(id, open, index, args)
+        }) = self.admit_client(id, call, index, args)
         else {
             return;
         };
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
+        let actor_type = activation.actor_type.clone();
         let kind = actor_type.actions()[index].kind;
         let deadline = now + actor_type.options().action_timeout;
         let init = TurnFor {
             what: actor_type.actions()[index].name,
             began: now,
-            request: open.request,
-            chain: &open.chain,
+            request: call.request,
+            chain: &call.chain,
             origin: Origin::Call,
             kind,
             deadline,
@@ -204,42 +206,46 @@ impl Shard {
         if let Verdict::Wait(reason) = self.crashed_turns.judge(&turn, &self.context) {
             // The caller tries again, and more replicas may be up then.
             let shard = self.context.id;
-            return self.answer(open, Err(CallError::Unavailable { shard, reason }));
+            return self.answer(call, Err(CallError::Unavailable { shard, reason }));
         }
         if let Some(visit) = visit {
             turn.set_visit(visit);
         }
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
         match kind {
             ActionKind::Exclusive => {
-                let Some(state) = slot.state.take() else { return };
+                let Some(state) = activation.state.take() else {
+                    return;
+                };
                 let future = actor_type.exclusive(index, state, turn.clone(), args);
-                self.launch(id, future, Running::Action { open }, turn, deadline);
+                self.launch(id, future, Running::Action { call }, turn, deadline);
             }
             ActionKind::Shared => {
-                let Some(state) = slot.state.clone() else { return };
+                let Some(state) = activation.state.clone() else {
+                    return;
+                };
                 let future = actor_type.shared(index, state, turn.clone(), args);
-                self.launch_shared(id, future, open, turn, deadline);
+                self.launch_shared(id, future, call, turn, deadline);
             }
             ActionKind::Interleaved => {
-                slot.busy().interleaved += 1;
+                activation.busy().interleaved += 1;
                 let future = actor_type.interleaved(index, turn.clone(), args);
-                self.launch_interleaved(id, future, open, turn, deadline);
+                self.launch_interleaved(id, future, call, turn, deadline);
             }
         }
     }
 
     /// Runs a call to an actor that itself waits for this call. The actor type is reentrant. The action sees the state from
     /// before the waiting turn.
-    pub(super) fn start_reentrant(&mut self, id: ActorId, open: PendingCall, index: usize, args: Bytes) {
-        let Some(slot) = self.actors.get(&id) else {
+    pub(super) fn start_reentrant(&mut self, id: ActorId, call: PendingCall, index: usize, args: Bytes) {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let actor_type = slot.actor_type.clone();
+        let actor_type = activation.actor_type.clone();
         if actor_type.actions()[index].kind == ActionKind::Interleaved {
-            return self.start_action(id, open, index, args);
+            return self.start_action(id, call, index, args);
         }
         let before = match self.base(id) {
             Ok(before) => before,
@@ -249,8 +255,8 @@ impl Shard {
         let state = match before {
             Some(Ok(state)) => state,
             Some(Err(error)) => {
-                let error = self.explain(id, open.request, &error);
-                return self.answer(open, Err(error));
+                let error = self.explain(id, call.request, &error);
+                return self.answer(call, Err(error));
             }
             None => return self.commit.fail(format!("actor {id} has no stored state")),
         };
@@ -259,8 +265,8 @@ impl Shard {
         let init = TurnFor {
             what: actor_type.actions()[index].name,
             began,
-            request: open.request,
-            chain: &open.chain,
+            request: call.request,
+            chain: &call.chain,
             origin: Origin::Call,
             kind: ActionKind::Shared,
             deadline,
@@ -270,7 +276,7 @@ impl Shard {
         };
         let Some(turn) = self.turn(id, init) else { return };
         let future = actor_type.shared(index, state, turn.clone(), args);
-        self.launch_shared(id, future, open, turn, deadline);
+        self.launch_shared(id, future, call, turn, deadline);
     }
 
     /// Runs the future of an exclusive turn: in place until it waits, and then in a task.
@@ -283,10 +289,10 @@ impl Shard {
         deadline: Instant,
     ) {
         let number = self.context.next_turn();
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        slot.busy().running = Some((number, running, turn.clone()));
+        activation.busy().running = Some((number, running, turn.clone()));
         match self.run_first(&turn, future) {
             Ok(outcome) => self.end_exclusive(id, number, outcome, true),
             Err(rest) => self.run_rest(turn, rest, deadline, move |outcome| Ended::Exclusive {
@@ -302,26 +308,26 @@ impl Shard {
         &mut self,
         id: ActorId,
         future: BoxFuture<'static, Result<Vec<u8>, Error>>,
-        open: PendingCall,
+        call: PendingCall,
         turn: Arc<Turn>,
         deadline: Instant,
     ) {
         let begun = Begun::of(&turn);
         let polled = self.run_first(&turn, future);
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
         match polled {
             Ok(outcome) => {
-                let (seq, limit) = (slot.seen(), slot.actor_type.options().action_timeout);
+                let (seq, limit) = (activation.seen(), activation.actor_type.options().action_timeout);
                 self.diagnostics
-                    .note_shared(id, begun, &open, &outcome, (self.clock.now(), true));
-                self.answer_shared(id, seq, open, None, outcome, limit);
+                    .note_shared(id, begun, &call, &outcome, (self.clock.now(), true));
+                self.answer_shared(id, seq, call, None, outcome, limit);
             }
             Err(rest) => {
-                slot.busy().readers += 1;
+                activation.busy().readers += 1;
                 let reading = Reading {
-                    open,
+                    call,
                     turn: None,
                     begun,
                 };
@@ -334,13 +340,13 @@ impl Shard {
         &mut self,
         id: ActorId,
         future: BoxFuture<'static, Result<Vec<u8>, Error>>,
-        open: PendingCall,
+        call: PendingCall,
         turn: Arc<Turn>,
         deadline: Instant,
     ) {
         let polled = self.run_first(&turn, future);
         let reading = Reading {
-            open,
+            call,
             begun: Begun::of(&turn),
             turn: Some(turn.clone()),
         };
@@ -404,18 +410,18 @@ impl Shard {
 
     /// `here`: the turn ran in place, so it used the time of the shard's task.
     fn end_exclusive(&mut self, id: ActorId, number: u64, outcome: Outcome<Exclusive>, here: bool) {
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
         // A different number belongs to a turn of an earlier epoch.
-        let Some((_, running, turn)) = slot
+        let Some((_, running, turn)) = activation
             .busy
             .as_mut()
             .and_then(|b| b.running.take_if(|r| r.0 == number))
         else {
             return;
         };
-        let limit = slot.actor_type.options().action_timeout;
+        let limit = activation.actor_type.options().action_timeout;
         if !here {
             self.crashed_turns.survived(&mut self.commit, &turn);
         }
@@ -439,16 +445,16 @@ impl Shard {
     ) {
         match outcome {
             Outcome::Done((state, Ok(output))) => {
-                if let Some(slot) = self.actors.get_mut(&id) {
-                    slot.state = Some(state);
+                if let Some(activation) = self.actors.get_mut(&id) {
+                    activation.state = Some(state);
                 }
                 self.commit_turn(id, running, turn, output);
             }
             Outcome::Done((state, Err(error))) => {
                 if planted!("no-rollback")
-                    && let Some(slot) = self.actors.get_mut(&id)
+                    && let Some(activation) = self.actors.get_mut(&id)
                 {
-                    slot.state = Some(state);
+                    activation.state = Some(state);
                 }
                 self.keep_effects(id, turn);
                 self.roll_back(id, running, error);
@@ -468,37 +474,37 @@ impl Shard {
         self.diagnostics.note_shared(
             id,
             reading.begun,
-            &reading.open,
+            &reading.call,
             &outcome,
             (self.clock.now(), here),
         );
-        let (open, interleaved) = (reading.open, reading.turn);
+        let (call, interleaved) = (reading.call, reading.turn);
         let now = self.clock.seconds();
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             // The actor was destroyed while an interleaved action ran. The result of the action is still returned.
-            return self.answer_shared(id, 0, open, interleaved, outcome, std::time::Duration::ZERO);
+            return self.answer_shared(id, 0, call, interleaved, outcome, std::time::Duration::ZERO);
         };
-        slot.used = now;
-        let limit = slot.actor_type.options().action_timeout;
-        let seq = slot.seen();
-        let busy = slot.busy();
+        activation.used = now;
+        let limit = activation.actor_type.options().action_timeout;
+        let seq = activation.seen();
+        let busy = activation.busy();
         match interleaved {
             Some(_) => busy.interleaved = busy.interleaved.saturating_sub(1),
             None => busy.readers = busy.readers.saturating_sub(1),
         }
-        self.answer_shared(id, seq, open, interleaved, outcome, limit);
+        self.answer_shared(id, seq, call, interleaved, outcome, limit);
     }
 
     fn answer_shared(
         &mut self,
         id: ActorId,
         seq: u64,
-        open: PendingCall,
+        call: PendingCall,
         interleaved: Option<Arc<Turn>>,
         outcome: Outcome<Result<Vec<u8>, Error>>,
         limit: std::time::Duration,
     ) {
-        let result = answer_of(&self.context, id, open.request, outcome, limit);
+        let result = answer_of(&self.context, id, call.request, outcome, limit);
         // The caller of this function has just added the turn to the log.
         let noted = self.diagnostics.turns.last();
         match result {
@@ -506,31 +512,31 @@ impl Shard {
                 if let Some(turn) = interleaved {
                     if turn.asks_for_something() && self.actors.contains(&id) {
                         let work = Work::Settle {
-                            open,
+                            call,
                             turn,
                             output,
                             noted,
                         };
                         return self.enqueue(id, work);
                     }
-                    let reply = self.reply_of(id, &open, output);
+                    let reply = self.reply_of(id, &call, output);
                     self.diagnostics.turns.wrote(noted, self.commit.filling());
-                    return self.commit_answer(id, open, reply);
+                    return self.commit_answer(id, call, reply);
                 }
-                let reply = self.reply_of(id, &open, output);
-                self.answer_after(seq, open, Ok(reply));
+                let reply = self.reply_of(id, &call, output);
+                self.answer_after(seq, call, Ok(reply));
             }
             Err(error) => {
                 self.diagnostics.turns.refused(noted, &error);
-                self.answer_after(seq, open, Err(error));
+                self.answer_after(seq, call, Err(error));
             }
         }
     }
 
-    pub(super) fn reply_of(&self, id: ActorId, open: &PendingCall, output: Vec<u8>) -> CallReply {
+    pub(super) fn reply_of(&self, id: ActorId, call: &PendingCall, output: Vec<u8>) -> CallReply {
         let version = self.actors.get(&id).map_or_else(Default::default, |s| s.version);
         CallReply {
-            meta: self.call_meta(id, version, open.created),
+            meta: self.call_meta(id, version, call.created),
             output,
         }
     }
@@ -540,12 +546,12 @@ impl Shard {
         explain(&self.context, id, request, error)
     }
 
-    fn resolve(&mut self, id: ActorId, open: PendingCall) {
-        let Some(slot) = self.actors.get(&id) else {
+    fn resolve(&mut self, id: ActorId, call: PendingCall) {
+        let Some(activation) = self.actors.get(&id) else {
             return;
         };
-        let meta = slot.meta.clone();
-        let (version, seq) = (slot.version, slot.seen());
+        let meta = activation.meta.clone();
+        let (version, seq) = (activation.version, activation.seen());
         let info = clinch_types::ActorInfo {
             id,
             namespace: meta.namespace.to_string(),
@@ -557,15 +563,15 @@ impl Shard {
         };
         let result = match codec::encode(&info) {
             Ok(output) => Ok(CallReply {
-                meta: self.call_meta(id, version, open.created),
+                meta: self.call_meta(id, version, call.created),
                 output,
             }),
-            Err(error) => Err(self.explain(id, open.request, &Error::internal(error))),
+            Err(error) => Err(self.explain(id, call.request, &Error::internal(error))),
         };
         match result {
             // A retry of this request must get the same answer, not the error that the key is taken.
-            Ok(reply) if open.created => self.commit_answer(id, open, reply),
-            result => self.answer_after(seq, open, result),
+            Ok(reply) if call.created => self.commit_answer(id, call, reply),
+            result => self.answer_after(seq, call, result),
         }
     }
 }

@@ -16,17 +16,17 @@ use crate::{EventBatch, PendingCall};
 impl Shard {
     /// Whether a turn with these effects may stay in memory for now.
     pub(super) fn may_hold(&self, id: ActorId, effects: &Effects) -> bool {
-        let Some(slot) = self.actors.get(&id) else {
+        let Some(activation) = self.actors.get(&id) else {
             return false;
         };
-        let lossy = match slot.actor_type.options().durability {
+        let lossy = match activation.actor_type.options().durability {
             Durability::Replicated => false,
             Durability::MayLose(_) | Durability::MayLoseEverything => true,
         };
         // While an earlier turn of the actor is uncommitted, the events of this turn would leave before those of the earlier
         // one.
         lossy
-            && slot.seen() <= self.commit.committed()
+            && activation.seen() <= self.commit.committed()
             && !effects.save
             && !effects.destroy
             && effects.kv.is_empty()
@@ -44,22 +44,22 @@ impl Shard {
         effects: Effects,
         answer: Option<(PendingCall, Vec<u8>)>,
     ) {
-        let Some(slot) = self.actors.get_mut(&id) else {
+        let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };
-        slot.version = Version(slot.version.0 + 1);
-        let (version, seq) = (slot.version, slot.seen());
-        slot.busy().base = Some(state);
-        if !std::mem::replace(&mut slot.unsaved, true)
-            && let Durability::MayLose(time) = slot.actor_type.options().durability
+        activation.version = Version(activation.version.0 + 1);
+        let (version, seq) = (activation.version, activation.seen());
+        activation.busy().base = Some(state);
+        if !std::mem::replace(&mut activation.unsaved, true)
+            && let Durability::MayLose(time) = activation.actor_type.options().durability
         {
             self.background.save_at(Instant::now() + time, id);
         }
-        if let Some(told) = self
-            .connections()
-            .tell_conns(id, version, &effects.events, Vec::new(), false)
+        if let Some(deliveries) =
+            self.connections()
+                .prepare_deliveries(id, version, &effects.events, Vec::new(), false)
         {
-            self.connections().deliver(told);
+            self.connections().deliver(deliveries);
         }
         if !effects.events.is_empty() {
             self.context.events.publish(EventBatch {
@@ -69,15 +69,15 @@ impl Shard {
                 events: effects.events,
             });
         }
-        let Some((open, output)) = answer else { return };
+        let Some((call, output)) = answer else { return };
         let reply = CallReply {
-            meta: self.call_meta(id, version, open.created),
+            meta: self.call_meta(id, version, call.created),
             output,
         };
-        let request = (open.request, open.long_dedup);
+        let request = (call.request, call.long_dedup);
         self.calls
             .record_in_memory(request, &reply, seq, self.clock.steady());
-        self.answer_after(seq, open, Ok(reply));
+        self.answer_after(seq, call, Ok(reply));
     }
 
     /// Writes the states that are due.
@@ -91,10 +91,10 @@ impl Shard {
 
     /// Writes the state of an actor if it is unsaved, unless the type allows to lose everything.
     pub(super) fn save_now(&mut self, id: ActorId) {
-        let Some(slot) = self.actors.get(&id).filter(|slot| slot.must_save()) else {
+        let Some(activation) = self.actors.get(&id).filter(|activation| activation.must_save()) else {
             return;
         };
-        let Some(state) = slot.busy.as_ref().and_then(|busy| busy.base.clone()) else {
+        let Some(state) = activation.busy.as_ref().and_then(|busy| busy.base.clone()) else {
             return;
         };
         self.write_state(id, state);

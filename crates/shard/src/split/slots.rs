@@ -20,13 +20,13 @@ pub(crate) struct Given {
     pub(crate) slots: SlotSet,
     /// Whether all records of their actors are deleted here.
     pub(crate) is_cleared: bool,
-    /// What the epochs of this shard are ahead of the terms of its group, so that the epochs of an actor grow with each split.
-    pub(crate) ahead: u64,
+    /// The epoch of this shard minus the term of its group. With it, the epochs of an actor grow with each split.
+    pub(crate) epoch_offset: u64,
 }
 
 impl Given {
     pub(crate) fn load(reader: &GroupReader) -> io::Result<Self> {
-        match reader.get(&keys::given())? {
+        match reader.get(&keys::given_slots())? {
             Some(bytes) => codec::decode(&bytes).map_err(io::Error::other),
             None => Ok(Self::default()),
         }
@@ -48,10 +48,10 @@ impl Given {
 /// Never for a valid epoch.
 pub fn first_record(epoch: Epoch) -> Result<(Vec<u8>, Vec<u8>), CodecError> {
     let given = Given {
-        ahead: epoch.0,
+        epoch_offset: epoch.0,
         ..Given::default()
     };
-    Ok((keys::given(), codec::encode(&given)?))
+    Ok((keys::given_slots(), codec::encode(&given)?))
 }
 
 /// The slots that have left a shard, as committed.
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_set_of_slots_keeps_its_bytes() {
+    fn set_of_slots_keeps_its_bytes() {
         let set: SlotSet = [Slot(0), Slot(63), Slot(1023)].into_iter().collect();
         assert!(set.contains(Slot(63)) && !set.contains(Slot(64)) && !set.contains(Slot(9999)));
         assert!(set.includes(&[Slot(0)].into_iter().collect()));
@@ -98,7 +98,7 @@ mod tests {
         let given = Given {
             slots: [Slot(0), Slot(9)].into_iter().collect(),
             is_cleared: true,
-            ahead: 5,
+            epoch_offset: 5,
         };
         let bytes = codec::encode(&given).unwrap();
         assert_eq!(bytes[..5], [1, 251, 1, 2, 0], "format, then the slots");
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn every_record_of_an_actor_goes_with_its_slot() {
+    fn split_gives_each_record_of_an_actor_to_the_shard_with_its_slot() {
         let slots: SlotSet = [Slot(7)].into_iter().collect();
         let goes = |key: Vec<u8>, value: &[u8]| goes_along(&slots, &key, value);
         for (slot, expected) in [(7, true), (8, false)] {
@@ -119,11 +119,11 @@ mod tests {
                 keys::schedule_of_actor(id, ScheduleId(1)),
                 keys::schedule(WallMs(5), id, ScheduleId(1)),
                 keys::purge_mark(id),
-                keys::luggage(id),
-                keys::departure(id),
-                keys::moved(id),
-                keys::ahead(id),
-                keys::taken(id),
+                keys::move_in(id),
+                keys::move_out(id),
+                keys::moved_to(id),
+                keys::epoch_offset(id),
+                keys::promoted(id),
                 records::history(id, ScheduleId(1), 1),
                 records::queue_of(id, "q"),
                 records::send(id, 1),
@@ -135,7 +135,7 @@ mod tests {
             assert_eq!(goes(directory, id.as_bytes()), expected);
             assert_eq!(goes(keys::grant(Slot(slot), keys::KeyHash(3)), b""), expected);
             assert_eq!(
-                goes(keys::luggage_by_key(Slot(slot), keys::KeyHash(3)), b""),
+                goes(keys::move_in_by_key(Slot(slot), keys::KeyHash(3)), b""),
                 expected
             );
             let answer = DedupRecord {
@@ -161,6 +161,6 @@ mod tests {
             assert!(goes(keys::dedup(request(0)), b""), "the floor of a session");
         }
         assert!(goes(keys::discarded("a-namespace-with-a-long-name"), b""));
-        assert!(!goes(keys::given(), b""));
+        assert!(!goes(keys::given_slots(), b""));
     }
 }

@@ -51,7 +51,7 @@ impl Splitter<'_> {
         let mut given = Given {
             slots: slots.clone(),
             is_cleared: planted!("split-fires-twice"),
-            ahead: self.state.given.ahead + 1,
+            epoch_offset: self.state.given.epoch_offset + 1,
         };
         given.slots.unite(&self.state.given.slots);
         self.write_given(given);
@@ -60,7 +60,7 @@ impl Splitter<'_> {
     fn write_given(&mut self, given: Given) {
         let record = codec::encode(&given);
         self.commit
-            .put_encoded(keys::given(), record, "the slots given away");
+            .put_encoded(keys::given_slots(), record, "the slots given away");
         self.commit.end(ActorId::default());
         self.state.given = given;
     }

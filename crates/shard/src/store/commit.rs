@@ -264,11 +264,11 @@ impl Commit {
     }
 
     /// As [`Commit::after`], for the answer to a call.
-    pub(crate) fn answer_after(&mut self, seq: u64, open: PendingCall, result: Result<CallReply, CallError>) {
-        if planted!("answer-lost") && open.request.seq % 16 == 7 {
+    pub(crate) fn answer_after(&mut self, seq: u64, call: PendingCall, result: Result<CallReply, CallError>) {
+        if planted!("answer-lost") && call.request.seq % 16 == 7 {
             return;
         }
-        self.after(seq, Release::answer(open, result));
+        self.after(seq, Release::answer(call, result));
     }
 
     /// Whether the batch being filled has any writes.

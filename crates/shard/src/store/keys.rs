@@ -62,25 +62,25 @@ pub(crate) fn grant(slot: Slot, hash: KeyHash) -> Vec<u8> {
     key
 }
 
-pub(crate) fn luggage_by_key(slot: Slot, hash: KeyHash) -> Vec<u8> {
+pub(crate) fn move_in_by_key(slot: Slot, hash: KeyHash) -> Vec<u8> {
     let mut key = grant(slot, hash);
     key[0] = RecordKind::MoveInByKey.letter();
     key
 }
 
-pub(crate) fn luggage(id: ActorId) -> Vec<u8> {
+pub(crate) fn move_in(id: ActorId) -> Vec<u8> {
     with_id(RecordKind::MoveIn, id, &[])
 }
 
-pub(crate) fn departure(id: ActorId) -> Vec<u8> {
+pub(crate) fn move_out(id: ActorId) -> Vec<u8> {
     with_id(RecordKind::MoveOut, id, &[])
 }
 
-pub(crate) fn ahead(id: ActorId) -> Vec<u8> {
+pub(crate) fn epoch_offset(id: ActorId) -> Vec<u8> {
     with_id(RecordKind::EpochOffset, id, &[])
 }
 
-pub(crate) fn moved(id: ActorId) -> Vec<u8> {
+pub(crate) fn moved_to(id: ActorId) -> Vec<u8> {
     with_id(RecordKind::MovedTo, id, &[])
 }
 
@@ -170,7 +170,7 @@ pub(crate) fn parse_rejection(key: &[u8]) -> Option<RequestId> {
     parse_request(key.strip_prefix(RecordKind::Rejection.prefix())?)
 }
 
-pub(crate) fn given() -> Vec<u8> {
+pub(crate) fn given_slots() -> Vec<u8> {
     vec![RecordKind::GivenSlots.letter()]
 }
 
@@ -194,7 +194,7 @@ pub(crate) fn parse_copy_mark(key: &[u8]) -> Option<ShardId> {
     Some(ShardId(u32::from_be_bytes(source)))
 }
 
-pub(crate) fn taken(id: ActorId) -> Vec<u8> {
+pub(crate) fn promoted(id: ActorId) -> Vec<u8> {
     with_id(RecordKind::Promoted, id, &[])
 }
 

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn schedules_read_back_keep_their_bytes_and_those_of_the_first_format_are_read() {
+    fn schedule_records_keep_their_bytes_and_the_first_format_is_read() {
         let (due, id) = (WallMs(7), ScheduleId(5));
         let entry = ScheduleEntry {
             name: Some("n".into()),
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_holds_its_own_messages_in_order_and_no_other_queues() {
+    fn queue_holds_its_own_messages_in_order_and_no_other_queues() {
         let key = |queue: &str, n| message(actor(), queue, MessageId(n));
         assert_eq!(parse_message(&key("jobs", 258)), Some(("jobs", MessageId(258))));
         assert!(key("jobs", 255) < key("jobs", 256));

@@ -266,7 +266,7 @@ fn registry() -> Registry {
 }
 
 #[tokio::test(start_paused = true)]
-async fn hooks_run_in_the_order_of_a_life_and_run_ends_before_the_last_one() {
+async fn lifecycle_hooks_run_in_order_and_run_ends_before_the_last_one() {
     let engine = Engine::start(registry());
     let teller = engine.get::<Teller>("order");
     assert_eq!(teller.var().await.unwrap(), 41);
@@ -297,7 +297,7 @@ async fn hooks_run_in_the_order_of_a_life_and_run_ends_before_the_last_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hook_over_its_limit_is_named_and_the_actor_does_not_come_to_be() {
+async fn hook_timeout_names_the_hook_and_creates_no_actor() {
     let engine = Engine::start(registry());
     for (hook, ms) in [
         ("create", 250),
@@ -318,7 +318,7 @@ async fn a_hook_over_its_limit_is_named_and_the_actor_does_not_come_to_be() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_is_waited_for_keeps_the_actor_awake_and_other_work_is_told_to_stop() {
+async fn keep_awake_delays_sleep_and_spawned_work_is_cancelled() {
     let engine = Engine::start(registry());
     let handle = &engine;
     let (held, told) = (handle.get::<Toiler>("held"), handle.get::<Toiler>("told"));
@@ -341,7 +341,7 @@ async fn work_that_is_waited_for_keeps_the_actor_awake_and_other_work_is_told_to
 }
 
 #[tokio::test(start_paused = true)]
-async fn work_that_does_not_stop_is_ended_and_a_panic_in_it_harms_no_other_actor() {
+async fn background_work_is_aborted_after_its_timeout_and_its_panic_harms_no_other_actor() {
     let engine = Engine::start(registry());
     let toiler = engine.get::<Toiler>("stubborn");
     let id = toiler.resolve().await.unwrap();
@@ -360,7 +360,7 @@ async fn work_that_does_not_stop_is_ended_and_a_panic_in_it_harms_no_other_actor
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_action_without_self_asks_for_commits_when_it_ends_well() {
+async fn interleaved_action_commits_its_effects_when_it_succeeds() {
     let engine = Engine::start(registry());
     let toiler = engine.get::<Toiler>("effects");
     toiler.beside(true).await.unwrap_err();
@@ -370,7 +370,7 @@ async fn what_an_action_without_self_asks_for_commits_when_it_ends_well() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_of_the_node_runs_on_sleep_and_keeps_what_it_wrote() {
+async fn node_stop_runs_on_sleep_and_keeps_its_writes() {
     let engine = Engine::start(registry());
     let teller = engine.get::<Teller>("stop");
     eventually("run has written", || async { teller.beats().await.unwrap() == 1 }).await;
@@ -381,7 +381,7 @@ async fn a_stop_of_the_node_runs_on_sleep_and_keeps_what_it_wrote() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reentrant_actor_admits_reads_that_come_back_and_refuses_what_would_wait_for_itself() {
+async fn reentrant_actor_admits_reads_and_refuses_deadlocks() {
     let engine = Engine::start(registry());
     let echo = Arc::new(engine.get::<Echo>("e"));
     assert_eq!(
@@ -403,7 +403,7 @@ async fn a_reentrant_actor_admits_reads_that_come_back_and_refuses_what_would_wa
 }
 
 #[tokio::test(start_paused = true)]
-async fn g2_what_is_left_of_an_activation_cannot_touch_the_next_one() {
+async fn g2_background_work_of_an_ended_activation_cannot_touch_the_next_one() {
     let engine = Engine::start(registry());
     let toiler = engine.get::<Toiler>("leak");
     let id = toiler.resolve().await.unwrap();

@@ -16,7 +16,7 @@ fn room_of(engine: &Engine, user: &str) -> RoomHandle {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_is_one_to_its_actor_and_events_come_before_the_answer_that_follows_them() {
+async fn connection_keeps_its_identity_and_gets_events_before_later_answers() {
     let engine = Engine::start(registry());
     let room = room_of(&engine, "ada");
     let ada = room.connect().await.expect("a connection");
@@ -42,7 +42,7 @@ async fn a_connection_is_one_to_its_actor_and_events_come_before_the_answer_that
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_may_not_come_in_or_hear_is_told_why_and_who_leaves_is_seen_off_once() {
+async fn connect_and_subscribe_refusals_have_reasons_and_on_disconnect_runs_once() {
     let engine = Engine::start(registry());
     let outside = &engine;
     let refused = room_of(outside, "mallory")
@@ -80,7 +80,7 @@ async fn who_may_not_come_in_or_hear_is_told_why_and_who_leaves_is_seen_off_once
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unread_event_holds_up_neither_answers_nor_other_readers() {
+async fn unread_event_holds_up_neither_answers_nor_other_readers() {
     let engine = Engine::start(registry());
     let ada = room_of(&engine, "ada").connect().await.expect("a connection");
     let unread = ada.on::<Said>().await.expect("a subscription");
@@ -100,7 +100,7 @@ async fn an_unread_event_holds_up_neither_answers_nor_other_readers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_follows_another_one() {
+async fn actor_subscribes_to_the_events_of_another() {
     let engine = Engine::start(registry());
     let outside = &engine;
     let clerk = outside.get::<Clerk>("c");

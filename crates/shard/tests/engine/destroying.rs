@@ -30,7 +30,7 @@ async fn hoard(engine: &Engine, key: &str, parts: u32, entries: u32) -> ActorId 
 }
 
 #[tokio::test(start_paused = true)]
-async fn deleting_keeps_up_with_any_rate_of_destruction() {
+async fn purge_keeps_up_with_any_rate_of_destruction() {
     let engine = Engine::start(registry());
     let (kept, begun) = (hoard(&engine, "kept", 1, 50).await, Instant::now());
     let (before, mut ids) = (engine.records_of(kept), Vec::new());

@@ -66,7 +66,7 @@ fn registry() -> Registry {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_that_may_be_lost_is_answered_at_once_rolled_back_and_never_goes_backwards() {
+async fn may_lose_state_is_answered_at_once_rolled_back_and_never_goes_backwards() {
     let engine = Engine::start(registry());
     let tally = engine.get::<Sometimes>("a");
     for n in 1..=20 {
@@ -88,7 +88,7 @@ async fn a_state_that_may_be_lost_is_answered_at_once_rolled_back_and_never_goes
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_in_order_loses_nothing_that_is_ever_written() {
+async fn graceful_stop_saves_may_lose_state() {
     let engine = Engine::start(registry());
     {
         let handle = engine.clone();
@@ -110,7 +110,7 @@ async fn a_stop_in_order_loses_nothing_that_is_ever_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cache_is_forgotten_by_sleep_but_what_it_saved_or_committed_is_not() {
+async fn may_lose_everything_state_is_lost_by_sleep_unless_saved_or_committed() {
     let engine = Engine::start(registry());
     let cache = engine.get::<Cache>("forget");
     let id = cache.resolve().await.unwrap();
@@ -137,7 +137,7 @@ async fn a_cache_is_forgotten_by_sleep_but_what_it_saved_or_committed_is_not() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_that_may_be_lost_costs_no_entry_until_its_interval_is_over() {
+async fn may_lose_state_costs_no_log_entry_within_its_interval() {
     let engine = Engine::start(registry());
     let handle = &engine;
     let (sometimes, soon, cache) = (

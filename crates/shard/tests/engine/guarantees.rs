@@ -47,7 +47,7 @@ async fn g6_g8_events_come_in_commit_order_and_only_of_turns_that_happened() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g9_a_destroyed_actor_stays_gone_and_its_key_starts_anew() {
+async fn g9_destroyed_actor_stays_gone_and_its_key_starts_anew() {
     let engine = Engine::start(registry());
     let old = {
         let handle = engine.clone();

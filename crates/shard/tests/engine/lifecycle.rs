@@ -219,7 +219,7 @@ async fn calls_on_an_actor_that_falls_asleep_are_all_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_creation_tells_all_who_wait_and_leaves_nothing() {
+async fn failed_creation_fails_all_waiting_calls_and_leaves_nothing() {
     let engine = Engine::start(registry());
     let handle = &engine;
     // An immediate refusal: the caller receives the reason immediately, and the hook does not run repeatedly.
@@ -303,7 +303,7 @@ async fn calls_that_wait_while_an_actor_is_destroyed_find_the_next_one_or_none()
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_interleaved_action_lets_others_run_and_writes_in_turns_of_its_own() {
+async fn interleaved_action_lets_others_run_and_writes_in_turns_of_its_own() {
     let engine = Engine::start(registry());
     let zoe = engine.get::<Person>("zoe");
     zoe.rename("Zoe".into()).await.unwrap();
@@ -325,7 +325,7 @@ async fn an_interleaved_action_lets_others_run_and_writes_in_turns_of_its_own() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn limits_are_told_by_name_and_value_and_harm_nothing() {
+async fn limit_errors_name_limit_and_value_and_harm_nothing() {
     let engine = Engine::start(registry());
     let max = engine.get::<Person>("max");
     max.rename("Max".into()).await.unwrap();
@@ -431,7 +431,7 @@ mod later {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_release_migrates_and_an_old_one_refuses_what_it_cannot_read() {
+async fn state_is_migrated_by_a_new_release_and_refused_by_an_old_one() {
     let engine = Engine::start(registry());
     {
         let handle = &engine;

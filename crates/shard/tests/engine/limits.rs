@@ -74,7 +74,7 @@ fn names(error: &Error, group: &str, code: &str, numbers: [usize; 2]) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_is_bounded_to_the_byte_and_a_turn_beyond_it_leaves_nothing() {
+async fn state_size_limit_is_exact_and_rolls_the_turn_back() {
     let engine = start();
     let small = engine.get::<Small>("state");
     let encoded = |len: usize| {
@@ -92,7 +92,7 @@ async fn a_state_is_bounded_to_the_byte_and_a_turn_beyond_it_leaves_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn as_many_calls_wait_for_an_actor_as_it_allows_and_one_more_is_refused() {
+async fn waiting_calls_limit_refuses_one_more() {
     let engine = start();
     let small = engine.get::<Small>("queue");
     let call = || {
@@ -122,7 +122,7 @@ async fn as_many_calls_wait_for_an_actor_as_it_allows_and_one_more_is_refused() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_kept_of_a_connection_is_bounded_and_a_turn_without_one_says_so() {
+async fn connection_state_is_bounded_and_a_turn_without_a_connection_gets_an_error() {
     let engine = start();
     let small = engine.get::<Small>("conn");
     let conn = small.connect().await.unwrap();
@@ -136,7 +136,7 @@ async fn what_is_kept_of_a_connection_is_bounded_and_a_turn_without_one_says_so(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_body_that_is_read_whole_has_a_limit_of_its_own() {
+async fn body_read_whole_has_its_own_limit() {
     let engine = start();
     let ask = async |len: usize| {
         let pieces = (0..len)
@@ -153,7 +153,7 @@ async fn a_body_that_is_read_whole_has_a_limit_of_its_own() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_has_so_many_connections_and_one_more_is_refused() {
+async fn connection_limit_refuses_one_more() {
     let engine = start();
     let open = async |number: u64| {
         let (session, seq) = (SessionId(2), number);

@@ -40,7 +40,7 @@ async fn sends_arrive_once_and_in_order_and_those_of_a_failed_turn_never() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_an_actor_sent_arrives_even_when_it_is_gone() {
+async fn sends_arrive_after_their_sender_is_destroyed() {
     let engine = Engine::start(registry());
     let handle = &engine;
     handle
@@ -53,7 +53,7 @@ async fn what_an_actor_sent_arrives_even_when_it_is_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_whose_sends_do_not_arrive_is_told_when_they_are_too_many() {
+async fn outbox_limit_refuses_further_sends() {
     let engine = Engine::start(registry());
     let handle = &engine;
     let inbox = handle.get::<Inbox>("full");

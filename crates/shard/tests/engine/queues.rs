@@ -23,7 +23,7 @@ fn registry() -> Registry {
 }
 
 #[tokio::test(start_paused = true)]
-async fn messages_are_worked_off_in_order_and_wake_their_actor() {
+async fn queue_messages_are_processed_in_order_and_wake_their_actor() {
     let engine = Engine::start(registry());
     let worker = engine.get::<Worker>("order");
     let jobs = worker.queue::<Job>("jobs");
@@ -50,7 +50,7 @@ async fn messages_are_worked_off_in_order_and_wake_their_actor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_comes_again_after_silence_retry_and_a_loop_that_fails() {
+async fn queue_message_is_redelivered_after_lease_expiry_retry_and_failed_run() {
     let engine = Engine::start(registry());
     let worker = engine.get::<Worker>("again");
     let jobs = worker.queue::<Job>("jobs");
@@ -72,7 +72,7 @@ async fn a_message_comes_again_after_silence_retry_and_a_loop_that_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sender_that_waits_gets_the_value_or_the_error() {
+async fn push_and_wait_returns_the_value_or_the_error() {
     let engine = Engine::start(registry());
     let handle = &engine;
     let jobs = handle.get::<Worker>("wait").queue::<Job>("jobs");
@@ -103,7 +103,7 @@ async fn a_sender_that_waits_gets_the_value_or_the_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_queue_a_large_message_and_a_bad_name_are_refused_by_value_and_limit() {
+async fn queue_limit_errors_name_value_and_limit() {
     let engine = Engine::start(registry());
     let shelf = engine.get::<Shelf>("full");
     let numbers = shelf.queue::<u32>("numbers");
@@ -154,7 +154,7 @@ async fn a_full_queue_a_large_message_and_a_bad_name_are_refused_by_value_and_li
 }
 
 #[tokio::test(start_paused = true)]
-async fn g5_a_rejected_message_is_not_added_again_by_a_retry() {
+async fn g5_rejected_message_is_not_added_again_by_a_retry() {
     let engine = Engine::start(registry());
     let request = CallRequest {
         op: CallOp::Push {
@@ -194,7 +194,7 @@ async fn g5_a_rejected_message_is_not_added_again_by_a_retry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g5_a_push_that_is_repeated_is_one_message() {
+async fn g5_push_that_is_repeated_is_one_message() {
     let engine = Engine::start(registry());
     let body = clinch::encode(&5u32).unwrap();
     let request = CallRequest {
@@ -231,7 +231,7 @@ async fn g5_a_push_that_is_repeated_is_one_message() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_id_that_is_no_actor_gets_no_message() {
+async fn push_to_an_unknown_actor_id_is_refused() {
     let engine = Engine::start(registry());
     let worker = engine.get_by_id::<Worker>(ActorId::default());
     let error = worker.queue("jobs").push(job("x", "")).await.unwrap_err();

@@ -151,7 +151,7 @@ fn before() -> Contents {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g4_a_turn_that_fails_in_any_way_leaves_nothing_of_anything_it_asked_for() {
+async fn g4_failed_turn_leaves_no_effect_of_any_kind() {
     let engine = Engine::start(Registry::new().actor::<Ledger>());
     let handle = &engine;
     let ledger = handle.get::<Ledger>("rollback");
@@ -227,7 +227,7 @@ async fn g4_a_turn_that_fails_in_any_way_leaves_nothing_of_anything_it_asked_for
 }
 
 #[tokio::test(start_paused = true)]
-async fn g4_a_firing_that_fails_leaves_nothing_but_that_it_fired() {
+async fn g4_failed_scheduled_action_leaves_no_effect_and_counts_as_fired() {
     let engine = Engine::start(Registry::new().actor::<Ledger>());
     let ledger = engine.get::<Ledger>("fired");
     ledger.fill().await.unwrap();

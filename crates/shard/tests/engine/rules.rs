@@ -64,7 +64,7 @@ async fn rule3_turns_that_wait_share_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rule4_an_exclusive_turn_that_changes_nothing_makes_no_entry() {
+async fn rule4_exclusive_turn_that_changes_nothing_makes_no_entry() {
     let engine = Engine::start(registry());
     let probe = engine.get::<Probe>("rule4");
     let (_, first) = probe.add(3).meta().await.unwrap();
@@ -84,7 +84,7 @@ async fn rule4_an_exclusive_turn_that_changes_nothing_makes_no_entry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rule6_a_turn_that_fails_leaves_no_trace() {
+async fn rule6_turn_that_fails_leaves_no_trace() {
     let engine = Engine::start(registry().actor::<Hasty>());
     let probe = engine.get::<Probe>("rule6");
     probe.add(1).await.unwrap();
@@ -171,7 +171,7 @@ impl Hasty {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rule7_a_request_takes_effect_once_whoever_sends_it_again() {
+async fn rule7_repeated_request_takes_effect_once() {
     let engine = Engine::start(registry());
     let session = SessionId(77);
     let id = |seq| RequestId { session, seq };
@@ -265,7 +265,7 @@ fn resident() -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rule5_a_read_never_shows_what_may_still_be_lost() {
+async fn rule5_read_never_shows_uncommitted_state() {
     let engine = Engine::start(registry());
     let probe = engine.get::<Probe>("rule5");
     assert_eq!(probe.add(1).await.unwrap(), 1);

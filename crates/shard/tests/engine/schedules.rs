@@ -12,7 +12,7 @@ fn registry() -> Registry {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g7_a_schedule_fires_once_and_never_early() {
+async fn g7_schedule_fires_once_and_never_early() {
     let engine = Engine::start(registry());
     let alarm = engine.get::<Alarm>("on-time");
     let mut due = BTreeMap::new();
@@ -110,7 +110,7 @@ async fn g7_cancelled_failed_and_orphaned_schedules_never_fire() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g7_a_schedule_wakes_its_actor_and_a_failing_one_fires_once() {
+async fn g7_schedule_wakes_its_actor_and_a_failing_one_fires_once() {
     let engine = Engine::start(registry());
     let handle = &engine;
     let alarm = handle.get::<Alarm>("asleep");
@@ -141,7 +141,7 @@ async fn g7_a_schedule_wakes_its_actor_and_a_failing_one_fires_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_has_so_many_schedules_and_no_more() {
+async fn schedule_limit_refuses_one_more() {
     let engine = Engine::start(registry());
     let alarm = engine.get::<Alarm>("many");
     alarm.set_many(600).await.unwrap();

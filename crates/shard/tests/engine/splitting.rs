@@ -11,7 +11,7 @@ fn registry() -> Registry {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g7_the_schedules_of_actors_that_have_left_do_not_fire_here() {
+async fn g7_schedules_do_not_fire_in_the_old_shard_after_a_split() {
     let engine = Engine::start(registry());
     for name in ["split-stays", "split-leaves"] {
         engine.get::<Alarm>(name).set(name.into(), 1000).await.unwrap();

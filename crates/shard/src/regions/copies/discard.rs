@@ -1,4 +1,4 @@
-//! Deletes what this region has of a namespace that another region has taken over.
+//! Deletes what this region has of a namespace whose copy another region has promoted.
 //!
 //! The records of an actor are deleted before the one that names it. So a new owner, or a repeated command, finds what is left.
 //! Invariant: nothing is deleted in the region in which the namespace lives, nor in one that has a copy of it.
@@ -12,7 +12,7 @@ use clinch_actor::Error;
 use clinch_types::{ActorId, codec, limit};
 use tokio::sync::oneshot;
 
-use super::Taken;
+use super::PromotedActor;
 use super::state::Copies;
 use crate::Release;
 use crate::store::keys::{self, ActorRecord, KeyHash};
@@ -33,7 +33,7 @@ pub enum Discard {
     Answers,
     /// Old actors, with all that they have.
     Actors,
-    /// What a copy had when it took over.
+    /// What a copy had when it was promoted.
     Taken,
     /// The mark that a deletion is under way.
     Mark,
@@ -125,8 +125,8 @@ impl Copies<'_> {
         for (key, value) in rows.iter().take_while(|(key, _)| kind.has(key)) {
             let is_old = match step.part {
                 Discard::Taken => {
-                    let taken: Taken = codec::decode(value).map_err(io::Error::other)?;
-                    taken.namespace == step.namespace
+                    let promoted: PromotedActor = codec::decode(value).map_err(io::Error::other)?;
+                    promoted.namespace == step.namespace
                 }
                 Discard::Answers => match answered_by(value) {
                     Some(id) => self.is_in(id, &step.namespace)?,

@@ -1,4 +1,4 @@
-//! Reads what a lost region has, and what its copy had when it took over, so that an operator sees the difference.
+//! Reads what a lost region has, and what its copy had when it was promoted, so that an operator sees the difference.
 //!
 //! Invariant: memory is bounded by one page, however many actors there are and however much they have.
 //! Not here: comparing both (`clinch`), deleting the old records (`discard`).
@@ -13,7 +13,7 @@ use clinch_types::{ActorId, Key, codec};
 
 use super::CopyMark;
 use super::contents::contents;
-use super::summary::{Summary, Taken};
+use super::summary::{PromotedActor, Summary};
 use crate::split::slots::given_slots;
 use crate::store::keys::{self, ActorRecord, KV_PREFIX};
 use crate::store::kinds::{OnCompare, Owner, RecordKind};
@@ -27,12 +27,12 @@ const CONTENTS_ENOUGH: usize = 1 << 20;
 /// Records that are read at once. Each may have some KiB.
 const ROWS_AT_ONCE: usize = 64;
 
-/// The two sides of a take-over.
+/// The two sides of a promotion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum Side {
     /// The region that was lost: what it has.
     Lost,
-    /// The region that has taken over: what the copy had at that moment.
+    /// The region whose copy was promoted: what the copy had at that moment.
     Copy,
 }
 
@@ -48,7 +48,7 @@ pub enum Which {
 /// The request for a page of actors of one shard.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct LostQuery {
-    /// The namespace that was taken over.
+    /// The namespace whose copy was promoted.
     pub namespace: String,
     /// What the shard is asked for.
     pub side: Side,
@@ -60,7 +60,7 @@ pub struct LostQuery {
     pub with_contents: bool,
 }
 
-/// An actor on one side of a take-over.
+/// An actor on one side of a promotion.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct LostActor {
     /// Its id.
@@ -164,13 +164,13 @@ impl LostQuery {
     /// An actor of the namespace, from the record that names it.
     fn actor(&self, reader: &GroupReader, id: ActorId, value: &[u8]) -> io::Result<Option<LostActor>> {
         if self.side == Side::Copy {
-            let taken: Taken = codec::decode(value).map_err(io::Error::other)?;
-            let Taken {
+            let promoted: PromotedActor = codec::decode(value).map_err(io::Error::other)?;
+            let PromotedActor {
                 namespace,
                 name,
                 key,
                 summary,
-            } = taken;
+            } = promoted;
             let actor = LostActor {
                 id,
                 name,

@@ -1,4 +1,4 @@
-//! Both sides of a take-over agree on an actor, unless the lost region has anything that the copy did not have.
+//! Both sides of a promotion agree on an actor, unless the lost region has anything that the copy did not have.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use clinch_storage::{BatchBuilder, GroupId, MemoryGroup};
 use clinch_types::{ActorId, Key, RegionId, Slot, Version, WallMs, codec};
 
 use super::tests::Memory;
-use super::{LostActor, LostQuery, Side, TakenNow, Which};
+use super::{LostActor, LostQuery, PromotedSums, Side, Which};
 use crate::store::keys::{self, ActorRecord};
 use crate::store::records::{self, MessageRecord};
 
@@ -77,12 +77,12 @@ fn rows_of(namespace: &str, number: u128) -> Rows {
     rows
 }
 
-/// Writes what a copy had, in steps of a few records, as a take-over does.
-fn taken(rows: &Rows, namespace: &str) -> Rows {
+/// Writes what a copy had, in steps of a few records, as a promotion does.
+fn promoted(rows: &Rows, namespace: &str) -> Rows {
     let mut store = Memory::default();
     let rows: Vec<_> = rows.iter().collect();
     for step in rows.chunks(3) {
-        let mut now = TakenNow::default();
+        let mut now = PromotedSums::default();
         for (key, value) in step {
             let id = crate::store::owners::owner_of(key, value).expect("the record of an actor");
             let number = id.as_bytes()[8..]
@@ -123,9 +123,9 @@ fn read(rows: &Rows, side: Side, with_contents: bool) -> Vec<LostActor> {
 }
 
 #[test]
-fn equal_records_have_equal_summaries_and_each_change_is_seen() {
+fn summaries_are_equal_for_equal_records_and_differ_after_each_change() {
     let copied = rows_of("shop", 1);
-    let copy = read(&taken(&copied, "shop"), Side::Copy, false);
+    let copy = read(&promoted(&copied, "shop"), Side::Copy, false);
     assert_eq!(read(&copied, Side::Lost, false), copy);
     assert_eq!(copy[0].summary.version, 5);
     let id = id(1);
@@ -153,7 +153,7 @@ fn equal_records_have_equal_summaries_and_each_change_is_seen() {
 }
 
 #[test]
-fn pages_have_each_actor_of_the_namespace_once_with_its_contents() {
+fn lost_actors_are_listed_once_with_their_contents() {
     let mut rows = Rows::new();
     for number in 1..=1300 {
         let namespace = if number % 13 == 0 { "other" } else { "shop" };

@@ -1,7 +1,8 @@
 //! Copies of namespaces: the records that a shard of another region keeps of actors that do not live there.
 //!
-//! A copied record has the letter of [`RecordKind::Copy`] before its key, so it is out of sight of everything else. A mark for each source shard says how far
-//! the copy is. The writes of a copy are those of the source's log, in their order. They are absolute, so repeating one is harmless.
+//! A copied record has the letter of [`RecordKind::Copy`] before its key, so it is out of sight of everything else. A mark for each
+//! source shard says how far the copy is. The writes of a copy are those of the source's log, in their order. They are absolute, so
+//! repeating one is harmless.
 //! Invariant: once a copy is whole, it shows the source as it was after one entry of its log.
 //! This file chooses the records in the source. The region with the copy stores them (`store`, `upkeep`), and promotes them when the
 //! source is lost (`promote`, `moving_in`, `serving`). Later, both sides can be compared (`summary`, `lost`, `contents`), and the old
@@ -44,7 +45,7 @@ pub(crate) use self::serving::Serving;
 pub(crate) use self::state::{Copies, CopiesState};
 use self::store::{missing_key, store_part};
 pub use self::summary::Summary;
-use self::summary::{Taken, TakenNow};
+use self::summary::{PromotedActor, PromotedSums};
 
 /// A record, or the deletion of one.
 pub type Row = (Vec<u8>, Option<Vec<u8>>);

@@ -9,28 +9,28 @@ use bytes::Bytes;
 use clinch_types::{ActorId, codec};
 
 use super::state::Copies;
-use crate::regions::moves::{self, Expected, Luggage, Moves};
+use crate::regions::moves::{self, IncomingMove, MovedRecords, Moves};
 use crate::store::keys::{self, ActorRecord, copied};
 use crate::store::kinds::RecordKind;
 
 impl Copies<'_> {
-    /// Before copies take over: decides about the actors that were on their way here from the lost region. What has arrived of them becomes
-    /// a copy like the others, if it is newer. Returns `false` if some are left for the next batch.
-    pub(super) fn end_journeys(
+    /// Before copies are promoted: decides about the actors that were on their way here from the lost region. What has arrived of them
+    /// becomes a copy like the others, if it is newer. Returns `false` if some are left for the next batch.
+    pub(super) fn end_moves_in(
         &mut self,
         namespaces: &BTreeSet<String>,
         moves: &mut Moves,
     ) -> io::Result<bool> {
-        let expected: Vec<(ActorId, Expected)> = moves
-            .expected
+        let incoming: Vec<(ActorId, IncomingMove)> = moves
+            .incoming
             .iter()
-            .map(|(id, expected)| (*id, *expected))
+            .map(|(id, incoming)| (*id, *incoming))
             .collect();
-        for (id, expected) in expected {
-            let Some(luggage) = moves::luggage_of(self.commit, id)? else {
+        for (id, incoming) in incoming {
+            let Some(moved) = moves::moved_records(self.commit, id)? else {
                 continue;
             };
-            let record = luggage.rows.iter().find(|(key, _)| *key == keys::record(id));
+            let record = moved.rows.iter().find(|(key, _)| *key == keys::record(id));
             let record = record.map(|(_, record)| codec::decode::<ActorRecord>(record));
             let record = record.transpose().map_err(io::Error::other)?;
             if record.is_none_or(|record| !namespaces.contains(&record.namespace)) {
@@ -39,43 +39,43 @@ impl Copies<'_> {
             if self.commit.full() {
                 return Ok(false);
             }
-            if !expected.is_missing && self.is_newer_than_copy(&luggage)? {
-                for (key, _) in moves::rows_at(self.commit, id, luggage.key(), copied)? {
+            if !incoming.is_missing && self.is_newer_than_copy(&moved)? {
+                for (key, _) in moves::rows_at(self.commit, id, moved.key(), copied)? {
                     self.commit.delete(key);
                 }
                 // The answers among the rows are floors, which no copy has.
                 let is_copied = |key: &[u8]| {
                     RecordKind::of(key).is_some_and(|kind| kind.is_copied() && kind != RecordKind::Answer)
                 };
-                for (key, value) in luggage.rows.iter().filter(|(key, _)| is_copied(key)) {
+                for (key, value) in moved.rows.iter().filter(|(key, _)| is_copied(key)) {
                     self.commit.put(copied(key), Bytes::copy_from_slice(value));
                 }
-                for (request, answer) in &luggage.answers {
+                for (request, answer) in &moved.answers {
                     let key = copied(&keys::dedup(*request));
                     self.commit.put_encoded(key, codec::encode(answer), "an answer");
                 }
             }
-            moves.expected.remove(&id);
-            moves::drop_luggage(self.commit, &luggage);
+            moves.incoming.remove(&id);
+            moves::delete_moved_records(self.commit, &moved);
             self.commit.end(id);
         }
         Ok(true)
     }
 
-    fn is_newer_than_copy(&self, luggage: &Luggage) -> io::Result<bool> {
+    fn is_newer_than_copy(&self, moved: &MovedRecords) -> io::Result<bool> {
         let version = |state: &Bytes| {
             keys::read_state(state)
                 .map(|(version, ..)| version)
                 .map_err(io::Error::other)
         };
-        if let Some(id) = self.commit.get(&copied(&keys::directory(luggage.key())))?
-            && id[..] != luggage.id.as_bytes()[..]
+        if let Some(id) = self.commit.get(&copied(&keys::directory(moved.key())))?
+            && id[..] != moved.id.as_bytes()[..]
         {
             // The actor was destroyed, and its key used again.
             return Ok(false);
         }
-        let state = keys::state(luggage.id);
-        let arrived = luggage.rows.iter().find(|(key, _)| *key == state);
+        let state = keys::state(moved.id);
+        let arrived = moved.rows.iter().find(|(key, _)| *key == state);
         match (self.commit.get(&copied(&state))?, arrived) {
             (Some(copy), Some((_, arrived))) => {
                 Ok(version(&Bytes::copy_from_slice(arrived))? > version(&copy)?)

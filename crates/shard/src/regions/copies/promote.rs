@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::serving::serves;
 use super::state::Copies;
-use super::{CopyMark, CopyPart, TakenNow, missing_key, store_part};
+use super::{CopyMark, CopyPart, PromotedSums, missing_key, store_part};
 use crate::Release;
 use crate::regions::moves::Moves;
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
@@ -26,14 +26,14 @@ use crate::store::records::Prefix;
 
 /// A part is stored only if the batch being filled stays below this size: one entry has to fit into a frame.
 const BATCH_MAX: usize = 6 << 20;
-/// Records that one step of a take-over writes, and about how many bytes.
+/// Records that one step of a promotion writes, and about how many bytes.
 const STEP_MAX: usize = 1024;
 const STEP_BYTES: usize = 512 << 10;
-/// Versions and epochs of an actor grow by this with a take-over. The lost region may have used some that the copy does not have.
+/// Versions and epochs of an actor grow by this with a promotion. The lost region may have used some that the copy does not have.
 pub(super) const JUMP: u64 = 1 << 32;
 
-/// How far the take-over of copies is.
-pub(super) struct Adoption {
+/// How far the promotion of copies is.
+pub(super) struct Promotion {
     namespaces: BTreeSet<String>,
     /// The last batch that may have copied records. Nothing is read before it is applied.
     after: u64,
@@ -65,11 +65,11 @@ impl Copies<'_> {
             .map(|(key, value)| key.len() + value.len())
             .sum();
         let homes = (self.context.regions)();
-        let is_taken_over = |namespace: &String| homes.pinned.get(namespace) == Some(&self.context.region);
+        let is_promoted = |namespace: &String| homes.pinned.get(namespace) == Some(&self.context.region);
         // The answer of the source may be from before that.
         let marks = self.state.marks.iter().chain([&part.mark]);
-        let takes_over = marks.flat_map(|mark| &mark.namespaces).any(is_taken_over);
-        if takes_over || self.commit.has_pending() && self.commit.pending_bytes() + bytes + page > BATCH_MAX {
+        let promotes = marks.flat_map(|mark| &mark.namespaces).any(is_promoted);
+        if promotes || self.commit.has_pending() && self.commit.pending_bytes() + bytes + page > BATCH_MAX {
             return;
         }
         match self.write_copy(part) {
@@ -99,15 +99,15 @@ impl Copies<'_> {
         Ok(())
     }
 
-    /// Continues to take over copies whose namespaces live here now, and notices when another region has taken something over.
+    /// Continues to promote copies whose namespaces live here now, and notices when another region has promoted one.
     pub(crate) fn tick(&mut self, moves: &mut Moves) {
         let (homes, me) = ((self.context.regions)(), self.context.region);
         if !Arc::ptr_eq(&homes, &self.state.homes) {
             let before = std::mem::replace(&mut self.state.homes, homes.clone());
-            // A copy that takes over has no actors before its records are written.
+            // A promoted copy has no actors before its records are written.
             let has_changed = |name: &String| {
                 serves(&before, me, name) != serves(&homes, me, name)
-                    && !self.serving().is_taking_over(&homes, name)
+                    && !self.serving().is_promoting(&homes, name)
             };
             let known = before.pinned.keys().chain(before.copies.to.keys());
             if known.chain(homes.copies.left.keys()).any(has_changed) {
@@ -125,7 +125,7 @@ impl Copies<'_> {
         let done = if ours.is_empty() {
             self.tend()
         } else {
-            self.adopt_some(ours, moves)
+            self.promote_some(ours, moves)
         };
         if let Err(error) = done {
             self.commit.unreadable(&error);
@@ -133,50 +133,53 @@ impl Copies<'_> {
     }
 
     /// Writes some copied records of these namespaces as ordinary ones.
-    fn adopt_some(&mut self, namespaces: BTreeSet<String>, moves: &mut Moves) -> io::Result<()> {
+    fn promote_some(&mut self, namespaces: BTreeSet<String>, moves: &mut Moves) -> io::Result<()> {
         if self.commit.full() || self.state.must_begin_again.is_some() {
             return Ok(());
         }
         // Another namespace may follow while the records are written. Then all of them are looked at again.
-        let adoption = self
+        let promotion = self
             .state
-            .adoption
+            .promotion
             .take()
             .filter(|known| known.namespaces == namespaces);
-        if adoption.is_none() && !self.end_journeys(&namespaces, moves)? {
+        if promotion.is_none() && !self.end_moves_in(&namespaces, moves)? {
             return Ok(());
         }
-        let adoption = self.state.adoption.insert(adoption.unwrap_or_else(|| Adoption {
-            namespaces: namespaces.clone(),
-            after: self.commit.horizon(),
-            upto: RecordKind::Copy.prefix().to_vec(),
-        }));
-        if self.commit.committed() < adoption.after {
+        let promotion = self
+            .state
+            .promotion
+            .insert(promotion.unwrap_or_else(|| Promotion {
+                namespaces: namespaces.clone(),
+                after: self.commit.horizon(),
+                upto: RecordKind::Copy.prefix().to_vec(),
+            }));
+        if self.commit.committed() < promotion.after {
             return Ok(());
         }
         let page = self
             .context
             .reader
-            .page(&adoption.upto, limit!(STEP_MAX), STEP_BYTES)?;
+            .page(&promotion.upto, limit!(STEP_MAX), STEP_BYTES)?;
         let rows: Vec<(Bytes, Bytes)> = page
             .into_iter()
             .take_while(|(key, _)| RecordKind::Copy.has(key))
             .collect();
         let Some((last, _)) = rows.last() else {
-            return self.end_adoption(&namespaces);
+            return self.end_promotion(&namespaces);
         };
-        adoption.upto = last.to_vec();
-        let mut taken = TakenNow::default();
+        promotion.upto = last.to_vec();
+        let mut promoted = PromotedSums::default();
         for (key, value) in &rows {
             let inner = &key[1..];
             let Some(id) = owner_of(inner, value) else {
                 continue;
             };
-            match self.record_to_adopt(id)? {
+            match self.record_to_promote(id)? {
                 Some(record) if !namespaces.contains(&record.namespace) => continue,
                 Some(record) => {
-                    taken.add(id, &record, (inner, value))?;
-                    self.adopt(id, inner, value)?;
+                    promoted.add(id, &record, (inner, value))?;
+                    self.promote_record(id, inner, value)?;
                     if RecordKind::Actor.has(inner)
                         && let Some(key) = missing_key(self.commit, &record)?
                     {
@@ -188,16 +191,16 @@ impl Copies<'_> {
             }
             self.commit.delete(key.to_vec());
         }
-        taken.store(self.commit)?;
+        promoted.store(self.commit)?;
         self.commit.end(ActorId::default());
         Ok(())
     }
 
     /// The record of an actor of which this region has a copy. `None` if the copy is out of date.
-    fn record_to_adopt(&self, id: ActorId) -> io::Result<Option<ActorRecord>> {
+    fn record_to_promote(&self, id: ActorId) -> io::Result<Option<ActorRecord>> {
         if let Some(record) = self.commit.get(&keys::record(id))? {
             let record = codec::decode(&record).map_err(io::Error::other)?;
-            return Ok(self.serving().is_adopted(id)?.then_some(record));
+            return Ok(self.serving().is_from_copy(id)?.then_some(record));
         }
         let Some(record) = self.commit.get(&copied(&keys::record(id)))? else {
             return Ok(None);
@@ -211,7 +214,7 @@ impl Copies<'_> {
             .then_some(record))
     }
 
-    fn adopt(&mut self, id: ActorId, key: &[u8], value: &Bytes) -> io::Result<()> {
+    fn promote_record(&mut self, id: ActorId, key: &[u8], value: &Bytes) -> io::Result<()> {
         let value = match RecordKind::of(key) {
             Some(RecordKind::State) => {
                 let (version, code, state) = keys::read_state(value).map_err(io::Error::other)?;
@@ -220,12 +223,15 @@ impl Copies<'_> {
             // Written with the record of the actor.
             Some(RecordKind::EpochOffset) => return Ok(()),
             Some(RecordKind::Actor) => {
-                let before = self.commit.get(&copied(&keys::ahead(id)))?;
+                let before = self.commit.get(&copied(&keys::epoch_offset(id)))?;
                 let before: u64 = before
-                    .map_or(Ok(0), |ahead| codec::decode(&ahead))
+                    .map_or(Ok(0), |epoch_offset| codec::decode(&epoch_offset))
                     .map_err(io::Error::other)?;
-                self.commit
-                    .put_encoded(keys::ahead(id), codec::encode(&(before + JUMP)), "an epoch");
+                self.commit.put_encoded(
+                    keys::epoch_offset(id),
+                    codec::encode(&(before + JUMP)),
+                    "an epoch",
+                );
                 value.clone()
             }
             _ => value.clone(),
@@ -235,7 +241,7 @@ impl Copies<'_> {
     }
 
     /// All records are written. The next ownership serves the actors.
-    fn end_adoption(&mut self, namespaces: &BTreeSet<String>) -> io::Result<()> {
+    fn end_promotion(&mut self, namespaces: &BTreeSet<String>) -> io::Result<()> {
         let marks = Prefix::of_kind(RecordKind::CopyMark);
         for (key, value) in self.commit.scan(marks.start(), marks.end(), usize::MAX)? {
             let mut mark: CopyMark = codec::decode(&value).map_err(io::Error::other)?;
@@ -253,9 +259,9 @@ impl Copies<'_> {
         Ok(())
     }
 
-    /// Looks after the copied records, unless they are being taken over.
+    /// Looks after the copied records, unless they are being promoted.
     pub(crate) fn tend(&mut self) -> io::Result<()> {
-        if !self.state.keeps_copies() || self.state.adoption.is_some() {
+        if !self.state.keeps_copies() || self.state.promotion.is_some() {
             return Ok(());
         }
         let now = self.context.clock.wall();
@@ -266,7 +272,7 @@ impl Copies<'_> {
         self.state.must_begin_again.get_or_insert_with(Instant::now);
     }
 
-    /// Keeps what an actor has at its departure as its copy, until the other region sends newer records.
+    /// Keeps what an actor has when it moves away as its copy, until the other region sends newer records.
     pub(crate) fn keep_as_copy(&mut self, rows: &[(Vec<u8>, Vec<u8>)]) -> io::Result<()> {
         let Some((_, record)) = rows.first().filter(|_| !self.state.marks.is_empty()) else {
             return Ok(());

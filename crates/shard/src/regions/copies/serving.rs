@@ -29,10 +29,10 @@ pub(crate) struct Serving<'a> {
 }
 
 impl Serving<'_> {
-    /// Why this region does not serve the actors of a namespace. They may be here from before another region took it over.
+    /// Why this region does not serve the actors of a namespace. They may be here from before another region promoted its copy.
     pub(crate) fn not_served(&self, namespace: &str) -> Option<CallError> {
         let (known, me) = (&self.state.homes, self.context.region);
-        // A copy may take over at any moment.
+        // A copy may be promoted at any moment.
         if serves(known, me, namespace) && !self.state.has_copies_of(namespace) {
             return None;
         }
@@ -46,7 +46,7 @@ impl Serving<'_> {
             format!(
                 "this node has not heard from the cluster since its start, and another region may have taken over namespace {namespace:?}"
             )
-        } else if self.is_taking_over(&homes, namespace) {
+        } else if self.is_promoting(&homes, namespace) {
             let name = homes.name_of(me);
             format!("region {name} is taking over namespace {namespace:?}")
         } else {
@@ -65,14 +65,14 @@ impl Serving<'_> {
     }
 
     /// Whether the copies of a namespace become the actors of this region.
-    pub(super) fn is_taking_over(&self, homes: &Homes, namespace: &str) -> bool {
+    pub(super) fn is_promoting(&self, homes: &Homes, namespace: &str) -> bool {
         self.state.has_copies_of(namespace) && homes.pinned.get(namespace) == Some(&self.context.region)
     }
 
-    /// Whether this region serves an actor although it is taking the namespace over: the actor was here before.
+    /// Whether this region serves an actor although it is promoting the copy of the namespace: the actor was here before.
     pub(crate) fn is_own(&self, id: ActorId, namespace: &str) -> io::Result<bool> {
-        let is_here = self.is_taking_over(&(self.context.regions)(), namespace);
-        Ok(is_here && self.commit.get(&keys::record(id))?.is_some() && !self.is_adopted(id)?)
+        let is_here = self.is_promoting(&(self.context.regions)(), namespace);
+        Ok(is_here && self.commit.get(&keys::record(id))?.is_some() && !self.is_from_copy(id)?)
     }
 
     /// As [`Self::is_own`], for a key.
@@ -84,12 +84,12 @@ impl Serving<'_> {
     }
 
     /// Whether the records of an actor come from a copy.
-    pub(super) fn is_adopted(&self, id: ActorId) -> io::Result<bool> {
-        let Some(ahead) = self.commit.get(&keys::ahead(id))? else {
+    pub(super) fn is_from_copy(&self, id: ActorId) -> io::Result<bool> {
+        let Some(epoch_offset) = self.commit.get(&keys::epoch_offset(id))? else {
             return Ok(false);
         };
-        let ahead: u64 = codec::decode(&ahead).map_err(io::Error::other)?;
-        Ok(ahead >= JUMP)
+        let epoch_offset: u64 = codec::decode(&epoch_offset).map_err(io::Error::other)?;
+        Ok(epoch_offset >= JUMP)
     }
 
     /// Whether the actors in memory are those that this region serves, as far as this node knows.
@@ -105,8 +105,8 @@ impl Serving<'_> {
         Ok(self.refusal_of(id)?.is_some())
     }
 
-    /// Whether another region has taken an actor over, whose old records are here.
-    pub(crate) fn was_taken_over(&self, id: ActorId) -> io::Result<bool> {
+    /// Whether another region has promoted the copy of an actor, whose old records are here.
+    pub(crate) fn is_promoted_elsewhere(&self, id: ActorId) -> io::Result<bool> {
         Ok(self
             .refusal_of(id)?
             .is_some_and(|error| Grant::of(&error).is_some()))

@@ -9,7 +9,7 @@ use clinch_types::Homes;
 use tokio::time::Instant;
 
 use super::CopyMark;
-use super::promote::Adoption;
+use super::promote::Promotion;
 use super::serving::Serving;
 use super::upkeep::Upkeep;
 use crate::Context;
@@ -26,7 +26,7 @@ pub(crate) struct CopiesState {
     /// What this node knew of the regions at the last look.
     pub(super) homes: Arc<Homes>,
     /// The copies that are being promoted.
-    pub(super) adoption: Option<Adoption>,
+    pub(super) promotion: Option<Promotion>,
     pub(super) upkeep: Upkeep,
     /// Since when the ownership must begin again, because the actors of the shard have changed.
     pub(super) must_begin_again: Option<Instant>,
@@ -52,7 +52,7 @@ impl CopiesState {
 
     /// Whether copies are being promoted.
     pub(crate) fn is_promoting(&self) -> bool {
-        self.adoption.is_some()
+        self.promotion.is_some()
     }
 }
 

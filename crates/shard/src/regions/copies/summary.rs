@@ -1,6 +1,6 @@
 //! What a region has of an actor, in a form that two regions can compare.
 //!
-//! A copy that takes over keeps a [`Taken`] for each actor, because its records change from then on.
+//! A promoted copy keeps a [`PromotedActor`] for each actor, because its records change from then on.
 //! Invariant: both regions compute a [`Summary`] from the same records. So the summaries differ if the lost region has written anything for
 //! the actor that the copy does not have.
 //! Not here: reading them for an operator (`super::lost`).
@@ -18,8 +18,8 @@ use crate::store::kinds::{OnCompare, RecordKind};
 
 /// What a region has of an actor.
 ///
-/// Each turn that writes makes the version grow. Queues and schedules also change without a turn. KV entries do not, but a copy that was not
-/// complete may lack some.
+/// Each turn that writes makes the version grow. Queues and schedules also change without a turn. KV entries do not, but a copy that
+/// was not complete may lack some.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Summary {
     /// The version of the state. 0 if there is none.
@@ -49,20 +49,20 @@ impl Summary {
     }
 }
 
-/// What a copy had of an actor when it took over.
+/// What a copy had of an actor when it was promoted.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Taken {
+pub(crate) struct PromotedActor {
     pub(crate) namespace: String,
     pub(crate) name: String,
     pub(crate) key: Key,
     pub(crate) summary: Summary,
 }
 
-/// Adds up the records that one step of a take-over writes.
+/// Adds up the records that one step of a promotion writes.
 #[derive(Default)]
-pub(crate) struct TakenNow(BTreeMap<ActorId, (Option<Taken>, Summary)>);
+pub(crate) struct PromotedSums(BTreeMap<ActorId, (Option<PromotedActor>, Summary)>);
 
-impl TakenNow {
+impl PromotedSums {
     /// Adds a record of an actor. The step that writes the record of the actor itself is the first one.
     pub(crate) fn add(
         &mut self,
@@ -72,7 +72,7 @@ impl TakenNow {
     ) -> io::Result<()> {
         let (begun, summary) = self.0.entry(id).or_default();
         if RecordKind::Actor.has(key) {
-            *begun = Some(Taken {
+            *begun = Some(PromotedActor {
                 namespace: actor.namespace.clone(),
                 name: actor.name.clone(),
                 key: actor.key.clone(),
@@ -85,20 +85,20 @@ impl TakenNow {
     /// Stores the sums, together with those of earlier steps.
     pub(crate) fn store(self, store: &mut impl CopyStore) -> io::Result<()> {
         for (id, (begun, summary)) in self.0 {
-            let taken = match begun {
-                Some(taken) => Some(taken),
+            let promoted = match begun {
+                Some(promoted) => Some(promoted),
                 None if summary == Summary::default() => continue,
                 None => {
-                    let stored = store.get(&keys::taken(id))?;
+                    let stored = store.get(&keys::promoted(id))?;
                     let stored = stored.map(|bytes| codec::decode(&bytes));
                     stored.transpose().map_err(io::Error::other)?
                 }
             };
-            // Without one, an earlier release has begun the take-over.
-            let Some(mut taken) = taken else { continue };
-            taken.summary.unite(summary);
-            let bytes = codec::encode(&taken).map_err(io::Error::other)?;
-            store.put(keys::taken(id), bytes.into());
+            // Without one, an earlier release has begun the promotion.
+            let Some(mut promoted) = promoted else { continue };
+            promoted.summary.unite(summary);
+            let bytes = codec::encode(&promoted).map_err(io::Error::other)?;
+            store.put(keys::promoted(id), bytes.into());
         }
         Ok(())
     }

@@ -139,7 +139,7 @@ impl Source {
 }
 
 #[test]
-fn a_whole_copy_shows_its_source_after_one_entry() {
+fn whole_copy_shows_its_source_after_one_entry() {
     for seed in 0..150 {
         let rng = NodeRng::new(Some(seed));
         let below = |limit: usize| (rng.u128() % limit as u128) as usize;
@@ -209,7 +209,7 @@ fn a_whole_copy_shows_its_source_after_one_entry() {
 }
 
 #[test]
-fn the_first_copy_of_one_region_leaves_the_copies_of_others_alone() {
+fn first_copy_of_one_region_leaves_the_copies_of_others_alone() {
     let mut store = Memory::default();
     let mut add = |region: u16, namespace: &str| {
         let id = ActorId::new(RegionId(region), Slot(1), u128::from(region));
@@ -270,7 +270,7 @@ fn shopper(number: u128) -> (ActorId, Row, Row) {
 }
 
 #[test]
-fn a_copy_keeps_the_key_of_an_actor_that_a_split_has_moved() {
+fn copy_keeps_the_key_of_an_actor_that_a_split_has_moved() {
     let mut copy = Memory::default();
     let mut apply = |rows: Vec<Row>| {
         let mark = CopyMark::new(["shop".to_owned()].into(), 5, WallMs(1));
@@ -298,7 +298,7 @@ fn a_copy_keeps_the_key_of_an_actor_that_a_split_has_moved() {
 }
 
 #[test]
-fn a_copy_that_lacks_keys_gets_them_back() {
+fn copy_that_lacks_keys_gets_them_back() {
     let (group, mut batch) = (MemoryGroup::new(GroupId(1)), BatchBuilder::new());
     let actors: Vec<_> = (0..2500).map(shopper).collect();
     for (_, (key, record), _) in &actors {

@@ -15,20 +15,20 @@ use crate::shard::Shard;
 use crate::store::keys::{self, KeyHash};
 
 impl Shard {
-    /// Answers a call whose key belongs to another region. Returns every other call. Then a new actor may be created here.
-    pub(in crate::shard) fn keep(
+    /// Redirects the call if its key belongs to another region. Otherwise returns it, and this region may create the actor.
+    pub(in crate::shard) fn redirect_to_home(
         &mut self,
         target: &Target,
         (op, if_active): (&CallOp, bool),
         homing: Option<Homing>,
-        open: PendingCall,
+        call: PendingCall,
     ) -> io::Result<Option<PendingCall>> {
         if let Target::Id(id) = target
             && self.copies.keeps_copies()
             && !self.actors.contains(id)
             && let Some(error) = self.serving().only_copied(*id)?
         {
-            self.answer_after(self.commit.horizon(), open, Err(error));
+            self.answer_after(self.commit.horizon(), call, Err(error));
             return Ok(None);
         }
         let Some(Homing::Spread {
@@ -37,7 +37,7 @@ impl Shard {
             grant,
         }) = homing
         else {
-            return Ok(Some(open));
+            return Ok(Some(call));
         };
         let Target::Key {
             namespace,
@@ -47,17 +47,17 @@ impl Shard {
         } = target
         else {
             return match target {
-                Target::Id(id) => self.keep_id(*id, (directory, grant), open),
-                Target::Key { .. } => Ok(Some(open)),
+                Target::Id(id) => self.redirect_id_to_home(*id, (directory, grant), call),
+                Target::Key { .. } => Ok(Some(call)),
             };
         };
         if self.context.is_only_home(namespace) {
             // The caller does not know yet that the other region is lost.
-            return Ok(Some(open));
+            return Ok(Some(call));
         }
         let hash = KeyHash::of(namespace, name, key);
         if self.actors.with_key(hash).is_some() || self.commit.id_of(hash)?.is_some() {
-            return Ok(Some(open));
+            return Ok(Some(call));
         }
         let creates = match op {
             CallOp::Create => true,
@@ -66,10 +66,10 @@ impl Shard {
         };
         let slot = target.slot();
         if let Some(generation) = grant
-            && let Some(id) = self.expected_with_key(slot, hash)?
-            && self.arrive(id, generation)?
+            && let Some(id) = self.incoming_with_key(slot, hash)?
+            && self.finish_move_in(id, generation)?
         {
-            return Ok(Some(open));
+            return Ok(Some(call));
         }
         let me = self.context.region;
         let rule = || {
@@ -94,64 +94,65 @@ impl Shard {
                 if let Some(grant) = record {
                     self.record_grant(slot, hash, grant);
                 }
-                Ok(Some(open))
+                Ok(Some(call))
             }
             Place::Elsewhere { grant, is_new } => {
                 if is_new && !planted!("grant-forgotten") {
                     self.record_grant(slot, hash, grant);
                 }
-                self.answer_after(self.commit.horizon(), open, Err(grant.refusal()));
+                self.answer_after(self.commit.horizon(), call, Err(grant.refusal()));
                 Ok(None)
             }
         }
     }
 
-    /// As [`Shard::keep`], for a call by id. `born` is the region in the id, `grant` is the generation of the grant that has led it here.
-    fn keep_id(
+    /// As [`Shard::redirect_to_home`], for a call by id. `born` is the region in the id, `grant` is the generation of the grant that
+    /// has led it here.
+    fn redirect_id_to_home(
         &mut self,
         id: ActorId,
         (born, grant): (RegionId, Option<u64>),
-        open: PendingCall,
+        call: PendingCall,
     ) -> io::Result<Option<PendingCall>> {
         if self.actors.contains(&id) || self.commit.get(&keys::record(id))?.is_some() {
-            return Ok(Some(open));
+            return Ok(Some(call));
         }
         if let Some(generation) = grant
-            && self.arrive(id, generation)?
+            && self.finish_move_in(id, generation)?
         {
-            return Ok(Some(open));
+            return Ok(Some(call));
         }
         match self.moved_to(id)? {
             // The other region may just have said that all actors of the namespace live here.
             Some(moved) if moved.region != self.context.region && grant != Some(Grant::PINNED) => {
                 let grant = moved;
-                self.answer_after(self.commit.horizon(), open, Err(grant.refusal()));
+                self.answer_after(self.commit.horizon(), call, Err(grant.refusal()));
                 Ok(None)
             }
-            // The caller has asked here first, because this region may have a copy, or may have taken the actor over.
+            // The caller has asked here first, because this region may have a copy, or may have promoted its copy.
             None if grant.is_none() && born != self.context.region => {
                 let region = born;
                 let grant = Grant {
                     region,
                     generation: 0,
                 };
-                self.answer_after(self.commit.horizon(), open, Err(grant.refusal()));
+                self.answer_after(self.commit.horizon(), call, Err(grant.refusal()));
                 Ok(None)
             }
             // A higher generation is that of a move, which leads to the last region that had the actor.
             None if matches!(grant, None | Some(0 | Grant::PINNED)) => {
                 let next = next_home(&(self.context.regions)(), self.context.region, born);
-                let Some(region) = next else { return Ok(Some(open)) };
+                let Some(region) = next else { return Ok(Some(call)) };
                 let generation = 0;
                 let grant = Grant { region, generation };
-                self.answer_after(self.commit.horizon(), open, Err(grant.refusal()));
+                self.answer_after(self.commit.horizon(), call, Err(grant.refusal()));
                 Ok(None)
             }
-            Some(_) | None => Ok(Some(open)),
+            Some(_) | None => Ok(Some(call)),
         }
     }
 
-    /// Checks whether a new actor may be in this region, if [`Shard::keep`] does not know.
+    /// Checks whether a new actor may be in this region, if [`Shard::redirect_to_home`] does not know.
     pub(in crate::shard) fn check_region(
         &self,
         namespace: &str,

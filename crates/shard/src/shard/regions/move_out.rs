@@ -5,7 +5,7 @@
 //! answer tells the new region that the actor is there.
 //! Invariant: until that commit only the old region serves the actor, and afterwards only the new one. A move that ends before leaves the
 //! actor where it was.
-//! Not here: what travels (`crate::regions::moves`), the arrival (`move_in`), following the answers (`clinch-client`).
+//! Not here: what is sent (`crate::regions::moves`), the arrival (`move_in`), following the answers (`clinch-client`).
 
 use std::io;
 use std::time::Duration;
@@ -17,7 +17,9 @@ use clinch_types::{
 use tokio::time::Instant;
 
 use crate::connections::moves::conn_rows;
-use crate::regions::moves::{self, BYTES_MAX, Departure, Leaving, Luggage, ROWS_MAX, Reported, Step};
+use crate::regions::moves::{
+    self, BYTES_MAX, MoveNote, MovedRecords, OutgoingMove, ROWS_MAX, Reported, Step,
+};
 use crate::shard::Shard;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::RecordKind;
@@ -29,35 +31,37 @@ const QUIET_MAX: Duration = Duration::from_secs(60);
 const SENDS_MAX: Duration = Duration::from_secs(2);
 /// Timeout of a message to another region.
 const SEND_MAX: Duration = Duration::from_secs(30);
-/// How many actors of a shard may travel at once. The records of each are in memory until the new region has them.
-const TRAVELLING_MAX: usize = 16;
+/// How many actors of a shard may be under way at once. The records of each are in memory until the new region has them.
+const UNDER_WAY_MAX: usize = 16;
 
 impl Shard {
     /// Continues with the moves that earlier owners have begun.
     pub(in crate::shard) fn load_moves(&mut self) -> io::Result<()> {
         for (key, value) in self.commit.scan_all(RecordKind::MoveOut)? {
             let id = keys::parse_actor(&key)?;
-            let departure: Departure = codec::decode(&value).map_err(io::Error::other)?;
-            self.stay(id, departure);
+            let note: MoveNote = codec::decode(&value).map_err(io::Error::other)?;
+            self.revoke_move(id, note);
         }
         for (key, value) in self.commit.scan_all(RecordKind::MoveIn)? {
             let id = keys::parse_actor(&key)?;
-            let luggage: Luggage = codec::decode(&value).map_err(io::Error::other)?;
-            self.expect(id, luggage.generation);
+            let moved: MovedRecords = codec::decode(&value).map_err(io::Error::other)?;
+            self.track_move_in(id, moved.generation);
         }
         for (key, value) in self.commit.scan_all(RecordKind::EpochOffset)? {
-            let ahead = codec::decode(&value).map_err(io::Error::other)?;
-            self.moves.ahead.insert(keys::parse_actor(&key)?, ahead);
+            let epoch_offset = codec::decode(&value).map_err(io::Error::other)?;
+            self.moves
+                .epoch_offsets
+                .insert(keys::parse_actor(&key)?, epoch_offset);
         }
         Ok(())
     }
 
     /// Begins to move the actor of a call.
-    pub(in crate::shard) fn move_away(
+    pub(in crate::shard) fn move_target(
         &mut self,
         target: &Target,
         to: RegionId,
-        open: PendingCall,
+        call: PendingCall,
     ) -> io::Result<()> {
         let id = match target {
             Target::Id(id) => Some(*id),
@@ -66,10 +70,10 @@ impl Shard {
             } => self.commit.id_of(KeyHash::of(namespace, name, key))?,
         };
         match id {
-            Some(id) => self.begin_move(id, to, Some(open)),
+            Some(id) => self.begin_move(id, to, Some(call)),
             None => {
                 let error = self.missing(false, "there is no such actor".to_owned());
-                self.answer_after(self.commit.horizon(), open, Err(error.into()));
+                self.answer_after(self.commit.horizon(), call, Err(error.into()));
                 Ok(())
             }
         }
@@ -89,24 +93,24 @@ impl Shard {
         &mut self,
         id: ActorId,
         to: RegionId,
-        open: Option<PendingCall>,
+        call: Option<PendingCall>,
     ) -> io::Result<()> {
         let refused = |text: String| Err(ActorError::new("validation", "invalid_input", text).into());
         let Some(record) = self.commit.get(&keys::record(id))? else {
             let error = self.missing(false, format!("there is no actor {id}"));
-            return self.end_move_call(id, open, Err(error.into()));
+            return self.end_move_call(id, call, Err(error.into()));
         };
         if to == self.context.region {
             let reply = self.reply_about(id)?;
-            return self.end_move_call(id, open, Ok(reply));
+            return self.end_move_call(id, call, Ok(reply));
         }
-        if self.moves.leaving.contains_key(&id) {
-            return self.end_move_call(id, open, refused(format!("actor {id} moves already")));
+        if self.moves.outgoing.contains_key(&id) {
+            return self.end_move_call(id, call, refused(format!("actor {id} moves already")));
         }
         let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
         let regions = (self.context.regions)();
         if !regions.has_shards_in(to) || regions.is_given_up(to) {
-            return self.end_move_call(id, open, refused(format!("region {to} has no shards")));
+            return self.end_move_call(id, call, refused(format!("region {to} has no shards")));
         }
         if let Some(home) = regions.pinned.get(&record.namespace) {
             let text = format!(
@@ -114,26 +118,26 @@ impl Shard {
                 record.namespace,
                 regions.name_of(*home)
             );
-            return self.end_move_call(id, open, refused(text));
+            return self.end_move_call(id, call, refused(text));
         }
         let slot = clinch_types::slot_of(&record.namespace, &record.name, &record.key);
         let hash = KeyHash::of(&record.namespace, &record.name, &record.key);
         let newest = self.grant_of(slot, hash)?.map_or(0, |grant| grant.generation);
         // Events of actors with a lower durability are not stored, so the new region could not deliver them.
         let closes_conns = self.connections().may_have_lost(id);
-        let leaving = Leaving {
+        let outgoing = OutgoingMove {
             to,
             step: Step::Settling,
             closes_conns,
             until: Instant::now() + QUIET_MAX,
-            departure: Departure {
+            note: MoveNote {
                 slot,
                 hash: hash.0,
                 generation: newest.saturating_add(1),
             },
-            open,
+            call,
         };
-        self.moves.leaving.insert(id, leaving);
+        self.moves.outgoing.insert(id, outgoing);
         Ok(())
     }
 
@@ -141,11 +145,11 @@ impl Shard {
     fn end_move_call(
         &mut self,
         id: ActorId,
-        open: Option<PendingCall>,
+        call: Option<PendingCall>,
         result: Result<CallReply, CallError>,
     ) -> io::Result<()> {
-        match (open, result) {
-            (Some(open), result) => self.answer_after(self.commit.horizon(), open, result),
+        match (call, result) {
+            (Some(call), result) => self.answer_after(self.commit.horizon(), call, result),
             (None, Err(reason)) => {
                 tracing::warn!(actor = %id, %reason, "an actor cannot move to another region");
             }
@@ -166,23 +170,23 @@ impl Shard {
     }
 
     /// Why an actor takes no new work now. Until it falls asleep, it takes the calls that one of its own turns waits for.
-    pub(in crate::shard) fn leaves(&self, id: ActorId, chain: &[ActorId]) -> Option<CallError> {
-        let leaving = self.moves.leaving.get(&id)?;
-        let is_admitted = match leaving.step {
+    pub(in crate::shard) fn refusal_while_moving(&self, id: ActorId, chain: &[ActorId]) -> Option<CallError> {
+        let outgoing = self.moves.outgoing.get(&id)?;
+        let is_admitted = match outgoing.step {
             Step::Settling => true,
             Step::Sleeping => chain.contains(&id) && self.actors.contains(&id),
             Step::Noting(_) | Step::Sending => false,
         };
-        (!is_admitted).then(|| self.is_moving(id, leaving.to))
+        (!is_admitted).then(|| self.moving_error(id, outgoing.to))
     }
 
     /// Why an actor takes no new connections now: they would be closed at once.
-    pub(in crate::shard) fn closes(&self, id: ActorId) -> Option<CallError> {
-        let leaving = self.moves.leaving.get(&id)?;
-        leaving.closes_conns.then(|| self.is_moving(id, leaving.to))
+    pub(in crate::shard) fn refusal_of_new_conns(&self, id: ActorId) -> Option<CallError> {
+        let outgoing = self.moves.outgoing.get(&id)?;
+        outgoing.closes_conns.then(|| self.moving_error(id, outgoing.to))
     }
 
-    fn is_moving(&self, id: ActorId, to: RegionId) -> CallError {
+    fn moving_error(&self, id: ActorId, to: RegionId) -> CallError {
         CallError::Unavailable {
             shard: self.context.id,
             reason: format!("actor {id} is moving to region {to}"),
@@ -191,20 +195,20 @@ impl Shard {
 
     /// Takes the next step of each move.
     pub(in crate::shard) fn tick_moves(&mut self) {
-        let ids: Vec<ActorId> = self.moves.leaving.keys().copied().collect();
-        let travelling = ids.iter().filter(|id| self.moves.travels(**id)).count();
-        let mut room = TRAVELLING_MAX.saturating_sub(travelling);
+        let ids: Vec<ActorId> = self.moves.outgoing.keys().copied().collect();
+        let under_way = ids.iter().filter(|id| self.moves.is_under_way(**id)).count();
+        let mut room = UNDER_WAY_MAX.saturating_sub(under_way);
         for id in ids {
             if let Err(error) = self.continue_move(id, &mut room) {
                 self.commit.unreadable(&error);
             }
         }
-        self.ask_for_expected();
+        self.locate_incoming();
     }
 
-    /// `room` is how many more actors may fall asleep to travel.
+    /// `room` is how many more actors may fall asleep to move.
     fn continue_move(&mut self, id: ActorId, room: &mut usize) -> io::Result<()> {
-        let closes_conns = self.closes(id).is_some();
+        let closes_conns = self.refusal_of_new_conns(id).is_some();
         if closes_conns {
             self.connections()
                 .close_conns_of(id, "the actor moves to another region");
@@ -214,60 +218,60 @@ impl Shard {
             self.outbox.has_sends_of(id),
             self.actors.contains(&id),
         );
-        let Some(leaving) = self.moves.leaving.get_mut(&id) else {
+        let Some(outgoing) = self.moves.outgoing.get_mut(&id) else {
             return Ok(());
         };
         let now = Instant::now();
-        let is_late = now >= leaving.until;
-        match leaving.step {
+        let is_late = now >= outgoing.until;
+        match outgoing.step {
             // An actor that is called all the time may always have sends. They arrive when it sleeps.
             Step::Settling
                 if *room > 0
                     && !has_conns
-                    && (!has_sends || now + QUIET_MAX >= leaving.until + SENDS_MAX) =>
+                    && (!has_sends || now + QUIET_MAX >= outgoing.until + SENDS_MAX) =>
             {
                 *room -= 1;
-                leaving.step = Step::Sleeping;
+                outgoing.step = Step::Sleeping;
                 if is_awake {
                     self.enqueue(id, crate::Work::Sleep);
                 }
             }
-            Step::Sleeping if !is_awake && !has_sends => return self.note_departure(id),
+            Step::Sleeping if !is_awake && !has_sends => return self.write_move_note(id),
             Step::Settling | Step::Sleeping if is_late => {
                 let reason = "it was not quiet in time: a turn, a connection or a one-way send takes long, or many \
                               actors move at once";
                 self.give_up_move(id, reason);
             }
-            Step::Noting(seq) if seq <= self.commit.committed() => self.send_away(id)?,
+            Step::Noting(seq) if seq <= self.commit.committed() => self.send_records(id)?,
             Step::Settling | Step::Sleeping | Step::Noting(_) | Step::Sending => {}
         }
         Ok(())
     }
 
     /// The actor sleeps, and everything of it is in the store.
-    fn note_departure(&mut self, id: ActorId) -> io::Result<()> {
+    fn write_move_note(&mut self, id: ActorId) -> io::Result<()> {
         if self.commit.get(&keys::record(id))?.is_none() {
             self.give_up_move(id, "it was destroyed");
             return Ok(());
         }
         let seq = self.commit.filling();
-        let Some(leaving) = self.moves.leaving.get_mut(&id) else {
+        let Some(outgoing) = self.moves.outgoing.get_mut(&id) else {
             return Ok(());
         };
-        leaving.step = Step::Noting(seq);
-        let note = codec::encode(&leaving.departure);
-        self.commit.put_encoded(keys::departure(id), note, "a departure");
+        outgoing.step = Step::Noting(seq);
+        let note = codec::encode(&outgoing.note);
+        self.commit.put_encoded(keys::move_out(id), note, "a departure");
         self.commit.end(id);
         Ok(())
     }
 
     /// Sends the records to the new region.
-    fn send_away(&mut self, id: ActorId) -> io::Result<()> {
-        let Some(leaving) = self.moves.leaving.get(&id) else {
+    fn send_records(&mut self, id: ActorId) -> io::Result<()> {
+        let Some(outgoing) = self.moves.outgoing.get(&id) else {
             return Ok(());
         };
-        let (to, departure) = (leaving.to, leaving.departure);
-        let mut rows = moves::rows_at(&self.commit, id, KeyHash(departure.hash), <[u8]>::to_vec)?;
+        let (to, note) = (outgoing.to, outgoing.note);
+        let mut rows = moves::rows_at(&self.commit, id, KeyHash(note.hash), <[u8]>::to_vec)?;
         // Events that wait for connections count only with their bytes: a busy actor always has many.
         let count = rows.len();
         rows.extend(conn_rows(&self.commit, id)?);
@@ -275,18 +279,18 @@ impl Shard {
         let floors = self.calls.floors_of(id, self.context.clock.wall())?;
         let bytes_max = BYTES_MAX + codec::encode(&floors).map_err(io::Error::other)?.len();
         rows.extend(floors);
-        let luggage = Luggage {
+        let moved = MovedRecords {
             id,
-            slot: departure.slot,
-            hash: departure.hash,
-            generation: departure.generation,
+            slot: note.slot,
+            hash: note.hash,
+            generation: note.generation,
             epoch: self.moves.epochs(self.context.id, self.epoch).of(id),
             rows,
             answers: self.calls.answers_of(id, self.context.clock.wall()),
         };
-        let luggage = match codec::encode(&luggage) {
-            Ok(luggage) if luggage.len() <= bytes_max && count <= ROWS_MAX => luggage,
-            _ if self.connections.has(id) && !leaving.closes_conns => {
+        let moved = match codec::encode(&moved) {
+            Ok(moved) if moved.len() <= bytes_max && count <= ROWS_MAX => moved,
+            _ if self.connections.has(id) && !outgoing.closes_conns => {
                 self.move_without_conns(id);
                 return Ok(());
             }
@@ -299,12 +303,12 @@ impl Shard {
                 return Ok(());
             }
         };
-        if let Some(leaving) = self.moves.leaving.get_mut(&id) {
-            leaving.step = Step::Sending;
+        if let Some(outgoing) = self.moves.outgoing.get_mut(&id) {
+            outgoing.step = Step::Sending;
         }
         // An id of the new region leads to the shard that is to have the actor.
-        let target = Target::Id(ActorId::new(to, departure.slot, self.context.rng.u128()));
-        self.report(target, CallOp::Receive { luggage }, move |result| {
+        let target = Target::Id(ActorId::new(to, note.slot, self.context.rng.u128()));
+        self.call_region(target, CallOp::Receive { luggage: moved }, move |result| {
             Reported::Received {
                 id,
                 result: result.map(drop),
@@ -313,7 +317,7 @@ impl Shard {
         Ok(())
     }
 
-    pub(in crate::shard) fn report(
+    pub(in crate::shard) fn call_region(
         &self,
         target: Target,
         op: CallOp,
@@ -335,7 +339,7 @@ impl Shard {
     pub(in crate::shard) fn reported(&mut self, reported: Reported) -> io::Result<()> {
         match reported {
             Reported::Received { id, result } => match result {
-                Ok(()) => self.depart(id),
+                Ok(()) => self.finish_move_out(id),
                 Err(error) => {
                     self.give_up_move(id, &format!("the other region has not received it: {error}"));
                     Ok(())
@@ -345,47 +349,44 @@ impl Shard {
                 id,
                 generation,
                 result,
-            } => self.found(id, generation, &result),
+            } => self.located(id, generation, &result),
         }
     }
 
     /// The new region has everything. From the commit of this batch on, the actor is there.
-    pub(in crate::shard) fn depart(&mut self, id: ActorId) -> io::Result<()> {
-        let Some(Leaving {
-            to, departure, open, ..
-        }) = self.moves.leaving.remove(&id)
-        else {
+    pub(in crate::shard) fn finish_move_out(&mut self, id: ActorId) -> io::Result<()> {
+        let Some(OutgoingMove { to, note, call, .. }) = self.moves.outgoing.remove(&id) else {
             return Ok(());
         };
         let reply = self.reply_about(id)?;
-        let hash = KeyHash(departure.hash);
+        let hash = KeyHash(note.hash);
         self.schedules.remove_all(&mut self.commit, id);
         let rows = moves::rows_at(&self.commit, id, hash, <[u8]>::to_vec)?;
         self.copies().keep_as_copy(&rows)?;
         if let Some((_, record)) = rows.first() {
-            self.moves.note_departed(id, to, record.clone());
+            self.moves.note_moved_away(id, to, record.clone());
         }
         for (key, _) in rows {
             self.commit.delete(key);
         }
-        self.commit.delete(keys::departure(id));
-        self.forget_ahead(id);
+        self.commit.delete(keys::move_out(id));
+        self.forget_epoch_offset(id);
         let grant = Grant {
             region: to,
-            generation: departure.generation,
+            generation: note.generation,
         };
-        self.put_grant(keys::grant(departure.slot, hash), grant);
-        self.put_grant(keys::moved(id), grant);
-        self.connections().pass_conns_on(id, grant)?;
+        self.put_grant(keys::grant(note.slot, hash), grant);
+        self.put_grant(keys::moved_to(id), grant);
+        self.connections().move_conns_out(id, grant)?;
         self.context.events.end(|actor| actor == id);
         tracing::info!(actor = %id, region = %to, "an actor has moved to another region");
-        for sender in self.senders.take_of(id) {
+        for sender in self.queue_waiters.take_of(id) {
             // Its message is in the other region, and the retry waits there.
             self.answer_after(self.commit.horizon(), sender, Err(grant.refusal()));
         }
-        match open {
-            Some(open) => {
-                let release = self.recorded(open, reply);
+        match call {
+            Some(call) => {
+                let release = self.recorded(call, reply);
                 self.commit.end_with(id, release);
             }
             None => self.commit.end(id),
@@ -395,48 +396,48 @@ impl Shard {
 
     /// The actor stays here.
     pub(in crate::shard) fn give_up_move(&mut self, id: ActorId, reason: &str) {
-        let Some(leaving) = self.moves.leaving.remove(&id) else {
+        let Some(outgoing) = self.moves.outgoing.remove(&id) else {
             return;
         };
-        tracing::warn!(actor = %id, region = %leaving.to, reason, "an actor could not move to another region");
-        if matches!(leaving.step, Step::Noting(_) | Step::Sending) {
-            self.stay(id, leaving.departure);
+        tracing::warn!(actor = %id, region = %outgoing.to, reason, "an actor could not move to another region");
+        if matches!(outgoing.step, Step::Noting(_) | Step::Sending) {
+            self.revoke_move(id, outgoing.note);
         }
-        if leaving.step != Step::Settling {
+        if outgoing.step != Step::Settling {
             // Some calls of a connection were refused, and its later calls must not run before their retries.
             self.connections()
                 .close_conns_of(id, "the actor could not move to another region");
             self.wake_again(id);
         }
-        if let Some(open) = leaving.open {
-            let text = format!("actor {id} cannot move to region {}: {reason}", leaving.to);
+        if let Some(call) = outgoing.call {
+            let text = format!("actor {id} cannot move to region {}: {reason}", outgoing.to);
             let error = ActorError::new(group::ACTOR, "cannot_move", text);
-            self.answer_after(self.commit.horizon(), open, Err(error.into()));
+            self.answer_after(self.commit.horizon(), call, Err(error.into()));
         }
     }
 
     /// Begins the move again, because the actor is too large together with its connections.
     pub(in crate::shard) fn move_without_conns(&mut self, id: ActorId) {
-        let Some(leaving) = self.moves.leaving.get_mut(&id) else {
+        let Some(outgoing) = self.moves.outgoing.get_mut(&id) else {
             return;
         };
-        let noted = leaving.departure;
-        leaving.departure.generation = noted.generation.saturating_add(1);
-        (leaving.step, leaving.closes_conns) = (Step::Settling, true);
-        self.stay(id, noted);
+        let noted = outgoing.note;
+        outgoing.note.generation = noted.generation.saturating_add(1);
+        (outgoing.step, outgoing.closes_conns) = (Step::Settling, true);
+        self.revoke_move(id, noted);
         self.connections()
             .close_conns_of(id, "the actor moves to another region");
         self.wake_again(id);
     }
 
-    /// Ends a departure that was noted. The other region may have the records, so their generation must never become a grant for it.
-    pub(in crate::shard) fn stay(&mut self, id: ActorId, departure: Departure) {
+    /// Ends a move that was noted. The other region may have the records, so their generation must never become a grant for it.
+    pub(in crate::shard) fn revoke_move(&mut self, id: ActorId, note: MoveNote) {
         let grant = Grant {
             region: self.context.region,
-            generation: departure.generation,
+            generation: note.generation,
         };
-        self.put_grant(keys::grant(departure.slot, KeyHash(departure.hash)), grant);
-        self.commit.delete(keys::departure(id));
+        self.put_grant(keys::grant(note.slot, KeyHash(note.hash)), grant);
+        self.commit.delete(keys::move_out(id));
         self.commit.end(id);
     }
 }

@@ -8,7 +8,7 @@ use clinch_engine_tests::socket::{outgoing, refusal, target};
 use clinch_types::{CallOp, RegionId};
 
 #[tokio::test(start_paused = true)]
-async fn g1_a_late_receipt_of_an_earlier_move_does_not_let_the_actor_leave() {
+async fn g1_late_receipt_of_an_earlier_move_does_not_let_the_actor_leave() {
     let engine = Engine::start(Registry::new().actor::<Room>());
     let mut moves = engine.second_region();
     let call = |op| engine.call(outgoing(target("room", "a"), op));

@@ -58,7 +58,7 @@ async fn told(expose: bool) -> [Error; 3] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn causes_of_internal_errors_are_told_by_a_node_that_exposes_them_and_by_no_other() {
+async fn internal_error_causes_are_shown_only_with_expose_errors() {
     let [failed, panicked, _] = told(true).await;
     let causes = "Internal error: the stock cannot be read: no such shelf (reference ";
     assert!(failed.message().starts_with(causes), "{failed}");

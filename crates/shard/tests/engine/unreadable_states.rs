@@ -57,7 +57,7 @@ impl Tree {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_that_cannot_be_read_back_costs_its_actor_and_not_the_shard() {
+async fn unreadable_state_fails_its_actor_and_not_the_shard() {
     let engine = Engine::start(Registry::new().actor::<Riddle>());
     let before = engine.epoch();
     for key in ["a", "b", "c", "d"] {
@@ -79,7 +79,7 @@ async fn a_state_that_cannot_be_read_back_costs_its_actor_and_not_the_shard() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_too_deep_to_be_read_is_refused_when_it_is_written() {
+async fn state_too_deep_to_be_read_is_refused_when_it_is_written() {
     let engine = Engine::start(Registry::new().actor::<Tree>());
     let tree = engine.get::<Tree>("oak");
     // Each step adds two levels: an object with a list.

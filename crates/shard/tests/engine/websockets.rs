@@ -19,7 +19,7 @@ async fn log(engine: &Engine, key: &str) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_is_admitted_by_its_actor_and_gets_the_events_it_subscribed_to() {
+async fn connection_is_admitted_by_its_actor_and_gets_the_events_it_subscribed_to() {
     let engine = Engine::start(registry());
     let room = target("room", "a");
     let mut amy = Socket::open(&engine, &room, "amy").await.unwrap();
@@ -55,7 +55,7 @@ async fn a_connection_is_admitted_by_its_actor_and_gets_the_events_it_subscribed
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_not_let_in_leaves_no_trace() {
+async fn refused_connection_leaves_no_trace() {
     let engine = Engine::start(registry());
     let room = target("room", "a");
     let refused = |user: &'static str| {
@@ -103,7 +103,7 @@ async fn repeated_subscriptions_do_not_keep_others_from_writing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_without_a_socket_is_a_connection_as_long_as_it_lasts() {
+async fn call_without_a_socket_is_a_connection_for_its_duration() {
     let engine = Engine::start(registry());
     let once = |user: &str, action: &str| {
         let op = CallOp::Action {
@@ -131,7 +131,7 @@ async fn a_call_without_a_socket_is_a_connection_as_long_as_it_lasts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_ends_a_connection_with_a_reason_and_its_own_end_ends_all() {
+async fn disconnect_has_a_reason_and_destroy_closes_all_connections() {
     let engine = Engine::start(registry());
     let room = target("room", "a");
     let mut amy = Socket::open(&engine, &room, "amy").await.unwrap();
@@ -151,7 +151,7 @@ async fn an_actor_ends_a_connection_with_a_reason_and_its_own_end_ends_all() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sleeping_actor_keeps_its_connections_and_a_message_wakes_it() {
+async fn sleeping_actor_keeps_its_connections_and_a_message_wakes_it() {
     let engine = Engine::start(registry());
     let mut amy = Socket::open(&engine, &target("room", "a"), "amy").await.unwrap();
     amy.subscribe("said").await.unwrap();
@@ -186,7 +186,7 @@ async fn a_sleeping_actor_keeps_its_connections_and_a_message_wakes_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_whose_gateway_is_silent_is_ended_and_a_stuck_hook_delays_no_other_one() {
+async fn connection_whose_gateway_is_silent_is_ended_and_a_stuck_hook_delays_no_other_one() {
     let engine = Engine::start(registry());
     let room = target("room", "a");
     let _silent = Socket::open(&engine, &room, "silent").await.unwrap();
@@ -254,7 +254,7 @@ async fn raw_sockets_and_raw_requests_reach_their_actor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_hears_how_its_actor_ended_the_socket_however_soon_it_asks() {
+async fn close_reason_reaches_a_client_that_polls_early() {
     let engine = Engine::start(registry());
     for round in 0..40 {
         let mut socket = Socket::open_with(&engine, &target("raw", "a"), None, ConnKind::Raw, Vec::new())
@@ -296,7 +296,7 @@ async fn subscriptions_and_parameters_are_bounded_and_the_error_names_both_numbe
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_that_is_too_slow_is_ended_and_told_so() {
+async fn slow_reader_is_closed_with_a_reason() {
     let engine = Engine::start(registry());
     let room = target("room", "a");
     let mut slow = Socket::open(&engine, &room, "slow").await.unwrap();
@@ -320,7 +320,7 @@ async fn a_reader_that_is_too_slow_is_ended_and_told_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_gets_the_small_events_of_thousands_of_turns_between_two_polls() {
+async fn reader_gets_the_small_events_of_thousands_of_turns_between_two_polls() {
     let engine = Engine::start(registry());
     let room = target("room", "a");
     let mut far = Socket::open(&engine, &room, "far").await.unwrap();
@@ -335,7 +335,7 @@ async fn a_reader_gets_the_small_events_of_thousands_of_turns_between_two_polls(
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_actor_shows_its_state_connections_and_queues() {
+async fn inspect_shows_state_connections_and_queues() {
     let engine = Engine::start(registry());
     let room = target("room", "a");
     let amy = Socket::open(&engine, &room, "amy").await.unwrap();

@@ -50,7 +50,7 @@ fn registry() -> Registry {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g7_an_interval_fires_on_its_grid_each_tick_once_until_it_is_cancelled() {
+async fn g7_interval_fires_on_its_grid_each_tick_once_until_it_is_cancelled() {
     let engine = Engine::start(registry());
     let metronome = engine.get::<Metronome>("grid");
     let first = metronome.start(150, String::new(), false).await.unwrap();
@@ -78,7 +78,7 @@ async fn g7_an_interval_fires_on_its_grid_each_tick_once_until_it_is_cancelled()
 }
 
 #[tokio::test(start_paused = true)]
-async fn g7_a_cron_schedule_fires_at_its_times_and_remembers_them() {
+async fn g7_cron_schedule_fires_at_its_times_and_remembers_them() {
     let engine = Engine::start(registry());
     let metronome = engine.get::<Metronome>("cron");
     metronome.every_second().await.unwrap();
@@ -100,7 +100,7 @@ async fn g7_a_cron_schedule_fires_at_its_times_and_remembers_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g7_a_tick_that_fails_leaves_no_trace_and_the_next_one_comes() {
+async fn g7_tick_that_fails_leaves_no_trace_and_the_next_one_comes() {
     let engine = Engine::start(registry());
     let metronome = engine.get::<Metronome>("failing");
     metronome.start(100, String::new(), true).await.unwrap();
@@ -182,7 +182,7 @@ async fn g7_ticks_missed_while_no_node_ran_fire_as_their_policy_says() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn g7_a_schedule_whose_actor_cannot_be_woken_fires_when_it_can() {
+async fn g7_schedule_whose_actor_cannot_be_woken_fires_when_it_can() {
     let engine = Engine::start(registry());
     let fickle = engine.get::<Fickle>("a");
     let id = fickle.resolve().await.unwrap();
