@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clinch_actor::{ActorMeta, Error};
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallRequest, CreateSpec, HomingSlot, Key, Slot, Target, code,
-    codec, fp, group,
+    ActorError, ActorId, CallError, CallOp, CallRequest, CreateSpec, Homing, HomingSlot, Key, Slot, Target,
+    code, codec, fp, group,
 };
 use tokio::time::Instant;
 
@@ -78,28 +78,8 @@ impl Shard {
             homing: HomingSlot(homing),
             ..
         } = *request;
-        if let Target::Key {
-            namespace, name, key, ..
-        } = &target
-            && let Some(error) = self.serving().not_served(namespace)
-            && !self
-                .serving()
-                .has_own(namespace, KeyHash::of(namespace, name, key))?
-        {
+        if let Some(error) = self.refusal_of_namespace(&target, homing)? {
             self.answer_after(self.commit.horizon(), call, Err(error));
-            return Ok(());
-        }
-        if let Target::Key { namespace, .. } = &target
-            && self.serving().is_behind(namespace, homing)
-        {
-            let reason =
-                format!("this node does not know yet that all actors of {namespace:?} live in this region");
-            let shard = self.context.id;
-            self.answer_after(
-                self.commit.horizon(),
-                call,
-                Err(CallError::Unavailable { shard, reason }),
-            );
             return Ok(());
         }
         // The id in a call with records only leads to this shard. No region with a promoted copy of this one knows it.
@@ -163,6 +143,34 @@ impl Shard {
             }
         }
         Ok(())
+    }
+
+    /// Why this region cannot take a call by key in its namespace now.
+    fn refusal_of_namespace(
+        &self,
+        target: &Target,
+        homing: Option<Homing>,
+    ) -> std::io::Result<Option<CallError>> {
+        let Target::Key {
+            namespace, name, key, ..
+        } = target
+        else {
+            return Ok(None);
+        };
+        let serving = self.serving();
+        if let Some(error) = serving.not_served(namespace)
+            && !serving.has_own(namespace, KeyHash::of(namespace, name, key))?
+        {
+            return Ok(Some(error));
+        }
+        Ok(serving
+            .is_behind(namespace, homing)
+            .then(|| CallError::Unavailable {
+                shard: self.context.id,
+                reason: format!(
+                    "this node does not know yet that all actors of {namespace:?} live in this region"
+                ),
+            }))
     }
 
     pub(super) fn missing(&self, if_active: bool, message: String) -> ActorError {
