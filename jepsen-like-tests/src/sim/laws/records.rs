@@ -15,7 +15,7 @@ use crate::sim::nemesis::Nemesis;
 
 /// Timeout for deletions and first copies that are under way, in simulated time.
 const TIDY_MAX: Duration = Duration::from_secs(90);
-/// The letter before the keys of copied records (`crates/shard/src/keys.rs` has all letters).
+/// The letter before the keys of copied records (`crates/shard/src/store/kinds.rs` has all letters).
 const COPIED: &[u8] = b"Y";
 
 /// The kind of a record that must go with its actor, and the id of the actor.
