@@ -23,17 +23,30 @@ impl Shard {
             Durability::Replicated => false,
             Durability::MayLose(_) | Durability::MayLoseEverything => true,
         };
+        // Every field is named, so that a new effect does not compile until it is decided here.
+        let Effects {
+            kv,
+            schedules,
+            sends,
+            queue,
+            conns,
+            save,
+            destroy,
+            events: _,
+            sleep: _,
+            move_to: _,
+        } = effects;
         // While an earlier turn of the actor is uncommitted, the events of this turn would leave before those of the earlier
         // one.
         lossy
             && activation.seen() <= self.commit.committed()
-            && !effects.save
-            && !effects.destroy
-            && effects.kv.is_empty()
-            && effects.schedules.is_empty()
-            && effects.sends.is_empty()
-            && effects.queue.is_empty()
-            && effects.conns.is_empty()
+            && !save
+            && !destroy
+            && kv.is_empty()
+            && schedules.is_empty()
+            && sends.is_empty()
+            && queue.is_empty()
+            && conns.is_empty()
     }
 
     /// Keeps the state of a turn in memory, and answers.

@@ -64,7 +64,7 @@ enum ActorsCommand {
     },
     /// Move an actor to another region
     #[command(
-        after_help = "The actor takes along all that it has. Its calls wait meanwhile, and its connections are opened again.\n\nExample:\n  \
+        after_help = "The actor takes along all that it has. Its calls wait meanwhile, and its connections move with it.\n\nExample:\n  \
                       clinch actors move 000003ff0123456789abcdef00112233 --region us"
     )]
     Move {
