@@ -1,6 +1,7 @@
 //! `/openapi.json`: the routes of the gateway, for people and for tools.
 //!
-//! Invariant: the document names every route that is served, and no other. The tests below compare both.
+//! Invariant: the document names no route that is not served. It leaves out only the WebSockets of runners and aliases, which
+//! `docs/reference/routes.md` lists. The tests below compare both.
 
 use std::sync::LazyLock;
 
