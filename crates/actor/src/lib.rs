@@ -5,7 +5,7 @@
 //!
 //! Invariant: user code has no effect by itself. It changes its own copy of the state and a list of [`Effects`]. Both
 //! take effect only when the node commits the turn.
-//! Not here: running and committing turns (`node`), carrying calls (`node`, `client`), protocols (`gateway`).
+//! Not here: running and committing turns (`clinch-shard`), carrying calls (`node`, `client`), protocols (`gateway`).
 
 mod cbor;
 mod context;

@@ -1,6 +1,6 @@
 //! The frames of a feed ([`kind::FEED`](clinch_types::kind::FEED)), in both directions.
 //!
-//! Not here: what the gateway does with them (`feeds`), the owner's side (crate `clinch`).
+//! Not here: what the gateway does with them (`router::regions::feeds`), the owner's side (crate `clinch`).
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use clinch_types::{ConnId, limits};

@@ -3,7 +3,7 @@
 //! Invariant: the cluster state is a single record, which only the leader of the control group writes, under its term.
 //! The leader applies commands one at a time (`ClusterState::apply`) to the last applied state. Calls to actors never
 //! wait for the control group: they use the last state that this node has received.
-//! Not here: the rules (`membership`), opening shards (`node`).
+//! Not here: the rules (`membership`), opening shards (`replicas`).
 
 mod join;
 mod leader;

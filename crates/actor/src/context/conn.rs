@@ -2,7 +2,7 @@
 //!
 //! Invariant: messages to a connection are sent after the turn has committed, like all effects of a turn. A change of a
 //! connection's state commits with the turn. A turn sees its own changes at once.
-//! Not here: sockets and protocols (gateway), delivery and connections after a change of owner (node).
+//! Not here: sockets and protocols (gateway), delivery and connections after a change of owner (`clinch-shard`).
 
 use std::marker::PhantomData;
 use std::sync::Arc;

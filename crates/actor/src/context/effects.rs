@@ -2,7 +2,7 @@
 //! them otherwise.
 //!
 //! Invariant: effects are absolute writes. They do not depend on anything that happens before they are applied.
-//! Not here: applying effects and encoding them for the log (node).
+//! Not here: applying effects and encoding them for the log (`clinch-shard`).
 
 use std::collections::BTreeMap;
 use std::fmt;

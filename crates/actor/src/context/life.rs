@@ -1,7 +1,7 @@
 //! The data that the turns of one activation share: variables, cancellation, background tasks.
 //!
 //! Invariant: an activation ends once and does not start again. `stop` fires before the activation's last hook runs.
-//! Not here: deciding when an activation ends (node).
+//! Not here: deciding when an activation ends (`clinch-shard`).
 
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

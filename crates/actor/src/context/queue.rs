@@ -4,7 +4,7 @@
 //! message. No other receiver gets the message while the lease lasts. If the lease ends before the message is settled,
 //! the message is delivered again (at least once). A message settled inside the turn that changes the state affects the
 //! state exactly once.
-//! Not here: storing messages, waking their actors (node).
+//! Not here: storing messages, waking their actors (`clinch-shard`).
 
 use std::collections::BTreeMap;
 use std::marker::PhantomData;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: [`Timing::next`] depends on its arguments only. The time zone data is compiled into the binary, so all
 //! nodes of one version compute the same time.
-//! Not here: storing and firing schedules (node).
+//! Not here: storing and firing schedules (`clinch-shard`).
 
 use std::time::Duration;
 

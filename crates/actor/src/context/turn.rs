@@ -2,7 +2,7 @@
 //!
 //! Invariant: after [`Turn::take_effects`] nothing more is recorded. A context that outlives its turn (kept by a task
 //! of the application) gets an error, so its effects are not lost silently.
-//! Not here: running and committing turns (node).
+//! Not here: running and committing turns (`clinch-shard`).
 
 use std::any::{Any, TypeId};
 use std::ops::Bound;

@@ -1,6 +1,6 @@
 //! Runs the hooks of connections in their order.
 //!
-//! Not here: when connections open and close, and their storage (node).
+//! Not here: when connections open and close, and their storage (`clinch-shard`).
 
 use std::sync::Arc;
 

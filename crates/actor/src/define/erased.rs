@@ -1,6 +1,6 @@
 //! The interface through which a node runs actors: no generics, states as [`StateArc`], arguments and results as bytes.
 //!
-//! Not here: implementing it for a typed actor (`typed`), the turn's own data (`turn`).
+//! Not here: implementing it for a typed actor (`typed`), the turn's own data (`context::turn`).
 
 use std::any::Any;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: events arrive in the order of the actor's history, without duplicates, and without gaps until the
 //! connection ends. Events that an action caused arrive before the action's reply.
-//! Not here: connections as their actor sees them (`conn`), sockets of protocol clients (gateway).
+//! Not here: connections as their actor sees them (`context::conn`), sockets of protocol clients (gateway).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::marker::PhantomData;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: messages reach the actor one by one, in the order they were sent. Messages from the actor arrive in the
 //! order of its history, without duplicates, and without gaps until the socket ends.
-//! Not here: sockets of browsers (gateway), the actor's side (`conn`).
+//! Not here: sockets of browsers (gateway), the actor's side (`context::conn`).
 
 use std::sync::Arc;
 

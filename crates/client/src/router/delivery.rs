@@ -2,7 +2,7 @@
 //!
 //! Invariant: a first attempt that fails continues in the retry loop, under the same request id.
 //! Nearly all calls end with their first attempt. Everything else is boxed, so that their futures are small.
-//! Not here: the retry loop (`router`), the search in regions (`homes`).
+//! Not here: the retry loop (`router`), the search in regions (`regions::homes`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,7 +5,7 @@
 //! `start --config FILE`.
 //!
 //! Invariant: no process outlives the [`LocalCluster`] that started it, not even when the parent process is killed.
-//! Not here: the load on the cluster (`demo`), the output for users (`up`).
+//! Not here: the load on the cluster (`demo`), the output for users (`commands::up`).
 
 mod files;
 mod ports;

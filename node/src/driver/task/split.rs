@@ -3,7 +3,7 @@
 //! New calls are parked until the work in progress has ended. Then the last changes are copied, this owner commits that the slots
 //! have left, and takes the shard over again without them. Callers of actors in these slots ask the other shard.
 //! Invariant: from the request to copy the last changes until the next take-over, no turn runs.
-//! Not here: the copy (`split`), what an owner sees of slots that have left (`clinch-shard`).
+//! Not here: the copy (`replicas::split`), what an owner sees of slots that have left (`clinch-shard`).
 
 use std::sync::Arc;
 use std::time::Duration;
