@@ -40,9 +40,9 @@ export class Score {
 
 /** Calls `work` for each item, `jobs` at a time. Its second argument is the number of the job. */
 export async function inParallel(items, jobs, work) {
-	const waiting = [...items];
+	const waiting = [...items].reverse();
 	const job = async (_, number) => {
-		while (waiting.length > 0) await work(waiting.shift(), number);
+		while (waiting.length > 0) await work(waiting.pop(), number);
 	};
 	await Promise.all(Array.from({ length: jobs }, job));
 }

@@ -66,9 +66,9 @@ export class Cluster {
 	runners = [];
 	#supervisor;
 
-	/** Uses ten ports from `port` on, and those 1,000 above. */
-	constructor({ clinch, dir, port }) {
-		Object.assign(this, { clinch, dir, port, witnessFile: join(dir, "witness") });
+	/** Uses ten ports from `port` on, and those 1,000 above. With `bench`, that program `clinch-bench` runs each node that is restarted. */
+	constructor({ clinch, dir, port, bench }) {
+		Object.assign(this, { clinch, dir, port, bench, witnessFile: join(dir, "witness") });
 		mkdirSync(dir, { recursive: true });
 		appendFileSync(this.witnessFile, "");
 	}
@@ -104,10 +104,10 @@ export class Cluster {
 		await soon(`clinch ${command[0]}`, ready);
 	}
 
-	#spawn(name, args, { pipe, variables } = {}) {
+	#spawn(name, args, { pipe, variables, file = this.clinch } = {}) {
 		const log = openSync(join(this.dir, `${name}.log`), "a");
 		const env = { ...ENVIRONMENT, WITNESS: this.witnessFile, RIVETKIT_STORAGE_PATH: join(this.dir, "rivetkit"), ...variables };
-		const child = spawn(this.clinch, args.map(String), { cwd: this.dir, env, stdio: ["ignore", pipe ? "pipe" : log, log] });
+		const child = spawn(file, args.map(String), { cwd: this.dir, env, stdio: ["ignore", pipe ? "pipe" : log, log] });
 		closeSync(log);
 		return child;
 	}
@@ -141,17 +141,17 @@ export class Cluster {
 	async restart(node) {
 		const config = join(this.dir, `cluster/node-${node.id}/clinch.toml`);
 		node.isStarting = true;
-		node.process = new Process(this.#spawn(`node-${node.id}`, ["start", "--config", config]).pid);
+		node.process = new Process(this.#spawn(`node-${node.id}`, ["start", "--config", config, ...(this.bench ? ["--no-actors"] : [])], { file: this.bench }).pid);
 		await until(`node ${node.id} serving again`, () => node.gateway.must("GET", "/ready").then(() => true));
 		node.isStarting = false;
 	}
 
 	/** `clinch runner` at a node. Returns when all nodes list it; it then has its `key`. */
-	async startRunner(node, { rivetkit, variables, namespace = "default", token } = {}) {
+	async startRunner(node, { rivetkit, actors, variables, namespace = "default", token } = {}) {
 		const list = (gateway) => gateway.with({ namespace, token }).runners();
 		const known = (await list(node.gateway)).map(({ key }) => key);
 		const options = ["--endpoint", node.gateway.url, "--namespace", namespace, ...(token ? ["--token", token] : [])];
-		const child = this.#spawn(`runner-${this.runners.length}`, ["runner", ...options, "--", ...program({ rivetkit })], { variables });
+		const child = this.#spawn(`runner-${this.runners.length}`, ["runner", ...options, "--", ...program({ rivetkit, actors })], { variables });
 		const runner = { node, process: new Process(child.pid) };
 		this.runners.push(runner);
 		const isNew = (listed) => listed.node === node.id && !known.includes(listed.key);
