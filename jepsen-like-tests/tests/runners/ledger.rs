@@ -14,6 +14,12 @@ pub(crate) enum Outcome {
 #[derive(Default)]
 pub(crate) struct Ledger {
     pub(crate) broken: Vec<String>,
+    /// Whether answered increments may be lost if they were not saved, as after crashes of plain runners.
+    pub(crate) may_lose_unsaved: bool,
+    /// By key: the increments in commits that the cluster has answered.
+    pub(crate) saved: BTreeMap<String, BTreeSet<usize>>,
+    /// The increments that plain runners have run.
+    pub(crate) begun: BTreeSet<usize>,
     /// By the number of the call: its key, its action, the highest count that was answered before it began, and its outcome.
     calls: Vec<(String, &'static str, u64, Outcome)>,
     highest: BTreeMap<String, u64>,
@@ -38,7 +44,7 @@ impl Ledger {
         let (key, action, before, ended) = &mut self.calls[call];
         *ended = outcome;
         let Outcome::Count(count) = outcome else { return };
-        if count < *before + u64::from(*action == "increment") {
+        if count < *before + u64::from(*action == "increment") && !self.may_lose_unsaved {
             self.broken.push(format!(
                 "stale: {action} of {key} gives {count} after an answer with {before}"
             ));
@@ -52,18 +58,18 @@ impl Ledger {
         self.calls.iter().filter(is_answered).count()
     }
 
-    /// For a cluster that has been without faults and callers for a while.
-    pub(crate) fn check_work_without_callers(&mut self, daemon: &str) {
+    /// The work that the cluster still must begin without a caller, as broken laws.
+    pub(crate) fn work_without_callers(&self, daemon: &str) -> Vec<String> {
+        let mut left = Vec::new();
         for (key, action, _, outcome) in &self.calls {
             if *action == "remind" && matches!(outcome, Outcome::Count(_)) && !self.rung.contains(key) {
-                self.broken
-                    .push(format!("silent: the alarm of {key} has not rung"));
+                left.push(format!("silent: the alarm of {key} has not rung"));
             }
         }
         if !self.running.iter().any(|(key, ..)| key == daemon) {
-            self.broken
-                .push("down: the actor that never sleeps does not run".into());
+            left.push("down: the actor that never sleeps does not run".into());
         }
+        left
     }
 
     /// For the states after the last reads.
@@ -77,6 +83,7 @@ impl Ledger {
         for (number, (key, _, _, outcome)) in increments {
             let is_applied = self.applied[key].contains(&number);
             match outcome {
+                Outcome::Count(_) if self.may_lose_unsaved => {}
                 Outcome::Count(count) if !is_applied || !counts.insert((key, count)) => {
                     self.broken.push(format!("lost: increment {number} of {key}"));
                 }

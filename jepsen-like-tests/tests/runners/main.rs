@@ -1,4 +1,5 @@
-//! Runners of TypeScript actors in simulated clusters: one on each node, while runners and nodes are killed, paused and cut off.
+//! Runners of TypeScript actors in simulated clusters: one on each node, while runners and nodes are killed, paused and cut off, and
+//! while runners go to other nodes.
 //!
 //! `CLINCH_RUNNER_SEEDS=500` runs more seeds.
 
@@ -7,6 +8,7 @@ mod runner;
 mod wire;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use clinch::simulate::{Simulate as _, Simulation};
@@ -17,23 +19,47 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::ledger::{Ledger, Outcome};
-use crate::runner::{DAEMON, NAME};
+use crate::runner::{DAEMON, HASTY, NAME, Redial, Runner, SAVE_AFTER, SLOW};
 
 const NODES: usize = 3;
-const KEYS: [&str; 3] = ["a", "b", "c"];
+const KEYS: [&str; 3] = ["a", "b", HASTY];
 /// Time between two restarts of the runners and callers that have ended.
 const TEND: Duration = Duration::from_millis(200);
+/// The longest time until an actor starts without a caller, and the pause before that if it has lost many runners.
+const START_MAX: Duration = Duration::from_secs(8);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Durable,
+    Plain,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fault {
     KillRunners,
     PowerLoss,
+    /// Just when the runner of the node has the answer to a staged commit, whose pages are not in their places yet.
+    PowerLossAfterStage,
     Pause,
     CutOff,
+    /// Runners lose their sockets during an increment, and connect to any node.
+    Redial,
 }
+
+const FAULTS: [Fault; 7] = [
+    Fault::KillRunners,
+    Fault::KillRunners,
+    Fault::PowerLoss,
+    Fault::PowerLossAfterStage,
+    Fault::Pause,
+    Fault::CutOff,
+    Fault::Redial,
+];
 
 /// What the callers must do.
 #[derive(Default, Clone, Copy)]
@@ -86,7 +112,10 @@ async fn caller(
         let key = KEYS[rng.random_range(0..KEYS.len())].to_owned();
         let (key, action) = match rng.random_range(0..20) {
             _ if orders.lock().reader == Some(index) => (key, "get"),
-            0 => (format!("alarm{}", rng.random::<u32>()), "remind"),
+            0 => {
+                let kind = ["calm", HASTY, SLOW][rng.random_range(0..3)];
+                (format!("{kind}{}", rng.random::<u32>()), "remind")
+            }
             1..8 => (key, "get"),
             _ => (key, "increment"),
         };
@@ -97,25 +126,27 @@ async fn caller(
     std::future::pending().await
 }
 
-/// A runner of another namespace, with the key of an actor's runner, asks for the pages of that actor.
-async fn intrude(node: Arc<Node>, ledger: Arc<Mutex<Ledger>>) -> Option<()> {
+/// Another runner asks for the pages of the generation that runs. One of another namespace has the key of the right runner. One of the same
+/// namespace has its own key, like a runner that had a generation with that number before a copy took over.
+async fn intrude(node: Arc<Node>, ledger: Arc<Mutex<Ledger>>, is_foreign: bool) -> Option<()> {
     let (_, key, id, generation) = ledger
         .lock()
         .running
         .iter()
         .find(|(key, ..)| key == DAEMON)?
         .clone();
-    let mut socket = runner::connect(&node, "tenant", &key).await?;
+    let (namespace, key, law) = match is_foreign {
+        true => ("tenant", &*key, "foreign: a tenant has read pages of another"),
+        false => ("default", "twin", "twin: two runners have the same generation"),
+    };
+    let mut socket = runner::connect(node.dial(), namespace, key, false).await?;
     socket
         .send(wire::get_pages(0, &id, generation).0.into())
         .await
         .ok()?;
     loop {
         if let [6, _, _, _, _, is_error, ..] = socket.next().await?.ok()?.into_data()[..] {
-            ledger
-                .lock()
-                .broken
-                .extend((is_error == 0).then(|| "foreign: a tenant has read pages of another".into()));
+            ledger.lock().broken.extend((is_error == 0).then(|| law.into()));
             return Some(());
         }
     }
@@ -123,20 +154,30 @@ async fn intrude(node: Arc<Node>, ledger: Arc<Mutex<Ledger>>) -> Option<()> {
 
 struct Run {
     sim: Simulation,
+    mode: Mode,
+    /// The law that a planted bug must break. Time stands still from then on.
+    sought: Option<&'static str>,
     rng: StdRng,
     ledger: Arc<Mutex<Ledger>>,
     orders: Arc<Mutex<Orders>>,
     /// The runner and the caller of each node.
     tasks: [[Option<JoinHandle<Option<()>>>; 2]; NODES],
+    runners: [Option<(Arc<Runner>, mpsc::UnboundedSender<Redial>)>; NODES],
 }
 
 impl Run {
     fn advance(&mut self, time: Duration) {
         let end = self.sim.now() + time;
-        while self.sim.now() < end {
+        while self.sim.now() < end && !self.has_found() {
             (0..NODES).for_each(|index| self.tend(index));
             self.sim.advance(TEND.min(end - self.sim.now()));
         }
+    }
+
+    fn has_found(&self) -> bool {
+        let broken = &self.ledger.lock().broken;
+        self.sought
+            .is_some_and(|law| broken.iter().any(|broken| broken.starts_with(law)))
     }
 
     fn tend(&mut self, index: usize) {
@@ -147,10 +188,13 @@ impl Run {
         let [runner, calls] = &mut self.tasks[index];
         if has_ended(runner) {
             let key = format!("runner-{}", self.rng.random::<u32>());
+            let shared = Runner::new(key, self.mode == Mode::Durable, self.ledger.clone());
+            let (redial, redials) = mpsc::unbounded_channel();
+            self.runners[index] = Some((shared.clone(), redial));
             *runner = self
                 .sim
                 .world()
-                .spawn(machine, runner::run(node.clone(), key, self.ledger.clone()));
+                .spawn(machine, runner::run(shared, node.clone(), redials));
         }
         if has_ended(calls) {
             let rng = StdRng::seed_from_u64(self.rng.random());
@@ -158,6 +202,32 @@ impl Run {
                 machine,
                 caller(node, self.ledger.clone(), (index, rng), self.orders.clone()),
             );
+        }
+    }
+
+    /// Goes on until the millisecond in which a counter of a runner grows, and returns its node. After 5 s it returns any node.
+    fn until_next(&mut self, counter: fn(&Runner) -> &AtomicU32) -> usize {
+        let count = |run: &Self, node: usize| {
+            let runner = run.runners[node].as_ref();
+            runner.map(|(runner, _)| counter(runner).load(Ordering::Relaxed))
+        };
+        let before: [_; NODES] = std::array::from_fn(|node| count(self, node));
+        for _ in 0..5000 {
+            self.sim.step();
+            if let Some(node) = (0..NODES).find(|node| count(self, *node) != before[*node]) {
+                return node;
+            }
+        }
+        self.rng.random_range(0..NODES)
+    }
+
+    fn redial(&mut self) {
+        let node = self.until_next(|runner| &runner.increments);
+        let (to, is_silent) = (self.rng.random_range(0..NODES), self.rng.random());
+        if let (Some((_, redial)), Some(next)) = (self.runners[node].clone(), self.sim.node(to)) {
+            let machine = self.sim.machine(to);
+            let dial = async move { drop(redial.send((next.dial(), is_silent))) };
+            drop(self.sim.world().spawn(machine, dial));
         }
     }
 
@@ -179,6 +249,18 @@ impl Run {
                 self.sim.power_loss(node);
                 self.advance(length);
                 self.sim.restart(node)?;
+            }
+            Fault::PowerLossAfterStage => {
+                let node = self.until_next(|runner| &runner.finished_stages);
+                self.sim.power_loss(node);
+                self.advance(length);
+                self.sim.restart(node)?;
+            }
+            Fault::Redial => {
+                for _ in 0..6 {
+                    self.redial();
+                    self.advance(Duration::from_millis(700));
+                }
             }
             Fault::Pause => {
                 self.sim.pause(node, length);
@@ -219,31 +301,72 @@ impl Run {
 }
 
 /// The laws that a run has broken.
-fn broken(seed: u64, faults: &[Fault]) -> anyhow::Result<Vec<String>> {
+fn broken(
+    seed: u64,
+    mode: Mode,
+    faults: &[Fault],
+    sought: Option<&'static str>,
+) -> anyhow::Result<Vec<String>> {
+    // The pages of a stage then go to their places one by one.
+    let most = |name: &str| {
+        if name.ends_with("TIDY_PAGES") {
+            1
+        } else {
+            usize::MAX
+        }
+    };
+    clinch_types::probe::lower_limits(Some(Box::new(most)));
     let mut run = Run {
         sim: Registry::new()
             .simulate(seed)
             .nodes(NODES as u64)
             .shards(2)
             .start()?,
+        mode,
+        sought,
         rng: StdRng::seed_from_u64(seed),
         ledger: Arc::default(),
         orders: Arc::default(),
         tasks: Default::default(),
+        runners: Default::default(),
     };
+    run.ledger.lock().may_lose_unsaved =
+        mode == Mode::Plain && faults.iter().any(|fault| *fault != Fault::Redial);
     run.at_first(|node, _| async move { http(&node, "PUT /namespaces", r#"{"name":"tenant"}"#).await })?;
     run.advance(Duration::from_secs(2));
     run.read(DAEMON)?;
-    anyhow::ensure!(run.at_first(intrude)?.is_some(), "the tenant has got no answer");
-    faults.iter().try_for_each(|fault| run.inject(*fault))?;
+    for is_foreign in [true, false] {
+        let answered = run.at_first(|node, ledger| intrude(node, ledger, is_foreign))?;
+        anyhow::ensure!(answered.is_some(), "an intruder has got no answer");
+    }
+    run.advance(Duration::from_secs(2));
+    for fault in faults {
+        if !run.has_found() {
+            run.inject(*fault)?;
+        }
+    }
     // All runners end once more, so that the daemon must start without a caller.
     run.orders.lock().stop = true;
+    run.advance(SAVE_AFTER * 2);
     run.tasks
         .iter()
         .filter_map(|[runner, _]| runner.as_ref())
         .for_each(JoinHandle::abort);
-    run.advance(Duration::from_secs(8));
-    run.ledger.lock().check_work_without_callers(DAEMON);
+    // Until the cluster has given up plain runners.
+    run.advance(Duration::from_millis(2500));
+    let patience = if faults.is_empty() {
+        START_MAX
+    } else {
+        START_MAX + PAUSE_MAX
+    };
+    let (end, ledger) = (run.sim.now() + patience, run.ledger.clone());
+    let is_open =
+        |ledger: &Ledger| ledger.broken.is_empty() && !ledger.work_without_callers(DAEMON).is_empty();
+    while is_open(&ledger.lock()) && run.sim.now() < end {
+        run.advance(TEND);
+    }
+    let left = ledger.lock().work_without_callers(DAEMON);
+    ledger.lock().broken.extend(left);
     if let found @ [_, ..] = &run.ledger.lock().broken[..] {
         return Ok(found.to_vec());
     }
@@ -258,36 +381,60 @@ fn broken(seed: u64, faults: &[Fault]) -> anyhow::Result<Vec<String>> {
     Ok(std::mem::take(&mut ledger.broken))
 }
 
-#[test]
-fn runners_lose_and_repeat_nothing_and_their_actors_start_without_callers() {
-    let seeds = std::env::var("CLINCH_RUNNER_SEEDS").map_or(2, |seeds| seeds.parse().unwrap());
+fn holds(mode: Mode, faults: &[Fault]) {
+    let seeds = std::env::var("CLINCH_RUNNER_SEEDS").map_or(1, |seeds| seeds.parse().unwrap());
     for seed in 1..=seeds {
-        let mut faults = [Fault::KillRunners, Fault::PowerLoss, Fault::Pause, Fault::CutOff].repeat(2);
+        let mut faults = faults.to_vec();
         faults.shuffle(&mut StdRng::seed_from_u64(seed));
         assert_eq!(
-            broken(seed, &faults).map_err(|error| error.to_string()),
+            broken(seed, mode, &faults, None).map_err(|error| error.to_string()),
             Ok(Vec::new()),
             "seed {seed}"
         );
     }
 }
 
+#[test]
+fn runners_lose_and_repeat_nothing_and_their_actors_start_without_callers() {
+    holds(Mode::Durable, &FAULTS);
+}
+
+#[test]
+fn plain_runners_lose_only_what_they_have_not_saved() {
+    holds(Mode::Plain, &FAULTS);
+}
+
+#[test]
+fn plain_runners_that_connect_again_lose_nothing() {
+    holds(Mode::Plain, &[Fault::Redial; 2]);
+}
+
 #[cfg(feature = "planted")]
 #[test]
 fn planted_bugs_of_runners_are_found() {
+    use Mode::{Durable, Plain};
     let (cuts, kills) = (&[Fault::CutOff; 2][..], &[Fault::KillRunners; 3][..]);
-    for (bug, law, faults) in [
-        ("runner-foreign-namespace", "foreign", &kills[..1]),
-        ("runner-no-restart", "down", &kills[..1]),
-        ("runner-alarm-not-stored", "silent", &kills[..1]),
-        ("runner-old-stage", "torn", kills),
-        ("runner-repeat-after-commit", "twice", kills),
-        ("runner-no-confirm", "stale", cuts),
-        ("runner-no-fence", "stale", cuts),
+    let (folds, redials) = (&[Fault::PowerLossAfterStage; 2][..], &[Fault::Redial; 2][..]);
+    for (bug, law, mode, faults) in [
+        ("runner-foreign-namespace", "foreign", Plain, &[][..]),
+        ("runner-fence-without-key", "twin", Plain, &[]),
+        ("runner-event-twice", "unstopped", Durable, &kills[..1]),
+        ("runner-no-restart", "down", Durable, &[]),
+        ("runner-alarm-not-stored", "silent", Durable, &[]),
+        ("runner-answer-before-alarm", "silent", Durable, &[]),
+        ("runner-alarm-while-stopping", "silent", Durable, &[]),
+        ("runner-old-stage", "torn", Durable, kills),
+        ("runner-read-while-folding", "torn", Durable, folds),
+        ("runner-early-commit-reply", "forgotten", Durable, folds),
+        ("runner-repeat-after-commit", "twice", Durable, kills),
+        ("runner-durable-saves-again", "twice", Durable, redials),
+        ("runner-no-last-save", "stale", Plain, redials),
+        ("runner-no-confirm", "stale", Durable, cuts),
+        ("runner-no-fence", "stale", Durable, cuts),
     ] {
         clinch_types::probe::plant(Some(bug));
         let finds = |seed| {
-            broken(seed, faults)
+            broken(seed, mode, faults, Some(law))
                 .unwrap()
                 .iter()
                 .any(|broken| broken.starts_with(law))

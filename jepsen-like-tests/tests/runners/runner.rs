@@ -1,4 +1,4 @@
-//! A durable runner in Rust. It speaks the real protocol over a WebSocket to its node.
+//! A runner in Rust, durable or plain. It speaks the real protocol over a WebSocket to a node, and can go on at another node.
 //!
 //! The state of an actor is in each of three pages, which must agree. It names the increments that it has applied.
 
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_tungstenite::{WebSocketStream, client_async};
 
 use crate::ledger::Ledger;
@@ -22,100 +22,200 @@ use crate::wire::{self, In, Out};
 pub(crate) const NAME: &str = "tally";
 /// The key of the actor that never asks to sleep.
 pub(crate) const DAEMON: &str = "daemon";
+/// The beginnings of the keys of actors that ask to sleep after each answer, and of those that need [`SLOW_STOP`].
+pub(crate) const HASTY: &str = "hasty";
+pub(crate) const SLOW: &str = "slow";
 const PAGE: usize = 4096;
 /// Time without a request after which an actor asks to sleep.
 const IDLE: Duration = Duration::from_millis(1500);
-/// Time between a reminder and its alarm, in ms.
+/// Time between a reminder and its alarm, in ms. It ends during a slow stop.
 const REMIND_MS: u64 = 3000;
+const SLOW_STOP: Duration = Duration::from_secs(2);
 /// Time between two messages of one action, in which a fault can come.
 const WORK: Duration = Duration::from_millis(20);
+/// Time between a change and its save, on a plain runner.
+pub(crate) const SAVE_AFTER: Duration = Duration::from_secs(1);
 
 /// A request with its tunnel and path, or the command to stop.
 type Work = Option<([u8; 8], String)>;
+/// The id of an actor, and a generation.
+type Generation = (String, u32);
+type Socket = WebSocketStream<DuplexStream>;
 
-struct Runner {
+/// What a runner shares with its actors, and with the test.
+#[derive(Default)]
+pub(crate) struct Runner {
     key: String,
+    is_durable: bool,
     ledger: Arc<Mutex<Ledger>>,
-    out: mpsc::UnboundedSender<Out>,
+    out: Mutex<Option<mpsc::UnboundedSender<Out>>>,
     asked: AtomicU32,
     answers: Mutex<BTreeMap<u32, oneshot::Sender<Vec<u8>>>>,
     /// The time in the last ping.
     now: AtomicU64,
+    /// The events that no node has acknowledged, by their generation and index.
+    unacknowledged: Mutex<BTreeMap<(Generation, u64), Out>>,
+    /// By the id of an actor: the last event of its last generation here.
+    last_words: Mutex<BTreeMap<String, Out>>,
+    /// The commits that have begun and not ended.
+    open_commits: AtomicU32,
+    /// The increments that have begun.
+    pub(crate) increments: AtomicU32,
+    /// The staged commits that were answered.
+    pub(crate) finished_stages: AtomicU32,
 }
 
 pub(crate) async fn connect(
-    node: &Node,
+    pipe: DuplexStream,
     namespace: &str,
     key: &str,
-) -> Option<WebSocketStream<DuplexStream>> {
+    is_durable: bool,
+) -> Option<Socket> {
     let url = format!(
         "ws://simulated/envoys/connect?protocol_version=8&namespace={namespace}&pool_name=default&envoy_key={key}"
     );
-    let (mut socket, _) = client_async(url, node.dial()).await.ok()?;
-    socket.send(wire::hello(NAME).0.into()).await.ok()?;
+    let (mut socket, _) = client_async(url, pipe).await.ok()?;
+    socket.send(wire::hello(NAME, is_durable).0.into()).await.ok()?;
     Some(socket)
 }
 
-/// Runs until its socket ends.
-pub(crate) async fn run(node: Arc<Node>, key: String, ledger: Arc<Mutex<Ledger>>) -> Option<()> {
-    let (mut sink, mut stream) = connect(&node, "default", &key).await?.split();
-    let (out, mut unsent) = mpsc::unbounded_channel::<Out>();
-    let (asked, answers, now) = Default::default();
-    let runner = Arc::new(Runner {
-        key,
-        ledger,
-        out,
-        asked,
-        answers,
-        now,
-    });
-    let (mut tasks, mut actors) = (JoinSet::new(), BTreeMap::new());
-    tasks.spawn(async move {
-        loop {
-            sink.send(unsent.recv().await?.0.into()).await.ok()?;
-        }
-    });
+/// The generations of a runner.
+#[derive(Default)]
+struct Actors {
+    tasks: JoinSet<Option<()>>,
+    /// Those that were not told to stop.
+    inboxes: BTreeMap<Generation, mpsc::UnboundedSender<Work>>,
+    /// Those of them that the current socket has started.
+    of_socket: BTreeSet<Generation>,
+}
+
+/// The order to go on with a new connection. With `true`, the old node does not learn that its socket has ended.
+pub(crate) type Redial = (DuplexStream, bool);
+
+/// Runs until a node ends its socket.
+pub(crate) async fn run(
+    runner: Arc<Runner>,
+    node: Arc<Node>,
+    mut redials: mpsc::UnboundedReceiver<Redial>,
+) -> Option<()> {
+    let (mut pipe, mut actors, mut half_open) = (node.dial(), Actors::default(), Vec::new());
+    drop(node);
     loop {
-        let message = stream
-            .next()
+        let (out, mut unsent) = mpsc::unbounded_channel();
+        *runner.out.lock() = Some(out);
+        runner.answers.lock().clear();
+        actors.of_socket.clear();
+        runner
+            .unacknowledged
+            .lock()
+            .values()
+            .for_each(|event| runner.send(event.clone()));
+        let (mut sink, mut stream) = connect(pipe, "default", &runner.key, runner.is_durable)
             .await?
-            .ok()
-            .filter(|message| message.is_binary())?
-            .into_data();
-        let mut read = In(&message);
+            .split();
+        let write = async {
+            loop {
+                sink.send(unsent.recv().await?.0.into()).await.ok()?;
+            }
+        };
+        let read = async {
+            loop {
+                let message = stream.next().await?.ok().filter(|message| message.is_binary())?;
+                actors.receive(&runner, &message.into_data());
+            }
+        };
+        let redial = async {
+            let redial = redials.recv().await;
+            // An actor cannot go on after a commit without an answer.
+            while runner.open_commits.load(Ordering::Relaxed) > 0 {
+                sleep(Duration::from_millis(1)).await;
+            }
+            redial
+        };
+        let is_silent;
+        (pipe, is_silent) = tokio::select! {
+            biased;
+            redial = redial => redial,
+            ended = write => ended,
+            ended = read => ended,
+        }?;
+        half_open.extend(is_silent.then_some((sink, stream)));
+    }
+}
+
+impl Actors {
+    fn receive(&mut self, runner: &Arc<Runner>, message: &[u8]) {
+        let mut read = In(message);
         match read.byte() {
             1 => {
                 let (_count, to, _index) = (read.byte(), (read.text(), read.u32()), read.u64());
                 if read.byte() == 0 {
                     let (_name, _has_key, key) = (read.text(), read.byte(), read.text());
-                    let (inbox, works) = mpsc::unbounded_channel::<Work>();
-                    tasks.spawn(Actor::new(runner.clone(), key, to.clone()).run(works));
-                    actors.insert(to, inbox);
-                } else if let Some(inbox) = actors.remove(&to) {
+                    self.start(runner, key, to);
+                } else if let Some(inbox) = self.inboxes.remove(&to) {
+                    self.of_socket.remove(&to);
                     drop(inbox.send(None));
                 }
+            }
+            2 => {
+                let (_count, of, index) = (read.byte(), (read.text(), read.u32()), read.u64());
+                runner
+                    .unacknowledged
+                    .lock()
+                    .retain(|at, _| at.0 != of || at.1 > index);
             }
             4 => {
                 let (tunnel, _index) = (read.take(), read.take::<2>());
                 if read.byte() == 0 {
                     let (id, _has_generation, generation, _method) =
                         (read.text(), read.byte(), read.u32(), read.text());
-                    drop(actors[&(id, generation)].send(Some((tunnel, read.text()))));
+                    drop(self.inboxes[&(id, generation)].send(Some((tunnel, read.text()))));
                 }
             }
             5 => {
                 runner.now.store(read.u64(), Ordering::Relaxed);
                 runner.send(Out::default().raw([4]).raw(&message[1..]));
             }
-            6..=10 => drop(runner.answers.lock().remove(&read.u32())?.send(read.0.to_vec())),
+            6..=10 => {
+                if let Some(asker) = runner.answers.lock().remove(&read.u32()) {
+                    drop(asker.send(read.0.to_vec()));
+                }
+            }
             _ => {}
         }
+    }
+
+    fn start(&mut self, runner: &Arc<Runner>, key: String, generation: Generation) {
+        let still_runs = |other: &Generation| other.0 == generation.0 && !self.inboxes[other].is_closed();
+        if self.of_socket.iter().any(still_runs) {
+            runner.report(format!(
+                "unstopped: a generation of {key} was replaced, and not told to stop"
+            ));
+        }
+        let (inbox, works) = mpsc::unbounded_channel();
+        self.tasks
+            .spawn(Actor::new(runner.clone(), key, generation.clone()).run(works));
+        self.of_socket.insert(generation.clone());
+        self.inboxes.insert(generation, inbox);
     }
 }
 
 impl Runner {
+    pub(crate) fn new(key: String, is_durable: bool, ledger: Arc<Mutex<Ledger>>) -> Arc<Self> {
+        Arc::new(Self {
+            key,
+            is_durable,
+            ledger,
+            ..Self::default()
+        })
+    }
+
     fn send(&self, message: Out) {
-        drop(self.out.send(message));
+        drop(self.out.lock().as_ref().map(|out| out.send(message)));
+    }
+
+    fn report(&self, broken: String) {
+        self.ledger.lock().broken.push(broken);
     }
 
     /// The answer to a request about SQLite, without its tag. `None` for an error.
@@ -138,11 +238,13 @@ struct Actor {
     /// The time of its alarm, or 0.
     due: u64,
     applied: BTreeSet<usize>,
+    /// When it saves its changes, if it has any.
+    save_at: Option<Instant>,
 }
 
 impl Actor {
     fn new(runner: Arc<Runner>, key: String, (id, generation): (String, u32)) -> Self {
-        let (events, head, due, applied) = Default::default();
+        let (events, head, due, applied, save_at) = Default::default();
         Self {
             runner,
             key,
@@ -152,6 +254,7 @@ impl Actor {
             head,
             due,
             applied,
+            save_at,
         }
     }
 
@@ -164,25 +267,30 @@ impl Actor {
         )
     }
 
-    fn event(&mut self, event: impl AsRef<[u8]>) {
+    fn event(&mut self, event: impl AsRef<[u8]>) -> Out {
         self.events += 1;
         let at = Out::default()
             .raw([1, 1])
             .data(&self.id)
             .raw(self.generation.to_le_bytes());
-        self.runner.send(at.raw(self.events.to_le_bytes()).raw(event));
+        let event = at.raw(self.events.to_le_bytes()).raw(event);
+        let index = ((self.id.clone(), self.generation), self.events);
+        self.runner.unacknowledged.lock().insert(index, event.clone());
+        self.runner.send(event.clone());
+        event
     }
 
     fn set_alarm(&mut self) {
         match self.due {
             0 => self.event([2, 0]),
             due => self.event(Out::default().raw([2]).some(due).0),
-        }
+        };
     }
 
     async fn run(mut self, mut works: mpsc::UnboundedReceiver<Work>) -> Option<()> {
         let has_failed = self.serve(&mut works).await.is_none();
-        self.event([1, 1, u8::from(has_failed), 0]);
+        let stopped = self.event([1, 1, u8::from(has_failed), 0]);
+        self.runner.last_words.lock().insert(self.id.clone(), stopped);
         Some(())
     }
 
@@ -190,6 +298,10 @@ impl Actor {
         self.load().await?;
         self.runner.ledger.lock().running.insert(self.entry());
         self.event([1, 0]);
+        // As if the acknowledgement had not come.
+        if let Some(stopped) = self.runner.last_words.lock().remove(&self.id) {
+            self.runner.send(stopped);
+        }
         if self.due > 0 {
             self.set_alarm();
         }
@@ -200,26 +312,47 @@ impl Actor {
                 self.commit().await?;
                 self.set_alarm();
             }
-            match timeout(IDLE, works.recv()).await {
-                Ok(Some(Some((tunnel, path)))) => self.answer(tunnel, &path).await?,
-                Ok(_) => return Some(()),
-                Err(_) if self.key == DAEMON => {}
-                Err(_) => self.event([0, 0]),
+            let wants_sleep =
+                match timeout_at(self.save_at.unwrap_or(Instant::now() + IDLE), works.recv()).await {
+                    Ok(Some(Some((tunnel, path)))) => {
+                        self.answer(tunnel, &path).await?;
+                        self.key.starts_with(HASTY)
+                    }
+                    Ok(_) => break,
+                    Err(_) if self.save_at.is_some() => self.commit().await.map(|()| false)?,
+                    Err(_) => self.key != DAEMON,
+                };
+            if wants_sleep {
+                self.event([0, 0]);
             }
         }
+        if self.save_at.is_some() {
+            self.commit().await?;
+        }
+        if self.key.starts_with(SLOW) {
+            sleep(SLOW_STOP).await;
+        }
+        Some(())
     }
 
     async fn answer(&mut self, tunnel: [u8; 8], path: &str) -> Option<()> {
         let action = path.strip_prefix("/action/").unwrap();
         if let Some(number) = action.strip_prefix("increment") {
-            if !self.applied.insert(number.parse().unwrap()) {
+            self.runner.increments.fetch_add(1, Ordering::Relaxed);
+            sleep(WORK).await;
+            let (number, is_durable) = (number.parse().unwrap(), self.runner.is_durable);
+            // Only a durable runner may get a call again that has left no trace.
+            if !(self.applied.insert(number)
+                && (is_durable || self.runner.ledger.lock().begun.insert(number)))
+            {
                 self.runner
-                    .ledger
-                    .lock()
-                    .broken
-                    .push(format!("twice: increment {number} of {}", self.key));
+                    .report(format!("twice: increment {number} of {}", self.key));
             }
-            self.commit().await?;
+            if is_durable {
+                self.commit().await?;
+            } else {
+                self.save_at.get_or_insert(Instant::now() + SAVE_AFTER);
+            }
             sleep(WORK).await;
         } else if action.starts_with("remind") {
             self.due = self.runner.now.load(Ordering::Relaxed) + REMIND_MS;
@@ -243,6 +376,7 @@ impl Actor {
     }
 
     async fn load(&mut self) -> Option<()> {
+        let saved = self.runner.ledger.lock().saved.get(&self.key).cloned();
         let answer = self
             .runner
             .ask(|number| wire::get_pages(number, &self.id, self.generation))
@@ -253,21 +387,39 @@ impl Actor {
         self.head = (read.byte(), read.u64()).1;
         if pages.len() > 1 {
             self.runner
-                .ledger
-                .lock()
-                .broken
-                .push(format!("torn: the pages of {} disagree", self.key));
+                .report(format!("torn: the pages of {} disagree", self.key));
         }
         if let Some(Some(page)) = pages.first() {
             self.due = In(page).u64();
             self.applied
                 .extend((0..(PAGE - 8) * 8).filter(|bit| page[8 + bit / 8] >> (bit % 8) & 1 == 1));
         }
+        if saved.is_some_and(|saved| !saved.is_subset(&self.applied)) {
+            self.runner.report(format!(
+                "forgotten: a commit of {} was answered, and is gone",
+                self.key
+            ));
+        }
+        Some(())
+    }
+
+    async fn commit(&mut self) -> Option<()> {
+        self.runner.open_commits.fetch_add(1, Ordering::Relaxed);
+        let written = self.write().await;
+        self.runner.open_commits.fetch_sub(1, Ordering::Relaxed);
+        written?;
+        (self.head, self.save_at) = (self.head + 1, None);
+        let mut ledger = self.runner.ledger.lock();
+        ledger
+            .saved
+            .entry(self.key.clone())
+            .or_default()
+            .extend(&self.applied);
         Some(())
     }
 
     /// Every second commit is staged, one page at a time.
-    async fn commit(&mut self) -> Option<()> {
+    async fn write(&self) -> Option<()> {
         let mut page = vec![0; PAGE];
         page[..8].copy_from_slice(&self.due.to_le_bytes());
         self.applied
@@ -304,8 +456,8 @@ impl Actor {
             let firsts = [1_u32, 2, 3].map(u32::to_le_bytes).concat();
             let finish = |number| request(11, number).some(generation).raw(txid).raw(size).raw(now);
             runner.ask(|number| finish(number).raw([3]).raw(firsts)).await?;
+            runner.finished_stages.fetch_add(1, Ordering::Relaxed);
         }
-        self.head += 1;
         Some(())
     }
 }

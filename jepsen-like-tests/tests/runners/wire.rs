@@ -1,7 +1,7 @@
 //! The runner's side of protocol 8, as far as the simulated runner needs it. It shares no code with the product.
 
 /// A message that is being written.
-#[derive(Default)]
+#[derive(Default, Clone)]
 pub(crate) struct Out(pub(crate) Vec<u8>);
 
 impl Out {
@@ -68,10 +68,14 @@ impl In<'_> {
     }
 }
 
-/// The first message of a durable runner with one actor name.
-pub(crate) fn hello(name: &str) -> Out {
-    let names = Out::default().raw([0, 1, 2]).data(name).data("{}");
-    names.data("clinch.durable").data("{}").raw([0])
+/// The first message of a runner with one actor name.
+pub(crate) fn hello(name: &str, is_durable: bool) -> Out {
+    let names = &[name, "clinch.durable"][..=usize::from(is_durable)];
+    let list = Out::default().raw([0, 1, names.len() as u8]);
+    names
+        .iter()
+        .fold(list, |list, name| list.data(name).data("{}"))
+        .raw([0])
 }
 
 /// The beginning of a request about SQLite.

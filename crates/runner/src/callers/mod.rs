@@ -130,7 +130,16 @@ enum Located {
     Done,
 }
 
+/// The error for callers. As with an action, they get the text of a `UserError`, but not that of another exception.
 pub(crate) fn start_failed(name: &str, message: &str) -> CallError {
+    // RivetKit writes the steps of the start before the code and the text of the error.
+    let cause = message
+        .split_once("runtime startup preamble: ")
+        .map_or(message, |(_, cause)| cause);
+    let message = match cause.contains("internal_error: ") {
+        true => "it has thrown an exception, which is in the log of its runner",
+        false => cause,
+    };
     let message = format!("the actor {name:?} could not start: {message}");
     ActorError::new(group::GUARD, "actor_wake_retries_exceeded", message).into()
 }

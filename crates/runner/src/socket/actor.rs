@@ -1,7 +1,7 @@
 //! The task of one actor on one socket. It runs one generation after the other, and ends when nothing is left to do.
 //!
-//! A runner that reconnects may still have generations of its earlier socket. The task *adopts* such a leftover, so that it can save once
-//! more, and stops it.
+//! A runner that reconnects may still have generations of its earlier socket. The task *adopts* such a leftover of a plain runner, so that it
+//! can save once more, and stops it. That of a durable runner is only stopped.
 
 use std::sync::Arc;
 

@@ -221,7 +221,8 @@ impl Generation<'_> {
         match work {
             work if work
                 .generation()
-                .is_some_and(|other| other != self.store.fence.generation) =>
+                .is_some_and(|other| other != self.store.fence.generation)
+                && !(planted!("runner-event-twice") && matches!(work, Work::Event(..))) =>
             {
                 self.actor.refuse(work).await
             }
@@ -453,7 +454,11 @@ impl Generation<'_> {
         let ended = match failure {
             Some(error) => Err(error.clone()),
             // It may come back with changes that are not saved yet. The supervisor waits for that.
-            None if is_closed && !socket.info.is_durable && outcome == Outcome::Lost => {
+            None if is_closed
+                && !socket.info.is_durable
+                && outcome == Outcome::Lost
+                && !planted!("runner-no-last-save") =>
+            {
                 Err(StoreError::Refused(String::new()))
             }
             None => self.store.change::<()>(FencedChange::End(outcome.clone())).await,

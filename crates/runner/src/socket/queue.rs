@@ -63,6 +63,9 @@ impl Queue<'_> {
                     self.socket.send(&ToRunner::Kv(request, answer)).await;
                 }
                 Step::Sqlite(request, op, _share) => Box::pin(self.sqlite(request, op)).await,
+                Step::SetAlarm(alarm, _) if planted!("runner-answer-before-alarm") => {
+                    self.store.change_unawaited(FencedChange::SetAlarm(alarm));
+                }
                 Step::SetAlarm(alarm, _share) => {
                     let set = self.store.change::<()>(FencedChange::SetAlarm(alarm));
                     drop(attempt(self.failure, set).await);

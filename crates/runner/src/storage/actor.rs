@@ -204,7 +204,7 @@ impl Record {
             FencedChange::SetAlarm(alarm) => self.alarm = alarm,
             FencedChange::End(Outcome::Destroyed) => c.destroy(),
             FencedChange::End(outcome) => {
-                self.end(outcome);
+                self.end(outcome, c.now());
                 self.settle(c)?;
             }
         }
@@ -213,9 +213,19 @@ impl Record {
 
     /// Gives the place to the socket of a runner that has the generation.
     fn adopt(&mut self, c: &Ctx<Self>, pool: &str, place: Place) -> Result<Adopted, Error> {
+        let is_durable = self.place.as_ref().is_some_and(|old| old.is_durable);
         let adopted = match self.place.as_ref().map(|old| &old.runner) {
             Some(None) if pool == self.pool => Adopted::Starting,
-            Some(runner) if *runner == place.runner => Adopted::Leftover,
+            // The node of its old socket repeats each call after which it has seen no commit. So no commit may come by another socket.
+            Some(runner)
+                if *runner == place.runner && is_durable && !planted!("runner-durable-saves-again") =>
+            {
+                self.end(Outcome::Lost, c.now());
+                return self.settle(c).map(|()| Adopted::No);
+            }
+            Some(runner) if *runner == place.runner || planted!("runner-fence-without-key") => {
+                Adopted::Leftover
+            }
             _ => return Ok(Adopted::No),
         };
         self.set_place(Some(place));

@@ -110,6 +110,15 @@ impl Store {
             .1)
     }
 
+    /// Only for planted bugs: makes a change a moment later, and ignores its outcome.
+    pub(crate) fn change_unawaited(&self, change: FencedChange) {
+        let store = self.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(30)).await;
+            drop(store.change::<()>(change).await);
+        });
+    }
+
     /// Checks that the generation is the current one. Returns the number of commits.
     pub(crate) async fn confirm(&self) -> Result<u64, StoreError> {
         self.query(FencedQuery::Confirm).await

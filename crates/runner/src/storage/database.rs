@@ -76,7 +76,9 @@ impl Database {
 
     /// The pages that were ever written among these.
     pub(super) fn read(&self, kv: &Kv<'_>, head: Option<u64>, numbers: Vec<u32>) -> Result<Pages, Error> {
-        self.check(head)?;
+        if !planted!("runner-read-while-folding") {
+            self.check(head)?;
+        }
         let mut pages = Vec::new();
         for number in numbers.into_iter().filter(|number| *number <= self.size) {
             let page = kv.get_bytes(Numbered::Page.key(number))?;

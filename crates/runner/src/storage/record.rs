@@ -17,6 +17,8 @@ use crate::protocol::TunnelId;
 /// The first and the longest pause before an actor that has failed is started without a caller.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// A generation that is lost earlier may be what has ended its runner.
+const SHORT_LIFE_MS: u64 = 10_000;
 
 /// One connection of a runner. Its node draws the number.
 #[derive(
@@ -78,6 +80,12 @@ pub(crate) struct Record {
     /// The number of generations in a row that have failed, and the last message.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failures: Option<(u32, String)>,
+    /// When the generation was claimed, while it has a place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) claimed: Option<WallMs>,
+    /// The number of generations in a row that were lost after a short life.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) losses: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) hibernating: Vec<Hibernating>,
 }
@@ -87,7 +95,7 @@ impl Record {
         let is_there = self
             .place
             .as_ref()
-            .is_some_and(|place| place.socket == fence.socket);
+            .is_some_and(|place| place.socket == fence.socket || planted!("runner-fence-without-key"));
         if (is_there && self.generation == fence.generation) || planted!("runner-no-fence") {
             return Ok(());
         }
@@ -104,6 +112,7 @@ impl Record {
         // An actor whose first start fails waits for a caller: its input may be wrong.
         self.restart = has_rung || (self.restart && last > 0) || self.place.is_some();
         self.generation += 1;
+        self.claimed = Some(now);
         self.set_place(Some(place));
         true
     }
@@ -113,8 +122,14 @@ impl Record {
         self.changes += 1;
     }
 
-    pub(super) fn end(&mut self, outcome: Outcome) {
+    pub(super) fn end(&mut self, outcome: Outcome, now: WallMs) {
         self.set_place(None);
+        if planted!("runner-alarm-while-stopping") {
+            self.alarm.take_if(|alarm| *alarm <= now);
+        }
+        let is_short = |claimed: WallMs| now.0.saturating_sub(claimed.0) < SHORT_LIFE_MS;
+        self.losses = (self.claimed.take().is_some_and(is_short) && outcome == Outcome::Lost)
+            .then(|| self.losses.unwrap_or(0).saturating_add(1));
         let failures = self.failures.take().map_or(0, |(count, _)| count);
         (self.restart, self.hibernating) = match outcome {
             Outcome::Slept(hibernating) => (false, hibernating),
@@ -131,8 +146,10 @@ impl Record {
     /// The pause after which the actor must be started, if it must.
     pub(super) fn start_after(&self, now: WallMs) -> Option<Duration> {
         let is_due = self.restart || self.alarm.is_some_and(|alarm| alarm <= now);
-        let pause = match &self.failures {
-            Some((count, _)) => PAUSE_MIN.saturating_mul(1 << (count - 1).min(16)).min(PAUSE_MAX),
+        // One loss is most likely not the fault of the actor.
+        let losses = self.losses.filter(|losses| *losses > 1);
+        let pause = match self.failures.as_ref().map(|(count, _)| *count).or(losses) {
+            Some(count) => PAUSE_MIN.saturating_mul(1 << (count - 1).min(16)).min(PAUSE_MAX),
             // The caller that creates an actor usually starts it.
             None if self.generation == 0 => PAUSE_MIN,
             None => Duration::ZERO,
@@ -175,7 +192,7 @@ mod tests {
         let mut record = running();
         assert!(!record.claim(0, place(2), NOW) && !record.claim(1, place(2), NOW));
         assert!(passes(&record, 1, 1) && !passes(&record, 2, 1) && !passes(&record, 1, 0));
-        record.end(Outcome::Lost);
+        record.end(Outcome::Lost, NOW);
         assert!(!passes(&record, 1, 1));
         assert!(record.claim(1, place(2), NOW) && passes(&record, 2, 2));
     }
@@ -189,7 +206,7 @@ mod tests {
             (Outcome::Failed("wrong input".into()), false),
         ] {
             let mut record = running();
-            record.end(outcome.clone());
+            record.end(outcome.clone(), NOW);
             assert_eq!(record.start_after(NOW).is_some(), starts, "{outcome:?}");
         }
     }
@@ -198,14 +215,27 @@ mod tests {
     fn an_alarm_outlasts_failed_starts_with_growing_pauses() {
         let mut record = running();
         record.alarm = Some(NOW);
-        record.end(Outcome::Slept(Vec::new()));
+        record.end(Outcome::Slept(Vec::new()), NOW);
         assert_eq!(record.start_after(WallMs(999)), None);
         let mut pauses = Vec::new();
         for last in 1..=12 {
             pauses.push(record.start_after(NOW).unwrap().as_millis());
             assert!(record.claim(last, place(1), NOW));
-            record.end(Outcome::Failed("broken".into()));
+            record.end(Outcome::Failed("broken".into()), NOW);
         }
         assert_eq!((&pauses[..4], pauses[11]), (&[0, 100, 200, 400][..], 60_000));
+    }
+
+    #[test]
+    fn an_actor_that_keeps_losing_its_runner_gets_growing_pauses_until_it_has_run_for_a_while() {
+        let mut record = Record::default();
+        let mut pause_after = |life_ms| {
+            assert!(record.claim(record.generation, place(1), NOW));
+            record.end(Outcome::Lost, WallMs(NOW.0 + life_ms));
+            record.start_after(NOW).unwrap().as_millis()
+        };
+        let pauses = [500; 12].map(&mut pause_after);
+        assert_eq!((&pauses[..4], pauses[11]), (&[0, 200, 400, 800][..], 60_000));
+        assert_eq!([SHORT_LIFE_MS, 500, 500].map(pause_after), [0, 0, 200]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clinch_types::limit;
+use clinch_types::{limit, planted};
 
 use super::PIECE_BYTES;
 use super::client::{Store, StoreError};
@@ -60,14 +60,22 @@ impl Sqlite {
         if matches!(op, SqliteOp::Commit { .. } | SqliteOp::StageBegin { .. }) {
             self.stage = None;
         }
-        self.tidy().await?;
+        if !(planted!("runner-read-while-folding") && matches!(op, SqliteOp::GetPages { .. })) {
+            self.tidy().await?;
+        }
         match op {
             SqliteOp::GetPages { pages, head } => self.read(pages, head).await,
             SqliteOp::Commit { pages, size, head } => {
                 let mut pieces = pieces(pages)?;
                 if pieces.len() <= 1 {
                     let pages = pieces.pop().unwrap_or_default();
-                    return self.commit(FencedChange::Commit { head, pages, size }).await;
+                    let commit = FencedChange::Commit { head, pages, size };
+                    if planted!("runner-early-commit-reply") {
+                        self.store.change_unawaited(commit);
+                        let head = head.unwrap_or_default() + 1;
+                        return Ok(SqliteAnswer::Committed { head });
+                    }
+                    return self.commit(commit).await;
                 }
                 self.write_stage(head, pieces).await?;
                 self.commit(FencedChange::Finish { head, size }).await

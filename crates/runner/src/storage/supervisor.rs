@@ -60,10 +60,14 @@ struct Task<'a> {
 impl Task<'_> {
     /// `None` if the place changes first.
     async fn unless_changed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.unless_beyond(self.changes, work).await
+    }
+
+    async fn unless_beyond<T>(&self, changes: u64, work: impl Future<Output = T>) -> Option<T> {
         let mut latest = self.c.vars().changes.0.subscribe();
         tokio::select! {
             biased;
-            _ = latest.wait_for(|latest| *latest > self.changes) => None,
+            _ = latest.wait_for(|latest| *latest > changes) => None,
             output = work => Some(output),
         }
     }
@@ -76,7 +80,7 @@ impl Task<'_> {
                 () = self.runners.until_gone(place) => {}
                 never = Box::pin(self.follow_region(place)) => never,
             }
-            // A runner that comes back in time may still save.
+            // A plain runner that comes back in time may still save.
             tokio::time::sleep(lost_after(place.is_durable)).await;
             Outcome::Lost
         } else {
@@ -87,7 +91,7 @@ impl Task<'_> {
             let (changes, outcome) = (self.changes, outcome.clone());
             let ended = self.c.try_update(move |record, c| {
                 if record.changes == changes {
-                    record.end(outcome);
+                    record.end(outcome, c.now());
                     record.settle(c)?;
                 }
                 Ok::<(), Error>(())
@@ -121,14 +125,18 @@ impl Task<'_> {
     }
 
     async fn start(&self, mut pause: Duration) -> Option<()> {
+        // An actor that ends its runner gives the others there the same pauses. They must not always start together with it.
+        pause -= pause / 2 * u32::from(self.runners.rng.u128() as u8) / 256;
         loop {
             let turn = self.unless_changed(async {
                 tokio::time::sleep(pause).await;
                 self.runners.until_startable(&self.actor, &self.pool).await
             });
             let _turn = turn.await?;
-            // The claim of this start changes the place. The task goes on until the actor runs, because it holds the turn.
-            if let Err(error) = Box::pin(self.runners.start(&self.actor)).await {
+            // The claim of this start changes the place. The task goes on until the actor runs, because it holds the turn. If the runner
+            // ends before that, the next task starts the actor, after its own pause.
+            let start = self.unless_beyond(self.changes + 1, Box::pin(self.runners.start(&self.actor)));
+            if let Err(error) = start.await? {
                 tracing::debug!(actor = %self.c.id(), %error, "a TypeScript actor has not started");
             }
             pause = RETRY;
