@@ -63,6 +63,11 @@ pub(crate) fn by_hand(gateway: &Gateway, request: &Request) -> Result<(), HttpEr
     refuse_pages_from(Page::Foreign, gateway, request.headers())
 }
 
+/// As [`by_hand`], for a WebSocket of the inspector.
+pub(crate) fn by_hand_over_socket(gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
+    refuse_pages_from(Page::Foreign, gateway, headers)
+}
+
 /// Refuses pages that are at least so far away, if the gateway has no tokens. With tokens, a page can do only what its token allows.
 fn refuse_pages_from(nearest: Page, gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
     let is_open = || gateway.backend.authorize(None, Scope::Admin, None).is_ok();

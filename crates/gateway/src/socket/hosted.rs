@@ -19,8 +19,10 @@ use crate::state::{ConnectionContext, Gateway};
 
 /// How long the actor may take to accept a client, with its start and the wait for a runner.
 const OPEN_MAX: Duration = Duration::from_secs(30);
+/// The path of RivetKit's inspector.
+pub(super) const INSPECTOR: &str = "/inspector/connect";
 
-/// Serves one socket to its end.
+/// Serves one socket to its end. The token of one to [`INSPECTOR`] must have been checked for that.
 pub(super) async fn serve(
     gateway: &Gateway,
     upgrade: OnUpgrade,
@@ -31,11 +33,23 @@ pub(super) async fn serve(
     let Some(socket) = open(upgrade, limits::RAW_MESSAGE_MAX).await else {
         return;
     };
-    let request = match path_of(&opening.address) {
+    let (path, mut headers) = match path_of(&opening.address) {
         Ok(path) => (path, headers_of(gateway, headers)),
         Err(error) => return refuse(socket, error.error(), &context.stop).await,
     };
-    let connected = Box::pin(hosted.runners.connect(&hosted.actor, request, OPEN_MAX));
+    let connected = Box::pin(async {
+        if opening.address.path == INSPECTOR {
+            // The runner wants a token of its own.
+            let token = hosted.runners.inspector_token(&hosted.actor).await?;
+            let protocols = format!("rivet, rivet_inspector_token.{}", token.unwrap_or_default());
+            headers.retain(|(name, _)| !matches!(name.as_str(), "authorization" | "sec-websocket-protocol"));
+            headers.push(("sec-websocket-protocol".to_owned(), protocols));
+        }
+        hosted
+            .runners
+            .connect(&hosted.actor, (path, headers), OPEN_MAX)
+            .await
+    });
     let mut actor = match context.stop.run_until_cancelled(connected).await {
         Some(Ok(Ok(actor))) => actor,
         Some(Ok(Err(refusal))) => {

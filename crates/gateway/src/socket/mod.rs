@@ -42,6 +42,7 @@ use crate::access;
 use crate::http::address::{Address, shown};
 use crate::http::error::HttpError;
 use crate::limits::rate::OverLimit;
+use crate::routes::inspector::admit_socket;
 use crate::state::{ConnectionContext, Gateway};
 
 /// Whether a request asks to become a WebSocket.
@@ -149,19 +150,40 @@ async fn serve(
                 (Err(error), _) => error,
             }
         }
-        Ok(opening) => HttpError::new(
-            group::ACTOR,
-            code::NOT_FOUND,
-            format!(
-                "There is no WebSocket at {} in an actor.",
-                shown(&opening.address.path)
-            ),
-        ),
+        Ok(opening)
+            if opening.address.path == hosted::INSPECTOR
+                && crate::hosted::may_be(gateway, &opening.address.who) =>
+        {
+            let (headers, token) = (&request.headers, opening.protocols.inspector_token.as_deref());
+            match Box::pin(admit_socket(gateway, headers, token, &opening.address)).await {
+                Ok(Some(found)) => {
+                    return Box::pin(hosted::serve(
+                        gateway,
+                        upgrade,
+                        (headers, opening),
+                        found,
+                        context,
+                    ))
+                    .await;
+                }
+                Ok(None) => no_socket(&opening),
+                Err(error) => error,
+            }
+        }
+        Ok(opening) => no_socket(&opening),
         Err(error) => error,
     };
     if let Some(socket) = open(upgrade, 0).await {
         refuse(socket, error.error(), &context.stop).await;
     }
+}
+
+fn no_socket(opening: &Opening) -> HttpError {
+    let message = format!(
+        "There is no WebSocket at {} in an actor.",
+        shown(&opening.address.path)
+    );
+    HttpError::new(group::ACTOR, code::NOT_FOUND, message)
 }
 
 /// Reads what an upgrade request asks for.

@@ -22,6 +22,7 @@ pub(super) struct SubProtocols {
     target: Option<String>,
     actor: Option<String>,
     pub(super) token: Option<String>,
+    pub(super) inspector_token: Option<String>,
 }
 
 impl SubProtocols {
@@ -39,6 +40,7 @@ impl SubProtocols {
                     "rivet_target" => &mut all.target,
                     "rivet_actor" => &mut all.actor,
                     "rivet_token" => &mut all.token,
+                    "rivet_inspector_token" => &mut all.inspector_token,
                     _ => continue,
                 };
                 field.get_or_insert_with(|| value.to_owned());

@@ -54,12 +54,14 @@ pub(crate) async fn answer(
         .unwrap_or_default()
         .to_owned();
     let query = address.query.clone();
-    let (target, token) = admit(gateway, request.headers(), address.clone())?;
+    let (target, token) = admit(
+        gateway,
+        request.headers(),
+        bearer(request.headers()),
+        address.clone(),
+    )?;
     access::by_hand(gateway, &request)?;
-    if let Some(found) = hosted::of_target(gateway, &address.who, target.clone()).await? {
-        if let (Who::Id(id), Some(token)) = (&address.who, &token) {
-            hosted::check_namespace(gateway, Some(token), &found, *id)?;
-        }
+    if let Some(found) = find_hosted(gateway, &address.who, target.clone(), token.as_deref()).await? {
         return Box::pin(hosted::inspect(gateway, request, &address, found)).await;
     }
     let actor = Inspected {
@@ -88,12 +90,43 @@ pub(crate) async fn answer(
     actor.show(&path, &query).await
 }
 
+/// The actor of an upgrade to the inspector, if it is hosted: only RivetKit's own inspector has a WebSocket.
+pub(crate) async fn admit_socket<'a>(
+    gateway: &'a Gateway,
+    headers: &HeaderMap,
+    token: Option<&str>,
+    address: &Address,
+) -> Result<Option<hosted::Hosted<'a>>, HttpError> {
+    let (target, token) = admit(
+        gateway,
+        headers,
+        token.or_else(|| bearer(headers)),
+        address.clone(),
+    )?;
+    access::by_hand_over_socket(gateway, headers)?;
+    find_hosted(gateway, &address.who, target, token.as_deref()).await
+}
+
+/// The actor, if it is hosted. `target` and `token` are those of [`admit`].
+async fn find_hosted<'a>(
+    gateway: &'a Gateway,
+    who: &Who,
+    target: Target,
+    token: Option<&str>,
+) -> Result<Option<hosted::Hosted<'a>>, HttpError> {
+    let found = hosted::of_target(gateway, who, target).await?;
+    if let (Some(found), Who::Id(id), Some(_)) = (&found, who, token) {
+        hosted::check_namespace(gateway, token, found, *id)?;
+    }
+    Ok(found)
+}
+
 fn admit(
     gateway: &Gateway,
     headers: &HeaderMap,
+    token: Option<&str>,
     address: Address,
 ) -> Result<(Target, Option<String>), HttpError> {
-    let token = bearer(headers);
     if let (Who::Id(id), Some(own)) = (&address.who, token.and_then(own_token))
         && gateway.backend.opens_inspector(*id, &own)
     {
