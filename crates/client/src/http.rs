@@ -32,6 +32,7 @@ const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
 pub struct HttpClient {
     base: String,
     namespace: String,
+    pool: String,
     token: Option<String>,
     timeout: Duration,
     client: Client<HttpConnector, Full<Bytes>>,
@@ -61,6 +62,7 @@ impl HttpClient {
         Self {
             base,
             namespace,
+            pool: DEFAULT_POOL.to_owned(),
             token,
             timeout,
             client,
@@ -83,6 +85,15 @@ impl HttpClient {
     pub fn in_namespace(self, namespace: &str) -> Self {
         Self {
             namespace: namespace.to_owned(),
+            ..self
+        }
+    }
+
+    /// A client whose calls create TypeScript actors in this pool of runners, and not in `default`.
+    #[must_use]
+    pub fn in_pool(self, pool: &str) -> Self {
+        Self {
+            pool: pool.to_owned(),
             ..self
         }
     }
@@ -197,7 +208,7 @@ impl HttpClient {
         let key = Key::new(key)
             .map_err(|error| ActorError::new(group::ACTOR, code::KEY_TOO_LARGE, error.to_string()))?;
         let below = format!("action/{}", encode(action));
-        let path = by_key(&self.namespace, name, &key, CREATES, &below);
+        let path = by_key(&self.namespace, name, &key, &creates_in(&self.pool), &below);
         let body = Bytes::from(format!("{{\"args\":{args}}}"));
         let answer = self.send(Method::POST, &path, body).await?;
         Ok(answer.get("output").cloned().unwrap_or(Value::Null))
@@ -256,17 +267,21 @@ pub fn gateway_url(gateway: &str, handle: &RawHandle, path: &str) -> Result<Stri
                     let message = "a gateway URL cannot contain an input or a region; use the actor's id";
                     return Err(ActorError::new(group::ACTOR, code::INVALID_REQUEST, message).into());
                 }
-                Some(_) => CREATES,
-                None => "get",
+                Some(_) => creates_in(DEFAULT_POOL),
+                None => "get".to_owned(),
             };
-            let address = by_key(namespace, name, key, method, path);
+            let address = by_key(namespace, name, key, &method, path);
             Ok(format!("{gateway}{address}"))
         }
     }
 }
 
+const DEFAULT_POOL: &str = "default";
+
 /// The query that makes the first call create the actor.
-const CREATES: &str = "getOrCreate&rvt-runner=default";
+fn creates_in(pool: &str) -> String {
+    format!("getOrCreate&rvt-runner={}", encode(pool))
+}
 
 /// The gateway's URL path for `path` below the actor with this name and key.
 fn by_key(namespace: &str, name: &str, key: &Key, method: &str, path: &str) -> String {

@@ -142,7 +142,7 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Shards(args) => status::shards(&args).await,
             Command::Actors(args) => commands::actors::run(&args).await,
             Command::Namespaces(args) => namespaces::run(&args).await,
-            Command::Runner(args) => runner::run(&args),
+            Command::Runner(args) => runner::run(&args).await,
             Command::Runners(args) => runners::runners(&args).await,
             Command::Pools(args) => runners::pools(&args).await,
             Command::Regions(args) => regions::run(&args).await,

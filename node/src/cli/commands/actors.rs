@@ -59,6 +59,9 @@ enum ActorsCommand {
         /// The parts of the key, the action, and its arguments as a JSON array
         #[arg(value_name = "[KEY]... ACTION [ARGS]", required = true)]
         rest: Vec<String>,
+        /// Pool of runners in which a TypeScript actor is created
+        #[arg(long, value_name = "NAME", default_value = "default")]
+        pool: String,
         #[command(flatten)]
         common: Common,
     },
@@ -143,7 +146,12 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             common,
         } => ls(common, name, region.as_deref(), *limit).await,
         ActorsCommand::Get { name, key, common } => get(common, name, key).await,
-        ActorsCommand::Call { name, rest, common } => call(common, name, rest).await,
+        ActorsCommand::Call {
+            name,
+            rest,
+            pool,
+            common,
+        } => call(common, name, rest, pool).await,
         ActorsCommand::Move { id, region, common } => {
             let (namespace, name) = (percent_encode(&common.namespace), percent_encode(region));
             let path = format!("/actors/{id}/move?namespace={namespace}&region={name}");
@@ -226,13 +234,18 @@ async fn get(common: &Common, name: &str, key: &[String]) -> Outcome {
     }
 }
 
-async fn call(common: &Common, name: &str, rest: &[String]) -> Outcome {
+async fn call(common: &Common, name: &str, rest: &[String], pool: &str) -> Outcome {
     let (key, action, args) = split_call(rest)?;
-    let client = common.remote.client()?.in_namespace(&common.namespace);
+    let client = common
+        .remote
+        .client()?
+        .in_namespace(&common.namespace)
+        .in_pool(pool);
     let output = client.call_with_text(name, key, action, args).await;
     let output = output.map_err(|mut error| {
         let has_args = rest.len() > key.len() + 1;
         if error.is(group::ACTOR, code::ACTION_NOT_FOUND) && !has_args {
+            error.message.truncate(error.message.trim_end_matches('.').len());
             error.message += ". The last word is read as the action. Arguments go in brackets behind it, as in: increment '[5]'";
         }
         error

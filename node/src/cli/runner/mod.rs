@@ -1,5 +1,6 @@
 //! Programs with TypeScript actors as child processes: `clinch runner`, and the command after `--` of `dev` and `up`.
 
+mod check;
 mod supervisor;
 
 use std::ffi::OsString;
@@ -12,13 +13,13 @@ use clinch_types::text;
 pub(super) use self::supervisor::Supervisor;
 use super::exit::{Failure, Outcome};
 use super::remote;
-use super::terminal::print;
+use super::terminal::{print, say};
 
 /// Run a program with TypeScript actors as a runner of a cluster
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  clinch runner -- node server.mjs\n  \
                         CLINCH_TOKEN=… clinch runner --endpoint https://actors.example --namespace shop -- node server.mjs\n\n\
-                        It sets RivetKit's variables, adds the preload that makes answers wait for their saves, and becomes the command.")]
+                        It says whether the gateway takes the token. Then it sets RivetKit's variables, adds the preload that makes answers wait for their saves, and becomes the command.")]
 pub(crate) struct Args {
     /// Gateway of a node, or of a load balancer [default: RIVET_ENDPOINT, or else http://127.0.0.1:6420]
     #[arg(
@@ -99,7 +100,7 @@ impl Program {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) async fn run(args: &Args) -> Outcome {
     if args.print_preload {
         return print(clinch_runner::PRELOAD.trim_end());
     }
@@ -135,5 +136,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
                 .flat_map(|value| names.iter().map(move |name| (name, value))),
         );
     }
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let namespace = args.namespace.clone().or_else(|| variable("RIVET_NAMESPACE"));
+    say(&check::gateway(&endpoint, namespace, token.or_else(|| variable("RIVET_TOKEN"))).await);
     Err(args.program.cannot_run(&command.exec()))
 }

@@ -54,6 +54,25 @@ impl Runner {
     }
 }
 
+/// Whether the port of a URL takes connections.
+async fn is_listening(url: &str) -> bool {
+    let Ok(url) = url.trim().parse::<http::Uri>() else {
+        return false;
+    };
+    let usual = if url.scheme_str() == Some("https") {
+        443
+    } else {
+        80
+    };
+    let address = format!(
+        "{}:{}",
+        url.host().unwrap_or_default(),
+        url.port_u16().unwrap_or(usual)
+    );
+    let connected = tokio::time::timeout(NODE_LOOK, tokio::net::TcpStream::connect(address)).await;
+    matches!(connected, Ok(Ok(_)))
+}
+
 impl Supervisor {
     /// Without a command it does nothing. A serverless program is one web server for all nodes.
     pub(in crate::cli) fn new(
@@ -102,7 +121,7 @@ impl Supervisor {
             if Instant::now() >= deadline {
                 say(&match self.serverless {
                     Some(_) => format!(
-                        "note: the URL of --serverless has named no actors within {CONNECT_MAX:?}. A call says why"
+                        "note: the URL of --serverless has not answered with actors within {CONNECT_MAX:?}. A call says why"
                     ),
                     None => format!(
                         "note: no runner has connected within {CONNECT_MAX:?}. The program must call `registry.start()`; one that calls \
@@ -125,6 +144,10 @@ impl Supervisor {
 
     async fn are_connected(&self, client: &HttpClient) -> bool {
         if let Some(url) = &self.serverless {
+            // The pool may have the names of an earlier run.
+            if !is_listening(url).await {
+                return false;
+            }
             // Setting the URL asks the program for its names.
             let settings = json!({ "serverless": { "url": url } });
             let set = client
