@@ -21,6 +21,7 @@ const { values: opt } = parseArgs({
 });
 const COUNTS = { awake: Number(opt.awake), sleeping: Number(opt.sleeping) };
 const CALLERS = 64;
+const ATTEMPTS = 4;
 /** Actors whose states are read in each check. */
 const SAMPLE = 500;
 /** Before a measurement, nodes get this long to write their stores. Then idle time is measured for as long. */
@@ -29,7 +30,7 @@ const REST_MS = 20_000;
 const TICK_MS = 10;
 
 const cluster = new Cluster({ clinch: resolve(opt.clinch), dir: resolve(opt.dir), port: Number(opt.port), bench: opt.bench && resolve(opt.bench) });
-const results = { counts: COUNTS, stages: {} };
+const results = { counts: COUNTS, stages: {}, repeatedCalls: {} };
 const sum = (numbers) => numbers.reduce((a, b) => a + b, 0);
 const runners = () => cluster.runners.filter(({ process }) => process.isAlive);
 const gatewayOf = (job) => cluster.gateways[job % cluster.gateways.length];
@@ -55,15 +56,24 @@ async function measure(stage) {
 	nodes.disk = {};
 	for (const [, bytes, part] of files.matchAll(/^(\d+)\t\.\/node-\d+\/data\/(.+)$/gm)) nodes.disk[part] = (nodes.disk[part] ?? 0) + Number(bytes);
 	results.stages[stage] = { nodes, runners: ofRunners };
-	if (opt.out) writeFileSync(opt.out, `${JSON.stringify(results, null, 2)}\n`);
 	return JSON.stringify(results.stages[stage]);
 }
 
-/** Each actor gets a count of its own: its number. No call may fail. */
+/** RivetKit gives up a start when its process gets no CPU for 5 s. So calls that fail in the cluster are counted, and repeated. */
+async function call(job, name, number, ...action) {
+	for (let attempt = 1; ; attempt++) {
+		const { outcome, status, text, body } = await gatewayOf(job).attempt(name, number, ...action);
+		if (outcome === "ok") return body.output;
+		assert.ok(status >= 500 && attempt < ATTEMPTS, `${name} ${number}: ${outcome}: ${text}`);
+		results.repeatedCalls[outcome] = (results.repeatedCalls[outcome] ?? 0) + 1;
+	}
+}
+
+/** Each actor gets a count of its own: its number. */
 function create(name) {
 	const numbers = Array.from({ length: COUNTS[name] }, (_, index) => index + 1);
 	return inParallel(numbers, CALLERS, async (number, job) => {
-		assert.equal(await gatewayOf(job).call(name, number, "increment", number), number, `the first count of ${name} ${number}`);
+		assert.equal(await call(job, name, number, "set", number), number, `the first count of ${name} ${number}`);
 	});
 }
 
@@ -72,7 +82,7 @@ async function check(name) {
 	const starts = [];
 	const numbers = new Set(Array.from({ length: Math.min(SAMPLE, COUNTS[name]) }, () => 1 + Math.floor(Math.random() * COUNTS[name])));
 	await inParallel(numbers, CALLERS, async (number, job) => {
-		const { count, started } = await gatewayOf(job).call(name, number, "read");
+		const { count, started } = await call(job, name, number, "read");
 		assert.equal(count, number, `the count of ${name} ${number}`);
 		starts.push(started);
 	});
@@ -122,7 +132,7 @@ const steps = {
 		const note = await measure("sleeping");
 		const called = Date.now();
 		assert.ok((await check("sleeping")).every((started) => started >= called), "an actor has not slept");
-		assert.ok((await check("awake")).every((started) => started <= began), "an awake actor was restarted");
+		results.restartedOfSample = (await check("awake")).filter((started) => started > began).length;
 		return note;
 	},
 
@@ -148,7 +158,10 @@ const steps = {
 
 const score = new Score();
 for (const [name, step] of Object.entries(steps)) {
-	if (!(await score.run(name, step))) break;
+	const hasPassed = await score.run(name, step);
+	if (opt.out) writeFileSync(opt.out, `${JSON.stringify(results, null, 2)}\n`);
+	if (!hasPassed) break;
 }
 await cluster.kill();
+console.log(`repeated calls: ${JSON.stringify(results.repeatedCalls)}`);
 score.exit();

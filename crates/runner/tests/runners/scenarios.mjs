@@ -1,4 +1,4 @@
-// Scenarios with real runners: kills, moves, the parts of an actor, and tenants. See README.md.
+// Scenarios with real runners: kills, moves, regions, the parts of an actor, and tenants. See README.md.
 //   node scenarios.mjs --clinch FILE --dir DIR [--port N] [--filter REGEX] [--kills N] [--transaction-mib N] [--jobs N] [--all] [--list]
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
@@ -10,6 +10,7 @@ import { orders, withRust } from "./scenarios/examples.mjs";
 import kills from "./scenarios/kills.mjs";
 import moves from "./scenarios/moves.mjs";
 import parts from "./scenarios/parts.mjs";
+import regions from "./scenarios/regions.mjs";
 import tenants from "./scenarios/tenants.mjs";
 import up from "./scenarios/up.mjs";
 
@@ -98,7 +99,7 @@ async function runGroup(group, job) {
 }
 
 // The longest first.
-const groups = [moves, kills, up, parts, dev, tenants, orders, withRust];
+const groups = [moves, kills, up, parts, regions, dev, tenants, orders, withRust];
 const score = new Score();
 if (opt.list) {
 	for (const { name } of groups.flatMap(chosen)) console.log(name);

@@ -6,7 +6,7 @@ export function buildActors({ actor }) {
 			createVars: () => ({ started: Date.now() }),
 			options,
 			actions: {
-				increment: (c, by) => (c.state.count += by),
+				set: (c, count) => (c.state.count = count),
 				read: (c) => ({ count: c.state.count, started: c.vars.started }),
 			},
 		});

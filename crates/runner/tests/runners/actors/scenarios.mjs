@@ -3,13 +3,14 @@
 import { createHash, randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { appendFileSync, readFileSync } from "node:fs";
+import { setTimeout as delay } from "node:timers/promises";
 
 const ROW_BYTES = 64 << 10;
 
 const witness = (c, what) => appendFileSync(process.env.WITNESS, `${c.key[0]} ${what}\n`);
 const seen = (c, what) => readFileSync(process.env.WITNESS, "utf8").split(`${c.key[0]} ${what}\n`).length - 1;
 
-export async function buildActors({ actor, UserError, load }) {
+export async function buildActors({ actor, queue, UserError, load }) {
 	const [{ db }, { workflow }] = await Promise.all([load("db"), load("workflow")]);
 
 	// It has the name of an example actor.
@@ -165,11 +166,57 @@ export async function buildActors({ actor, UserError, load }) {
 		options: { sleepTimeout: 200 },
 		onWake: (c) => {
 			if (seen(c, "is broken") > seen(c, "is mended")) throw new UserError("the licence file is missing");
+			if (seen(c, "has a bug") > 0) throw new Error("a text for the log only");
 			witness(c, "wakes");
 		},
 		onSleep: (c) => witness(c, "sleeps"),
 		actions: { increment: (c, by) => (c.state.count += by) },
 	});
 
-	return { counter, ledger, alarm, hibernator, table, journey, streams, fragile };
+	// It keeps each note in its state and in a table. Once it ticks, only a schedule keeps that going.
+	const note = async (c, text) => {
+		c.state.notes.push(text);
+		await c.db.execute("INSERT INTO notes VALUES (?)", text);
+	};
+	const diary = (options) =>
+		actor({
+			state: { notes: [] },
+			db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS notes (text TEXT)") }),
+			options,
+			actions: {
+				note,
+				noteAfterFreeze: async (c, text) => {
+					const thawed = once(process, "SIGCONT");
+					witness(c, "waits");
+					await thawed;
+					await note(c, text).finally(() => witness(c, "went on"));
+				},
+				tick: async (c) => {
+					await c.schedule.after(1000, "tick");
+					witness(c, `ticks at ${process.pid}`);
+				},
+				read: async (c) => ({ state: c.state.notes, sql: (await c.db.execute("SELECT text FROM notes")).map(({ text }) => text) }),
+			},
+		});
+
+	// Each job takes a moment, so that some are running when the actor must stop.
+	const work = async (c, id) => {
+		await delay(40);
+		c.state.done.push({ id, pid: process.pid });
+	};
+	const worker = actor({
+		state: { done: [] },
+		queues: { jobs: queue() },
+		async run(c) {
+			for await (const message of c.queue.iter()) await work(c, message.body);
+		},
+		actions: {
+			work,
+			later: async (c, id, ms) => void (await c.schedule.after(ms, "work", id)),
+			done: (c) => c.state.done,
+		},
+	});
+
+	const diaries = { awakeDiary: diary({ noSleep: true }), sleepyDiary: diary({ sleepTimeout: 100 }) };
+	return { counter, ledger, alarm, hibernator, table, journey, streams, fragile, worker, ...diaries };
 }

@@ -73,10 +73,11 @@ export class Cluster {
 		appendFileSync(this.witnessFile, "");
 	}
 
-	/** `clinch up` with three nodes. `rest` are further arguments, such as the command of the runners. */
-	async up({ settings = [], rest = [] } = {}) {
+	/** `clinch up` with three nodes. `regions` divides them, and `rest` are further arguments, such as the command of the runners. */
+	async up({ settings = [], regions, rest = [] } = {}) {
+		const nodes = regions ? ["--regions", regions] : ["--nodes", 3, "--shards", SHARDS];
 		const set = [...CALM, ...settings].flatMap((setting) => ["--set", setting]);
-		await this.#start(["up", "--nodes", 3, "--base-port", this.port, "--shards", SHARDS, "--ready-timeout", PATIENCE_MS / 1000, ...set], rest);
+		await this.#start(["up", ...nodes, "--base-port", this.port, "--ready-timeout", PATIENCE_MS / 1000, ...set], rest);
 	}
 
 	/** `clinch dev`. Without the command of a runner, it has its example actors. */
@@ -118,6 +119,12 @@ export class Cluster {
 		return (await promisify(execFile)(this.clinch, all, { env: ENVIRONMENT, timeout: PATIENCE_MS })).stdout;
 	}
 
+	/** What `clinch runner` says before it becomes a program that ends at once. */
+	async checkOfRunner(...options) {
+		const args = ["runner", ...options, "--no-preload", "--", "true"];
+		return (await promisify(execFile)(this.clinch, args, { env: ENVIRONMENT, timeout: PATIENCE_MS })).stderr;
+	}
+
 	node(id) {
 		return this.nodes.find((node) => node.id === id);
 	}
@@ -147,10 +154,10 @@ export class Cluster {
 	}
 
 	/** `clinch runner` at a node. Returns when all nodes list it; it then has its `key`. */
-	async startRunner(node, { rivetkit, actors, variables, namespace = "default", token } = {}) {
+	async startRunner(node, { rivetkit, actors, variables, namespace = "default", token, pool } = {}) {
 		const list = (gateway) => gateway.with({ namespace, token }).runners();
 		const known = (await list(node.gateway)).map(({ key }) => key);
-		const options = ["--endpoint", node.gateway.url, "--namespace", namespace, ...(token ? ["--token", token] : [])];
+		const options = ["--endpoint", node.gateway.url, "--namespace", namespace, ...(token ? ["--token", token] : []), ...(pool ? ["--pool", pool] : [])];
 		const child = this.#spawn(`runner-${this.runners.length}`, ["runner", ...options, "--", ...program({ rivetkit, actors })], { variables });
 		const runner = { node, process: new Process(child.pid) };
 		this.runners.push(runner);

@@ -10,10 +10,10 @@ export class Socket {
 	/** `code` and `reason`, once it is closed. */
 	closed;
 
-	static async open(gateway, path) {
+	static async open(gateway, path, { protocols: more = [], origin } = {}) {
 		const socket = new Socket();
-		const protocols = ["rivet", ...(gateway.token ? [`rivet_token.${gateway.token}`] : [])];
-		socket.ws = new WebSocket(gateway.url.replace("http", "ws") + path, protocols);
+		const protocols = ["rivet", ...more, ...(gateway.token ? [`rivet_token.${gateway.token}`] : [])];
+		socket.ws = new WebSocket(gateway.url.replace("http", "ws") + path, protocols, { origin });
 		socket.ws.on("message", (message) => socket.messages.push(message));
 		socket.ws.on("close", (code, reason) => (socket.closed = { code, reason: String(reason) }));
 		// A close follows each error.
@@ -35,19 +35,19 @@ export class Socket {
 	}
 }
 
-const TO_RUNNER = { init: 0, kv: 3, pages: 6 };
+const TO_RUNNER = { init: 0, kv: 3, pages: 6, commit: 7 };
 const text = (value) => [Buffer.byteLength(value), ...Buffer.from(value)];
 const u32 = (value) => [value, 0, 0, 0];
 
 /** Opens the socket of a runner, and sends nothing. */
-export function dialAsRunner(gateway) {
-	const query = { protocol_version: 8, namespace: gateway.namespace, envoy_key: randomUUID(), version: 1, pool_name: "by-hand" };
+export function dialAsRunner(gateway, key = randomUUID()) {
+	const query = { protocol_version: 8, namespace: gateway.namespace, envoy_key: key, version: 1, pool_name: "by-hand" };
 	return Socket.open(gateway, `/envoys/connect?${new URLSearchParams(query)}`);
 }
 
 /** Connects as a runner without actors, which answers no pings. */
-export async function connectAsRunner(gateway) {
-	const socket = await dialAsRunner(gateway);
+export async function connectAsRunner(gateway, key) {
+	const socket = await dialAsRunner(gateway, key);
 	socket.ws.send(Buffer.from([0, 0, 0]));
 	await socket.next((message) => message[0] === TO_RUNNER.init);
 	return socket;
@@ -61,4 +61,11 @@ export async function askForData(socket, actorId) {
 	const kv = await socket.next((message) => message[0] === TO_RUNNER.kv);
 	// After the tag and the number of the request comes the case of the answer.
 	return { pagesAreRefused: pages[5] === 1, kvIsRefused: kv[5] === 0 };
+}
+
+/** Commits an empty database for a generation of an actor, whatever was committed before. Returns whether that was refused. */
+export async function tryToCommit(socket, actorId, generation) {
+	const u64 = (value) => [...u32(value), ...u32(0)];
+	socket.ws.send(Buffer.from([8, ...u32(0), ...text(actorId), 0, ...u32(0), ...u64(0), 1, ...u64(generation), 0]));
+	return (await socket.next((message) => message[0] === TO_RUNNER.commit))[5] === 1;
 }

@@ -1,5 +1,6 @@
 // Plain `clinch dev`, which has an example actor `counter` in Rust.
 import { assert, unique } from "../lib/checks.mjs";
+import { program } from "../lib/cluster.mjs";
 
 const scenarios = {
 	async "a TypeScript actor wins over the example, also after a restart without its runner"(t) {
@@ -20,6 +21,17 @@ const scenarios = {
 
 		await t.runner(1);
 		assert.equal(await cluster.gateway.call("counter", key, "increment", 1), 2, "the count with the next runner");
+	},
+
+	// The last one, because it changes the pool.
+	async "with --serverless, a folder that has actors is ready only when the web server answers"({ cluster }) {
+		const url = `http://127.0.0.1:${cluster.port + 9}/api/rivet`;
+		for (const count of [1, 2]) {
+			await cluster.stop();
+			await cluster.dev("--serverless", url, "--", ...program({ rivetkit: "2.3.19", serverless: cluster.port + 9 }));
+			assert.ok((await fetch(`${url}/health`)).ok, "the web server does not answer");
+			assert.equal(await cluster.gateway.call("counter", "of the web", "increment", 1), count, "the count");
+		}
 	},
 };
 

@@ -1,5 +1,5 @@
 // Actors go from one runner to another. Each scenario starts its own runners with `clinch runner`.
-import { assert, soon, unique, until } from "../lib/checks.mjs";
+import { assert, sleep, soon, unique, until } from "../lib/checks.mjs";
 import { UNKNOWN } from "../lib/ledger.mjs";
 import { Socket } from "../lib/sockets.mjs";
 
@@ -59,6 +59,40 @@ const scenarios = {
 
 	"a higher version of RivetKit 2.3.19 takes over without a failed call": (t) =>
 		takeOver(t, { first: { rivetkit: "2.3.19" }, second: { rivetkit: "2.3.19", variables: { RIVET_ENVOY_VERSION: "2" } } }),
+
+	async "an upgrade under load loses and doubles no queue message and no schedule"(t) {
+		const { cluster } = t;
+		await cluster.untilRunners(0);
+		const first = await t.runner(1);
+		const jobs = new Map([unique(), unique()].map((key) => [key, []]));
+		const done = (key) => cluster.gateway.call("worker", key, "done");
+		let isStopped = false;
+		t.defer(() => (isStopped = true));
+		const send = async ([key, ids]) => {
+			for (let round = 0; !isStopped; round++) {
+				const gateway = cluster.gateways[round % 3];
+				ids.push(`message ${round}`, `schedule ${round}`);
+				await gateway.must("POST", gateway.path("worker", key, "queue/jobs"), { body: `message ${round}` });
+				await gateway.call("worker", key, "later", `schedule ${round}`, (round * 7) % 50);
+				await sleep(10);
+			}
+		};
+		const untilWorkOf = async ({ process }) => {
+			const hasWorked = (all) => ["message", "schedule"].every((kind) => all.some(({ id, pid }) => id.startsWith(kind) && pid === process.pid));
+			for (const key of jobs.keys()) await until("jobs of both kinds on a runner", async () => hasWorked(await done(key)));
+		};
+		const upgrade = async () => {
+			await untilWorkOf(first);
+			for (const version of [2, 3]) await untilWorkOf(await t.runner(version, { variables: { RIVET_NODE_VERSION: String(version) } }));
+			isStopped = true;
+		};
+		await Promise.all([upgrade(), ...Array.from(jobs, send)]);
+		for (const [key, ids] of jobs) {
+			await until("all jobs", async () => new Set((await done(key)).map(({ id }) => id)).size >= ids.length);
+			assert.equal((await done(key)).map(({ id }) => id).sort(), ids.sort(), "the jobs that were done");
+		}
+		return `${[...jobs.values()].flat().length} jobs`;
+	},
 
 	"`runners drain` fails no call": (t) =>
 		takeOver(t, {

@@ -1,7 +1,7 @@
 // The parts of an actor, and runners that misbehave. The runner is at node 1, and `cluster.gateway` is that of node 3.
 import { createHash, randomBytes } from "node:crypto";
 import { assert, soon, unique, until } from "../lib/checks.mjs";
-import { connectAsRunner, dialAsRunner } from "../lib/sockets.mjs";
+import { Socket, connectAsRunner, dialAsRunner } from "../lib/sockets.mjs";
 
 const sha256 = (bytes) => createHash("sha256").update(bytes).digest("hex");
 
@@ -68,6 +68,29 @@ const scenarios = {
 		assert.equal(await gateway.call("counter", key, "increment", 1), 42, "the count");
 	},
 
+	async "the WebSocket of the inspector shows an actor, but not to a foreign page"(t) {
+		const [key, { gateway }] = [unique(), t.cluster];
+		await gateway.call("counter", key, "increment", 7);
+		const path = `/gateway/${await gateway.idOf("counter", key)}/inspector/connect`;
+		const socket = await Socket.open(gateway, path);
+		t.defer(() => socket.ws.terminate());
+		// The state is CBOR.
+		await socket.next((message) => message.includes("count\x07"));
+		await gateway.call("counter", key, "increment", 1);
+		await socket.next((message) => message.includes("count\x08"));
+		const ofPage = await Socket.open(gateway, path, { origin: "https://page.example" });
+		assert.match((await ofPage.untilClosed()).reason, /forbidden/, "the reason for a page");
+	},
+
+	async "`actors call --pool` creates an actor in that pool"(t) {
+		const runner = await t.runner(2, { pool: "other" });
+		const call = (...words) => t.cluster.command("actors", "call", "counter", unique(), ...words);
+		assert.equal(JSON.parse(await call("servedBy", "--pool", "other")).pid, runner.process.pid, "the runner");
+		assert.match(await call("noSuchAction").catch(({ stderr }) => stderr), /[^.]\. The last word/, "the error for an unknown action");
+		await runner.process.end("SIGKILL");
+		await t.cluster.untilRunners(1);
+	},
+
 	async "DELETE runs onDestroy, and frees the key"({ cluster }) {
 		const [key, { gateway }] = [unique(), cluster];
 		await gateway.call("counter", key, "increment", 7);
@@ -89,6 +112,9 @@ const scenarios = {
 		assert.match(body.message, /the licence file is missing/, "its message");
 		cluster.tell(key, "is mended");
 		assert.equal(await until("a start", () => gateway.call("fragile", key, "increment", 1), 500), 8, "the count");
+		cluster.tell(key, "has a bug");
+		await cluster.untilAsleep(key);
+		assert.match((await gateway.attempt("fragile", key, "increment", 100)).body.message, /could not start: it has thrown an exception[^:]*$/, "the message of a bug");
 	},
 
 	async "the actors that store data cannot be named"({ cluster: { gateway } }) {

@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { assert, unique, until } from "../lib/checks.mjs";
-import { askForData, connectAsRunner, dialAsRunner } from "../lib/sockets.mjs";
+import { Socket, askForData, connectAsRunner, dialAsRunner } from "../lib/sockets.mjs";
 
 const TENANTS = ["red", "blue"];
 const KINDS = ["publishable", "secret", "runner"];
@@ -96,6 +96,44 @@ const scenarios = {
 		}
 		const socket = await dialAsRunner(cluster.gateway.with({ namespace: "red" }));
 		assert.match((await socket.untilClosed()).reason, /^\w+\.unauthorized#/, "the reason without a token");
+	},
+
+	async "the WebSocket of the inspector needs a secret token of the namespace, or the token of the actor"(t) {
+		const [key, blue] = [unique(), as(t.cluster, "blue", "secret")];
+		await blue.call("counter", key, "increment", 7);
+		const id = await blue.idOf("counter", key);
+		const open = async (token) => {
+			const protocols = token ? [`rivet_inspector_token.${token}`] : [];
+			const socket = await Socket.open(as(t.cluster, "blue", "publishable"), `/gateway/${id}/inspector/connect`, { protocols });
+			t.defer(() => socket.ws.terminate());
+			return socket;
+		};
+		const own = atob((await blue.must("GET", `/actors/${id}/kv/keys/Aw==?namespace=blue`)).value);
+		for (const token of [blue.token, own]) await (await open(token)).next((message) => message.includes("count\x07"));
+		for (const token of [undefined, "publishable-of-blue", "secret-of-red"]) {
+			const socket = await open(token);
+			assert.match((await socket.untilClosed()).reason, /unauthorized|not_found/, `the reason for ${token}`);
+			assert.ok(!socket.messages.some((message) => message.includes("count")), `${token} has seen the state`);
+		}
+	},
+
+	async "`clinch runner` says what is wrong with its endpoint, token or namespace"({ cluster }) {
+		const { url } = cluster.gateway;
+		for (const [expected, endpoint, ...options] of [
+			[/admits runners of namespace red/, url, "--namespace", "red", "--token", "runner-of-red"],
+			[/admits runners of namespace red/, url.replace("//", "//red:runner-of-red@")],
+			[/refuses the token/, url, "--namespace", "red"],
+			[/refuses the token.*`runner`/, url, "--namespace", "red", "--token", "secret-of-red"],
+			[/refuses the token/, url, "--namespace", "blue", "--token", "runner-of-red"],
+			[/refuses the namespace/, url, "--namespace", "green", "--token", "admin"],
+			[/does not serve.*refused/, `http://127.0.0.1:${cluster.port + 8}`],
+		]) {
+			// A busy machine may miss the timeout of the check.
+			const check = () => cluster.checkOfRunner("--endpoint", endpoint, ...options).then((said) => !/timeout after/.test(said) && said);
+			const said = await until("a check in time", check);
+			assert.match(said, expected, options.join(" "));
+			assert.ok(!said.includes("-of-red"), `a token is shown: ${said}`);
+		}
 	},
 
 	async "only an admin sets a serverless URL"(t) {
