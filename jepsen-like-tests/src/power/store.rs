@@ -55,8 +55,11 @@ pub(super) fn cut(
     } else {
         load.entries
     };
+    // With this bug a kill loses the unsynced log, so the next process might not start, and there would be nothing to cut.
+    let may_kill = args.bug.as_deref() != Some("no-sync");
     let mut runs: Vec<_> = killed
         .into_iter()
+        .filter(|_| may_kill)
         .chain([0])
         .map(|events_max| (engine, first_upto, events_max))
         .collect();

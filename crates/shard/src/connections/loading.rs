@@ -70,9 +70,7 @@ impl Connections<'_> {
                 }
                 None => self.seats.put(actor, subscriber.seat.clone()),
             }
-            self.table.by_actor.entry(actor).or_default().conns.insert(conn);
-            self.table.due.insert((due, conn));
-            self.table.subscribers.insert(conn, subscriber);
+            self.table.insert(conn, subscriber);
         }
         if !self.table.subscribers.is_empty() && !planted!("told-forgotten") {
             self.load_events(only)?;

@@ -79,11 +79,7 @@ impl Connections<'_> {
         let (conn, due) = (seat.id, Instant::now() + LOST);
         let seat = Arc::new(seat);
         self.seats.put(actor, seat.clone());
-        self.table.by_actor.entry(actor).or_default().conns.insert(conn);
-        self.table.due.insert((due, conn));
-        self.table
-            .subscribers
-            .insert(conn, Subscriber::new(actor, seat, opened, due));
+        self.table.insert(conn, Subscriber::new(actor, seat, opened, due));
         self.put_conn(conn);
     }
 

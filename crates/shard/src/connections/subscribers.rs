@@ -57,11 +57,22 @@ pub(crate) struct ConnectionTable {
     pub(super) by_actor: HashMap<ActorId, ActorConnections>,
     /// When a connection needs attention: its poll must be answered, or its gateway counts as lost.
     pub(super) due: BTreeSet<(Instant, ConnId)>,
-    /// ConnectionTable whose end still needs its turn.
+    /// Connections whose end still needs its turn.
     pub(super) closing: Vec<ConnId>,
 }
 
 impl ConnectionTable {
+    /// Adds a connection, or replaces the one with its id. `due` keeps one entry for it: a second one would stay due for ever, and a
+    /// tick would never end.
+    pub(super) fn insert(&mut self, conn: ConnId, subscriber: Subscriber) {
+        let (actor, due) = (subscriber.actor, subscriber.due);
+        self.by_actor.entry(actor).or_default().conns.insert(conn);
+        if let Some(replaced) = self.subscribers.insert(conn, subscriber) {
+            self.due.remove(&(replaced.due, conn));
+        }
+        self.due.insert((due, conn));
+    }
+
     /// The open connections of an actor.
     pub(crate) fn of(&self, actor: ActorId) -> impl Iterator<Item = &Subscriber> {
         let conns = self
@@ -331,4 +342,30 @@ pub(super) fn size_of_item(item: &ConnItem) -> usize {
             ConnItem::Message { data, .. } => data.len(),
             ConnItem::Close { reason, .. } => reason.len(),
         }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use clinch_types::ConnKind;
+
+    use super::*;
+
+    #[test]
+    fn connection_that_is_opened_twice_is_due_once() {
+        let (mut table, conn, first) = (ConnectionTable::default(), ConnId(7), Instant::now());
+        let second = first + Duration::from_secs(1);
+        for due in [first, second] {
+            let seat = ConnSeat {
+                id: conn,
+                kind: ConnKind::Events,
+                path: String::new(),
+                params: None,
+                state: bytes::Bytes::new(),
+            };
+            table.insert(conn, Subscriber::new(ActorId::default(), Arc::new(seat), 0, due));
+        }
+        assert_eq!(table.due, [(second, conn)].into());
+    }
 }
