@@ -11,6 +11,7 @@ use clinch_types::{Incarnation, NodeId, ShardId, WallMs};
 
 use crate::command::{Command, Desired, Rejected, Setting};
 use crate::disk;
+use crate::layout::LAYOUT_NOTE;
 use crate::limits;
 use crate::node::{NodeRecord, NodeState};
 use crate::placement;
@@ -42,7 +43,7 @@ impl ClusterState {
             Command::CreateNamespace { name, created } => next.create_namespace(name, created)?,
             Command::PutToken { id, token } => next.put_token(id, token)?,
             // There is no token with this id.
-            Command::RemoveToken { id } if id == SPLIT_NOTE => {}
+            Command::RemoveToken { id } if id == SPLIT_NOTE || id == LAYOUT_NOTE => {}
             Command::RemoveToken { id } => drop(next.tokens.remove(&id)),
             Command::SetSetting { setting } => next.set_setting(setting)?,
             Command::MakeInspectorSecret { secret, created } => {
@@ -66,6 +67,7 @@ impl ClusterState {
             Command::TakeOver { namespace, from } => next.take_over(namespace, from)?,
             Command::ForgetLost(namespace, from) => next.copies.forget_lost(&namespace, from),
         }
+        next.check_layout()?;
         next.release_given_up();
         if next != *self {
             next.version += 1;

@@ -212,6 +212,14 @@ pub enum Rejected {
         /// The incarnation in the request.
         given: Incarnation,
     },
+    /// The node cannot read the layout that the cluster has, or is to get.
+    #[error(
+        "node {node} runs an earlier release, which cannot read layout 6: start it with the release of the other nodes"
+    )]
+    EarlierRelease {
+        /// The node.
+        node: NodeId,
+    },
     /// The node has left or was replaced.
     #[error("node {node} is {state}: its id is never used again, join under a new one")]
     Gone {

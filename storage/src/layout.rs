@@ -15,6 +15,10 @@ use crate::storage::Storage;
 /// The file with the number. Data in another layout cannot be read, and would look like an empty directory.
 pub(crate) const FILE: &str = "layout";
 
+/// The layout with patches of states and pages of SQL databases. It says nothing about splits, regions and copies, so a word after it
+/// names the [`Layout`], as in `6 regions`.
+const SIX: &str = "6";
+
 /// Held while the file is changed: the storage changes the number, and the state store adds words.
 static CHANGING: Mutex<()> = Mutex::new(());
 
@@ -44,8 +48,11 @@ impl StoreFormat {
 /// Whether this release can read a directory whose file has this text.
 pub(crate) fn is_known(text: &str) -> bool {
     let mut words = text.split_whitespace();
-    words.next().and_then(Layout::numbered).is_some()
-        && words.all(|word| StoreFormat::ALL.iter().any(|format| format.word() == word))
+    let is_format = |word: &str| StoreFormat::ALL.iter().any(|format| format.word() == word);
+    match words.next() {
+        Some(SIX) => words.all(|word| is_format(word) || Layout::named(word).is_some()),
+        number => number.and_then(Layout::numbered).is_some() && words.all(is_format),
+    }
 }
 
 /// Adds the word of a format to the file. Durable on return.
@@ -98,8 +105,10 @@ pub(crate) enum Layout {
 }
 
 impl Layout {
+    const ALL: [Self; 4] = [Self::Ordinary, Self::Split, Self::Regions, Self::Copies];
+
     /// The numbers of all layouts, for people.
-    pub(crate) const KNOWN: &str = "2, 3, 4 and 5, also with `redb`, `large-values` or `runners`";
+    pub(crate) const KNOWN: &str = "2, 3, 4, 5 and 6, also with `redb`, `large-values` or `runners`";
 
     /// The number in the file.
     pub(crate) fn number(self) -> &'static str {
@@ -111,15 +120,43 @@ impl Layout {
         }
     }
 
+    /// The word in a file that has the number [`SIX`].
+    fn word(self) -> Option<&'static str> {
+        match self {
+            Self::Ordinary => None,
+            Self::Split => Some("splits"),
+            Self::Regions => Some("regions"),
+            Self::Copies => Some("copies"),
+        }
+    }
+
     /// The layout with this number.
     fn numbered(number: &str) -> Option<Self> {
-        let known = [Self::Ordinary, Self::Split, Self::Regions, Self::Copies];
-        known.into_iter().find(|layout| layout.number() == number)
+        Self::ALL.into_iter().find(|layout| layout.number() == number)
+    }
+
+    /// The layout with this word.
+    fn named(word: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|layout| layout.word() == Some(word))
     }
 
     /// The layout of a directory. `Ordinary` if it has none yet.
     pub(crate) fn read(disk: &dyn Disk) -> io::Result<Self> {
-        Ok(Self::numbered(&words(disk)?[0]).unwrap_or(Self::Ordinary))
+        Ok(Self::of(&words(disk)?))
+    }
+
+    fn of(words: &[String]) -> Self {
+        let found = |word: &String| Self::numbered(word).or_else(|| Self::named(word));
+        words.iter().find_map(found).unwrap_or(Self::Ordinary)
+    }
+
+    /// Puts this layout into the words of the file.
+    fn put(self, words: &mut Vec<String>) {
+        if words[0] != SIX {
+            return self.number().clone_into(&mut words[0]);
+        }
+        words.retain(|word| Self::named(word).is_none());
+        words.splice(1..1, self.word().map(str::to_owned));
     }
 }
 
@@ -173,6 +210,18 @@ impl Storage {
         add_format(&*self.core.disk, StoreFormat::Runners)
     }
 
+    /// Keeps releases away that do not know patches of states and pages of SQL databases. Durable on return. Blocks.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn mark_layout_6(&self) -> io::Result<()> {
+        change(&*self.core.disk, |words| {
+            let layout = Layout::of(words);
+            SIX.clone_into(&mut words[0]);
+            layout.put(words);
+        })
+    }
+
     /// Whether the cluster may have copies of namespaces, because this node was asked whether it knows them.
     pub fn may_have_copies(&self) -> bool {
         *self.core.layout.lock() >= Layout::Copies
@@ -200,10 +249,7 @@ impl Storage {
         let mut marked = self.core.layout.lock();
         if *marked < layout {
             self.core.poison.check()?;
-            change(&*self.core.disk, |words| {
-                layout.number().clone_into(&mut words[0])
-            })
-            .map_err(|error| {
+            change(&*self.core.disk, |words| layout.put(words)).map_err(|error| {
                 let reason = format!("the layout cannot be written: {error}");
                 self.core.poison.set(reason)
             })?;

@@ -22,6 +22,7 @@ pub use context::effects::{
     ScheduleId, ScheduleIdError, ScheduleOp, SendOut,
 };
 pub use context::kv::{KV_LIST_MAX, Kv, KvEntry};
+pub use context::kv_iter::KvIter;
 pub use context::life::{Life, LifeTask};
 pub use context::meta::ActorMeta;
 pub use context::queue::{

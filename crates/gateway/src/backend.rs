@@ -453,6 +453,14 @@ pub trait Backend: Send + Sync + 'static {
         unsupported(text)
     }
 
+    /// Gives the cluster the newest layout. Returns when the cluster has recorded it.
+    ///
+    /// # Errors
+    /// When a node does not answer or runs an earlier release, or the cluster cannot decide.
+    fn raise_layout(&self) -> BoxFuture<'_, Result<(), ActorError>> {
+        unsupported("setting the layout is not supported here")
+    }
+
     /// All metrics of this node in the Prometheus text format.
     fn metrics(&self) -> String;
 

@@ -5,7 +5,7 @@ pub const FIRST: u8 = 32;
 
 /// Whether a number lies among those that nodes use.
 pub fn is_used(kind: u8) -> bool {
-    (FIRST..=CLAIM).contains(&kind) && ![44, 46].contains(&kind)
+    (FIRST..=CAN_LAYOUT_6).contains(&kind) && ![44, 46].contains(&kind)
 }
 
 /// Append entries to a log. Heartbeats are appends without entries.
@@ -67,3 +67,6 @@ pub const DISCARD: u8 = 59;
 pub const CAN_REGIONS: u8 = 51;
 /// Tell the node that the cluster of the sender counts it as a member. Earlier releases refuse this kind.
 pub const CLAIM: u8 = 70;
+/// Ask whether the node knows layout 6. If it does, it first keeps earlier releases away from its data directory. Earlier releases refuse
+/// this kind.
+pub const CAN_LAYOUT_6: u8 = 71;

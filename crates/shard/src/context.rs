@@ -57,6 +57,8 @@ pub struct Context {
     pub crash_notes: CrashNotes,
     /// Returns what this node knows of the regions.
     pub regions: KnownRegions,
+    /// Returns whether the cluster has layout 6, so that patches of states and pages of SQL databases may be written.
+    pub has_layout_6: Box<dyn Fn() -> bool + Send + Sync>,
     /// Returns the replicas of the shard.
     pub replicas: Box<dyn Fn() -> Replicas + Send + Sync>,
     /// Makes a span part of the trace that the headers of a request name.

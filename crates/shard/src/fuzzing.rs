@@ -16,6 +16,7 @@ use crate::crashes::notes::CrashRecord;
 use crate::store::keys::{self, ActorRecord, DedupRecord};
 use crate::store::kinds::RecordKind;
 use crate::store::records::{self, MessageRecord, SendRecord};
+use crate::store::states::{self, Head};
 
 fn ended<T, E: Display>(result: Result<T, E>) -> String {
     match result {
@@ -66,6 +67,7 @@ pub fn rows(bytes: &[u8]) -> String {
             again::<RejectionRecord>(&value)
         ),
         Some(RecordKind::State) => state(&value),
+        Some(RecordKind::StatePart) => states::try_patches(&value).to_owned(),
         Some(RecordKind::Schedule) => schedule(key, &value),
         _ => "no record".to_owned(),
     }
@@ -117,9 +119,9 @@ fn schedule(key: &[u8], value: &[u8]) -> String {
 }
 
 fn state(value: &Bytes) -> String {
-    match keys::read_state(value) {
-        Ok((version, code, state)) => {
-            assert_eq!(keys::write_state(version, code, &state), value[..]);
+    match Head::read(value) {
+        Ok(head) => {
+            assert_eq!(head.write(), value[..]);
             "read".to_owned()
         }
         Err(error) => error.to_string(),
@@ -207,7 +209,7 @@ fn sound_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         created: due,
     };
     // {"count": 5}
-    let state = keys::write_state(Version(2), 1, b"\xa1\x65count\x05");
+    let state = Head::whole(Version(2), 1, &b"\xa1\x65count\x05"[..]).write();
     let send = SendRecord {
         at: due,
         target: Target::Id(id),
@@ -233,6 +235,7 @@ fn sound_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         (keys::record(id), encoded(actor)),
         (keys::kv_bytes(id), encoded(300_u64)),
         (keys::state(id), state),
+        (keys::state_part(id, 1), b"abcd\x01\x02\x01!".to_vec()),
         (due_at(), fires(Timing::Once)),
         (due_at(), fires(Timing::Every { ms: 1000 })),
         (due_at(), fires(daily)),

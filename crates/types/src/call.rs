@@ -220,13 +220,29 @@ pub enum CallOp {
         /// The epoch of the last answer; 0 if there is none.
         epoch: Epoch,
     },
+    /// Reads what is stored of the actor, without waking or creating it. The output is CBOR. The releases before layout 6 cannot read
+    /// this operation and the next two.
+    Stored {
+        /// What to read, as CBOR.
+        request: Vec<u8>,
+    },
+    /// Runs an operator's statements on the actor's SQL database, or reads its pages. The output is CBOR.
+    Sql {
+        /// What to do, as CBOR.
+        request: Vec<u8>,
+    },
+    /// Shows or controls the runs of the actor's workflows. The output is CBOR.
+    Workflow {
+        /// What to do, as CBOR.
+        request: Vec<u8>,
+    },
 }
 
 impl CallOp {
     /// Whether the operation only reads information about an actor. Owners of an earlier release do not know these
     /// operations: they are sent as [`kind::LOOK`](crate::kind::LOOK), which such owners refuse.
     pub fn is_look(&self) -> bool {
-        matches!(self, Self::Look | Self::Turns { .. })
+        matches!(self, Self::Look | Self::Turns { .. } | Self::Stored { .. })
     }
 
     /// Checks the limits of operations for connections, raw requests and operators.
@@ -253,6 +269,9 @@ impl CallOp {
                 }
             }
             Self::ReplaceState { state } => over("state", state.len(), limits::STATE_MAX),
+            Self::Stored { request } | Self::Sql { request } | Self::Workflow { request } => {
+                over("request", request.len(), limits::INPUT_MAX)
+            }
             Self::Action { .. }
             | Self::Resolve
             | Self::Create

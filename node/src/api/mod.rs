@@ -424,6 +424,15 @@ impl Backend for NodeBackend {
         Box::pin(async move { set.await.map_err(refused) })
     }
 
+    fn raise_layout(&self) -> BoxFuture<'_, Result<(), ActorError>> {
+        Box::pin(async move {
+            self.control
+                .set_layout_6(self.clock.wall())
+                .await
+                .map_err(refused)
+        })
+    }
+
     fn metrics(&self) -> String {
         self.metrics.render(&self.gauges())
     }

@@ -6,6 +6,7 @@
 //! Not here: the rules (`membership`), opening shards (`replicas`).
 
 mod join;
+mod layout;
 mod leader;
 mod load;
 mod node_changes;
@@ -34,7 +35,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 pub(crate) use join::{EndsBy, JoinReply, JoinRequest, OTHERS_MAX, end_if_removed, join_by_seeds};
-pub(crate) use regions::mark_layout;
+pub(crate) use layout::mark_layout;
 pub(crate) use removed::Removed;
 pub(crate) use rivals::{Rivals, ensure_unclaimed};
 pub(crate) use roll_call::{majority_advice, nodes_that};

@@ -5,12 +5,10 @@
 //! Not here: where the shards go (`membership`), where an actor lives (`crate::rpc::regions`).
 
 use std::collections::BTreeSet;
-use std::io;
 
 use bytes::Bytes;
 use clinch_membership::{ClusterState, Command, NodeRecord};
 use clinch_raft::kinds;
-use clinch_storage::Storage;
 use clinch_transport::{Class, RefusalCode, TransportError};
 use clinch_types::{NodeId, RegionId, kind};
 
@@ -100,7 +98,12 @@ impl Control {
     }
 
     /// Asks all other nodes a question that earlier releases refuse.
-    async fn ask_all(&self, state: &ClusterState, question: u8, what: &str) -> Result<(), ControlError> {
+    pub(super) async fn ask_all(
+        &self,
+        state: &ClusterState,
+        question: u8,
+        what: &str,
+    ) -> Result<(), ControlError> {
         let others = state
             .nodes
             .values()
@@ -181,20 +184,5 @@ fn only_candidate(state: &ClusterState, name: &str) -> Result<RegionId, String> 
                 found.join(", ")
             ))
         }
-    }
-}
-
-/// Marks a data directory for the regions and copies of a cluster state, before the node uses that state. A node that has lost its disk, or
-/// has an older one from a backup, is not asked again. Without the mark, it would create actors of pinned namespaces in the first region.
-pub(crate) fn mark_layout(storage: &Storage, state: &ClusterState) -> io::Result<()> {
-    if state.has_runners() {
-        storage.mark_runners()?;
-    }
-    if !state.copies.to.is_empty() || !state.copies.lost.is_empty() {
-        storage.mark_copies()
-    } else if state.has_regions() {
-        storage.mark_regions()
-    } else {
-        Ok(())
     }
 }

@@ -70,7 +70,7 @@ pub(crate) async fn join_cluster(
         actor_types: registry
             .types()
             .map(|t| t.name())
-            .chain([clinch_types::hosted::PREFIX])
+            .chain([clinch_types::hosted::PREFIX, clinch_membership::KNOWS_LAYOUT_6])
             .map(str::to_owned)
             .collect(),
     };
@@ -125,7 +125,9 @@ pub(crate) async fn join_cluster(
         let state = state.apply(Command::Join {
             record: record.clone(),
         })?;
-        control.bootstrap(state).await?;
+        control
+            .bootstrap(state.apply(Command::set_layout_6(clock.wall()))?)
+            .await?;
     }
     let presence = Presence {
         control: control.clone(),

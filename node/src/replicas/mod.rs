@@ -173,7 +173,7 @@ impl LocalReplicas {
             Box::pin(async move { group.write_through_any_leader(batch, timeout).await })
         });
         let (router, transport) = (self.router.clone(), self.parts.transport.clone());
-        let regions = self.router.clone();
+        let (regions, states) = (self.router.clone(), self.control.watch());
         let node = self.config.node;
         let shard = Context {
             id,
@@ -194,6 +194,9 @@ impl LocalReplicas {
             thread: self.threads.enter(crash_notes.clone()),
             crash_notes,
             regions: Box::new(move || regions.maps().1),
+            has_layout_6: Box::new(move || {
+                states.borrow().as_deref().is_some_and(ClusterState::has_layout_6)
+            }),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             continue_trace,
             turns: AtomicU64::new(1),

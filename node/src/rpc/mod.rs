@@ -331,7 +331,7 @@ impl Handler for Dispatcher {
                     None => refuse_while_starting(inbound),
                 }
             }
-            kinds::CAN_REGIONS | kinds::CAN_COPIES | kinds::CAN_COPY_BOTH_WAYS => {
+            kinds::CAN_REGIONS | kinds::CAN_COPIES | kinds::CAN_COPY_BOTH_WAYS | kinds::CAN_LAYOUT_6 => {
                 match self.parts.load().storage.clone() {
                     Some(storage) => self
                         .tasks

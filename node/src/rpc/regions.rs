@@ -102,10 +102,10 @@ pub(crate) async fn confirm_support(storage: Storage, inbound: Inbound) {
         let text = format!("{} is not a node", inbound.from);
         return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
     };
-    let marked = if inbound.kind == kinds::CAN_REGIONS {
-        storage.mark_regions()
-    } else {
-        storage.mark_copies()
+    let marked = match inbound.kind {
+        kinds::CAN_REGIONS => storage.mark_regions(),
+        kinds::CAN_LAYOUT_6 => storage.mark_layout_6(),
+        _ => storage.mark_copies(),
     };
     match marked {
         Ok(()) => respond(inbound, &()),

@@ -14,8 +14,6 @@ mod ser;
 #[cfg(test)]
 mod tests;
 
-use std::cell::Cell;
-
 use ciborium::Value;
 use clinch_types::{code, group};
 use serde::Serialize;
@@ -108,7 +106,7 @@ pub(crate) fn write_kept<T: Serialize + DeserializeOwned>(value: &T, out: &mut V
     let start = out.len();
     // Decoding costs several times what encoding does, so only values that serde may be unable to read are checked.
     // Whether serde can read them depends on types that the serializer does not see.
-    if write_bounded(value, out)? == Buffering::Fails {
+    if write_bounded(value, out)?.unbuffered.get() {
         from_slice_strict::<T>(&out[start..]).map_err(|error| {
             Error::internal(format!(
                 "a {} cannot be decoded again: {error} (serde reads integers of 128 bits and CBOR tags in no tagged, \
@@ -120,18 +118,11 @@ pub(crate) fn write_kept<T: Serialize + DeserializeOwned>(value: &T, out: &mut V
     Ok(())
 }
 
-/// Whether serde can decode a value that it has to buffer first: in tagged, untagged and flattened types.
-#[derive(PartialEq, Eq)]
-enum Buffering {
-    Works,
-    Fails,
-}
-
-fn write_bounded<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<Buffering, Error> {
+fn write_bounded<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<ser::Notes, Error> {
     let start = out.len();
-    let buffering = write_around(value, out)?;
-    if !is_too_deep(&out[start..]) {
-        Ok(buffering)
+    let notes = write_around(value, out)?;
+    if !(notes.deep.get() && is_too_deep(&out[start..])) {
+        Ok(notes)
     } else {
         Err(Error::invalid_request(format!(
             "a {} nests more than {DEPTH_MAX} arrays and maps in each other",
@@ -140,17 +131,13 @@ fn write_bounded<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<
     }
 }
 
-fn write_around<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<Buffering, Error> {
-    let unbuffered = Cell::new(false);
-    ciborium::into_writer(&ser::Textual::new(value, &unbuffered), out).map_err(|e| match e {
+fn write_around<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<ser::Notes, Error> {
+    let notes = ser::Notes::default();
+    ciborium::into_writer(&ser::Textual::outermost(value, &notes), out).map_err(|e| match e {
         ciborium::ser::Error::Io(error) => Error::internal(error),
         ciborium::ser::Error::Value(message) => Error::internal(format!("not serializable: {message}")),
     })?;
-    Ok(if !unbuffered.get() {
-        Buffering::Works
-    } else {
-        Buffering::Fails
-    })
+    Ok(notes)
 }
 
 /// As [`to_vec`], for an envelope around values whose nesting was checked before. The result may nest deeper than
@@ -166,13 +153,10 @@ pub fn encode_around<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, Error>
 
 /// Whether a value that was just written exceeds the maximum nesting.
 fn is_too_deep(bytes: &[u8]) -> bool {
-    // Arrays, maps and tags start with a byte in this range. Nearly every value has too few of them to nest that deep.
-    let opening = bytes.iter().filter(|byte| (0x80..0xe0).contains(*byte)).count();
-    opening > DEPTH_MAX
-        && matches!(
-            ciborium::de::from_reader_with_recursion_limit::<IgnoredAny, _>(bytes, DEPTH_MAX),
-            Err(ciborium::de::Error::RecursionLimitExceeded)
-        )
+    matches!(
+        ciborium::de::from_reader_with_recursion_limit::<IgnoredAny, _>(bytes, DEPTH_MAX),
+        Err(ciborium::de::Error::RecursionLimitExceeded)
+    )
 }
 
 /// Encodes a value.

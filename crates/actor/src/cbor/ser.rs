@@ -11,6 +11,8 @@ use serde::ser::{
     SerializeTupleStruct, SerializeTupleVariant, Serializer,
 };
 
+use super::DEPTH_MAX;
+
 /// The type name with which a CBOR tag and its content are passed to ciborium.
 const TAG: &str = "@@TAG@@";
 
@@ -18,21 +20,53 @@ const TAG: &str = "@@TAG@@";
 /// serializer directly.
 pub(super) struct Textual<'a, T> {
     inner: T,
-    /// Set when a value is written that serde cannot buffer: an integer of 128 bits, however small, or a tag.
-    unbuffered: &'a Cell<bool>,
+    place: Place<'a>,
+}
+
+/// What was seen while a value was written. Each note asks for a check that costs more than the writing did.
+#[derive(Default)]
+pub(super) struct Notes {
+    /// A value that serde cannot buffer: an integer of 128 bits, however small, or a tag.
+    pub(super) unbuffered: Cell<bool>,
+    /// The value may nest deeper than [`DEPTH_MAX`].
+    pub(super) deep: Cell<bool>,
+}
+
+/// Where in a value the serializer is.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    notes: &'a Notes,
+    /// Collections and variants around the place.
+    depth: usize,
+}
+
+impl Place<'_> {
+    #[inline]
+    fn deeper(self) -> Self {
+        let depth = self.depth + 1;
+        // A variant with fields is two levels of CBOR, and a long integer in it is a third.
+        if 2 * depth >= DEPTH_MAX {
+            self.notes.deep.set(true);
+        }
+        Self { depth, ..self }
+    }
 }
 
 impl<'a, T> Textual<'a, T> {
+    pub(super) fn outermost(inner: T, notes: &'a Notes) -> Self {
+        Self::new(inner, Place { notes, depth: 0 })
+    }
+
     #[inline]
-    pub(super) fn new(inner: T, unbuffered: &'a Cell<bool>) -> Self {
-        Self { inner, unbuffered }
+    fn new(inner: T, place: Place<'a>) -> Self {
+        Self { inner, place }
     }
 }
 
 impl<T: Serialize + ?Sized> Serialize for Textual<'_, &T> {
     #[inline]
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.inner.serialize(Textual::new(serializer, self.unbuffered))
+        self.inner.serialize(Textual::new(serializer, self.place))
     }
 }
 
@@ -49,7 +83,7 @@ macro_rules! forward_collection {
     ($($method:ident -> $collection:ident($($arg:ident: $ty:ty),*);)*) => {$(
         #[inline]
         fn $method(self, $($arg: $ty),*) -> Result<Self::$collection, S::Error> {
-            Ok(Textual::new(self.inner.$method($($arg),*)?, self.unbuffered))
+            Ok(Textual::new(self.inner.$method($($arg),*)?, self.place.deeper()))
         }
     )*};
 }
@@ -104,13 +138,13 @@ impl<'a, S: Serializer> Serializer for Textual<'a, S> {
 
     #[inline]
     fn serialize_i128(self, v: i128) -> Result<S::Ok, S::Error> {
-        self.unbuffered.set(true);
+        self.place.notes.unbuffered.set(true);
         self.inner.serialize_i128(v)
     }
 
     #[inline]
     fn serialize_u128(self, v: u128) -> Result<S::Ok, S::Error> {
-        self.unbuffered.set(true);
+        self.place.notes.unbuffered.set(true);
         self.inner.serialize_u128(v)
     }
 
@@ -123,15 +157,15 @@ impl<'a, S: Serializer> Serializer for Textual<'a, S> {
         len: usize,
     ) -> Result<Self::SerializeTupleVariant, S::Error> {
         if name == TAG {
-            self.unbuffered.set(true);
+            self.place.notes.unbuffered.set(true);
         }
         let inner = self.inner.serialize_tuple_variant(name, index, variant, len)?;
-        Ok(Textual::new(inner, self.unbuffered))
+        Ok(Textual::new(inner, self.place.deeper()))
     }
 
     #[inline]
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
-        self.inner.serialize_some(&Textual::new(value, self.unbuffered))
+        self.inner.serialize_some(&Textual::new(value, self.place))
     }
 
     #[inline]
@@ -141,7 +175,7 @@ impl<'a, S: Serializer> Serializer for Textual<'a, S> {
         value: &T,
     ) -> Result<S::Ok, S::Error> {
         self.inner
-            .serialize_newtype_struct(name, &Textual::new(value, self.unbuffered))
+            .serialize_newtype_struct(name, &Textual::new(value, self.place))
     }
 
     #[inline]
@@ -153,7 +187,7 @@ impl<'a, S: Serializer> Serializer for Textual<'a, S> {
         value: &T,
     ) -> Result<S::Ok, S::Error> {
         self.inner
-            .serialize_newtype_variant(name, index, variant, &Textual::new(value, self.unbuffered))
+            .serialize_newtype_variant(name, index, variant, &Textual::new(value, self.place.deeper()))
     }
 }
 
@@ -170,7 +204,7 @@ macro_rules! collections {
                     $($key: &'static str,)?
                     value: &T,
                 ) -> Result<(), C::Error> {
-                    self.inner.$method($($key,)? &Textual::new(value, self.unbuffered))
+                    self.inner.$method($($key,)? &Textual::new(value, self.place))
                 }
             )*
 

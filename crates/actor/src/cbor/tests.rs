@@ -239,6 +239,18 @@ fn nesting_is_bounded_when_written_and_when_read() {
     assert_eq!(value(&nested(1_000_000)), Err(CborError::Depth));
 }
 
+#[test]
+fn nesting_counts_both_levels_of_a_variant_with_fields() {
+    #[derive(Serialize)]
+    enum Tree {
+        Leaf,
+        Branch { below: Box<Tree> },
+    }
+    let tree = |depth| (0..depth).fold(Tree::Leaf, |below, _| Tree::Branch { below: below.into() });
+    assert!(to_vec(&tree(DEPTH_MAX / 2)).is_ok());
+    assert!(to_vec(&[tree(DEPTH_MAX / 2)]).is_err());
+}
+
 /// A type with a human-readable form. It is read through `deserialize_str` and may be long, like bytes in base64.
 #[derive(Debug, PartialEq)]
 struct Long(String);

@@ -313,6 +313,23 @@ impl<A: Actor> Ctx<A> {
         self.turn.record_or_fail(event.map(Effect::Event));
     }
 
+    /// Sends an event to every subscribed connection now, in an action without `self` or in background work. The event is committed
+    /// in a turn of its own, which does not touch the state. [`Ctx::broadcast`] would wait for the end of the action.
+    ///
+    /// # Errors
+    /// When the event exceeds its limit, when the turn was not committed, or in an action with `self`.
+    pub async fn emit<E: EmittedBy<A>>(&self, event: E) -> Result<(), Error> {
+        if self.turn.kind != crate::ActionKind::Interleaved {
+            return Err(Error::internal(
+                "`c.emit` is for actions without `self`; use `c.broadcast` in this one",
+            ));
+        }
+        let event = Effect::Event(event_out(&event, Audience::Everyone)?);
+        self.turn
+            .commit_without_state(move |turn| turn.record(event))
+            .await
+    }
+
     /// The connection this turn came over. A call over HTTP counts as a connection while it lasts.
     ///
     /// # Errors
@@ -410,7 +427,7 @@ impl<A: Actor> Ctx<A> {
     }
 }
 
-fn downcast<T: 'static>(value: Box<dyn Any + Send>) -> Result<Box<T>, Error> {
+pub(super) fn downcast<T: 'static>(value: Box<dyn Any + Send>) -> Result<Box<T>, Error> {
     value
         .downcast()
         .map_err(|_| Error::internal("the node answered with a value of another type"))

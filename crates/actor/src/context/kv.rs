@@ -12,7 +12,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::turn::Effect;
-use crate::{Error, Turn, cbor};
+use crate::{Error, KvIter, Turn, cbor};
+
+/// The first byte of the keys of collections and workflows. No text begins with it. The second byte says whose the key is: `l` a list's,
+/// `m` a map's, `w` a workflow's.
+pub(crate) const RESERVED: u8 = 0xFF;
 
 /// Maximum entries that one listing returns, and that one range deletion deletes.
 pub const KV_LIST_MAX: usize = 16_384;
@@ -152,8 +156,14 @@ impl<'a> Kv<'a> {
         self.turn.record(Effect::Kv(key.to_vec(), None))
     }
 
-    /// Lists the first entries whose keys start with `prefix`, at most [`KV_LIST_MAX`]. The returned keys do not
-    /// include the prefix.
+    /// All entries whose keys start with `prefix`, in key order or with `rev` backwards. The iterator reads them page by page, however
+    /// many there are. The returned keys do not include the prefix.
+    pub fn iter(&self, prefix: impl AsRef<[u8]>) -> KvIter {
+        KvIter::of_prefix(self.turn.clone(), prefix.as_ref())
+    }
+
+    /// Lists the first entries whose keys start with `prefix`, at most [`KV_LIST_MAX`]. If there are more, it logs a warning: use
+    /// [`Kv::iter`] then. The returned keys do not include the prefix.
     ///
     /// # Errors
     /// When the prefix exceeds the limit of keys or the store cannot be read.
@@ -162,7 +172,17 @@ impl<'a> Kv<'a> {
         check_key(prefix)?;
         let end = after_prefix(prefix);
         let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let mut entries = self.scan(Bound::Included(prefix), end, KV_LIST_MAX, false)?;
+        let mut entries = self.scan(Bound::Included(prefix), end, KV_LIST_MAX + 1, false)?;
+        if entries.len() > KV_LIST_MAX {
+            entries.pop();
+            let actor = &self.turn.actor;
+            tracing::warn!(
+                actor = %actor.id,
+                name = %actor.name,
+                code = self.turn.what,
+                "`kv().list` has returned only the first {KV_LIST_MAX} entries, and there are more: `kv().iter` reads all"
+            );
+        }
         for entry in &mut entries {
             entry.key.drain(..prefix.len());
         }
@@ -224,7 +244,7 @@ impl<'a> Kv<'a> {
     }
 
     /// The stored entries merged with this turn's writes.
-    fn scan(
+    pub(crate) fn scan(
         &self,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
@@ -232,7 +252,7 @@ impl<'a> Kv<'a> {
         reverse: bool,
     ) -> Result<Vec<KvEntry>, Error> {
         // An empty or reversed range holds nothing; `BTreeMap::range` would panic on it.
-        if let (Bound::Included(start), Bound::Excluded(end)) = (start, end)
+        if let (Bound::Included(start) | Bound::Excluded(start), Bound::Excluded(end)) = (start, end)
             && start >= end
         {
             return Ok(Vec::new());
@@ -267,7 +287,7 @@ impl<'a> Kv<'a> {
 }
 
 /// The first key after all keys with this prefix; `None` when there is none.
-fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
     let mut end = prefix[..=last].to_vec();
     end[last] += 1;
@@ -279,7 +299,7 @@ fn too_large(code: &str, what: &str, value: usize, max: usize, unit: &str) -> Er
     Error::new(group::KV, code, message)
 }
 
-fn check_key(key: &[u8]) -> Result<(), Error> {
+pub(crate) fn check_key(key: &[u8]) -> Result<(), Error> {
     match key.len() {
         len if len <= limits::KV_KEY_MAX => Ok(()),
         len => Err(too_large(

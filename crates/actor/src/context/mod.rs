@@ -4,6 +4,7 @@ pub(crate) mod conn;
 pub(crate) mod ctx;
 pub(crate) mod effects;
 pub(crate) mod kv;
+pub(crate) mod kv_iter;
 pub(crate) mod life;
 pub(crate) mod meta;
 pub(crate) mod queue;

@@ -601,19 +601,12 @@ impl<M> Message<M> {
 
     async fn settle(self, how: Settle) -> Result<(), Error> {
         let op = self.op(self.turn.life.leases(), how)?;
-        let record = Box::new(move |_: &mut crate::StateArc, inner: &Arc<Turn>| {
-            inner.record(op)?;
-            Ok(Box::new(()) as Box<dyn std::any::Any + Send>)
-        });
-        let host = self.turn.host.clone();
-        let settled = host
-            .update_state(self.turn.actor.id, self.turn.clone(), record)
-            .await;
+        let settled = self.turn.commit_without_state(|turn| turn.record(op)).await;
         self.turn
             .life
             .leases()
             .give_back(&self.queue, self.id, self.token);
-        settled.map(drop)
+        settled
     }
 
     /// Completes the message: removes it from the queue, in a separate commit.

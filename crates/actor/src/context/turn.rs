@@ -204,6 +204,8 @@ struct Ledger {
     failure: Option<Error>,
     spawns: Vec<Spawn>,
     closed: bool,
+    /// The turn has no access to the state.
+    is_stateless: bool,
 }
 
 /// One recorded effect.
@@ -320,6 +322,30 @@ impl Turn {
         let mut ledger = self.ledger.lock();
         ledger.closed = true;
         std::mem::take(&mut ledger.effects)
+    }
+
+    /// Whether the turn may have changed the state. If not, the node need not encode it.
+    pub fn may_change_state(&self) -> bool {
+        self.kind == ActionKind::Exclusive && !self.ledger.lock().is_stateless
+    }
+
+    /// For interleaved actions and background work: runs `work` in an exclusive turn of its own that has no access to the state, and
+    /// so costs the same beside a state of any size. The turn is committed when the future resolves. An error rolls it back.
+    pub(crate) async fn commit_without_state<R: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Arc<Turn>) -> Result<R, Error> + Send + 'static,
+    ) -> Result<R, Error> {
+        let update: UpdateState = Box::new(move |_, turn| {
+            turn.ledger.lock().is_stateless = true;
+            let value = work(turn)?;
+            turn.verdict("the update")?;
+            Ok(Box::new(value))
+        });
+        let value = self
+            .host
+            .update_state(self.actor.id, self.clone(), update)
+            .await?;
+        Ok(*super::ctx::downcast(value)?)
     }
 
     /// Whether the turn has recorded anything that the node must act on.

@@ -23,6 +23,7 @@ use crate::runtime::host::ShardHost;
 use crate::runtime::results::answer_of;
 use crate::runtime::run::{poll_now, spawn};
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
+use crate::store::states::{self, StoredState};
 use crate::{Context, Provisional, ReplyTo};
 
 /// How often a read is repeated because a turn was committed in the meantime. After that, the owner gets it.
@@ -180,13 +181,7 @@ impl StaleRead {
 
     fn turn(&self) -> Arc<Turn> {
         let stop = CancellationToken::clone(self.context.tasks.stop());
-        // It reads only the applied state, without the writes of turns that are not committed.
-        let reader = self.context.reader.clone();
-        let applied = Arc::new(if self.is_copy {
-            Provisional::of_copies(reader)
-        } else {
-            Provisional::new(reader)
-        });
+        let applied = Arc::new(applied(&self.context, self.is_copy));
         let (actor_type, began) = (&self.found.actor_type, Instant::now());
         Turn::new(TurnInit {
             actor: self.found.meta.clone(),
@@ -231,7 +226,11 @@ impl Found {
         if !fits {
             return None;
         }
-        let (version, code, state) = keys::read_state(&read(&keys::state(id))?).ok()?;
+        // A turn that is applied between the reads of the head and of the patches makes the state look damaged.
+        let store = applied(context, is_copy);
+        let StoredState {
+            version, code, state, ..
+        } = (0..TRIES).find_map(|_| states::read(&store, id).ok())??;
         let meta = Arc::new(ActorMeta {
             id,
             namespace: record.namespace.into(),
@@ -250,6 +249,16 @@ impl Found {
             code,
             state,
         })
+    }
+}
+
+/// The applied records, without the writes of turns that are not committed.
+fn applied(context: &Context, is_copy: bool) -> Provisional {
+    let reader = context.reader.clone();
+    if is_copy {
+        Provisional::of_copies(reader)
+    } else {
+        Provisional::new(reader)
     }
 }
 

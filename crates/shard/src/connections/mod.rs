@@ -494,11 +494,7 @@ impl Connections<'_> {
         if let Some(activation) = self.actors.get(&actor) {
             return Ok(activation.version.0);
         }
-        let stored = self.commit.get(&keys::state(actor))?;
-        let read = |bytes| keys::read_state(&bytes).map_err(std::io::Error::other);
-        Ok(stored
-            .map(read)
-            .transpose()?
-            .map_or(0, |(version, _, _)| version.0))
+        let head = crate::store::states::read_head(self.commit.store(), actor)?;
+        Ok(head.map_or(0, |head| head.version.0))
     }
 }

@@ -98,12 +98,12 @@ pub(crate) fn slow(turns: impl Iterator<Item = Duration>) -> Option<ActorWarning
     Some(warning("slow-turns", message))
 }
 
-/// Warns if a state is larger than what should be written with every turn.
+/// Warns if a state is larger than what should be encoded with every turn.
 pub(crate) fn large(bytes: usize) -> Option<ActorWarning> {
     (bytes > limits::STATE_WARN).then(|| {
         let message = format!(
-            "its state has {bytes} bytes (warned of above {}): it is written whole with every turn that changes it. Keep \
-             what is large in its KV store, or cut the actor",
+            "its state has {bytes} bytes (warned of above {}): every turn with `&mut self` encodes all of it. Keep what grows in \
+             `c.list`, `c.map` or its KV store, or cut the actor",
             limits::STATE_WARN
         );
         warning("large-state", message)

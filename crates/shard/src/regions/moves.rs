@@ -200,6 +200,12 @@ pub(crate) fn rows_at(
         let range = Prefix::of(at(&keys::with_id(kind, id, &[])));
         let left = (ROWS_MAX + 1).saturating_sub(rows.len());
         for (key, value) in commit.scan(range.start(), range.end(), left)? {
+            if kind == RecordKind::StatePart
+                && key.last() != Some(&0)
+                && clinch_types::planted!("move-without-patches")
+            {
+                continue;
+            }
             if let Some(schedule) = keys::schedule_in_list(&key[before..], &value)
                 && let schedule = at(&schedule)
                 && let Some(value) = commit.get(&schedule)?

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::ReplyTo;
 use crate::durable::queues::QueueCounts;
+use crate::store::states::Patched;
 
 /// A call that has been admitted.
 pub(crate) struct PendingCall {
@@ -265,6 +266,8 @@ pub(crate) struct Activation {
     pub(crate) unsaved: bool,
     /// Checksum of the last state that this activation has written. With it, a change is seen without a read of the store.
     pub(crate) written: Option<NonZeroU32>,
+    /// How the state is stored, unless it is stored whole.
+    pub(crate) patched: Option<Box<Patched>>,
     /// How often in a row the `run` hook has failed.
     pub(crate) run_failures: u32,
     pub(crate) state: Option<StateArc>,

@@ -17,6 +17,10 @@ use crate::durable::queues::QueueCounts;
 use crate::seeded_map::SeededMap;
 use crate::store::commit::Commit;
 use crate::store::keys::KeyHash;
+use crate::store::states::Patched;
+
+/// Seconds for which an idle actor keeps its sealed state in memory.
+const SEALED_KEPT: u32 = 10;
 
 /// The awake actors of a shard in one epoch.
 #[derive(Default)]
@@ -29,6 +33,8 @@ pub(crate) struct Actors {
     names: HashMap<String, Arc<str>>,
     /// Second of the shard's clock → actors to check for idleness then.
     idle_at: BTreeMap<u32, Vec<ActorId>>,
+    /// Actors that have their sealed state in memory, each with the second at which to check whether they still need it.
+    sealed_until: VecDeque<(u32, ActorId)>,
     /// Actors whose next turn waits for room in the batch being filled.
     stalled: VecDeque<ActorId>,
     /// Actors that asked for sleep and have nothing left to do.
@@ -147,6 +153,34 @@ impl Actors {
     pub(crate) fn take_idle(&mut self, now: u32) -> Option<Vec<ActorId>> {
         let entry = self.idle_at.first_entry().filter(|entry| *entry.key() <= now)?;
         Some(entry.remove())
+    }
+
+    /// Works with the patches of an actor, if it has some. If that loads its sealed state, [`Actors::forget_sealed`] frees it again.
+    pub(crate) fn with_patched<T>(&mut self, id: ActorId, work: impl FnOnce(&mut Patched) -> T) -> Option<T> {
+        let actor = self.awake.get_mut(&id)?;
+        let patched = actor.patched.as_deref_mut()?;
+        let had_sealed = patched.has_sealed();
+        let result = work(patched);
+        if !had_sealed && patched.has_sealed() {
+            self.sealed_until.push_back((actor.used + SEALED_KEPT, id));
+        }
+        Some(result)
+    }
+
+    /// Frees the sealed states of actors that have been idle for a while.
+    pub(crate) fn forget_sealed(&mut self, now: u32) {
+        while let Some((_, id)) = self.sealed_until.pop_front_if(|(until, _)| *until <= now) {
+            let Some(actor) = self.awake.get_mut(&id) else {
+                continue;
+            };
+            match &mut actor.patched {
+                Some(_) if actor.used + SEALED_KEPT > now => {
+                    self.sealed_until.push_back((now + SEALED_KEPT, id))
+                }
+                Some(patched) => patched.forget_sealed(),
+                None => {}
+            }
+        }
     }
 
     /// The next turn of the actor waits for room in the batch being filled.

@@ -24,7 +24,8 @@ use crate::{EventBatch, PendingCall, Release, Running};
 
 /// The state and effects of a turn that ended well, checked against all limits.
 struct TurnResult {
-    state: Bytes,
+    /// `None` if the turn had no access to the state, and it need not be encoded.
+    state: Option<Bytes>,
     /// Whether the state differs from the one that the turn began with.
     is_changed: bool,
     effects: Effects,
@@ -138,8 +139,9 @@ impl Shard {
 
     /// Takes state and effects of a turn that ended well, and checks them against the limits.
     fn conclude(&mut self, id: ActorId, turn: &Arc<Turn>, runs_hook: bool) -> Result<TurnResult, Error> {
-        let state = self.encode_state(id)?;
-        let is_changed = self.changed(id, &state);
+        let is_skipped = self.can_skip_state(id) && !turn.may_change_state();
+        let state = (!is_skipped).then(|| self.encode_state(id)).transpose()?;
+        let is_changed = state.as_ref().is_some_and(|state| self.changed(id, state));
         if runs_hook && is_changed {
             self.run_on_state_change(id, turn)?;
         }

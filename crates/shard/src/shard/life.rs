@@ -16,6 +16,7 @@ use super::turns::TurnFor;
 use crate::runtime::hooks::start_up;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::{OnDestroy, RecordKind};
+use crate::store::states::{self, Patched, StateError};
 use crate::{Activation, PendingCall, Release, Running, Work};
 
 impl Shard {
@@ -42,18 +43,26 @@ impl Shard {
 
     /// Loads a stored actor into memory.
     pub(super) fn wake(&mut self, id: ActorId, record: ActorRecord) -> std::io::Result<()> {
-        let bad = |text: String| std::io::Error::new(std::io::ErrorKind::InvalidData, text);
-        let stored = self.commit.get(&keys::state(id))?;
-        let stored = stored.ok_or_else(|| bad(format!("actor {id} has a record but no state")))?;
-        let (version, code, bytes) =
-            keys::read_state(&stored).map_err(|e| bad(format!("state of actor {id}: {e}")))?;
+        let stored = match states::read(self.commit.store(), id) {
+            Ok(Some(stored)) => stored,
+            Ok(None) => {
+                let text = format!("actor {id} has a record but no state");
+                return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text));
+            }
+            Err(StateError::Store(error)) => return Err(error),
+            Err(damaged @ StateError::Damaged(_)) => {
+                let error = self.explain(id, RequestId::default(), &Error::internal(damaged.to_string()));
+                self.not_woken(id, error);
+                return Ok(());
+            }
+        };
         let Some(actor_type) = self.actor_type(&record.name) else {
             tracing::warn!(actor = %id, name = record.name, "an actor of a type that is not registered here was called");
             let error = self.not_registered(&record.name).into();
             self.not_woken(id, error);
             return Ok(());
         };
-        let state = match actor_type.decode(code, &bytes) {
+        let state = match actor_type.decode(stored.code, &stored.state) {
             Ok(state) => state,
             Err(error) => {
                 // A state that cannot be decoded (a newer format, a failed migration) concerns this actor, not the shard.
@@ -65,7 +74,10 @@ impl Shard {
         };
         let meta = self.meta(id, &record.namespace, &record.name, record.key, record.created);
         let hooked = actor_type.has_hook(Hook::OnWake) || actor_type.has_vars();
-        self.insert_activation(id, meta, actor_type, Some(state.clone()), version);
+        self.insert_activation(id, meta, actor_type, Some(state.clone()), stored.version);
+        if let (Some(activation), Some(patches)) = (self.actors.get_mut(&id), stored.patches) {
+            activation.patched = Some(Box::new(Patched::new(patches, stored.code)));
+        }
         if hooked {
             if let Some(activation) = self.actors.get_mut(&id) {
                 activation.state = None;
@@ -101,6 +113,7 @@ impl Shard {
             queue_counts: None,
             unsaved: false,
             written: None,
+            patched: None,
             run_failures: 0,
             state,
             version,

@@ -22,6 +22,7 @@ impl Shard {
         self.tick_moves();
         self.tick_copies();
         self.sleep_idle();
+        self.actors.forget_sealed(self.clock.seconds());
         self.calls.expire(&mut self.commit, self.clock.steady());
         self.purge();
         self.splitter().clear_given();

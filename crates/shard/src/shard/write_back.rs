@@ -53,7 +53,7 @@ impl Shard {
     pub(super) fn hold(
         &mut self,
         id: ActorId,
-        state: Bytes,
+        state: Option<Bytes>,
         effects: Effects,
         answer: Option<(PendingCall, Vec<u8>)>,
     ) {
@@ -62,7 +62,10 @@ impl Shard {
         };
         activation.version = Version(activation.version.0 + 1);
         let (version, seq) = (activation.version, activation.seen());
-        activation.busy().base = Some(state);
+        if let (Some(patched), Some(state)) = (&mut activation.patched, &state) {
+            patched.mistake_for_sealed(state);
+        }
+        activation.busy().base = state;
         if !std::mem::replace(&mut activation.unsaved, true)
             && let Durability::MayLose(time) = activation.actor_type.options().durability
         {
@@ -110,7 +113,7 @@ impl Shard {
         let Some(state) = activation.busy.as_ref().and_then(|busy| busy.base.clone()) else {
             return;
         };
-        self.write_state(id, state);
+        self.write_state(id, Some(state));
         self.commit.end(id);
     }
 

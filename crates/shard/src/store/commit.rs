@@ -115,6 +115,11 @@ impl Commit {
         }
     }
 
+    /// The store, as the last executed turn has left it.
+    pub(crate) fn store(&self) -> &Provisional {
+        &self.store
+    }
+
     /// The value of a key, as the last executed turn has left it.
     pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
         self.store.get(key)
@@ -139,6 +144,16 @@ impl Commit {
     pub(crate) fn put(&mut self, key: Vec<u8>, value: Bytes) {
         self.show(&key, Some(value.clone()));
         self.write(key, Write::Put(value));
+    }
+
+    /// As [`Commit::put`], but replaces the `earlier` put of this key in the batch being filled. Returns the position of the put.
+    pub(crate) fn put_once(&mut self, earlier: Option<usize>, key: Vec<u8>, value: Bytes) -> usize {
+        self.show(&key, Some(value.clone()));
+        let Some(at) = earlier else {
+            return self.write(key, Write::Put(value));
+        };
+        self.rewrite(at, value);
+        at
     }
 
     /// As [`Commit::put`], for a record that may fail to be encoded. `what` names it in the error.

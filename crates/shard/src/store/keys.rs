@@ -6,12 +6,8 @@
 use std::io;
 
 use bincode::{Decode, Encode};
-use bytes::Bytes;
 use clinch_actor::ScheduleId;
-use clinch_types::codec::CodecError;
-use clinch_types::{
-    ActorId, Epoch, Key, RequestId, SessionId, ShardId, Slot, Version, WallMs, codec, hash_128,
-};
+use clinch_types::{ActorId, Epoch, Key, RequestId, SessionId, ShardId, Slot, WallMs, hash_128};
 use smallvec::{SmallVec, smallvec};
 
 use super::kinds::RecordKind;
@@ -92,6 +88,11 @@ pub(crate) fn slot_in_key(key: &[u8]) -> Option<Slot> {
 
 pub(crate) fn state(id: ActorId) -> Vec<u8> {
     with_id(RecordKind::State, id, &[])
+}
+
+/// Number 0 is the base of a large state, and the others are its sealed patches.
+pub(crate) fn state_part(id: ActorId, number: u16) -> Vec<u8> {
+    with_id(RecordKind::StatePart, id, &number.to_be_bytes())
 }
 
 pub(crate) fn kv(id: ActorId, key: &[u8]) -> Vec<u8> {
@@ -264,40 +265,6 @@ pub(crate) struct ActorRecord {
     pub(crate) created: WallMs,
 }
 
-/// A state as stored: a fixed header, then the encoded state.
-///
-/// Header: format (1 byte, value 1), version of the actor (8 bytes, little-endian), code version that wrote it (4 bytes,
-/// little-endian).
-pub(crate) fn write_state(version: Version, code: u32, state: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(STATE_HEADER + state.len());
-    out.push(codec::FORMAT);
-    out.extend_from_slice(&version.0.to_le_bytes());
-    out.extend_from_slice(&code.to_le_bytes());
-    out.extend_from_slice(state);
-    out
-}
-
-const STATE_HEADER: usize = 13;
-
-/// Reads the output of [`write_state`].
-pub(crate) fn read_state(bytes: &Bytes) -> Result<(Version, u32, Bytes), CodecError> {
-    let malformed = || CodecError::Malformed {
-        reason: format!("state record of {} bytes", bytes.len()),
-    };
-    match bytes.first() {
-        None => return Err(CodecError::Empty),
-        Some(&codec::FORMAT) => {}
-        Some(&format) => return Err(CodecError::Format { format }),
-    }
-    let header: [u8; STATE_HEADER] = bytes
-        .get(..STATE_HEADER)
-        .and_then(|h| h.try_into().ok())
-        .ok_or_else(malformed)?;
-    let version = u64::from_le_bytes(header[1..9].try_into().map_err(|_| malformed())?);
-    let code = u32::from_le_bytes(header[9..13].try_into().map_err(|_| malformed())?);
-    Ok((Version(version), code, bytes.slice(STATE_HEADER..)))
-}
-
 /// The first answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct DedupRecord {
@@ -314,7 +281,7 @@ mod tests {
     use clinch_types::RegionId;
 
     #[test]
-    fn keys_and_records_read_back_and_keep_their_bytes() {
+    fn keys_read_back() {
         let id = ActorId::new(RegionId(0), Slot(3), 9);
         let (due, schedule_id) = (WallMs(77), ScheduleId(5));
         assert_eq!(
@@ -326,20 +293,6 @@ mod tests {
             seq: 4,
         };
         assert_eq!(parse_dedup(&dedup(request)), Some(request));
-        let state = Bytes::from(write_state(Version(2), 3, b"xyz"));
-        assert_eq!(
-            &state[..],
-            [1, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, b'x', b'y', b'z']
-        );
-        assert_eq!(
-            read_state(&state).unwrap(),
-            (Version(2), 3, Bytes::from_static(b"xyz"))
-        );
-        assert!(read_state(&Bytes::from_static(&[1, 2])).is_err());
-        assert_eq!(
-            read_state(&Bytes::from_static(&[9])),
-            Err(CodecError::Format { format: 9 })
-        );
     }
 
     #[test]

@@ -44,8 +44,10 @@ record_kinds! {
     Actor = b'A',
     /// Hash of (namespace, name, key): the id of the actor with this key.
     Directory = b'K',
-    /// id: version, code version and state.
+    /// id: version, code version, and the state or its open patch.
     State = b'S',
+    /// id, number: the base of a large state, or a sealed patch of it.
+    StatePart = b's',
     /// id: the total size of the actor's KV keys and values.
     KvSize = b'B',
     /// id: a mark to keep the actor awake for its `run` hook.
@@ -220,6 +222,7 @@ impl RecordKind {
         match self {
             Self::Actor
             | Self::State
+            | Self::StatePart
             | Self::KvSize
             | Self::AwakeMark
             | Self::Kv
@@ -253,7 +256,7 @@ impl RecordKind {
             Self::ScheduleIndex | Self::Schedule | Self::Connection | Self::EpochOffset => {
                 OnDestroy::DeleteByPart
             }
-            Self::Kv | Self::QueueMessage | Self::ScheduleRun => OnDestroy::Purge,
+            Self::StatePart | Self::Kv | Self::QueueMessage | Self::ScheduleRun => OnDestroy::Purge,
             Self::DisconnectMark | Self::Events => OnDestroy::PurgeUnlessConnected,
             // A send arrives even if its sender is gone.
             Self::Send => OnDestroy::Keep,
@@ -278,7 +281,9 @@ impl RecordKind {
     pub(crate) const fn on_move(self) -> OnMove {
         match self {
             Self::Actor | Self::Directory | Self::State | Self::KvSize | Self::AwakeMark => OnMove::SendOne,
-            Self::Kv | Self::ScheduleIndex | Self::QueueMessage | Self::ScheduleRun => OnMove::SendAll,
+            Self::StatePart | Self::Kv | Self::ScheduleIndex | Self::QueueMessage | Self::ScheduleRun => {
+                OnMove::SendAll
+            }
             Self::Schedule => OnMove::SendWithIndex,
             Self::Connection | Self::DisconnectMark | Self::Events => OnMove::SendWithConnections,
             Self::Answer | Self::Home | Self::EpochOffset => OnMove::Rewrite,
@@ -304,6 +309,7 @@ impl RecordKind {
             Self::Actor
             | Self::Directory
             | Self::State
+            | Self::StatePart
             | Self::KvSize
             | Self::AwakeMark
             | Self::Kv
@@ -340,6 +346,7 @@ impl RecordKind {
             Self::ScheduleIndex | Self::Schedule | Self::QueueMessage => OnCompare::Hash,
             Self::Actor
             | Self::Directory
+            | Self::StatePart
             | Self::KvSize
             | Self::AwakeMark
             | Self::ScheduleRun
@@ -369,6 +376,7 @@ impl RecordKind {
     pub(crate) const fn on_discard(self) -> OnDiscard {
         match self {
             Self::State
+            | Self::StatePart
             | Self::KvSize
             | Self::AwakeMark
             | Self::Kv
@@ -402,6 +410,7 @@ impl RecordKind {
             Self::Actor
             | Self::Directory
             | Self::State
+            | Self::StatePart
             | Self::KvSize
             | Self::AwakeMark
             | Self::Kv

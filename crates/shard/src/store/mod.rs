@@ -1,5 +1,5 @@
 //! The store of a shard: the kinds of its records and whose they are (`kinds`, `owners`, `slot_set`), their keys and formats (`keys`,
-//! `records`), the only way to write them (`commit`), the view of turns on uncommitted writes (`provisional`), and the deletion of the
+//! `records`, `states`), the only way to write them (`commit`), the view of turns on uncommitted writes (`provisional`), and the deletion of the
 //! records of destroyed actors (`purges`).
 //!
 //! Not here: the log and the disk (`clinch_storage`).
@@ -18,3 +18,4 @@ pub(crate) mod provisional;
 pub(crate) mod purges;
 pub(crate) mod records;
 pub(crate) mod slot_set;
+pub(crate) mod states;

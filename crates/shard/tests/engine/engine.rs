@@ -6,7 +6,7 @@ mod driver;
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use clinch::{
@@ -58,6 +58,7 @@ struct Inner {
     region: RegionId,
     /// What the shard knows of the regions.
     homes: Mutex<Arc<Homes>>,
+    has_layout_6: AtomicBool,
     /// The shard that gets the moves to another region, if the test has one.
     peer: Mutex<Option<Engine>>,
     /// The committed batches, if the test wants them.
@@ -130,6 +131,7 @@ impl Engine {
             far: Mutex::new(None),
             region,
             homes: Mutex::default(),
+            has_layout_6: AtomicBool::new(true),
             peer: Mutex::new(None),
             log: Mutex::new(None),
         }));
@@ -156,7 +158,7 @@ impl Engine {
         let (ended, ended_rx) = mpsc::channel(1024);
         let (asked, asked_rx) = mpsc::channel(1024);
         let notes = CrashNotes::new(|_, _| Box::pin(std::future::ready(false)));
-        let engine = self.clone();
+        let (engine, layout) = (self.clone(), self.clone());
         let context = Context {
             id: SHARD,
             cluster: ClusterId::default(),
@@ -176,6 +178,7 @@ impl Engine {
             thread: Watchdog::default().enter(notes.clone()),
             crash_notes: notes,
             regions: Box::new(move || engine.0.homes.lock().clone()),
+            has_layout_6: Box::new(move || layout.0.has_layout_6.load(Ordering::Relaxed)),
             replicas: Box::new(|| Replicas {
                 up: vec![(NodeId(1), Duration::MAX)],
                 all: 1,
@@ -222,6 +225,11 @@ impl Engine {
     pub fn send_moves_to(&self, peer: &Engine) {
         *self.0.peer.lock() = Some(peer.clone());
         self.change_homes(|homes| drop(homes.slots.insert(peer.0.region, Vec::new())));
+    }
+
+    /// Says whether the cluster has layout 6. It has, unless this is called.
+    pub fn set_layout_6(&self, has: bool) {
+        self.0.has_layout_6.store(has, Ordering::Relaxed);
     }
 
     /// Changes what the shard knows of the regions.

@@ -55,6 +55,7 @@ fn role(kind: RecordKind) -> Role {
         K::Actor
         | K::Directory
         | K::State
+        | K::StatePart
         | K::KvSize
         | K::AwakeMark
         | K::Kv
@@ -79,6 +80,7 @@ fn role(kind: RecordKind) -> Role {
 #[derive(Default, Serialize, Deserialize)]
 struct Full {
     ticks: u64,
+    text: String,
 }
 
 #[derive(Event)]
@@ -96,6 +98,7 @@ impl Full {
     #[action]
     fn fill(&mut self, c: &Ctx<Self>) -> Result<()> {
         (0..40).try_for_each(|entry| c.kv().put(format!("{entry}"), &entry))?;
+        self.text = "a base of more than two KiB ".repeat(100);
         c.queue("numbers").push(&7_u32)?;
         c.me().tick().every("beat", Duration::from_secs(120)).map(drop)
     }
@@ -103,6 +106,7 @@ impl Full {
     #[action]
     fn tick(&mut self) {
         self.ticks += 1;
+        self.text += &"a sealed patch ".repeat(50);
     }
 
     /// Ends one connection, and leaves an event for the other one and a send that waits for the gate.

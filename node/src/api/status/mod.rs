@@ -266,6 +266,7 @@ impl NodeBackend {
             "split": state.split().map(|split| json!({ "from": split.from, "to": split.to })),
             "version": state.version, "nodes": nodes, "shards": shards, "problem": self.raft.doubts().explanation(),
             "regions": self.regions_seen(state), "control": self.votes_seen(state), "replicas": state.settings.replicas,
+            "layout": if state.has_layout_6() { 6 } else { 5 },
             "engine": self.engine.map(|engine| engine.to_string()),
         })
     }

@@ -1,4 +1,4 @@
-//! `clinch set replicas`: changes the number of replicas of each shard in a running cluster.
+//! `clinch set`: changes the number of replicas of each shard, or the layout, in a running cluster.
 
 use std::time::Duration;
 
@@ -42,28 +42,59 @@ enum SetCommand {
         #[command(flatten)]
         common: Common,
     },
+    /// Let a cluster of an earlier release use the newest format of data
+    #[command(
+        after_help = "Layout 6 stores only the changes of large states, and allows SQL. All nodes must be up and run this release. \
+                      Afterwards no earlier release opens their data. New clusters begin with layout 6.\n\nExample:\n  clinch set layout 6"
+    )]
+    Layout {
+        /// Number of the layout
+        number: u8,
+        #[command(flatten)]
+        common: Common,
+    },
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
-    let SetCommand::Replicas {
-        number,
-        no_wait,
-        common,
-    } = &args.command;
+    match &args.command {
+        SetCommand::Replicas {
+            number,
+            no_wait,
+            common,
+        } => set_replicas(*number, *no_wait, common).await,
+        SetCommand::Layout { number, common } => set_layout(*number, common).await,
+    }
+}
+
+async fn set_layout(number: u8, common: &Common) -> Outcome {
+    let (client, body) = (common.remote.client()?, json!({ "layout": number }));
+    client
+        .request(Method::PUT, "/cluster/settings", Some(&body))
+        .await?;
+    if common.json {
+        print(&body.to_string())
+    } else {
+        print(&format!(
+            "the cluster has layout {number}: earlier releases no longer open its data"
+        ))
+    }
+}
+
+async fn set_replicas(number: u8, no_wait: bool, common: &Common) -> Outcome {
     let client = common.remote.client()?;
     let body = json!({ "replicas": number });
     client
         .request(Method::PUT, "/cluster/settings", Some(&body))
         .await?;
-    if *number == 1 && !common.json {
+    if number == 1 && !common.json {
         say("the other replicas are deleted: from then on, a lost disk loses the actors of its shards");
     }
-    let wanted = usize::from(*number);
+    let wanted = usize::from(number);
     let mut progress = Progress::new("shards".into(), "to change");
     let (left, later, is_formed) = loop {
         let cluster = client.request(Method::GET, "/cluster", None).await?;
         let (left, later) = unfinished(&cluster, wanted);
-        if left == 0 || *no_wait {
+        if left == 0 || no_wait {
             break (left, later, cluster["formed"] != false);
         }
         progress.show(left as u64, &cluster)?;

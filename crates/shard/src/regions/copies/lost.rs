@@ -14,11 +14,13 @@ use clinch_types::{ActorId, Key, codec};
 use super::CopyMark;
 use super::contents::contents;
 use super::summary::{PromotedActor, Summary};
+use crate::Provisional;
 use crate::split::slots::given_slots;
 use crate::store::keys::{self, ActorRecord, KV_PREFIX};
 use crate::store::kinds::{OnCompare, Owner, RecordKind};
 use crate::store::records::Prefix;
 use crate::store::slot_set::SlotSet;
+use crate::store::states;
 
 /// Actors that one page looks at.
 const LOOK_MAX: usize = 512;
@@ -185,13 +187,16 @@ impl LostQuery {
             return Ok(None);
         }
         let stored = reader.get(&keys::state(id))?;
-        let contents = match &stored {
-            Some(stored) if self.with_contents => {
-                let (_, _, state) = keys::read_state(stored).map_err(io::Error::other)?;
-                Some(contents(reader, id, &state)?)
-            }
-            _ => None,
-        };
+        let state = self
+            .with_contents
+            .then(|| states::read(&Provisional::new(reader.clone()), id));
+        let state = state
+            .transpose()
+            .map_err(|error| io::Error::other(error.to_string()))?;
+        let contents = state
+            .flatten()
+            .map(|read| contents(reader, id, &read.state))
+            .transpose()?;
         Ok(Some(LostActor {
             id,
             name: record.name,

@@ -11,6 +11,7 @@ use super::tests::Memory;
 use super::{LostActor, LostQuery, PromotedSums, Side, Which};
 use crate::store::keys::{self, ActorRecord};
 use crate::store::records::{self, MessageRecord};
+use crate::store::states::Head;
 
 type Rows = BTreeMap<Vec<u8>, Bytes>;
 type Change = fn(&mut Rows, ActorId);
@@ -57,7 +58,7 @@ fn rows_of(namespace: &str, number: u128) -> Rows {
     put(
         &mut rows,
         keys::state(id),
-        keys::write_state(Version(5), 0, &[0xa0]),
+        Head::whole(Version(5), 0, vec![0xa0]).write(),
     );
     put(&mut rows, keys::kv(id, b"ab"), vec![1; 3]);
     put(
@@ -131,7 +132,11 @@ fn summaries_are_equal_for_equal_records_and_differ_after_each_change() {
     let id = id(1);
     let changes: [(&str, Change); 5] = [
         ("a turn", |rows, id| {
-            put(rows, keys::state(id), keys::write_state(Version(6), 0, &[0xa0]));
+            put(
+                rows,
+                keys::state(id),
+                Head::whole(Version(6), 0, vec![0xa0]).write(),
+            );
         }),
         ("a message more", |rows, id| push(rows, id, 2)),
         ("a message less", |rows, id| {

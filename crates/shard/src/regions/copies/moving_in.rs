@@ -12,6 +12,7 @@ use super::state::Copies;
 use crate::regions::moves::{self, IncomingMove, MovedRecords, Moves};
 use crate::store::keys::{self, ActorRecord, copied};
 use crate::store::kinds::RecordKind;
+use crate::store::states::Head;
 
 impl Copies<'_> {
     /// Before copies are promoted: decides about the actors that were on their way here from the lost region. What has arrived of them
@@ -63,11 +64,7 @@ impl Copies<'_> {
     }
 
     fn is_newer_than_copy(&self, moved: &MovedRecords) -> io::Result<bool> {
-        let version = |state: &Bytes| {
-            keys::read_state(state)
-                .map(|(version, ..)| version)
-                .map_err(io::Error::other)
-        };
+        let version = Head::version_in;
         if let Some(id) = self.commit.get(&copied(&keys::directory(moved.key())))?
             && id[..] != moved.id.as_bytes()[..]
         {

@@ -23,6 +23,7 @@ use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 use crate::store::kinds::RecordKind;
 use crate::store::owners::owner_of;
 use crate::store::records::Prefix;
+use crate::store::states::Head;
 
 /// A part is stored only if the batch being filled stays below this size: one entry has to fit into a frame.
 const BATCH_MAX: usize = 6 << 20;
@@ -217,8 +218,9 @@ impl Copies<'_> {
     fn promote_record(&mut self, id: ActorId, key: &[u8], value: &Bytes) -> io::Result<()> {
         let value = match RecordKind::of(key) {
             Some(RecordKind::State) => {
-                let (version, code, state) = keys::read_state(value).map_err(io::Error::other)?;
-                keys::write_state(Version(version.0 + JUMP), code, &state).into()
+                let head = Head::read(value).map_err(io::Error::other)?;
+                let version = Version(head.version.0 + JUMP);
+                Head { version, ..head }.write().into()
             }
             // Written with the record of the actor.
             Some(RecordKind::EpochOffset) => return Ok(()),

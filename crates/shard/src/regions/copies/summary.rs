@@ -15,6 +15,7 @@ use clinch_types::{ActorId, Key, codec, hash_128};
 use super::store::CopyStore;
 use crate::store::keys::{self, ActorRecord, KV_PREFIX};
 use crate::store::kinds::{OnCompare, RecordKind};
+use crate::store::states::Head;
 
 /// What a region has of an actor.
 ///
@@ -34,7 +35,7 @@ impl Summary {
     /// Adds a record of the actor.
     pub(crate) fn add(&mut self, key: &[u8], value: &Bytes) -> io::Result<()> {
         match RecordKind::of(key).map_or(OnCompare::Ignore, RecordKind::on_compare) {
-            OnCompare::Version => self.version = keys::read_state(value).map_err(io::Error::other)?.0.0,
+            OnCompare::Version => self.version = Head::version_in(value)?.0,
             OnCompare::KvSize => self.kv_bytes += (key.len() - KV_PREFIX + value.len()) as u64,
             OnCompare::Hash => self.others = self.others.wrapping_add(hash_128(&[key, value])),
             OnCompare::Ignore => {}

@@ -23,6 +23,7 @@ use crate::regions::moves::{
 use crate::shard::Shard;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::RecordKind;
+use crate::store::states::Head;
 use crate::{Ended, Finished, PendingCall};
 
 /// How long an actor may take until it is quiet: its turns, its connections and its one-way sends.
@@ -160,9 +161,7 @@ impl Shard {
 
     pub(in crate::shard) fn reply_about(&self, id: ActorId) -> io::Result<CallReply> {
         let state = self.commit.get(&keys::state(id))?;
-        let version = state
-            .and_then(|state| keys::read_state(&state).ok())
-            .map(|(version, ..)| version);
+        let version = state.and_then(|state| Head::version_in(&state).ok());
         Ok(CallReply {
             meta: self.call_meta(id, version.unwrap_or_default(), false),
             output: Vec::new(),

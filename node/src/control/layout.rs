@@ -1,0 +1,54 @@
+//! Raises the layout of the cluster, and marks data directories with it.
+//!
+//! Invariant: the cluster state gets layout 6 only after each node has kept earlier releases away from its data directory.
+//! Not here: refusing nodes of earlier releases (`clinch-membership`), the marks for regions and copies (`regions`).
+
+use std::io;
+
+use clinch_membership::{ClusterState, Command};
+use clinch_raft::kinds;
+use clinch_storage::Storage;
+use clinch_types::WallMs;
+
+use super::{CHANGE_MAX, Control, ControlError};
+
+impl Control {
+    /// Gives the cluster layout 6. Returns when the cluster has recorded it.
+    pub(crate) async fn set_layout_6(&self, now: WallMs) -> Result<(), ControlError> {
+        const WHAT: &str = "the cluster cannot get layout 6";
+        let state = self.state();
+        let state = state
+            .ok_or_else(|| ControlError::Unavailable("this node is not part of a cluster yet".into()))?;
+        if state.has_layout_6() {
+            return Ok(());
+        }
+        let command = Command::set_layout_6(now);
+        let checked = state.apply(command.clone());
+        checked.map_err(|why| ControlError::Rejected(format!("{WHAT}: {why}")))?;
+        // The first question has no effect. So if a node cannot answer, the others can still go back to an earlier release.
+        for question in [kinds::STATUS, kinds::CAN_LAYOUT_6] {
+            self.ask_all(&state, question, WHAT).await?;
+        }
+        let marked = self.inner.storage.mark_layout_6();
+        marked.map_err(|error| ControlError::Unavailable(format!("the disk of this node fails: {error}")))?;
+        self.propose(command, CHANGE_MAX).await
+    }
+}
+
+/// Marks a data directory for what a cluster state has, before the node uses that state. A node that has lost its disk, or has an older
+/// one from a backup, is not asked again. Without the mark, it would create actors of pinned namespaces in the first region.
+pub(crate) fn mark_layout(storage: &Storage, state: &ClusterState) -> io::Result<()> {
+    if state.has_layout_6() {
+        storage.mark_layout_6()?;
+    }
+    if state.has_runners() {
+        storage.mark_runners()?;
+    }
+    if !state.copies.to.is_empty() || !state.copies.lost.is_empty() {
+        storage.mark_copies()
+    } else if state.has_regions() {
+        storage.mark_regions()
+    } else {
+        Ok(())
+    }
+}
