@@ -1,6 +1,7 @@
 //! An agent that streams the answer of a model word by word to its listeners, and stores the conversation.
 //!
-//! The model is a fake in this process. It produces one word at a time, as real models do.
+//! Prompts wait in a queue, so each is stored once and answered, also after a crash. The model is a fake in this process.
+//! It produces one word at a time, as real models do.
 
 use std::time::Duration;
 
@@ -13,11 +14,13 @@ struct Turn {
     text: String,
 }
 
-/// One conversation.
+/// One conversation. Its turns are in the list `turns`, so a long one costs no more than a short one.
 #[derive(Default, Serialize, Deserialize)]
-struct Agent {
-    turns: Vec<Turn>,
-}
+struct Agent;
+
+/// An answer begins. After a crash the same answer begins again, so listeners drop the tokens that they have of it.
+#[derive(Clone, Event)]
+struct Started;
 
 /// A part of an unfinished answer.
 #[derive(Clone, Event)]
@@ -33,46 +36,47 @@ fn model(prompt: &str) -> impl Iterator<Item = String> + use<> {
     words.into_iter()
 }
 
-#[clinch::actor(name = "agent", events(Token, Answered))]
+#[clinch::actor(name = "agent", events(Started, Token, Answered))]
 impl Agent {
-    /// Has no `self`, so the agent serves other calls while the model works. Each part is sent after its commit.
     #[action]
-    async fn ask(c: Ctx<Self>, prompt: String) -> Result<String> {
-        let asked = prompt.clone();
-        c.update(move |agent| agent.say("user", asked)).await?;
-        let mut answer = Vec::new();
-        for word in model(&prompt) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-            let token = Token(word.clone());
-            c.try_update(move |_, c| {
-                c.broadcast(token);
-                Ok::<_, Error>(())
-            })
-            .await?;
-            answer.push(word);
-        }
-        let answer = answer.join(" ");
-        let text = answer.clone();
-        c.try_update(move |agent, c| {
-            agent.say("agent", text.clone());
-            c.broadcast(Answered(text));
-            Ok::<_, Error>(())
-        })
-        .await?;
-        Ok(answer)
+    fn ask(&mut self, c: &Ctx<Self>, prompt: String) -> Result<u64> {
+        c.queue("prompts").push(&prompt)?;
+        say(c, "user", prompt)
     }
 
+    /// Runs beside the turns, so the agent serves calls while the model works.
+    #[hook]
+    async fn run(c: Ctx<Self>) -> Result<()> {
+        let mut prompts = c.queue::<String>("prompts").lease(Duration::from_secs(300));
+        while let Some(prompt) = prompts.next().await? {
+            c.emit(Started).await?;
+            let mut words = Vec::new();
+            for word in model(&prompt) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                c.emit(Token(word.clone())).await?;
+                words.push(word);
+            }
+            // The answer and the end of the prompt are one commit.
+            c.try_update(move |_, c| {
+                say(c, "agent", words.join(" "))?;
+                c.broadcast(Answered(words.join(" ")));
+                prompt.ack_in(c)
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// The latest turns, newest first.
     #[action]
-    fn history(&self) -> Vec<Turn> {
-        self.turns.clone()
+    fn recent(&self, c: &Ctx<Self>) -> Result<Vec<Turn>> {
+        c.list("turns").iter().rev().take(50).collect()
     }
 }
 
-impl Agent {
-    fn say(&mut self, who: &str, text: String) {
-        let who = who.to_owned();
-        self.turns.push(Turn { who, text });
-    }
+fn say(c: &Ctx<Agent>, who: &str, text: String) -> Result<u64> {
+    let who = who.to_owned();
+    c.list("turns").push(&Turn { who, text })
 }
 
 fn decoded(args: &[u8]) -> String {
@@ -84,20 +88,18 @@ async fn main() -> anyhow::Result<()> {
     let node = Registry::new().actor::<Agent>().start_local().await?;
     let agent = node.cluster().get::<Agent>("ada");
     // A browser would use a connection that listens to `token`. In the agent's own process a subscription is enough.
-    let (_, meta) = agent.history().meta().await?;
-    let mut events = node.events().subscribe(meta.actor);
-    let (answer, ()) = tokio::join!(async { agent.ask("world hello".into()).await }, async {
-        while let Some(told) = events.recv().await {
-            for event in &told.events {
-                match event.name.as_str() {
-                    Token::NAME => println!("... {}", decoded(&event.args)),
-                    _ => return,
-                }
+    let mut events = node.events().subscribe(agent.resolve().await?);
+    agent.ask("world hello".into()).await?;
+    'answer: while let Some(told) = events.recv().await {
+        for event in &told.events {
+            match event.name.as_str() {
+                Token::NAME => println!("... {}", decoded(&event.args)),
+                Answered::NAME => break 'answer,
+                _ => {}
             }
         }
-    });
-    println!("{}", answer?);
-    for turn in node.cluster().get::<Agent>("ada").history().await? {
+    }
+    for turn in agent.recent().await?.iter().rev() {
         println!("{}: {}", turn.who, turn.text);
     }
     node.stop().await;

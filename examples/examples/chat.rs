@@ -5,9 +5,7 @@ use clinch::{Conn, Frame};
 use serde::{Deserialize, Serialize};
 
 #[derive(Default, Serialize, Deserialize)]
-struct Room {
-    history: Vec<String>,
-}
+struct Room;
 
 #[clinch::actor(name = "room")]
 impl Room {
@@ -22,8 +20,10 @@ impl Room {
     }
 
     #[hook]
-    fn on_websocket(&self, conn: &Conn<Self>) {
-        self.history.iter().for_each(|line| conn.send_text(line));
+    fn on_websocket(&self, c: &Ctx<Self>, conn: &Conn<Self>) -> Result<()> {
+        let latest: Result<Vec<String>> = c.list("history").iter().rev().take(100).collect();
+        latest?.iter().rev().for_each(|line| conn.send_text(line));
+        Ok(())
     }
 
     /// `/name ada` sets the name of the connection. Every other text is sent to all.
@@ -35,9 +35,7 @@ impl Room {
         }
         let line = format!("{}: {text}", conn.state()?);
         c.conns().iter().for_each(|other| other.send_text(&line));
-        self.history.push(line);
-        self.history.drain(..self.history.len().saturating_sub(100));
-        Ok(())
+        c.list("history").push(&line).map(drop)
     }
 }
 

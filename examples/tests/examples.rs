@@ -102,7 +102,7 @@ async fn the_mirror_has_every_change() {
 async fn the_agent_streams_its_answer_and_remembers() {
     assert_eq!(
         says_alone("agent").await,
-        "... hello\n... world\nhello world\nuser: world hello\nagent: hello world\n"
+        "... hello\n... world\nuser: world hello\nagent: hello world\n"
     );
 }
 

@@ -73,6 +73,7 @@ pub use clinch_actor::{
     Result, RunOutcome, RunRecord, ScheduleEntry, ScheduleId, ShardedKey, Timing, actor, decode, encode,
     http, serve_request,
 };
+pub use clinch_actor::{AsMapKey, Items, KvIter, List, Map, MapKey, MapPrefix};
 #[cfg(feature = "typescript")]
 pub use clinch_actor::{TypeScriptError, WideIntegers, ts_rs};
 pub use clinch_client::{Client, ClientConfig, Cluster, HttpClient, gateway_url};

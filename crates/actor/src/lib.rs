@@ -8,6 +8,7 @@
 //! Not here: running and committing turns (`clinch-shard`), carrying calls (`node`, `client`), protocols (`gateway`).
 
 mod cbor;
+mod collections;
 mod context;
 mod define;
 mod error;
@@ -15,6 +16,7 @@ mod handle;
 mod raw_http;
 
 pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to_vec as encode};
+pub use collections::{AsMapKey, Items, List, Map, MapKey, MapPrefix};
 pub use context::conn::{Access, CLOSE_REASON_MAX, Conn, ConnHooks, ConnSeat, Frame, Visit};
 pub use context::ctx::Ctx;
 pub use context::effects::{

@@ -28,6 +28,15 @@ pub struct Subject {
     fired: Vec<i64>,
 }
 
+impl Subject {
+    /// Appends to the list in the state, and to a collection. Returns the length.
+    fn push(&mut self, c: &Ctx<Self>, value: i64) -> Result<i64> {
+        self.list.push(value);
+        c.list("list").push(&value)?;
+        Ok(self.list.len() as i64)
+    }
+}
+
 #[clinch::actor(name = "subject", sleep_after = "2s", action_timeout = "900ms", events(Put))]
 impl Subject {
     #[action]
@@ -52,29 +61,32 @@ impl Subject {
     }
 
     #[action]
-    fn append(&mut self, value: i64) -> Told {
-        self.list.push(value);
-        (self.list.len() as i64, Vec::new())
+    fn append(&mut self, c: &Ctx<Self>, value: i64) -> Result<Told> {
+        Ok((self.push(c, value)?, Vec::new()))
     }
 
+    /// If the collection differs from the list in the state, the answer has both, which breaks the laws of lists.
     #[action]
-    fn list(&self) -> Told {
-        (self.list.len() as i64, self.list.clone())
+    fn list(&self, c: &Ctx<Self>) -> Result<Told> {
+        let mut list = c.list("list").iter().collect::<Result<Vec<i64>>>()?;
+        if list != self.list {
+            list.extend(&self.list);
+        }
+        Ok((list.len() as i64, list))
     }
 
     /// Like `append`, and sends an event.
     #[action]
-    fn tell(&mut self, c: &Ctx<Self>, value: i64) -> Told {
-        self.list.push(value);
-        let place = self.list.len() as i64;
+    fn tell(&mut self, c: &Ctx<Self>, value: i64) -> Result<Told> {
+        let place = self.push(c, value)?;
         c.broadcast(Put { place, number: value });
-        (place, Vec::new())
+        Ok((place, Vec::new()))
     }
 
     /// Like `append`, and appends the number to another list with a one-way message.
     #[action]
     fn relay(&mut self, c: &Ctx<Self>, value: i64, to: i64) -> Result<Told> {
-        self.list.push(value);
+        self.push(c, value)?;
         c.get::<Self>(format!("x{to}")).append(value).send()?;
         Ok((self.list.len() as i64, Vec::new()))
     }
@@ -84,7 +96,7 @@ impl Subject {
     async fn spoil(&mut self, c: &Ctx<Self>, value: i64) -> Result<Told> {
         self.value = value;
         self.sum += value;
-        self.list.push(value);
+        self.push(c, value)?;
         self.stamp = value;
         c.kv().put("stamp", &value)?;
         c.me().fire(value, 0).after(Duration::from_millis(1))?;

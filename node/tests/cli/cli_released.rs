@@ -21,7 +21,7 @@ use tempfile::TempDir;
 
 use crate::cli_dev::dev;
 use crate::cli_support::nodes::{MAKE, curl};
-use crate::cli_support::{Running, free_base, stdout_of};
+use crate::cli_support::{Running, failure_of, free_base, stdout_of};
 
 /// The default engine, and redb.
 const ENGINES: [Option<Engine>; 2] = [None, Some(Engine::Redb)];
@@ -71,6 +71,33 @@ fn a_data_directory_with_typescript_actors_opens_with_their_names_and_keys() {
         let listed = stdout_of(&["actors", "ls", "shop", "--gateway", &gateway]);
         assert!(listed.contains("main"), "{listed}");
     }
+}
+
+#[test]
+fn a_cluster_of_an_earlier_release_gets_layout_6_only_by_the_command() {
+    let (dir, node, gateway) = start("split.tar.gz", None);
+    let layout = || std::fs::read_to_string(dir.path().join("d/data/layout")).unwrap();
+    let say = |number: u32| {
+        let url = format!("{gateway}/gateway/chatRoom/action/sendMessage?{MAKE}=long");
+        let text = format!("message {number} ").repeat(100);
+        assert_eq!(curl(&[&url, "-d", &json!({ "args": [text] }).to_string()]).0, 200);
+    };
+    (0..5).for_each(say);
+    assert_eq!(layout(), "3");
+    let refusal = failure_of(&["set", "layout", "5", "--gateway", &gateway], 1);
+    assert!(refusal.contains("layout is 5: choose 6"), "{refusal}");
+    for _again in 0..2 {
+        stdout_of(&["set", "layout", "6", "--gateway", &gateway]);
+    }
+    assert_eq!(layout(), "6 splits");
+    (5..10).for_each(say);
+    let history = call(&gateway, &["chatRoom", "long", "history"]);
+    assert_eq!(history.matches("message").count(), 1000);
+
+    drop(node);
+    let port = gateway.rsplit(':').next().unwrap().parse().unwrap();
+    let _node = dev(dir.path(), port, Some("again.log"));
+    assert_eq!(call(&gateway, &["chatRoom", "long", "history"]), history);
 }
 
 fn call(gateway: &str, args: &[&str]) -> String {

@@ -46,3 +46,31 @@ async fn a_new_number_keeps_the_format_of_the_state_store() {
         "3 redb"
     );
 }
+
+#[tokio::test]
+async fn layout_6_keeps_the_mark_for_splits_and_implies_no_regions() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || {
+        let disk = Arc::new(FileDisk::open(dir.path()).unwrap());
+        Storage::open(small_options(Driver::Thread), disk, Arc::new(MemStore::default())).unwrap()
+    };
+    let layout = || std::fs::read_to_string(dir.path().join("layout")).unwrap();
+    let storage = open();
+    storage.mark_split().unwrap();
+    storage.mark_runners().unwrap();
+    storage.mark_layout_6().unwrap();
+    let closed = storage.closed();
+    drop(storage);
+    closed.await;
+    let again = open();
+    assert_eq!(
+        (layout().as_str(), again.may_have_regions()),
+        ("6 splits runners", false)
+    );
+    again.mark_copies().unwrap();
+    again.mark_layout_6().unwrap();
+    assert_eq!(
+        (layout().as_str(), again.may_have_regions()),
+        ("6 copies runners", true)
+    );
+}

@@ -137,7 +137,7 @@ impl<'a> Kv<'a> {
                 "KV batch",
                 bytes,
                 limits::KV_BATCH_BYTES_MAX,
-                "bytes",
+                "write it as several batches",
             ));
         }
         let effects = entries
@@ -294,33 +294,33 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
     Some(end)
 }
 
-fn too_large(code: &str, what: &str, value: usize, max: usize, unit: &str) -> Error {
-    let message = format!("{what} has {value} {unit}, at most {max} are allowed");
+fn too_large(code: &str, what: &str, bytes: usize, max: usize, remedy: &str) -> Error {
+    let message = format!("{what} has {bytes} bytes, at most {max} are allowed: {remedy}");
     Error::new(group::KV, code, message)
 }
 
 pub(crate) fn check_key(key: &[u8]) -> Result<(), Error> {
-    match key.len() {
-        len if len <= limits::KV_KEY_MAX => Ok(()),
-        len => Err(too_large(
+    match (key.len(), limits::KV_KEY_MAX) {
+        (len, max) if len <= max => Ok(()),
+        (len, max) => Err(too_large(
             "key_too_large",
             "KV key",
             len,
-            limits::KV_KEY_MAX,
-            "bytes",
+            max,
+            "use a shorter key, such as a hash",
         )),
     }
 }
 
 fn check_value(value: &Bytes) -> Result<(), Error> {
-    match value.len() {
-        len if len <= limits::KV_VALUE_MAX => Ok(()),
-        len => Err(too_large(
+    match (value.len(), limits::KV_VALUE_MAX) {
+        (len, max) if len <= max => Ok(()),
+        (len, max) => Err(too_large(
             "value_too_large",
             "KV value",
             len,
-            limits::KV_VALUE_MAX,
-            "bytes",
+            max,
+            "store it under several keys",
         )),
     }
 }
@@ -330,6 +330,9 @@ fn check_batch_keys(keys: usize) -> Result<(), Error> {
         return Ok(());
     }
     // Counting stops at the limit, so the total is unknown.
-    let message = format!("KV batch has more than {} keys", limits::KV_BATCH_KEYS_MAX);
+    let message = format!(
+        "KV batch has more than {} keys: use several batches",
+        limits::KV_BATCH_KEYS_MAX
+    );
     Err(Error::new(group::KV, "batch_too_large", message))
 }

@@ -455,8 +455,9 @@ impl Turn {
             .map(Effect::bytes)
             .fold(ledger.bytes, usize::saturating_add);
         if bytes > EFFECTS_MAX {
-            let message =
-                format!("the effects of one turn have {bytes} bytes, at most {EFFECTS_MAX} are allowed");
+            let message = format!(
+                "the effects of one turn have {bytes} bytes, at most {EFFECTS_MAX} are allowed: spread the work over several turns"
+            );
             return Err(Error::new(group::ACTOR, "turn_too_large", message));
         }
         ledger.bytes = bytes;

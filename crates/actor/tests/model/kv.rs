@@ -76,13 +76,16 @@ async fn keys_and_values_are_bounded_at_their_limits() {
             kv.list_range(&long, "z", 1, false).unwrap_err(),
         ] {
             assert!(error.is("kv", "key_too_large"));
-            assert_eq!(error.message(), "KV key has 2049 bytes, at most 2048 are allowed");
+            assert_eq!(
+                error.message(),
+                "KV key has 2049 bytes, at most 2048 are allowed: use a shorter key, such as a hash"
+            );
         }
         let error = kv.put_bytes("k", large).unwrap_err();
         assert!(error.is("kv", "value_too_large"));
         assert_eq!(
             error.message(),
-            "KV value has 131073 bytes, at most 131072 are allowed"
+            "KV value has 131073 bytes, at most 131072 are allowed: store it under several keys"
         );
     })
     .await;
@@ -121,7 +124,7 @@ async fn batches_are_bounded_and_all_or_nothing() {
         assert!(error.is("kv", "batch_too_large"));
         assert_eq!(
             error.message(),
-            "KV batch has 999425 bytes, at most 999424 are allowed"
+            "KV batch has 999425 bytes, at most 999424 are allowed: write it as several batches"
         );
         assert_eq!(kv.get_bytes("z").unwrap(), None);
     })

@@ -32,7 +32,9 @@ impl Commit {
         let before = self.kv_bytes(id).map_err(Error::internal)?;
         let after = self.kv_after(id, before, kv).map_err(Error::internal)?;
         if after > before && after > max {
-            let message = format!("the KV store would have {after} bytes, at most {max} are allowed");
+            let message = format!(
+                "the KV store would have {after} bytes, at most {max} are allowed: delete entries, or raise `kv_max`"
+            );
             return Err(Error::new(group::KV, code::FULL, message));
         }
         Ok(Some(after))

@@ -97,7 +97,10 @@ impl Shard {
         activation.actor_type.encode(state, &mut out)?;
         let max = activation.actor_type.options().state_max;
         if out.len() > max {
-            let message = format!("the state has {} bytes, at most {max} are allowed", out.len());
+            let message = format!(
+                "the state has {} bytes, at most {max} are allowed: keep what grows in `c.list` or `c.map`",
+                out.len()
+            );
             return Err(Error::new(group::ACTOR, code::STATE_TOO_LARGE, message));
         }
         Ok(out.into())

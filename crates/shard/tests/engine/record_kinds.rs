@@ -143,7 +143,7 @@ fn all_slots() -> SlotSet {
 }
 
 /// Moves an actor, and calls it in its new region.
-async fn move_actor(id: ActorId, from: &Engine, to: &Engine, region: RegionId) {
+pub(crate) async fn move_actor(id: ActorId, from: &Engine, to: &Engine, region: RegionId) {
     from.call(outgoing(Target::Id(id), CallOp::Move { region }))
         .await
         .unwrap();
