@@ -28,6 +28,8 @@ mod guides {
     struct Schedules;
     #[doc = include_str!("../../docs/guide/queues.md")]
     struct Queues;
+    #[doc = include_str!("../../docs/guide/workflows.md")]
+    struct Workflows;
     #[doc = include_str!("../../docs/guide/connections.md")]
     struct Connections;
     #[doc = include_str!("../../docs/guide/errors.md")]

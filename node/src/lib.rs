@@ -74,6 +74,9 @@ pub use clinch_actor::{
     http, serve_request,
 };
 pub use clinch_actor::{AsMapKey, Items, KvIter, List, Map, MapKey, MapPrefix};
+pub use clinch_actor::{
+    Flow, FlowCall, FlowEntry, FlowHandle, FlowHistory, FlowStatus, Receive, Step, StepCall, Winner,
+};
 #[cfg(feature = "typescript")]
 pub use clinch_actor::{TypeScriptError, WideIntegers, ts_rs};
 pub use clinch_client::{Client, ClientConfig, Cluster, HttpClient, gateway_url};
@@ -100,7 +103,7 @@ pub use clinch_actor::__private;
 
 /// The imports that most actors need: `use clinch::prelude::*`.
 pub mod prelude {
-    pub use clinch_actor::{Actor, Conn, Ctx, Error, Event, Registry, Result};
+    pub use clinch_actor::{Actor, Conn, Ctx, Error, Event, Flow, Registry, Result};
     pub use clinch_client::Cluster;
 
     pub use crate::{NodeConfig, RunNode};

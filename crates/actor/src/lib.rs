@@ -14,6 +14,7 @@ mod define;
 mod error;
 mod handle;
 mod raw_http;
+mod workflow;
 
 pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to_vec as encode};
 pub use collections::{AsMapKey, Items, List, Map, MapKey, MapPrefix};
@@ -58,6 +59,11 @@ pub use raw_http::{HttpAnswer, HttpAsked, serve_request};
 /// The crate whose derive macro gives a type its TypeScript definition.
 #[cfg(feature = "typescript")]
 pub use ts_rs;
+pub use workflow::flow::{Flow, Receive, Step, StepCall, Winner};
+pub use workflow::handle::{FlowCall, FlowHandle};
+pub use workflow::runs::resume_workflows;
+pub use workflow::view::{FlowEntry, FlowHistory, FlowStatus, parked_workflows};
+pub use workflow::{WORKFLOW_KEYS, Workflow, WorkflowFn, is_workflow_action};
 
 pub use clinch_macros::{ActorKey, Event, actor};
 pub use clinch_types::{ConnId, ConnKind, Consistency};
@@ -91,6 +97,7 @@ pub mod __private {
 
     pub use crate::define::outcome::{CallYourResultTypeResult, Fallible};
     pub use crate::raw_http::{HttpAnswer, HttpAsked};
+    pub use crate::workflow::handle::{FlowCall, FlowHandle};
     pub use crate::{
         Actor, ActorOptions, Any, Args, ArgsWriter, BoxFuture, Call, Conn, Connection, Durability, Emits,
         Error, Event, Frame, FromKey, FromKeyPart, Hook, IntoKey, KeyPart, RawHandle, Region, Spec, reply,

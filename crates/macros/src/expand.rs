@@ -12,11 +12,13 @@ use crate::handle;
 use crate::method::{CtxParam, Method, Receiver, Role};
 use crate::names::{camel_case, without_self};
 use crate::returns::Returns;
+use crate::workflow::{self, Workflow};
 
 /// The marked functions of the block.
 struct Found {
     actions: Vec<Method>,
     hooks: Vec<Method>,
+    workflows: Vec<Workflow>,
 }
 
 pub(crate) fn actor(attr: TokenStream, mut block: ItemImpl) -> TokenStream {
@@ -69,6 +71,7 @@ fn check_block(block: &ItemImpl) -> syn::Result<Ident> {
 fn collect(block: &mut ItemImpl, fail: &mut impl FnMut(syn::Error)) -> Found {
     let (mut actions, mut hooks) = (Vec::<Method>::new(), Vec::<Method>::new());
     let mut names = BTreeMap::<String, Ident>::new();
+    let workflows = workflow::collect(block, fail);
     for item in &mut block.items {
         let ImplItem::Fn(function) = item else { continue };
         match Method::take(function) {
@@ -93,7 +96,11 @@ fn collect(block: &mut ItemImpl, fail: &mut impl FnMut(syn::Error)) -> Found {
             },
         }
     }
-    Found { actions, hooks }
+    Found {
+        actions,
+        hooks,
+        workflows,
+    }
 }
 
 fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) -> TokenStream {
@@ -136,6 +143,11 @@ fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) ->
         .map(|event| quote_spanned!(event.span()=> impl #krate::__private::Emits<#event> for #actor {}));
     let typescript = typescript.then(|| crate::typescript::tell(&found.actions, events, actor, krate));
     let handle_items = handle::handle(&handle, actor, &found.actions, krate);
+    let workflows = found
+        .workflows
+        .iter()
+        .map(|workflow| workflow.entry(actor, krate));
+    let workflow_methods = workflow::handle_methods(&handle, actor, &found.workflows, krate);
     quote! {
         #[automatically_derived]
         impl #krate::__private::Actor for #actor {
@@ -151,6 +163,7 @@ fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) ->
                 #make_vars
                 #(#hooks)*
                 #(#actions)*
+                #(#workflows)*
                 #typescript
                 __spec
             }
@@ -158,6 +171,7 @@ fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) ->
 
         #(#emits)*
         #handle_items
+        #workflow_methods
     }
 }
 

@@ -14,6 +14,7 @@ mod method;
 mod names;
 mod returns;
 mod typescript;
+mod workflow;
 
 use proc_macro::TokenStream;
 use syn::parse_macro_input;
@@ -25,6 +26,10 @@ use syn::parse_macro_input;
 /// reads. One without `self` runs concurrently with all others. A parameter of type `&Ctx<Self>` or `Ctx<Self>` gets
 /// the context; all others are positional arguments. Names on the wire are camelCase; `#[action(name = "..")]` sets
 /// another name.
+///
+/// `#[workflow]` marks an `async fn fulfil(w: Flow<Self>, ..)` whose runs survive all failures. `#[workflow(version = 2)]`
+/// sets its version, and `name = ".."` its name on the wire. The handle gets `fulfil(..)` for a new run, and
+/// `fulfil_run()` for the latest one.
 ///
 /// Arguments of the attribute, all optional: `name = "counter"`, `version = 2`, `events(Count, Reset)`, `handle =
 /// "CounterHandle"`, `action_timeout = "60s"`, `sleep_after = "30s"` (or `"never"`), `queue_max = 1024`, `state_max =

@@ -361,7 +361,7 @@ fn hook_name(mark: &Attribute, ident: &Ident) -> syn::Result<String> {
 }
 
 /// Refuses signatures that calls over the network cannot support.
-fn check_plain(sig: &Signature) -> syn::Result<()> {
+pub(crate) fn check_plain(sig: &Signature) -> syn::Result<()> {
     if let Some(unsafety) = &sig.unsafety {
         return Err(syn::Error::new(
             unsafety.span(),
@@ -413,7 +413,7 @@ fn inputs(sig: &Signature) -> syn::Result<(Receiver, CtxParam, CtxParam, Vec<Par
 }
 
 /// Parses a parameter that is a positional argument.
-fn param(typed: &syn::PatType, sig: &Signature, is_last: bool) -> syn::Result<Param> {
+pub(crate) fn param(typed: &syn::PatType, sig: &Signature, is_last: bool) -> syn::Result<Param> {
     let fail = |span: proc_macro2::Span, why: &str| Err(syn::Error::new(span, why));
     match &*typed.ty {
         // These hooks borrow their text or bytes from the node.
@@ -472,7 +472,7 @@ fn receiver_of(this: &syn::Receiver) -> syn::Result<Receiver> {
 }
 
 /// Whether a type is written as a path whose last segment is `name`.
-fn is_named(ty: &Type, name: &str) -> bool {
+pub(crate) fn is_named(ty: &Type, name: &str) -> bool {
     matches!(ty, Type::Path(path) if path.path.segments.last().is_some_and(|last| last.ident == name))
 }
 

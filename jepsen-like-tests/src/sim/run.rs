@@ -17,6 +17,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::clients::callers::Callers;
 use super::clients::crowd::Crowd;
 use super::clients::listeners::Listeners;
+use super::clients::orders::Orders;
 use super::clients::roles::Role;
 use super::clients::stale_readers::Suspects;
 use super::clients::websockets::SocketClients;
@@ -29,7 +30,7 @@ use super::laws::records;
 use super::nemesis::Nemesis;
 use super::places::{Places, node_of};
 use super::{Broken, Summary, limits, prefix};
-use crate::actors::{Account, Buyer, Hall, ON_PURPOSE, Subject, Ticker, Worker};
+use crate::actors::{Account, Buyer, Hall, ON_PURPOSE, Order, Shop, Subject, Ticker, Worker};
 use crate::checkers::{self, Law};
 use crate::history::Recorder;
 use crate::stats;
@@ -98,7 +99,8 @@ fn run_here(options: &Options) -> anyhow::Result<Summary> {
     let shards = rng.random_range(1..=4);
     let plan = Plan::draw(&mut rng, options.seed, options.faults.as_ref());
     let places = Places::watch(options.place);
-    let mut sim = cluster(&mut rng, options.seed, shards, &plan)?;
+    let shop = Shop::default();
+    let mut sim = cluster(&mut rng, options.seed, shards, &plan, &shop)?;
     if options.trace.is_some() {
         sim.world().keep_events();
     }
@@ -110,6 +112,7 @@ fn run_here(options: &Options) -> anyhow::Result<Summary> {
         actors: Arc::default(),
         working: Arc::default(),
         suspects: Suspects::default(),
+        shop,
         broken: Arc::default(),
     };
     let mut broken = Vec::new();
@@ -141,7 +144,7 @@ fn keys(rng: &mut StdRng) -> Vec<String> {
 }
 
 /// Starts a cluster.
-fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan) -> anyhow::Result<Simulation> {
+fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan, shop: &Shop) -> anyhow::Result<Simulation> {
     // Sometimes more nodes than replicas, so that some nodes have no replica of a shard.
     let nodes = match rng.random_range(0..10) {
         0 => 5,
@@ -167,6 +170,8 @@ fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan) -> anyhow::Res
         .actor::<Ticker>()
         .actor::<Hall>()
         .actor::<Buyer>()
+        .actor::<Order>()
+        .data(shop.clone())
         .simulate(seed)
         .nodes(founders)
         .spares(nodes - founders)
@@ -291,6 +296,7 @@ fn live(
     let mut look_at = sim.now();
     let mut listeners = Listeners::default();
     let (mut groups, mut crowd) = (Groups::default(), Crowd::default());
+    let mut orders = Orders::new(crew.shop.clone());
     while sim.now() < until {
         nemesis.tick(sim);
         step(sim);
@@ -305,6 +311,7 @@ fn live(
             listeners.subscribe(sim, crew);
             visitors.tend(sim, crew);
             crowd.tend(sim, callers.copies.namespace());
+            orders.tend(sim);
             if has_regions {
                 callers.tend(sim, crew, nemesis.cuts_ended);
             }
@@ -338,6 +345,7 @@ fn live(
     }
     changes_end(sim, grows, &mut nemesis, broken);
     last_calls(sim, crew, broken)?;
+    orders.end(sim, &mut nemesis, broken)?;
     no_call_is_forgotten(sim, broken)?;
     callers.copies.catch_up(sim, broken)?;
     at_rest(sim, &mut nemesis, &crowd, broken)?;

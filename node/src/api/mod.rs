@@ -253,6 +253,7 @@ impl Backend for NodeBackend {
         let actions = kind.map(|kind| {
             kind.actions()
                 .iter()
+                .filter(|action| !clinch_actor::is_workflow_action(action.name))
                 .map(|action| action.name.to_owned())
                 .collect()
         });

@@ -427,7 +427,7 @@ impl<A: Actor> Ctx<A> {
     }
 }
 
-pub(super) fn downcast<T: 'static>(value: Box<dyn Any + Send>) -> Result<Box<T>, Error> {
+pub(crate) fn downcast<T: 'static>(value: Box<dyn Any + Send>) -> Result<Box<T>, Error> {
     value
         .downcast()
         .map_err(|_| Error::internal("the node answered with a value of another type"))

@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::queue::Leases;
+use crate::workflow::runs::Runs;
 use crate::{ActorType, Error};
 
 /// One activation. It is small, since every actor in memory has one: the parts that most actors never use are allocated
@@ -28,6 +29,7 @@ struct Rest {
     stop: OnceLock<CancellationToken>,
     vars: OnceLock<Arc<dyn Any + Send + Sync>>,
     leases: OnceLock<Box<Leases>>,
+    runs: OnceLock<Box<Runs>>,
     tasks: AtomicUsize,
     holds: AtomicUsize,
     running: AtomicBool,
@@ -91,6 +93,25 @@ impl Life {
         if let Some(leases) = self.rest.get().and_then(|rest| rest.leases.get()) {
             leases.changed();
         }
+    }
+
+    pub(crate) fn runs(&self) -> &Runs {
+        self.rest().runs.get_or_init(Box::default)
+    }
+
+    fn any_run(&self, test: impl FnOnce(&Runs) -> bool) -> bool {
+        let runs = self.rest.get().and_then(|rest| rest.runs.get());
+        runs.is_some_and(|runs| test(runs))
+    }
+
+    /// Whether the code of a workflow's step is running.
+    pub fn has_running_step(&self) -> bool {
+        self.any_run(Runs::has_running_step)
+    }
+
+    /// Whether this activation has found a run that its code cannot continue.
+    pub fn has_parked_run(&self) -> bool {
+        self.any_run(Runs::has_parked)
     }
 
     /// Registers a background task. With `hold` the actor stays awake while the task runs.

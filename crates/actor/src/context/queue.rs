@@ -132,6 +132,11 @@ impl Leases {
         self.changed.notify_waiters();
     }
 
+    /// Completes at the next call of [`Leases::changed`].
+    pub(crate) fn notified(&self) -> tokio::sync::futures::Notified<'_> {
+        self.changed.notified()
+    }
+
     /// Whether any lease is in force.
     pub(crate) fn any(&self) -> bool {
         let now = Instant::now();
@@ -200,7 +205,7 @@ impl Leases {
     }
 }
 
-fn check_name(queue: &str) -> Result<(), Error> {
+pub(crate) fn check_name(queue: &str) -> Result<(), Error> {
     match queue.len() {
         1..=limits::QUEUE_NAME_MAX => Ok(()),
         len => Err(Error::new(

@@ -17,7 +17,7 @@ impl<'a> Schedules<'a> {
         Self { turn }
     }
 
-    /// All schedules, ordered by due time.
+    /// All schedules, ordered by due time. Those of workflows are not among them.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -34,6 +34,7 @@ impl<'a> Schedules<'a> {
             }
         });
         let mut all: Vec<_> = all.into_values().collect();
+        all.retain(|entry| !crate::is_workflow_action(&entry.action));
         all.sort_by_key(|entry| (entry.due, entry.id));
         Ok(all)
     }

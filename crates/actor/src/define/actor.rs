@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::workflow::{Workflow, WorkflowFn, control};
 use crate::{
     ActionInfo, ActionKind, ActorOptions, Any, Args, Body, BoxFuture, Conn, Ctx, Error, Frame, Hook,
     RawHandle,
@@ -157,6 +158,7 @@ pub struct Spec<A: Actor> {
     pub(crate) on_state_change: Option<StateChangeFn<A>>,
     pub(crate) before_response: Option<ResponseFn<A>>,
     pub(crate) conns: ConnTable<A>,
+    pub(crate) workflows: Vec<Workflow>,
     #[cfg(feature = "typescript")]
     pub(crate) typescript: Option<crate::TellTypes>,
 }
@@ -207,6 +209,7 @@ impl<A: Actor> Spec<A> {
             on_state_change: None,
             before_response: None,
             conns: ConnTable::default(),
+            workflows: Vec::new(),
             #[cfg(feature = "typescript")]
             typescript: None,
         }
@@ -228,6 +231,24 @@ impl<A: Actor> Spec<A> {
     #[must_use]
     pub fn interleaved(self, name: &'static str, run: InterleavedFn<A>) -> Self {
         self.action(name, ActionKind::Interleaved, Run::Interleaved(run))
+    }
+
+    /// Adds a workflow. The first one also adds the actions through which handles and schedules reach workflows.
+    #[must_use]
+    pub fn workflow(mut self, name: &'static str, version: u32, begin: WorkflowFn<A>) -> Self {
+        self.workflows.push(Workflow::new(name, version, begin));
+        if self.workflows.len() > 1 {
+            return self;
+        }
+        self.exclusive(control::COMMAND, |_, c, args| {
+            Box::pin(async move { control::command(c.turn(), args) })
+        })
+        .shared(control::RUNS, |_, c, args| {
+            Box::pin(async move { control::runs(c.turn(), args) })
+        })
+        .interleaved(control::RESULT, |c, args| {
+            Box::pin(control::result(c.turn().clone(), args))
+        })
     }
 
     /// Adds a hook. A second one for the same [`Hook`] replaces the first.

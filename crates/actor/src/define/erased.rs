@@ -130,6 +130,15 @@ pub trait ActorType: Send + Sync + 'static {
     ) -> Option<BoxFuture<'static, Result<Arc<dyn Any + Send + Sync>, Error>>>;
     /// The background work of the `run` hook; `None` when the type has none.
     fn run(&self, turn: Arc<Turn>) -> Option<BoxFuture<'static, Result<(), Error>>>;
+    /// The workflows.
+    fn workflows(&self) -> &[crate::Workflow] {
+        &[]
+    }
+    /// Replays the unfinished runs of one actor, without running a step or writing anything. `rows` are its KV entries whose keys begin
+    /// with [`crate::WORKFLOW_KEYS`], with their whole keys. Returns a sentence for each run that this code would park.
+    fn check_workflows(&self, rows: &[crate::KvEntry]) -> Vec<String> {
+        crate::workflow::replay::problems(self.workflows(), rows)
+    }
     /// Whether [`ActorType::vars`] returns variables.
     fn has_vars(&self) -> bool;
     /// Whether [`ActorType::run`] returns work.

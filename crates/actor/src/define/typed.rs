@@ -176,7 +176,7 @@ fn pass<A: Actor>(
     result: Result<Vec<u8>, Error>,
 ) -> Result<Vec<u8>, Error> {
     match (before, result) {
-        (Some(before), Ok(output)) => {
+        (Some(before), Ok(output)) if !crate::is_workflow_action(name) => {
             let value = Any(cbor::value(&output).map_err(|e| Error::internal(e.to_string()))?);
             cbor::to_vec(&before(state, &Ctx::new(turn.clone()), name, value)?)
         }
@@ -359,6 +359,10 @@ impl<A: Actor> ActorType for TypeOf<A> {
 
     fn run(&self, turn: Arc<Turn>) -> Option<BoxFuture<'static, Result<(), Error>>> {
         self.spec.run.map(|run| run(Ctx::new(turn)))
+    }
+
+    fn workflows(&self) -> &[crate::Workflow] {
+        &self.spec.workflows
     }
 
     fn has_vars(&self) -> bool {

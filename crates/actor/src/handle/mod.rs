@@ -239,6 +239,26 @@ impl RawHandle {
         self.params.as_ref()
     }
 
+    /// The handle without parameters, whose calls the connection hooks do not see.
+    pub(crate) fn without_params(&self) -> Self {
+        Self {
+            params: None,
+            ..self.clone()
+        }
+    }
+
+    /// The turn, if the handle is its `c.me()`.
+    pub(crate) fn own_turn(&self) -> Option<&Arc<Turn>> {
+        match &self.route {
+            Route::Me(turn) => Some(turn),
+            Route::Turn(_) | Route::Outside(_) => None,
+        }
+    }
+
+    pub(crate) fn is_outside(&self) -> bool {
+        matches!(self.route, Route::Outside(_))
+    }
+
     fn caller(&self) -> Arc<dyn Caller> {
         match &self.route {
             Route::Outside(caller) => caller.clone(),

@@ -100,6 +100,7 @@ mod tests {
             expected.insert(format!("/gateway/{{actor}}/{called}/{{{called}}}"));
         }
         expected.insert("/gateway/{actor}/inspector/action/{action}".to_owned());
+        expected.insert("/gateway/{actor}/inspector/workflow/{command}".to_owned());
         assert_eq!(paths(), expected);
     }
 }

@@ -108,6 +108,35 @@ async function call(page, action, args) {
 }
 
 const cases = {
+	async "the timeline of a workflow is shown, and its run is cancelled and retried"(browser) {
+		const id = await made("purchase", "lamp");
+		await ask("POST", `gateway/${id}/action/start`, { args: [3_600_000] });
+		const reaches = async (state, last) => {
+			const until = Date.now() + PATIENCE_MS;
+			for (;;) {
+				const { workflowState, history } = (await ask("GET", `gateway/${id}/inspector/workflow-history`)).body;
+				if (workflowState === state && history[0].entries.at(-1)?.name === last) return;
+				assert.ok(Date.now() < until, JSON.stringify(history));
+				await new Promise((resolve) => setTimeout(resolve, 20));
+			}
+		};
+		await reaches("running", "approval");
+		const page = await open(browser, `#/actor/${id}`);
+		const press = async (label, confirmed) => {
+			await page.part("Workflows").getByRole("button", { name: label }).click();
+			await page.page.getByRole("dialog").getByRole("button", { name: confirmed }).click();
+		};
+		await page.row("approval").filter({ hasText: "waiting" }).waitFor();
+		await press("Cancel the run", "Cancel the run");
+		await reaches("cancelled", "release");
+		await page.page.getByRole("button", { name: "Refresh" }).click();
+		await page.row("release").filter({ hasText: "done" }).waitFor();
+		if (process.env.SHOTS) await page.page.screenshot({ path: join(process.env.SHOTS, "workflow.png"), fullPage: true });
+		await press("Retry", "Retry");
+		await reaches("running", "approval");
+		await page.close();
+	},
+
 	async "an actor is found in the list, called, changed and destroyed"(browser) {
 		const id = await made("counter", "first");
 		await ask("POST", `gateway/${id}/action/increment`, { args: [3] });

@@ -319,6 +319,10 @@ impl Activation {
         self.last_seq.max(self.beside_seq)
     }
 
+    pub(crate) fn has_workflows(&self) -> bool {
+        !self.actor_type.workflows().is_empty()
+    }
+
     /// Whether no turn runs and no work waits.
     pub(crate) fn idle(&self) -> bool {
         self.busy

@@ -313,6 +313,13 @@ impl Shard {
             );
         }
         let work = match op {
+            // Clients reach a workflow only through the actions that its actor offers for that.
+            CallOp::Action { name, .. }
+                if call.caller.is_some() && clinch_actor::is_workflow_action(&name) =>
+            {
+                let error = no_action(&activation.meta.name, &name);
+                return self.answer(call, Err(error.into()));
+            }
             CallOp::Action { name, args } => match activation.actor_type.action(&name) {
                 Some(index) => Work::Action {
                     call,

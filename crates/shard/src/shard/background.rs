@@ -2,7 +2,8 @@
 //!
 //! Invariant: background work belongs to one activation of its actor (`Life`). When the actor begins to fall asleep,
 //! `Life::stop` is cancelled. The work may then continue for `background_timeout`, and its last requests to the actor are
-//! handled before `on_sleep`. An actor whose `run` hook has started is marked in the store, so that the next owner wakes it.
+//! handled before `on_sleep`. An awake actor with a `run` hook or an unfinished workflow is marked in the store, so that the next
+//! owner wakes it.
 //! Not here: one-way sends (`durable::outbox`), writing states later (`write_back`).
 
 use std::collections::{BTreeSet, VecDeque};
@@ -106,6 +107,34 @@ impl Shard {
         self.rested();
     }
 
+    /// Starts the background work of an actor that has woken: its `run` hook, and the unfinished runs of its workflows.
+    pub(super) fn start_background(&mut self, id: ActorId) {
+        self.start_run(id);
+        let Some(activation) = self
+            .actors
+            .get(&id)
+            .filter(|activation| activation.has_workflows())
+        else {
+            return;
+        };
+        let turn = beside_turn(
+            activation.meta.clone(),
+            activation.life.clone(),
+            self.host.clone(),
+        );
+        // The mark commits no later than a message that has woken the actor, so the next owner continues the run at once.
+        if clinch_actor::resume_workflows(&turn) {
+            self.mark(id);
+        }
+    }
+
+    /// Whether a step of a workflow is running. The next owner would run it again.
+    pub fn has_running_step(&self) -> bool {
+        self.actors
+            .iter()
+            .any(|(_, activation)| activation.life.has_running_step())
+    }
+
     /// Starts the `run` hook of an awake actor, if its type has one and it is not running.
     pub(super) fn start_run(&mut self, id: ActorId) {
         let Some(activation) = self.actors.get(&id) else {
@@ -195,11 +224,19 @@ impl Shard {
 
     /// Marks the actor in the store as one to keep awake.
     fn mark(&mut self, id: ActorId) {
-        if !self.is_marked(id) {
-            let mark = Bytes::from_static(&[codec::FORMAT]);
-            self.commit.put(records::awake_mark(id), mark);
+        if self.mark_with_turn(id) {
             self.commit.end(id);
         }
+    }
+
+    /// As [`Shard::mark`], among the writes of a turn. Returns whether the mark is new.
+    pub(super) fn mark_with_turn(&mut self, id: ActorId) -> bool {
+        let is_new = !self.is_marked(id);
+        if is_new {
+            self.commit
+                .put(records::awake_mark(id), Bytes::from_static(&[codec::FORMAT]));
+        }
+        is_new
     }
 
     fn unmark(&mut self, id: ActorId) {
@@ -260,12 +297,14 @@ impl Shard {
     }
 
     /// An actor falls asleep. Its mark is removed, because now only a call, a schedule or a message needs to wake it. If the
-    /// node stops, the mark stays, and the next owner wakes the actor.
+    /// node stops, the mark stays, and the next owner wakes the actor. It also stays with a parked run: the next owner may have
+    /// code that continues it.
     pub(super) fn asleep(&mut self, id: ActorId) {
         let runs = self
             .actors
             .get(&id)
-            .is_some_and(|activation| activation.actor_type.has_run());
+            .filter(|activation| !activation.life.has_parked_run())
+            .is_some_and(|activation| activation.actor_type.has_run() || activation.has_workflows());
         if runs && self.background.resting.is_none() && !self.moves.is_under_way(id) {
             self.unmark(id);
         }

@@ -106,7 +106,7 @@ impl Shard {
                     self.write_turn(id, left, None);
                 }
                 self.diagnostics.wake_failures.forget(id);
-                self.start_run(id);
+                self.start_background(id);
             }
             Running::Fire { entry } => {
                 let destroy = left.effects.destroy;
@@ -270,6 +270,10 @@ impl Shard {
         fp!("turn.state_written");
         self.commit.write_kv(id, version.0, effects.kv, kv_total);
         for op in effects.schedules {
+            if matches!(&op, clinch_actor::ScheduleOp::Put(entry) if clinch_actor::is_workflow_action(&entry.action))
+            {
+                self.mark_with_turn(id);
+            }
             self.schedules.write(&mut self.commit, id, op);
         }
         for op in effects.queue {

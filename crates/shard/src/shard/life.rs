@@ -85,7 +85,7 @@ impl Shard {
             self.start_actor(id, false, Some(state), None);
         } else {
             self.diagnostics.wake_failures.forget(id);
-            self.start_run(id);
+            self.start_background(id);
         }
         Ok(())
     }

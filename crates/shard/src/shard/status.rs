@@ -110,7 +110,22 @@ impl Shard {
             large,
             self.diagnostics.usage.short_lived(namespace, name, second),
         ];
-        found.into_iter().flatten().collect()
+        found
+            .into_iter()
+            .flatten()
+            .chain(self.parked_runs(id, name))
+            .collect()
+    }
+
+    /// Warnings about runs of workflows that the code cannot continue.
+    fn parked_runs(&self, id: ActorId, name: &str) -> impl Iterator<Item = ActorWarning> {
+        let actor_type = self.actor_type(name);
+        let parked =
+            actor_type.map(|actor_type| clinch_actor::parked_workflows(&*self.host, &*actor_type, id));
+        parked.into_iter().flatten().map(|message| ActorWarning {
+            code: "workflow-parked".to_owned(),
+            message,
+        })
     }
 
     /// The latest turns of the actor that began within this time, at most `limit`, oldest first.

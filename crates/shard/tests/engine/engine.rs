@@ -46,6 +46,8 @@ struct Inner {
     expose_errors: bool,
     /// Whether batches commit.
     commits: watch::Sender<bool>,
+    /// The number of the batch during whose commit the ownership ends, and whether the batch is kept.
+    power_cut: Mutex<Option<(usize, bool)>>,
     /// Committed batches, and the turns in them.
     committed: Mutex<(usize, usize)>,
     /// The session numbers of calls that bring no request id.
@@ -124,6 +126,7 @@ impl Engine {
             events: Arc::default(),
             expose_errors,
             commits: watch::Sender::new(true),
+            power_cut: Mutex::default(),
             committed: Mutex::default(),
             calls: AtomicU64::new(0),
             epoch: AtomicU64::new(0),
@@ -211,6 +214,11 @@ impl Engine {
     /// Gives the shard up and takes it over in the same term, as a node does after a refused batch.
     pub fn take_over_again(&self) {
         self.send(Message::TakeOverAgain);
+    }
+
+    /// Ends the ownership while the batch with this number, counted from 0, is in flight. The next ownership begins at once.
+    pub fn cut_power_at(&self, batch: usize, is_kept: bool) {
+        *self.0.power_cut.lock() = Some((batch, is_kept));
     }
 
     /// Lets the test play region 1: it answers the moves to there.

@@ -15,7 +15,7 @@ pub use self::engine::Engine;
 
 /// The imports that most actors need.
 pub mod prelude {
-    pub use clinch::{Actor, Conn, Ctx, Error, Event, Registry, Result};
+    pub use clinch::{Actor, Conn, Ctx, Error, Event, Flow, Registry, Result};
 }
 
 /// Longest wait for anything in a test.

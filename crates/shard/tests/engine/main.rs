@@ -21,3 +21,4 @@ mod schedules;
 mod splitting;
 mod unreadable_states;
 mod websockets;
+mod workflows;

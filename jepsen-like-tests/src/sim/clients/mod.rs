@@ -9,6 +9,7 @@
 pub(crate) mod callers;
 pub(crate) mod crowd;
 pub(crate) mod listeners;
+pub(crate) mod orders;
 mod repeating;
 pub(crate) mod roles;
 mod rust_connections;
@@ -49,6 +50,8 @@ pub(super) struct Crew {
     pub(super) working: Arc<Mutex<usize>>,
     /// Nodes that may have been replaced as owners without knowing it.
     pub(super) suspects: Suspects,
+    /// The service that the steps of workflows call.
+    pub(super) shop: crate::actors::Shop,
     /// Violations that the clients detect themselves, because the history does not show them.
     pub(super) broken: Arc<Mutex<Vec<Broken>>>,
 }

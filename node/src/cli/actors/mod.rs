@@ -10,6 +10,7 @@ mod errors;
 mod hooks;
 mod kv_store;
 mod lives;
+mod purchase;
 mod raw;
 mod reminders;
 mod shop;
@@ -38,6 +39,7 @@ pub fn registry() -> Registry {
         .actor::<chat::BadOnConnect>()
         .actor::<chat::AuthHeader>()
         .actor::<hooks::Hooks>()
+        .actor::<purchase::Purchase>()
         .actor::<raw::RawHttp>()
         .actor::<raw::RawSocket>()
         .actor::<raw::NoHandlers>()
@@ -64,6 +66,6 @@ mod tests {
     fn the_example_actors_are_sound() {
         let registry = super::registry();
         registry.check().unwrap();
-        assert_eq!(registry.types().count(), 24);
+        assert_eq!(registry.types().count(), 25);
     }
 }

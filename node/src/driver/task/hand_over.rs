@@ -27,16 +27,28 @@ const TRANSFER_MAX: Duration = Duration::from_secs(2);
 const AGAIN_MIN: Duration = Duration::from_secs(2);
 const AGAIN_MAX: Duration = Duration::from_secs(60);
 
-/// Decides when the next hand-over may be tried, after earlier ones were given up.
+/// How long a hand-over that is only an improvement waits for running steps of workflows: the next owner would run them again.
+const STEPS_MAX: Duration = Duration::from_secs(30);
+
+/// Decides when the next hand-over may be tried, after earlier ones were given up or put off.
 #[derive(Debug, Default)]
 pub(super) struct Again {
     failures: u32,
     at: Option<Instant>,
+    /// When a hand-over was first put off for running steps.
+    put_off: Option<Instant>,
 }
 
 impl Again {
     pub(super) fn is_due(&self) -> bool {
         self.at.is_none_or(|at| at <= Instant::now())
+    }
+
+    /// Whether a hand-over should still wait for running steps.
+    fn waits_for_steps(&mut self) -> bool {
+        // A wait that began much earlier belongs to a hand-over that is no longer wanted.
+        self.put_off.take_if(|since| since.elapsed() > 2 * STEPS_MAX);
+        self.put_off.get_or_insert_with(Instant::now).elapsed() < STEPS_MAX
     }
 
     pub(super) fn failed(&mut self) {
@@ -105,6 +117,9 @@ impl ShardTask {
             return;
         };
         if self.hand_over.is_some() || self.giving.is_some() || !leaving && !self.again.is_due() {
+            return;
+        }
+        if !leaving && owner.has_running_step() && self.again.waits_for_steps() {
             return;
         }
         if !planted!("lease-through-transfer") && !planted!("served-on") {

@@ -254,3 +254,49 @@ async fn inspector_fills_and_empties_queues_except_for_leased_messages() {
     gate("the-next").add_permits(1);
     assert_eq!((runs("never-begun"), runs("not-let-in")), (0, 0));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inspector_shows_a_purchase_and_cancels_and_retries_it() {
+    let mut cluster = TestCluster::prepare(1, clinch::cli::actors::registry());
+    cluster.configs[0].tokens = vec![
+        token("publishable", "for-browsers"),
+        token("secret", "for-operators"),
+    ];
+    cluster.start_node(0).await;
+    cluster.ready().await;
+    let (purchase, fulfil) = (
+        Operator::of(&cluster, "purchase", "a"),
+        json!({ "name": "fulfil" }),
+    );
+    let reaches = async |state: &str, steps: Value| {
+        eventually("the purchase has come so far", || async {
+            let shown = purchase.ask("GET", "workflow-history", Value::Null).await;
+            shown["workflowState"] == state
+                && purchase.ask("POST", "action/steps", json!({})).await["output"] == steps
+        })
+        .await;
+    };
+    purchase
+        .ask("POST", "action/start", json!({ "args": [3_600_000] }))
+        .await;
+    reaches("running", json!(["reserve", "charge"])).await;
+    purchase
+        .is_guarded("POST", "workflow/cancel", fulfil.clone())
+        .await;
+    assert_eq!(
+        purchase.ask("POST", "workflow/cancel", fulfil.clone()).await["changed"],
+        true
+    );
+    reaches("cancelled", json!(["reserve", "charge", "refund", "release"])).await;
+    purchase.ask("POST", "workflow/retry", fulfil).await;
+    purchase.ask("POST", "action/approve", json!({})).await;
+    reaches("done", json!(["reserve", "charge", "ship"])).await;
+    let summary = purchase.ask("GET", "summary", Value::Null).await;
+    assert_eq!(summary["rpcs"], json!(["start", "approve", "steps"]));
+    assert_eq!(summary["workflowHistory"][0]["entries"][2]["value"], true);
+    let counter = Operator::of(&cluster, "counter", "a");
+    assert_eq!(
+        counter.ask("GET", "workflow-history", Value::Null).await["isWorkflowEnabled"],
+        false
+    );
+}

@@ -5,6 +5,7 @@
 //! Not here: the data of the actor (the backend), pages (`pages`).
 
 pub(crate) mod pages;
+mod workflows;
 
 use std::fmt::Display;
 
@@ -74,6 +75,10 @@ pub(crate) async fn answer(
         let name = address::decoded(name, "action name")?.into_owned();
         let body = gateway.bodies.read(request.into_body(), ACTION_MAX).await?;
         return actor.run_action(name, &body.bytes).await;
+    }
+    if let Some(command) = workflows::command_in(&path) {
+        only(&request, &Method::POST, "POST")?;
+        return workflows::command(&actor, command, request.into_body()).await;
     }
     match (request.method(), path.as_str()) {
         (&Method::PATCH, "state") => return actor.replace_state(request.into_body()).await,
@@ -205,9 +210,7 @@ impl Inspected<'_> {
             "queue" => self.queue(query).await,
             "summary" => self.summary().await,
             "traces" => self.traces(query).await,
-            "workflow-history" => Ok(json_of(&json!({
-                "history": null, "workflowState": null, "isWorkflowEnabled": false,
-            }))),
+            "workflow-history" => workflows::history(self).await,
             _ => Err(HttpError::new(
                 group::ACTOR,
                 code::NOT_FOUND,
@@ -288,9 +291,16 @@ impl Inspected<'_> {
         let queue = cbor::field(&all, "queue").map_err(broken_output)?;
         let queue = queue.map_or(&[EMPTY_MAP][..], |range| &all[range]);
         // Tools need these flags, also without databases and workflows.
-        let mut out = b"{\"isDatabaseEnabled\":false,\"isWorkflowEnabled\":false,\
-            \"workflowState\":null,\"workflowHistory\":null"
-            .to_vec();
+        let mut out = b"{\"isDatabaseEnabled\":false".to_vec();
+        let runs = match status.view.status {
+            ActorStatus::Crashed(_) if all == [EMPTY_MAP] => workflows::Runs::default(),
+            _ => workflows::Runs::of(self).await?,
+        };
+        let (has_workflows, state, history) = (runs.0.is_some(), runs.state(), json!(runs.0));
+        let flows = format!(
+            ",\"isWorkflowEnabled\":{has_workflows},\"workflowState\":{state},\"workflowHistory\":{history}"
+        );
+        out.extend_from_slice(flows.as_bytes());
         for name in ["isStateEnabled", "state", "connections", "queue"] {
             member(name, &all, name, &mut out)?;
         }

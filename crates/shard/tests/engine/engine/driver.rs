@@ -51,10 +51,7 @@ impl Driver {
                 match message {
                     Message::Call(request, until, reply) => self.shard.call(*request, until, reply),
                     Message::List(actor, reply) => drop(reply.send(self.is_awake(actor))),
-                    Message::TakeOverAgain => {
-                        let next = Shard::take_over(self.context.clone(), self.shard.term());
-                        std::mem::replace(&mut self.shard, next.expect("a readable store")).abandon(None, 0);
-                    }
+                    Message::TakeOverAgain => self.take_over_again(),
                     Message::With(call) => call(&mut self.shard),
                     Message::Stop(done) => {
                         let (rest, rested) = oneshot::channel();
@@ -96,6 +93,11 @@ impl Driver {
         }
     }
 
+    fn take_over_again(&mut self) {
+        let next = Shard::take_over(self.context.clone(), self.shard.term());
+        std::mem::replace(&mut self.shard, next.expect("a readable store")).abandon(None, 0);
+    }
+
     /// Commits what may be committed, and releases what waited for it.
     fn commit(&mut self) {
         loop {
@@ -115,6 +117,14 @@ impl Driver {
             let Some((batch, turns)) = self.in_flight.take() else {
                 return;
             };
+            let number = self.engine.committed().0;
+            let power_cut = self.engine.0.power_cut.lock().take_if(|(at, _)| *at == number);
+            if let Some((_, is_kept)) = power_cut {
+                if is_kept {
+                    self.engine.0.group.apply(batch).expect("a sound batch");
+                }
+                return self.take_over_again();
+            }
             if let Some(log) = &mut *self.engine.0.log.lock() {
                 log.push(batch.clone());
             }

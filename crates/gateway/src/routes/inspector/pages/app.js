@@ -254,6 +254,78 @@ function queueOf(of, refresh) {
 	return { part: section("Queues", place, inside, said), update };
 }
 
+/** A time span for people: `250 ms`, `3.2 s`, `5.0 min`. */
+function duration(ms) {
+	const [size, unit] = [[86_400_000, "d"], [3_600_000, "h"], [60_000, "min"], [1000, "s"]].find(([size]) => ms >= size) ?? [];
+	return size ? `${(ms / size).toFixed(1)} ${unit}` : `${Math.max(ms, 0)} ms`;
+}
+
+/** The operations of a run, each with a bar from its beginning to its end. */
+function timeline(run) {
+	const entries = listed(run.entries);
+	const first = run.omitted ? entries[0]?.beganMs : run.beganMs;
+	const last = run.endedMs ?? Math.max(Date.now(), ...entries.map((entry) => entry.endedMs ?? entry.beganMs));
+	const percent = (ms) => `${(100 * Math.max(ms, 0)) / Math.max(last - first, 1)}%`;
+	const rows = entries.map((entry) => {
+		const took = (entry.endedMs ?? last) - entry.beganMs;
+		const bar = el("span", { class: entry.status, title: exactly(entry.beganMs) });
+		// Not by the attribute, which the content security policy forbids.
+		Object.assign(bar.style, { left: `min(${percent(entry.beganMs - first)}, 100% - 4px)`, width: percent(took) });
+		const notes = [
+			entry.attempts > 1 && `${entry.attempts} attempts`,
+			entry.rounds !== null && `${entry.rounds} rounds`,
+			entry.winner !== null && `branch ${entry.winner} won`,
+			entry.timedOut && "timed out",
+			entry.status === "waiting" && entry.untilMs !== null && `until ${time(Math.min(entry.untilMs, 8e15))}`,
+			entry.value !== null && brief(entry.value),
+			entry.error,
+		];
+		return [entry.name, entry.kind, entry.status, el("td", { class: "track" }, el("div", {}, bar)), duration(took), notes.filter(Boolean).join(" · ")];
+	});
+	return table(`Timeline of ${run.name}`, ["Operation", "Kind", "Status", "Timeline", "Took", "More"], rows);
+}
+
+/** The latest run of each workflow, with the commands that fit its status. */
+function workflowsOf(of, refresh) {
+	const place = el("div");
+	const said = el("output", { role: "status" });
+	const part = section("Workflows", place, said);
+	const command = ({ name }, path, label, question) => {
+		const button = el("button", { type: "button", class: question ? "danger" : undefined, click: () => during(button, said, async () => {
+			if (question && !(await sure(question, label))) return "";
+			const { changed } = await ask(`${of}/workflow/${path}`, "POST", JSON.stringify({ name }));
+			await refresh();
+			return changed ? "Accepted." : `There is nothing to ${path}.`;
+		}) }, label);
+		return button;
+	};
+	const shown = (run) => {
+		const is = (...all) => all.includes(run.status);
+		const again = is("failed", "cancelled") ? `Start ${run.name} again, with the same arguments? All its steps run again.` : undefined;
+		const buttons = [
+			!is("done") && command(run, "retry", "Retry", again),
+			is("running", "parked") && command(run, "cancel", "Cancel the run", `Cancel ${run.name}, and undo its steps?`),
+			is("parked", "undoing") && command(run, "discard", "Discard", `End ${run.name} without undoing its steps?`),
+		];
+		return el("div", { class: "run" },
+			facts([
+				["Workflow", `${run.name}, version ${run.version}`],
+				["Status", el("span", { class: is("done") ? "good" : is("failed", "parked") ? "bad" : undefined }, run.status)],
+				["Parked", run.parked ?? undefined], ["Error", run.error ?? undefined], ["Began", time(run.beganMs)],
+				["Not shown", run.omitted ? `${run.omitted} earlier operations` : undefined],
+			]),
+			timeline(run),
+			el("p", {}, buttons.filter(Boolean)));
+	};
+	const update = ({ isWorkflowEnabled, workflowHistory }) => {
+		const runs = listed(workflowHistory);
+		// The history of a TypeScript actor has another shape.
+		part.hidden = !isWorkflowEnabled || !Array.isArray(workflowHistory);
+		place.replaceChildren(...(runs.length ? runs.map(shown) : [el("p", { class: "faint" }, "None was started.")]));
+	};
+	return { part, update };
+}
+
 /** All spans in the traces: the objects with a start time, at any depth. */
 function spansIn(value) {
 	if (value === null || typeof value !== "object") return [];
@@ -299,7 +371,7 @@ async function actor([id]) {
 		const now = await ask(`${of}/summary`);
 		await Promise.all(parts.map((part) => part.update(now)));
 	};
-	const parts = [stateOf(of, refresh), actionsOf(of, refresh), connectionsOf(), queueOf(of, refresh), turnsOf(of)];
+	const parts = [workflowsOf(of, refresh), stateOf(of, refresh), actionsOf(of, refresh), connectionsOf(), queueOf(of, refresh), turnsOf(of)];
 	await Promise.all(parts.map((part) => part.update(summary)));
 	const crash = summary.crash ?? info.crash;
 	return [

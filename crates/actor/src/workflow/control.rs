@@ -1,0 +1,232 @@
+//! The commands that start and change runs, and the actions through which handles and schedules send them.
+//!
+//! Invariant: an unfinished run has exactly one schedule. The turn that writes its head also sets or removes that schedule.
+//! Not here: the typed side of the commands (`handle`), what a run does (`driver`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clinch_types::WallMs;
+use serde::{Deserialize, Serialize};
+
+use super::operations::bounded;
+use super::records::{self, Failure, Head, History, Kind, Phase, Progress};
+use super::runs::nudge;
+use super::{GROUP, Workflow, view};
+use crate::context::turn::Effect;
+use crate::define::args;
+use crate::{Any, Args, Error, Kv, ScheduleEntry, ScheduleId, ScheduleOp, Turn, cbor};
+
+/// The `&mut self` action that takes the name of a workflow and a [`Command`].
+pub(crate) const COMMAND: &str = "$workflow";
+/// The action without `self` that waits a moment for the result of a run.
+pub(crate) const RESULT: &str = "$workflowResult";
+/// The `&self` action that shows runs.
+pub(crate) const RUNS: &str = "$workflowRuns";
+
+/// How far ahead the schedule is while steps run. The next owner does not wait for it.
+pub(super) const BUSY_AHEAD: Duration = Duration::from_secs(60);
+/// How far ahead the schedule of a parked run is. New code comes with a new owner, which does not wait for it.
+pub(super) const PARKED_AHEAD: Duration = Duration::from_secs(3600);
+/// How long one call waits for a result. A shard is handed over only when its calls end within half a second.
+const RESULT_WAIT: Duration = Duration::from_millis(400);
+
+/// What is asked of a workflow.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Command {
+    /// Begins a run with these arguments, which are CBOR in a byte string.
+    Start(Any),
+    Cancel,
+    Retry,
+    Discard,
+    /// The schedule is due.
+    Wake,
+}
+
+pub(super) fn schedule_id(workflow: &str) -> ScheduleId {
+    ScheduleId(clinch_types::hash_128(&[b"workflow", workflow.as_bytes()]))
+}
+
+/// Sets the time of the run's schedule.
+pub(super) fn plan(turn: &Turn, workflow: &str, due: WallMs) -> Result<(), Error> {
+    let args = args::encode(&(workflow, Command::Wake))?;
+    let entry = ScheduleEntry::once(schedule_id(workflow), due, COMMAND.to_owned(), args.into());
+    turn.record(Effect::Schedule(ScheduleOp::Put(entry)))
+}
+
+/// Sets the schedule that belongs to this head, and returns its time.
+fn plan_for(turn: &Turn, workflow: &str, head: &Head) -> Result<Option<WallMs>, Error> {
+    if head.is_finished() {
+        turn.record(Effect::Schedule(ScheduleOp::Cancel(schedule_id(workflow))))?;
+        return Ok(None);
+    }
+    let due = turn.now.after(if head.parked.is_some() {
+        PARKED_AHEAD
+    } else {
+        BUSY_AHEAD
+    });
+    plan(turn, workflow, due).map(|()| Some(due))
+}
+
+/// Writes a head with its schedule, and returns the time of that.
+pub(super) fn store(turn: &Turn, workflow: &str, mut head: Head) -> Result<Option<WallMs>, Error> {
+    head.ended = head.is_finished().then_some(turn.now);
+    head.write(turn, workflow)?;
+    plan_for(turn, workflow, &head)
+}
+
+fn find<'a>(turn: &'a Turn, name: &str) -> Result<&'a Workflow, Error> {
+    let actor_type = turn.life.actor_type();
+    let found = actor_type
+        .workflows()
+        .iter()
+        .find(|workflow| workflow.name == name);
+    found.ok_or_else(|| {
+        let message = format!("actor type {} has no workflow {name:?}", actor_type.name());
+        Error::new(GROUP, "not_found", message)
+    })
+}
+
+/// Begins a run with the commit of this exclusive turn, and deletes the records of the run before. Returns the number of the run.
+pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<u64, Error> {
+    let workflow = find(turn, name)?;
+    let arguments = bounded(|| format!("the list of arguments of {name}"), arguments)?;
+    let before = Head::read(turn, name)?;
+    if before.as_ref().is_some_and(|head| !head.is_finished()) {
+        let message = format!(
+            "{name} has an unfinished run, and an actor has one at a time: await its result, or cancel it"
+        );
+        return Err(Error::new(GROUP, "already_running", message));
+    }
+    let mut effects = vec![Effect::Kv(records::arguments_key(name), Some(arguments.into()))];
+    if before.is_some() {
+        let old = records::rows_at(turn, &records::record_key(name, ""))?;
+        effects.extend(old.into_iter().map(|row| Effect::Kv(row.key, None)));
+    }
+    turn.record_all(effects)?;
+    let run = turn.host.random_u128() as u64;
+    let head = Head {
+        run,
+        generation: 0,
+        version: workflow.version,
+        began: turn.now,
+        ended: None,
+        phase: Phase::Running,
+        parked: None,
+    };
+    store(turn, name, head)?;
+    turn.spawn(nudge(&turn.life, workflow));
+    Ok(run)
+}
+
+/// Ends the pauses between the attempts of steps. Returns whether there were any.
+fn end_pauses(turn: &Arc<Turn>, name: &str) -> Result<bool, Error> {
+    let mut has_paused = false;
+    for (path, record) in History::read(turn, name)?.iter() {
+        if matches!(record.kind, Kind::Step | Kind::Undo)
+            && record.progress == Progress::Unfinished
+            && record.until.is_some_and(|until| until > turn.now)
+        {
+            let mut record = record.clone();
+            record.until = None;
+            turn.record(Effect::Kv(
+                records::record_key(name, path),
+                Some(records::encode(&record)?),
+            ))?;
+            has_paused = true;
+        }
+    }
+    Ok(has_paused)
+}
+
+/// Executes a command other than `Start`. Returns whether it has changed anything.
+fn change(turn: &Arc<Turn>, name: &str, command: &Command) -> Result<bool, Error> {
+    // A run whose workflow this code lacks can still be cancelled or discarded, and keeps its schedule.
+    let workflow = find(turn, name);
+    let Some(mut head) = Head::read(turn, name)? else {
+        return workflow.map(|_| false);
+    };
+    match (command, &head.phase) {
+        (Command::Retry, Phase::Failed(_)) => {
+            let arguments = Kv::new(turn).get_bytes(records::arguments_key(name))?;
+            return start(turn, name, arguments.unwrap_or_default().into()).map(|_| true);
+        }
+        (_, Phase::Done(_) | Phase::Failed(_))
+        | (Command::Cancel, Phase::Undoing(_))
+        | (Command::Start(_), _) => return Ok(false),
+        (Command::Wake, _) => {}
+        (Command::Retry, _) if end_pauses(turn, name)? || head.parked.is_some() => {}
+        (Command::Retry, _) => return Ok(false),
+        (Command::Cancel, Phase::Running) => head.phase = Phase::Undoing(Failure::cancelled(name)),
+        (Command::Discard, _) => {
+            let error = Error::new(
+                GROUP,
+                "discarded",
+                format!("{name} was ended without undoing its steps"),
+            );
+            (head.phase, head.parked) = (Phase::Failed(Failure::of(&error)), None);
+        }
+    }
+    if matches!(command, Command::Wake) {
+        plan_for(turn, name, &head)?;
+    } else {
+        head.generation = head.generation.wrapping_add(1);
+        store(turn, name, head)?;
+    }
+    if let Ok(workflow) = workflow {
+        turn.spawn(nudge(&turn.life, workflow));
+    }
+    Ok(true)
+}
+
+/// The action [`COMMAND`].
+pub(crate) fn command(turn: &Arc<Turn>, mut args: Args) -> Result<Vec<u8>, Error> {
+    let name: String = args.take("workflow")?;
+    match args.take("command")? {
+        Command::Start(Any(ciborium::Value::Bytes(arguments))) => {
+            cbor::to_vec(&start(turn, &name, arguments)?)
+        }
+        Command::Start(_) => Err(Error::invalid_request(
+            "the arguments of a workflow are a byte string",
+        )),
+        command => cbor::to_vec(&change(turn, &name, &command)?),
+    }
+}
+
+/// The action [`RESULT`]. Its reply is a list with the result, or an empty one while the run continues.
+pub(crate) async fn result(turn: Arc<Turn>, mut args: Args) -> Result<Vec<u8>, Error> {
+    let (name, run): (String, Option<u64>) = (args.take("workflow")?, args.take("run")?);
+    find(&turn, &name)?;
+    let until =
+        tokio::time::Instant::now() + RESULT_WAIT.min(turn.life.actor_type().options().action_timeout / 2);
+    let mut is_late = false;
+    loop {
+        let left = turn.life.runs().left.notified();
+        let Some(head) = Head::read(&turn, &name)? else {
+            return Err(Error::new(
+                GROUP,
+                "not_started",
+                format!("{name} has never been started in this actor"),
+            ));
+        };
+        if run.is_some_and(|run| run != head.run) {
+            let message = format!("the run of {name} has ended, and a later one has replaced its result");
+            return Err(Error::new(GROUP, "replaced", message));
+        }
+        match (head.phase, head.parked) {
+            (Phase::Done(value), _) => return Ok([&[0x81], &value[..]].concat()),
+            (Phase::Failed(failure), _) => return Err(failure.to_error()),
+            // Not at once: this code may be about to resume the run.
+            (_, Some(why)) if is_late => return Err(Error::new(GROUP, "parked", why)),
+            _ if is_late => return Ok(vec![0x80]),
+            _ => is_late = tokio::time::timeout_at(until, left).await.is_err(),
+        }
+    }
+}
+
+/// The action [`RUNS`]. Its reply lists the runs of all workflows, or of the one that is named.
+pub(crate) fn runs(turn: &Arc<Turn>, mut args: Args) -> Result<Vec<u8>, Error> {
+    let only: Option<String> = args.take("workflow")?;
+    cbor::encode_around(&view::latest(turn, only.as_deref())?)
+}

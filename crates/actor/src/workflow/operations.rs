@@ -1,0 +1,392 @@
+//! The operations that do something themselves: `step`, `update`, `sleep` and `receive`.
+//!
+//! Invariant: an operation returns only what its committed record says, so the first execution and each replay see the same.
+//! Not here: their typed interface (`flow`), operations around others (`branches`).
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clinch_types::{WallMs, group, planted};
+use futures_util::FutureExt as _;
+use serde::de::DeserializeOwned;
+
+use super::GROUP;
+use super::branches::win;
+use super::records::{Failure, Kind, Progress, shown};
+use super::replay::panic_text;
+use super::run::{Change, Operation, Scope, UpdateFn, Wait};
+use crate::{BoxFuture, Error, QueueOp, Settle, Stored, Turn, cbor};
+
+/// Bytes of the result of a step, an update, a round or a run, and of the arguments of a run.
+const RESULT_MAX: usize = 128 << 10;
+/// The longest pause between two attempts, unless the first is longer.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Waits compare the wall clock at least this often.
+const TIMER_MAX: Duration = Duration::from_secs(3600);
+/// A message that does not fit the type of a `receive` is kept this long: time to roll a release back.
+const MISFIT_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// How a step is tried.
+#[derive(Clone, Copy)]
+pub(super) struct Policy {
+    pub(super) attempts: u32,
+    pub(super) first_pause: Duration,
+    pub(super) timeout: Option<Duration>,
+}
+
+impl Default for Policy {
+    /// Ten attempts outlast an outage of two minutes.
+    fn default() -> Self {
+        Self {
+            attempts: 10,
+            first_pause: Duration::from_millis(250),
+            timeout: None,
+        }
+    }
+}
+
+/// One attempt of a step.
+pub(super) struct Attempt {
+    pub(super) turn: Arc<Turn>,
+    pub(super) scope: Arc<Scope>,
+    pub(super) path: String,
+    pub(super) number: u64,
+}
+
+/// The code of a step. Its output is the encoded result; the inner error says that there is one, but it cannot be recorded.
+pub(super) type StepFn<'a> =
+    Box<dyn FnMut(Attempt) -> BoxFuture<'a, Result<Result<Vec<u8>, Error>, Error>> + Send + 'a>;
+
+/// Checks the size of a value that is to be recorded.
+pub(super) fn bounded(what: impl FnOnce() -> String, value: Vec<u8>) -> Result<Vec<u8>, Error> {
+    let len = value.len();
+    if len <= RESULT_MAX {
+        return Ok(value);
+    }
+    let message = format!(
+        "{} has {len} bytes, at most {RESULT_MAX} are allowed: store the data elsewhere, and pass on where it is",
+        what()
+    );
+    Err(Error::new(GROUP, "value_too_large", message))
+}
+
+fn result_of(path: &str) -> impl FnOnce() -> String {
+    move || format!("the result of {:?}", shown(path))
+}
+
+impl Operation {
+    /// The recorded result. One that does not fit `T` parks the run.
+    pub(super) async fn result<T: DeserializeOwned>(mut self) -> Result<T, Error> {
+        self.end();
+        match (self.record.progress, &self.record.error) {
+            (Progress::Failed, Some(failure)) => Err(failure.to_error()),
+            _ => Ok(self.value(cbor::from_slice_strict).await),
+        }
+    }
+
+    /// The recorded value. One that does not fit `T` parks the run.
+    pub(super) async fn value<T>(&self, decode: fn(&[u8]) -> Result<T, cbor::CborError>) -> T {
+        let error = match decode(self.record.value.as_deref().unwrap_or_default()) {
+            Ok(value) => return value,
+            Err(error) => error,
+        };
+        let (name, expected) = (shown(&self.path), std::any::type_name::<T>());
+        let why = format!("has recorded a value for {name:?} that is not a {expected}: {error}");
+        self.run.parked(why).await
+    }
+
+    /// Tries a step until it has succeeded or failed for good.
+    pub(super) async fn step(&mut self, policy: Policy, mut work: StepFn<'_>) {
+        while !self.is_finished() {
+            let turn = self.live().await;
+            self.is_new = false;
+            if self.record.until.is_some() {
+                self.wait_for_time(&turn).await;
+                // Another branch may have parked the run meanwhile.
+                self.live().await;
+            }
+            self.record.count += 1;
+            self.record.until = None;
+            let (error, may_repeat) = match self.attempt(&turn, policy.timeout, &mut work).await {
+                Ok(encoded) => match encoded.and_then(|value| bounded(result_of(&self.path), value)) {
+                    Ok(value) => {
+                        self.record.value = Some(value);
+                        self.finish(Progress::Done, &turn);
+                        return self.commit(self.change()).await;
+                    }
+                    Err(error) => (error, false),
+                },
+                Err(error) => {
+                    let may_repeat =
+                        error.group() != group::USER && self.record.count < policy.attempts.into();
+                    (error, may_repeat || self.record.kind == Kind::Undo)
+                }
+            };
+            let (actor, step, attempt) = (turn.actor.id, shown(&self.path), self.record.count);
+            if error.group() != group::USER || may_repeat {
+                tracing::warn!(%actor, workflow = self.run.workflow, step, attempt, may_repeat, %error, "a step has failed");
+            }
+            self.record.error = Some(Failure::of(&error));
+            if may_repeat {
+                let pause = policy.first_pause.saturating_mul(1 << (attempt - 1).min(20));
+                let until = turn
+                    .host
+                    .now()
+                    .after(pause.min(PAUSE_MAX.max(policy.first_pause)));
+                self.begin_wait(Some(until), None).await;
+            } else {
+                self.finish(Progress::Failed, &turn);
+                self.commit(self.change()).await;
+            }
+        }
+    }
+
+    async fn attempt(
+        &self,
+        turn: &Arc<Turn>,
+        timeout: Option<Duration>,
+        work: &mut StepFn<'_>,
+    ) -> Result<Result<Vec<u8>, Error>, Error> {
+        let attempt = Attempt {
+            turn: turn.clone(),
+            scope: self.scope.clone(),
+            path: self.path.clone(),
+            number: self.record.count,
+        };
+        self.run
+            .state()
+            .running
+            .insert(self.path.clone(), self.record.clone());
+        let work = AssertUnwindSafe(async move { work(attempt).await }).catch_unwind();
+        let work = work.map(|outcome| {
+            outcome.unwrap_or_else(|panic| {
+                Err(Error::internal(format!(
+                    "the step panicked: {}",
+                    panic_text(&*panic)
+                )))
+            })
+        });
+        let outcome = match timeout {
+            None => work.await,
+            Some(limit) => tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+                let message = format!(
+                    "{:?} ran longer than its limit of {} ms",
+                    shown(&self.path),
+                    limit.as_millis()
+                );
+                Err(Error::new(GROUP, "step_timed_out", message))
+            }),
+        };
+        self.run.state().running.remove(&self.path);
+        outcome
+    }
+
+    /// Runs `work` in the turn that records its result. If that turn fails, the next one records the error.
+    pub(super) async fn update(&mut self, work: UpdateFn) {
+        if self.is_finished() {
+            return;
+        }
+        let turn = self.live().await;
+        self.record.count = 1;
+        self.finish(Progress::Done, &turn);
+        let path = self.path.clone();
+        let change = Change {
+            update: Some(Box::new(move |state, turn| {
+                bounded(result_of(&path), work(state, turn)?)
+            })),
+            ..self.change()
+        };
+        match self.try_commit(change).await {
+            Ok(()) => {
+                let state = self.run.state();
+                self.record.value = state
+                    .history
+                    .get(&self.path)
+                    .and_then(|record| record.value.clone());
+            }
+            Err(error) => {
+                self.record.error = Some(Failure::of(&error));
+                self.finish(Progress::Failed, &turn);
+                self.commit(self.change()).await;
+            }
+        }
+    }
+
+    /// Waits until the time that `until` computes from the present one.
+    pub(super) async fn sleep(mut self, until: impl FnOnce(WallMs) -> WallMs) {
+        if !self.is_finished() {
+            let turn = self.live().await;
+            if self.is_new {
+                self.begin_wait(Some(until(turn.host.now())), None).await;
+            }
+            self.wait_for_time(&turn).await;
+            // The end is recorded, too: the clock of the next owner may be behind.
+            self.finish(Progress::Done, &turn);
+            self.commit(self.change()).await;
+        }
+        self.end();
+    }
+
+    /// Takes a message, or records that none has come in time.
+    pub(super) async fn receive(&mut self, inbox: Inbox, within: Option<Duration>) {
+        if self.is_finished() {
+            return;
+        }
+        let turn = self.live().await;
+        if self.is_new {
+            self.record.until = within.map(|time| turn.host.now().after(time));
+        }
+        let (until, mut is_recorded) = (self.record.until, !self.is_new);
+        let is_cut_short = planted!("sleep-counts-as-timeout") && is_recorded && until.is_some();
+        loop {
+            let changed = turn.life.leases().notified();
+            // The time is read first, so that every message from before the deadline is seen.
+            let is_late = until.is_some_and(|until| turn.host.now() >= until) || is_cut_short;
+            let found = match inbox.look(&turn, until) {
+                Ok(found) => found,
+                Err(error) => return self.cannot("read the queue of", &error).await,
+            };
+            if found.message.is_some() || is_late {
+                self.run.state().waits.remove(&self.path);
+                match self.take(&turn, found).await {
+                    Ok(()) => return,
+                    // Another receiver was faster.
+                    Err(error) if error.is(group::QUEUE, "lease_lost") => {}
+                    Err(error) => return self.cannot("record", &error).await,
+                }
+            } else if is_recorded {
+                self.note_wait(Some(inbox.clone()));
+                tokio::select! {
+                    biased;
+                    () = changed => {}
+                    () = reach(&turn, until) => {}
+                }
+            } else {
+                self.begin_wait(until, Some(inbox.clone())).await;
+                is_recorded = true;
+            }
+        }
+    }
+
+    /// Ends a `receive` with the message, or with its timeout. A message decides the races around it: a loser must not have taken one.
+    async fn take(&mut self, turn: &Turn, found: Found) -> Result<(), Error> {
+        let settle = |stored: Stored, how| QueueOp::Settle {
+            queue: stored.queue,
+            id: stored.id,
+            how,
+        };
+        let mut record = self.record.clone();
+        (record.progress, record.ended) = (Progress::Done, Some(turn.host.now()));
+        record.value = found.message.as_ref().map(|stored| stored.body.to_vec());
+        let mut change = Change::default();
+        change.puts.push((self.path.clone(), record.clone()));
+        if let Some(stored) = found.message {
+            change
+                .messages
+                .push(settle(stored, Settle::Complete(Bytes::from_static(&[0xf6]))));
+            if planted!("message-taken-without-record") {
+                let messages = std::mem::take(&mut change.messages);
+                self.try_commit(Change {
+                    messages,
+                    ..Change::default()
+                })
+                .await?;
+            }
+            let state = self.run.state();
+            for (race, record) in self
+                .scope
+                .races
+                .iter()
+                .filter(|(race, _)| state.history.get(race).is_none())
+            {
+                win(&mut change, race, record.clone(), turn.host.now());
+            }
+        }
+        for stored in found.misfits {
+            let (actor, queue, id) = (turn.actor.id, &stored.queue, stored.id);
+            let is_old = stored.pushed.after(MISFIT_MAX) <= turn.host.now();
+            tracing::error!(%actor, queue, %id, is_rejected = is_old, "a workflow has skipped a message that does not fit its type");
+            if is_old {
+                let error =
+                    Error::invalid_request("the message does not fit the type that its workflow receives");
+                change
+                    .messages
+                    .push(settle(stored, Settle::Reject(error.to_actor_error())));
+            }
+        }
+        self.try_commit(change).await?;
+        self.record = record;
+        Ok(())
+    }
+
+    async fn begin_wait(&mut self, until: Option<WallMs>, inbox: Option<Inbox>) {
+        self.record.until = until;
+        self.note_wait(inbox);
+        let change = Change {
+            begins_wait: true,
+            ..self.change()
+        };
+        self.commit(change).await;
+    }
+
+    fn note_wait(&self, inbox: Option<Inbox>) {
+        let until = self.record.until;
+        self.run
+            .state()
+            .waits
+            .insert(self.path.clone(), Wait { until, inbox });
+    }
+
+    async fn wait_for_time(&self, turn: &Turn) {
+        self.note_wait(None);
+        reach(turn, self.record.until).await;
+        self.run.state().waits.remove(&self.path);
+    }
+}
+
+/// Returns when the wall clock shows this time; without one, never.
+async fn reach(turn: &Turn, time: Option<WallMs>) {
+    let Some(time) = time else {
+        return std::future::pending().await;
+    };
+    while let left @ 1.. = time.0.saturating_sub(turn.host.now().0) {
+        tokio::time::sleep(Duration::from_millis(left).min(TIMER_MAX)).await;
+    }
+}
+
+/// A queue, and the messages in it that a `receive` can take.
+#[derive(Clone)]
+pub(super) struct Inbox {
+    pub(super) queue: String,
+    pub(super) fits: fn(&[u8]) -> bool,
+}
+
+/// The first message that fits, and those before it.
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) message: Option<Stored>,
+    misfits: Vec<Stored>,
+}
+
+impl Inbox {
+    /// Looks at the messages that were pushed by `until`.
+    pub(super) fn look(&self, turn: &Turn, until: Option<WallMs>) -> Result<Found, Error> {
+        crate::context::queue::check_name(&self.queue)?;
+        let mut found = Found::default();
+        for stored in turn.host.queue(turn.actor.id, &self.queue, false)? {
+            if until.is_some_and(|until| stored.pushed > until)
+                || !turn.life.leases().is_free(&self.queue, stored.id)
+            {
+                continue;
+            }
+            if (self.fits)(&stored.body) {
+                found.message = Some(stored);
+                break;
+            }
+            found.misfits.push(stored);
+        }
+        Ok(found)
+    }
+}

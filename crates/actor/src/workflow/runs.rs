@@ -1,0 +1,108 @@
+//! The drivers of one activation: at most one for each workflow.
+//!
+//! Invariant: a driver leaves only if nobody has told it of a change since it last read its head.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::records::{Head, Record};
+use super::run::Run;
+use super::{Workflow, driver};
+use crate::{Life, Spawn, Turn};
+
+/// The workflows of an awake actor.
+#[derive(Default)]
+pub(crate) struct Runs {
+    drivers: Mutex<BTreeMap<&'static str, Arc<Slot>>>,
+    parked: Mutex<BTreeSet<&'static str>>,
+    /// Notified when a driver leaves.
+    pub(super) left: Notify,
+}
+
+/// How a driver is reached.
+#[derive(Default)]
+pub(super) struct Slot {
+    /// A turn has changed the head or the schedule.
+    pub(super) has_news: AtomicBool,
+    pub(super) news: Notify,
+    pub(super) run: Mutex<Weak<Run>>,
+}
+
+impl Runs {
+    /// The slot for a new driver. If the workflow has one, that is told to look at its head.
+    pub(super) fn enter(&self, workflow: &'static str) -> Option<Arc<Slot>> {
+        let mut drivers = self.drivers.lock();
+        let Some(slot) = drivers.get(workflow) else {
+            return Some(drivers.entry(workflow).or_default().clone());
+        };
+        slot.has_news.store(true, Ordering::Release);
+        slot.news.notify_one();
+        None
+    }
+
+    /// Removes the slot of a driver, unless it has news.
+    pub(super) fn leave(&self, workflow: &'static str, is_parked: bool) -> bool {
+        let mut drivers = self.drivers.lock();
+        if drivers
+            .get(workflow)
+            .is_some_and(|slot| slot.has_news.load(Ordering::Acquire))
+        {
+            return false;
+        }
+        drivers.remove(workflow);
+        if is_parked {
+            self.parked.lock().insert(workflow);
+        } else {
+            self.parked.lock().remove(workflow);
+        }
+        self.left.notify_waiters();
+        true
+    }
+
+    /// The steps of this workflow whose code runs now.
+    pub(super) fn running(&self, workflow: &str) -> BTreeMap<String, Record> {
+        let run = self
+            .drivers
+            .lock()
+            .get(workflow)
+            .and_then(|slot| slot.run.lock().upgrade());
+        run.map(|run| run.state().running.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn has_running_step(&self) -> bool {
+        let workflows: Vec<&str> = self.drivers.lock().keys().copied().collect();
+        workflows
+            .iter()
+            .any(|workflow| !self.running(workflow).is_empty())
+    }
+
+    pub(crate) fn has_parked(&self) -> bool {
+        !self.parked.lock().is_empty()
+    }
+}
+
+/// The work that drives the run of this workflow, or tells its driver of a change. The actor stays awake until the work has begun.
+pub(super) fn nudge(life: &Arc<Life>, workflow: &Workflow) -> Spawn {
+    let (hold, workflow) = (life.task(true), workflow.clone());
+    Spawn {
+        keep_awake: false,
+        start: Box::new(move |turn| Box::pin(driver::drive(turn, workflow, hold))),
+    }
+}
+
+/// Continues the unfinished runs of an actor that has woken. `turn` is one for background work. Returns whether there are any.
+pub fn resume_workflows(turn: &Arc<Turn>) -> bool {
+    let mut has_runs = false;
+    for workflow in turn.life.actor_type().workflows() {
+        // The driver reports a head that cannot be read.
+        if !Head::read(turn, workflow.name).is_ok_and(|head| head.is_none_or(|head| head.is_finished())) {
+            turn.host.spawn(turn, nudge(&turn.life, workflow));
+            has_runs = true;
+        }
+    }
+    has_runs
+}
