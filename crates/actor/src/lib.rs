@@ -61,7 +61,7 @@ pub use raw_http::{HttpAnswer, HttpAsked, serve_request};
 pub use ts_rs;
 pub use workflow::flow::{Flow, Receive, Step, StepCall, Winner};
 pub use workflow::handle::{FlowCall, FlowHandle};
-pub use workflow::runs::resume_workflows;
+pub use workflow::runs::{refuse_workflow, resume_workflows};
 pub use workflow::view::{FlowEntry, FlowHistory, FlowStatus, parked_workflows};
 pub use workflow::{WORKFLOW_KEYS, Workflow, WorkflowFn, is_workflow_action};
 

@@ -1,5 +1,6 @@
 //! An actor whose calls crash their process, in ways that happen by accident in user code.
 
+use clinch::{Flow, Result};
 use serde::{Deserialize, Serialize};
 
 /// A counter with actions that crash the process.
@@ -36,6 +37,12 @@ impl Crasher {
     #[action]
     pub fn crash_reading(&self) -> u64 {
         std::process::exit(7)
+    }
+
+    /// Has a step that crashes the process.
+    #[workflow]
+    pub async fn crash_in_step(w: Flow<Self>) -> Result<u64> {
+        w.step("recursion", |_| async { Ok(endless(0)) }).await
     }
 }
 

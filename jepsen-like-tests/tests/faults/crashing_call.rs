@@ -102,3 +102,23 @@ async fn a_call_whose_process_the_system_kills_ends_two_nodes_at_most() -> anyho
     bed.pass().await;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_that_crashes_its_process_takes_down_one_node_and_parks_its_run() -> anyhow::Result<()> {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let bed = start("crashing-step").await?;
+    let client = bed.cluster.client().await?;
+    let crasher = client.cluster().get::<Crasher>("a");
+    let answer = tokio::time::timeout(ANSWER_MAX, crasher.crash_in_step().into_future()).await?;
+    let is_parked =
+        |error: &Error| error.is("workflow", "parked") && error.message().contains("`crashInStep`");
+    ensure!(answer.as_ref().is_err_and(is_parked), "{answer:?}");
+    ensure!(
+        crasher.crash_in_step_run().discard().await?,
+        "the run can be ended"
+    );
+    let node = ended(&bed).await?;
+    ensure!(bed.cluster.pids().len() == 2, "only node {node} has ended");
+    bed.pass().await;
+    Ok(())
+}

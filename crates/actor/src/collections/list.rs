@@ -158,6 +158,7 @@ fn drop_items(list: &Entries, keep: u64) -> Result<bool, Error> {
 fn delete_dropped(name: String) -> Spawn {
     Spawn {
         keep_awake: true,
+        workflow: None,
         start: Box::new(|beside| {
             Box::pin(async move {
                 while !beside.life.stop().is_cancelled() {

@@ -295,6 +295,7 @@ impl<A: Actor> Ctx<A> {
     {
         self.turn.spawn(Spawn {
             keep_awake,
+            workflow: None,
             start: Box::new(move |turn| Box::pin(work(Ctx::new(turn)))),
         });
     }

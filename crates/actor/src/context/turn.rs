@@ -47,6 +47,8 @@ pub type UpdateState =
 pub struct Spawn {
     /// Whether the actor stays awake while the work runs.
     pub keep_awake: bool,
+    /// The name of the workflow whose code the work runs. Such work starts again on each owner, so it must not end their processes.
+    pub workflow: Option<&'static str>,
     /// Creates the work, with a separate turn that has no deadline and records no effects.
     pub start: Box<dyn FnOnce(Arc<Turn>) -> BoxFuture<'static, ()> + Send>,
 }

@@ -102,6 +102,7 @@ fn stream(turn: &Arc<Turn>, body: Body) {
     }
     turn.spawn(Spawn {
         keep_awake: true,
+        workflow: None,
         start: Box::new(move |turn| Box::pin(pump(turn, body, sender))),
     });
 }

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::records::{Head, Record};
 use super::run::Run;
-use super::{Workflow, driver};
+use super::{Workflow, control, driver};
 use crate::{Life, Spawn, Turn};
 
 /// The workflows of an awake actor.
@@ -90,19 +90,47 @@ pub(super) fn nudge(life: &Arc<Life>, workflow: &Workflow) -> Spawn {
     let (hold, workflow) = (life.task(true), workflow.clone());
     Spawn {
         keep_awake: false,
+        workflow: Some(workflow.name),
         start: Box::new(move |turn| Box::pin(driver::drive(turn, workflow, hold))),
     }
 }
 
-/// Continues the unfinished runs of an actor that has woken. `turn` is one for background work. Returns whether there are any.
-pub fn resume_workflows(turn: &Arc<Turn>) -> bool {
-    let mut has_runs = false;
-    for workflow in turn.life.actor_type().workflows() {
-        // The driver reports a head that cannot be read.
-        if !Head::read(turn, workflow.name).is_ok_and(|head| head.is_none_or(|head| head.is_finished())) {
-            turn.host.spawn(turn, nudge(&turn.life, workflow));
-            has_runs = true;
+/// The work that continues the unfinished runs of an actor that has woken.
+pub fn resume_workflows(turn: &Arc<Turn>) -> Vec<Spawn> {
+    // The driver reports a head that cannot be read.
+    let is_over = |name| Head::read(turn, name).is_ok_and(|head| head.is_none_or(|head| head.is_finished()));
+    let workflows = turn.life.actor_type().workflows().iter();
+    let unfinished = workflows.filter(|workflow| !is_over(workflow.name));
+    unfinished.map(|workflow| nudge(&turn.life, workflow)).collect()
+}
+
+/// The work in place of that of a workflow whose code must not run now: it parks the run, which is tried again after a minute.
+pub fn refuse_workflow(name: &'static str, why: String) -> Spawn {
+    let work = move |turn: Arc<Turn>| async move {
+        let Some(slot) = turn.life.runs().enter(name) else {
+            return;
+        };
+        loop {
+            let why = why.clone();
+            let park = move |turn: &Arc<Turn>| {
+                let Some(mut head) = Head::read(turn, name)?.filter(|head| !head.is_finished()) else {
+                    return Ok(false);
+                };
+                head.parked = Some(why);
+                head.write(turn, name)?;
+                control::plan(turn, name, turn.now.after(control::BUSY_AHEAD)).map(|()| true)
+            };
+            slot.has_news.store(false, Ordering::Release);
+            // After an error the run still has its schedule.
+            let is_parked = turn.commit_without_state(park).await.unwrap_or(true);
+            if turn.life.runs().leave(name, is_parked) {
+                return;
+            }
         }
+    };
+    Spawn {
+        keep_awake: true,
+        workflow: None,
+        start: Box::new(move |turn| Box::pin(work(turn))),
     }
-    has_runs
 }

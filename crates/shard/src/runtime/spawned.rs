@@ -12,17 +12,22 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use crate::Context;
+use crate::crashes::notes::with_crash_report;
 use crate::runtime::run::panic_text;
+
+/// What background work other than a workflow is called in logs and in notes about crashes.
+pub(crate) const BESIDE: &str = "work beside the turns";
 
 /// A turn without a deadline, for background work.
 pub(crate) fn beside_turn(
+    what: &'static str,
     actor: Arc<clinch_actor::ActorMeta>,
     life: Arc<Life>,
     host: Arc<dyn clinch_actor::Host>,
 ) -> Arc<Turn> {
     Turn::new(TurnInit {
         actor,
-        what: "work beside the turns",
+        what,
         began: Instant::now(),
         request: RequestId::default(),
         chain: Vec::new(),
@@ -36,15 +41,30 @@ pub(crate) fn beside_turn(
     })
 }
 
+/// The turn of work that `parent` has spawned.
+pub(crate) fn turn_of(parent: &Turn, spawn: &Spawn) -> Arc<Turn> {
+    let what = spawn.workflow.unwrap_or(BESIDE);
+    beside_turn(
+        what,
+        parent.actor.clone(),
+        parent.life.clone(),
+        parent.host.clone(),
+    )
+}
+
 /// Starts spawned work.
 pub(crate) fn begin(context: &Arc<Context>, turn: &Turn, spawn: Spawn) {
-    let turn = beside_turn(turn.actor.clone(), turn.life.clone(), turn.host.clone());
+    let turn = turn_of(turn, &spawn);
+    let reported = spawn.workflow.map(|_| turn.clone());
     let (life, id) = (turn.life.clone(), turn.actor.id);
     let work = AssertUnwindSafe(async move { (spawn.start)(turn).await });
-    let work = Box::pin(async move {
+    let mut work: BoxFuture<'static, _> = Box::pin(async move {
         work.await;
         Ok(())
     });
+    if let Some(turn) = reported {
+        work = Box::pin(with_crash_report(context.crash_notes.clone(), turn, work));
+    }
     run_beside(context, life, spawn.keep_awake, work, move |outcome| async move {
         match outcome {
             Some(Ok(())) => {}

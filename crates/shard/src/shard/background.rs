@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_actor::{Error, Life, Turn};
+use clinch_actor::{Error, Life, Spawn, Turn};
 use clinch_types::{ActorId, codec, limit};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Finished, Shard};
 use crate::crashes::notes::with_crash_report;
-use crate::runtime::spawned::{beside_turn, run_beside};
+use crate::runtime::spawned::{BESIDE, beside_turn, run_beside, turn_of};
 use crate::store::commit::Commit;
 use crate::store::kinds::RecordKind;
 use crate::store::{keys, records};
@@ -118,14 +118,29 @@ impl Shard {
             return;
         };
         let turn = beside_turn(
+            BESIDE,
             activation.meta.clone(),
             activation.life.clone(),
             self.host.clone(),
         );
-        // The mark commits no later than a message that has woken the actor, so the next owner continues the run at once.
-        if clinch_actor::resume_workflows(&turn) {
+        for spawn in clinch_actor::resume_workflows(&turn) {
+            self.spawn(&turn, spawn);
+            // The mark commits no later than a message that has woken the actor, so the next owner continues the run at once.
             self.mark(id);
         }
+    }
+
+    /// Starts spawned work, unless it is a workflow whose code has ended other nodes.
+    pub(super) fn spawn(&self, parent: &Turn, mut spawn: Spawn) {
+        if let Some(name) = spawn.workflow
+            && let Some(error) = self
+                .crashed_turns
+                .judge(&turn_of(parent, &spawn), &self.context)
+                .refusal()
+        {
+            spawn = clinch_actor::refuse_workflow(name, error.message().to_owned());
+        }
+        parent.host.spawn(parent, spawn);
     }
 
     /// Whether a step of a workflow is running. The next owner would run it again.
@@ -144,7 +159,7 @@ impl Shard {
         if !actor_type.has_run() || life.is_running() || life.stop().is_cancelled() {
             return;
         }
-        let turn = beside_turn(activation.meta.clone(), life.clone(), self.host.clone());
+        let turn = beside_turn(BESIDE, activation.meta.clone(), life.clone(), self.host.clone());
         let Some(run) = actor_type.run(turn.clone()) else {
             return;
         };

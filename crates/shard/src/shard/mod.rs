@@ -185,7 +185,7 @@ impl Shard {
             Release::Update { done, value } => drop(done.send(Ok(value))),
             Release::Spawn { turn, spawns } => {
                 for spawn in spawns {
-                    turn.host.spawn(&turn, spawn);
+                    self.spawn(&turn, spawn);
                 }
             }
             Release::Deliver(deliveries) => self.connections().deliver(deliveries),
