@@ -61,6 +61,8 @@ impl Error {
     }
 
     /// Wraps `cause` as an internal error. Callers do not see the cause; the node logs it.
+    ///
+    /// It lets `?` pass on any error in a function that returns [`Result`]: `text.parse::<u32>().map_err(Error::internal)?`.
     pub fn internal(cause: impl Into<BoxError>) -> Self {
         let view = ActorError::new(group::INTERNAL, code::INTERNAL_ERROR, INTERNAL_MESSAGE);
         Self(Arc::new(Inner {
@@ -194,6 +196,13 @@ impl From<CallError> for Error {
 impl From<clinch_types::KeyError> for Error {
     fn from(error: clinch_types::KeyError) -> Self {
         Self::new(group::ACTOR, code::KEY_TOO_LARGE, error.to_string())
+    }
+}
+
+/// An internal error: callers do not see the cause.
+impl From<std::io::Error> for Error {
+    fn from(error: std::io::Error) -> Self {
+        Self::internal(error)
     }
 }
 

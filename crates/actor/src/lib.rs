@@ -34,14 +34,16 @@ pub use context::queue::{
 pub use context::region::Region;
 pub use context::schedules::Schedules;
 pub use context::timing::{CRON_MAX, EVERY_MIN, MissedTick, Timing};
-pub use context::turn::{Host, Origin, ReadState, SPANS, Spawn, Turn, TurnInit, UpdateState};
+pub use context::turn::{
+    Host, Origin, ReadState, SPANS, Spawn, Turn, TurnInit, UpdateState, derived_request,
+};
 pub use define::actor::{
-    AccessFn, Actor, BeforeConnectFn, ConnFn, ConnStateFn, CreateFn, DefaultState, ExclusiveFn, HookFn,
-    Input, InterleavedFn, MessageFn, MigrateFn, RequestFn, ResponseFn, RunFn, SharedFn, Spec, StateChangeFn,
-    VarsFn, reply,
+    AccessFn, Actor, ArgumentsFn, BeforeConnectFn, ConnFn, ConnStateFn, CreateFn, DefaultState, ExclusiveFn,
+    HookFn, Input, InterleavedFn, MessageFn, MigrateFn, RequestFn, ResponseFn, RunFn, SharedFn, Spec,
+    StateChangeFn, VarsFn, reply,
 };
 pub use define::args::{Args, ArgsWriter};
-pub use define::erased::{ActionInfo, ActionKind, ActorType, Hook, StateArc};
+pub use define::erased::{ActionInfo, ActionKind, ActorType, Hook, StateArc, UnreadArguments};
 pub use define::event::{Emits, EmittedBy, Event};
 pub use define::key::{FromKey, FromKeyPart, IntoKey, KeyPart, ShardedKey};
 pub use define::options::{ActorOptions, Durability, OptionsError};

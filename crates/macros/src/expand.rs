@@ -203,6 +203,17 @@ fn action(method: &Method, actor: &Type, krate: &Path) -> TokenStream {
         let take = Ident::new(if param.is_rest { "rest" } else { "take" }, param.ty.span());
         quote_spanned!(param.ty.span()=> let #ident: #ty = __args.#take(#text)?;)
     });
+    let takes: Vec<TokenStream> = takes.collect();
+    // Only these actions can be scheduled.
+    let arguments = (method.receiver == Receiver::Exclusive).then(|| {
+        let idents = method.params.iter().map(|param| &param.ident);
+        quote!(.arguments(|__args| {
+            #(#takes)*
+            let _ = (#(#idents,)*);
+            ::core::result::Result::Ok(())
+        }))
+    });
+    let aliases = &method.aliases;
     let returns = Returns::of(&method.output, actor, krate);
     let value = returns.unwrap(invoke(method, actor), krate);
     let reply = quote_spanned!(returns.span=> #krate::__private::reply(&__value));
@@ -222,7 +233,7 @@ fn action(method: &Method, actor: &Type, krate: &Path) -> TokenStream {
     };
     quote! {
         #(#cfgs)*
-        let __spec = __spec.#run;
+        let __spec = __spec.#run #arguments #(.alias(#aliases))*;
     }
 }
 

@@ -25,7 +25,7 @@ use syn::parse_macro_input;
 /// points of the actor's life. An action with `&mut self` runs exclusively and is committed. One with `&self` only
 /// reads. One without `self` runs concurrently with all others. A parameter of type `&Ctx<Self>` or `Ctx<Self>` gets
 /// the context; all others are positional arguments. Names on the wire are camelCase; `#[action(name = "..")]` sets
-/// another name.
+/// another name. `#[action(alias = "..")]` keeps an earlier name on the wire working, for callers and stored schedules.
 ///
 /// `#[workflow]` marks an `async fn fulfil(w: Flow<Self>, ..)` whose runs survive all failures. `#[workflow(version = 2)]`
 /// sets its version, and `name = ".."` its name on the wire. The handle gets `fulfil(..)` for a new run, and

@@ -3,7 +3,7 @@
 use syn::spanned::Spanned;
 use syn::{Attribute, FnArg, Ident, ImplItemFn, LitStr, Pat, ReturnType, Signature, Type};
 
-use crate::names::{camel_case, check_wire_name};
+use crate::names::{camel_case, camel_case_of, check_wire_name};
 
 /// All hooks, in the order of an actor's life.
 pub(crate) const HOOKS: [&str; 19] = [
@@ -61,6 +61,8 @@ pub(crate) enum Role {
 /// A marked function.
 pub(crate) struct Method {
     pub(crate) role: Role,
+    /// Further names of an action.
+    pub(crate) aliases: Vec<String>,
     pub(crate) ident: Ident,
     pub(crate) receiver: Receiver,
     pub(crate) ctx: CtxParam,
@@ -94,8 +96,9 @@ impl Method {
         let sig = &function.sig;
         check_plain(sig)?;
         let (receiver, ctx, conn, params) = inputs(sig)?;
+        let mut aliases = Vec::new();
         let role = if mark.path().is_ident("action") {
-            Role::Action(action_name(&mark, &sig.ident)?)
+            Role::Action(action_name(&mark, &sig.ident, &mut aliases)?)
         } else {
             Role::Hook(hook_name(&mark, &sig.ident)?)
         };
@@ -106,6 +109,7 @@ impl Method {
         };
         let method = Self {
             role,
+            aliases,
             ident: sig.ident.clone(),
             receiver,
             ctx,
@@ -328,20 +332,32 @@ impl Method {
     }
 }
 
-fn action_name(mark: &Attribute, ident: &Ident) -> syn::Result<String> {
+fn action_name(mark: &Attribute, ident: &Ident, aliases: &mut Vec<String>) -> syn::Result<String> {
     let mut name = camel_case(ident);
     let mut span = ident.span();
     if !matches!(mark.meta, syn::Meta::Path(_)) {
         mark.parse_nested_meta(|meta| {
-            if !meta.path.is_ident("name") {
-                return Err(meta.error("unknown argument; `#[action]` knows: name"));
+            let is_alias = meta.path.is_ident("alias");
+            if !is_alias && !meta.path.is_ident("name") {
+                return Err(meta.error("unknown argument; `#[action]` knows: name, alias"));
             }
             let literal: LitStr = meta.value()?.parse()?;
-            (name, span) = (literal.value(), literal.span());
+            if is_alias {
+                check_wire_name(&literal.value()).map_err(|why| syn::Error::new(literal.span(), why))?;
+                // It may be the earlier name of the function, whose name on the wire was in camelCase.
+                let of_function =
+                    Some(camel_case_of(&literal.value())).filter(|_| literal.value().contains('_'));
+                aliases.extend(of_function.into_iter().chain([literal.value()]));
+            } else {
+                (name, span) = (literal.value(), literal.span());
+            }
             Ok(())
         })?;
     }
     check_wire_name(&name).map_err(|why| syn::Error::new(span, why))?;
+    aliases.sort();
+    aliases.dedup();
+    aliases.retain(|alias| *alias != name);
     Ok(name)
 }
 

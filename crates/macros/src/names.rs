@@ -10,7 +10,11 @@ const ACTION_NAME_MAX: usize = 128;
 
 /// `get_count` and `GetCount` become `getCount`.
 pub(crate) fn camel_case(ident: &Ident) -> String {
-    let text = ident.to_string();
+    camel_case_of(&ident.to_string())
+}
+
+/// As [`camel_case`], for a name that is given as text.
+pub(crate) fn camel_case_of(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for part in text
         .trim_start_matches("r#")

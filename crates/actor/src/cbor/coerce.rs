@@ -300,7 +300,17 @@ impl<'de> Deserializer<'de> for Coerce {
         self.deserialize_unit(visitor)
     }
 
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _name: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, CoerceError> {
+        super::trace::struct_from(&self.0, fields);
+        self.deserialize_any(visitor)
+    }
+
     serde::forward_to_deserialize_any! {
-        bool char str string map struct identifier
+        bool char str string map identifier
     }
 }

@@ -10,6 +10,8 @@ use serde::de::{
     Visitor,
 };
 
+use super::trace;
+
 /// A value, a deserializer, or an access to the content of one. All of them are wrapped. Otherwise inner values would
 /// use ciborium's deserializer directly.
 pub(super) struct Textual<T> {
@@ -67,6 +69,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Textual<D> {
 
     #[inline]
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        trace::buffered();
         self.inner.deserialize_any(Inside {
             null_is_unit: true,
             ..Inside::of(visitor)
@@ -99,8 +102,16 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Textual<D> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.inner
-            .deserialize_struct(name, fields, Inside::of_fields(visitor))
+        trace::in_struct(fields, || {
+            self.inner
+                .deserialize_struct(name, fields, Inside::of_fields(visitor))
+        })
+    }
+
+    #[inline]
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
+        trace::ignored();
+        self.inner.deserialize_ignored_any(Inside::of(visitor))
     }
 
     forward! {
@@ -129,7 +140,6 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Textual<D> {
         deserialize_tuple_struct(name: &'static str, len: usize);
         deserialize_map();
         deserialize_enum(name: &'static str, variants: &'static [&'static str]);
-        deserialize_ignored_any();
     }
 }
 
@@ -193,12 +203,17 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Inside<V> {
         visit_f32(f32);
         visit_f64(f64);
         visit_char(char);
-        visit_str(&str);
         visit_borrowed_str(&'de str);
         visit_string(String);
         visit_bytes(&[u8]);
         visit_borrowed_bytes(&'de [u8]);
         visit_byte_buf(Vec<u8>);
+    }
+
+    #[inline]
+    fn visit_str<E: Error>(self, v: &str) -> Result<V::Value, E> {
+        trace::text(v);
+        self.visitor.visit_str(v)
     }
 
     #[inline]
@@ -263,6 +278,9 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Textual<A> {
 
     #[inline]
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
+        if self.declared {
+            trace::next_field();
+        }
         self.inner.next_key_seed(Textual {
             inner: seed,
             declared: self.declared,
@@ -318,6 +336,8 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Textual<A> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, A::Error> {
-        self.inner.struct_variant(fields, Inside::of_fields(visitor))
+        trace::in_struct(fields, || {
+            self.inner.struct_variant(fields, Inside::of_fields(visitor))
+        })
     }
 }

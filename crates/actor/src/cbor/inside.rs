@@ -188,9 +188,10 @@ impl<'de> VariantAccess<'de> for Content {
 
     fn struct_variant<V: Visitor<'de>>(
         self,
-        _fields: &'static [&'static str],
+        fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, CoerceError> {
-        self.need("a variant with fields")?.deserialize_any(visitor)
+        self.need("a variant with fields")?
+            .deserialize_struct("", fields, visitor)
     }
 }

@@ -11,8 +11,10 @@ mod coerce;
 mod de;
 mod inside;
 mod ser;
+pub(crate) mod skipped;
 #[cfg(test)]
 mod tests;
+mod trace;
 
 use ciborium::Value;
 use clinch_types::{code, group};

@@ -89,10 +89,14 @@ impl<A> Ctx<A> {
         self.turn.actor.created
     }
 
-    /// The id of the request behind this turn, the same on every retry. Pass it as an idempotency key to external
-    /// systems, whose side effects may happen more than once.
+    /// The idempotency key of this turn. Pass it to external systems, whose side effects may happen more than once.
+    ///
+    /// It is the same when a call, a firing of a schedule, a creation, `on_disconnect` or `on_destroy` runs again, and differs between
+    /// actors and between firings. In `on_wake`, `on_sleep`, `run` and spawned work it is random. Background work gets a new one
+    /// after each update and with each message that it receives. For the work on a message use [`Message::key`](crate::Message::key),
+    /// which is the same at each delivery.
     pub fn request_id(&self) -> RequestId {
-        self.turn.request
+        self.turn.request_id()
     }
 
     /// Why this turn runs.
@@ -395,6 +399,8 @@ impl<A: Actor> Ctx<A> {
 
     /// As [`Ctx::update`], with the context of the inner turn, whose effects (events, schedules, KV) commit with the
     /// change. An error rolls the inner turn back.
+    ///
+    /// `update` may return any error type, so one that ends with `Ok(())` must name it: `Ok::<_, Error>(())`.
     ///
     /// # Errors
     /// The error that `update` returned; when the turn was not committed, or in an action with `self`.

@@ -6,15 +6,15 @@
 //! state exactly once.
 //! Not here: storing messages, waking their actors (`clinch-shard`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_types::{ActorError, CallOp, Wait, WallMs, code, group, limits};
+use clinch_types::{ActorError, CallOp, Wait, WallMs, code, group, hash_128, limits};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::turn::Effect;
-use crate::{ActionKind, Call, Ctx, Error, RawHandle, Turn, cbor};
+use crate::{ActionKind, Call, Ctx, Error, Origin, RawHandle, Turn, cbor};
 
 /// Default time for which a received message is reserved for its receiver; see [`Queue::lease`].
 pub const LEASE_DEFAULT: Duration = Duration::from_secs(60);
@@ -32,8 +32,12 @@ pub const LEASE_DEFAULT: Duration = Duration::from_secs(60);
 const MISFIT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Interval at which such a message is tried again.
 const MISFIT_PAUSE: Duration = Duration::from_secs(60);
+/// Most queues of an activation that are known to have a receiver. With more, all count as having one.
+const RECEIVED_MAX: usize = 1024;
+/// Pause before a wait is refused because its actor stops. A loop that ignores the error then does not block its thread.
+const REFUSAL_PAUSE: Duration = Duration::from_millis(10);
 
-/// Identifies one message of one queue of one actor. Ids are never reused.
+/// Identifies one message of one queue of one actor. Other queues have the same ids: see [`Message::key`].
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, serde::Deserialize,
 )]
@@ -118,6 +122,8 @@ pub struct Leases {
     held: Mutex<BTreeMap<(String, MessageId), Lease>>,
     next: AtomicU64,
     changed: Notify,
+    /// The queues from which background work of this activation receives.
+    received: Mutex<BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -135,6 +141,21 @@ impl Leases {
     /// Completes at the next call of [`Leases::changed`].
     pub(crate) fn notified(&self) -> tokio::sync::futures::Notified<'_> {
         self.changed.notified()
+    }
+
+    /// Whether background work of this activation receives from the queue, or has done so.
+    pub fn has_receiver(&self, queue: &str) -> bool {
+        let received = self.received.lock();
+        received.len() >= RECEIVED_MAX || received.contains(queue)
+    }
+
+    fn note_receiver(&self, queues: &[String]) {
+        let mut received = self.received.lock();
+        for queue in queues {
+            if received.len() < RECEIVED_MAX && !received.contains(queue) {
+                received.insert(queue.clone());
+            }
+        }
     }
 
     /// Whether any lease is in force.
@@ -291,16 +312,21 @@ impl<M> Queue<M> {
     pub(crate) fn new(turn: Arc<Turn>, name: String) -> Self {
         Self {
             turn,
-            names: vec![name],
+            names: Vec::new(),
             lease: LEASE_DEFAULT,
             message: PhantomData,
         }
+        .or(name)
     }
 
     /// Also receives from another queue when the previously named queues are empty. Earlier queues have priority.
     #[must_use]
     pub fn or(mut self, name: impl Into<String>) -> Self {
         self.names.push(name.into());
+        // Background work cannot push outside of an update, so it opens a queue to receive, perhaps after a long preparation.
+        if self.turn.is_beside() {
+            self.leases().note_receiver(&self.names);
+        }
         self
     }
 
@@ -387,6 +413,9 @@ impl<M: DeserializeOwned> Queue<M> {
                 "`pop` takes a message with the turn, so it is for `&mut self` actions; elsewhere use `next`";
             return Err(Error::internal(text));
         }
+        if self.turn.origin == Origin::Background {
+            self.leases().note_receiver(&self.names);
+        }
         let Ok(stored) = self.look(false)? else {
             return Ok(None);
         };
@@ -411,12 +440,38 @@ impl<M: DeserializeOwned> Queue<M> {
         self.receive(None).await
     }
 
-    /// As [`Queue::next`], with a timeout: returns `None` also when no message arrived within `time`.
+    /// As [`Queue::next`], with a timeout. `None` means only that no message arrived within `time`.
+    ///
+    /// The wait is in memory, and does not keep the actor awake. For a deadline that outlasts sleep and restarts, use a schedule.
     ///
     /// # Errors
-    /// As [`Queue::next`].
+    /// `queue.wait_interrupted` when the actor stops first: return it from `run`, which then ends. Otherwise as [`Queue::next`].
     pub async fn next_within(&mut self, time: Duration) -> Result<Option<Message<M>>, Error> {
-        self.receive(Some(Instant::now() + time)).await
+        let stop = self.turn.life.stop();
+        if stop.is_cancelled() {
+            tokio::time::sleep(REFUSAL_PAUSE).await;
+        }
+        match self.receive(Instant::now().checked_add(time)).await? {
+            None if stop.is_cancelled() => Err(self.interrupted(time)),
+            received => Ok(received),
+        }
+    }
+
+    /// The error of a wait that has ended before its timeout.
+    fn interrupted(&self, time: Duration) -> Error {
+        static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+        let (actor, queue) = (&self.turn.actor, &self.names[0]);
+        let sleep_after = self.turn.life.actor_type().options().sleep_after;
+        if sleep_after.is_some_and(|after| after < time) && !HAS_WARNED.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                actor = %actor.id, name = %actor.name, queue, ?time,
+                "`next_within` waits longer than `sleep_after`, and the actor has stopped first: use a schedule for this deadline"
+            );
+        }
+        let message = format!(
+            "the actor has stopped during a wait of {time:?} for queue {queue:?}: use a schedule for a deadline that outlasts sleep"
+        );
+        Error::new(group::QUEUE, "wait_interrupted", message)
     }
 
     /// As [`Queue::next`], without waiting.
@@ -461,6 +516,8 @@ impl<M: DeserializeOwned> Queue<M> {
                     if let Some(token) = self.leases().take(&stored.queue, stored.id, self.lease)
                         && let Some(message) = self.deliver(stored, token).await?
                     {
+                        // The work on this message does not share its request id with the work before.
+                        self.turn.pass_on_request();
                         return Ok(Some(message));
                     }
                     continue;
@@ -493,6 +550,7 @@ impl<M: DeserializeOwned> Queue<M> {
             pushed: stored.pushed,
             retries: stored.retries,
             token,
+            encoded: stored.body.clone(),
             body: Arc::new(()),
         };
         match cbor::decode::<M>("the queue message", &stored.body) {
@@ -534,6 +592,7 @@ pub struct Message<M> {
     pushed: WallMs,
     retries: u32,
     token: u64,
+    encoded: Bytes,
     body: Arc<M>,
 }
 
@@ -542,6 +601,7 @@ impl<M> Clone for Message<M> {
         Self {
             turn: self.turn.clone(),
             queue: self.queue.clone(),
+            encoded: self.encoded.clone(),
             body: self.body.clone(),
             ..*self
         }
@@ -565,11 +625,27 @@ impl<M> Message<M> {
             pushed: self.pushed,
             retries: self.retries,
             token: self.token,
+            encoded: self.encoded,
             body: Arc::new(body),
         }
     }
 
-    /// The message id, the same at each delivery.
+    /// The idempotency key for effects outside of the actor: 32 hexadecimal digits. It is the same at each delivery, and differs between
+    /// the messages of all queues and actors.
+    pub fn key(&self) -> String {
+        let (actor, id) = (self.turn.actor.id, self.id.0.to_be_bytes());
+        // The id comes from the clock, so after a change of owner an empty queue may give one out again. Hence the content.
+        let parts: [&[u8]; 5] = [
+            b"message",
+            actor.as_bytes(),
+            self.queue.as_bytes(),
+            &id,
+            &self.encoded,
+        ];
+        format!("{:032x}", hash_128(&parts))
+    }
+
+    /// The message id, the same at each delivery. It is unique only in its queue: outside of the actor, use [`Message::key`].
     pub fn id(&self) -> MessageId {
         self.id
     }

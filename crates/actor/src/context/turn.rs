@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use clinch_types::{ActorId, CallOp, Epoch, NodeId, RegionId, RequestId, WallMs, group};
+use clinch_types::{ActorId, CallOp, Epoch, NodeId, RegionId, RequestId, SessionId, WallMs, group, hash_128};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -135,6 +135,12 @@ pub trait Host: Send + Sync + 'static {
 /// The tracing target of the spans of actor code.
 pub const SPANS: &str = "clinch::turn";
 
+/// The request id of a turn without a call of its own. The same parts give the same id on every node.
+pub fn derived_request(parts: &[&[u8]]) -> RequestId {
+    let session = SessionId(hash_128(parts));
+    RequestId { session, seq: 1 }
+}
+
 /// The arguments of [`Turn::new`].
 pub struct TurnInit {
     /// The actor.
@@ -208,6 +214,8 @@ struct Ledger {
     closed: bool,
     /// The turn has no access to the state.
     is_stateless: bool,
+    /// The random request id of a turn that is never repeated, once it was asked for.
+    drawn: Option<Box<RequestId>>,
 }
 
 /// One recorded effect.
@@ -286,6 +294,32 @@ impl Turn {
             arguments: AtomicUsize::new(0),
             ledger,
         })
+    }
+
+    /// The key of this turn for effects outside; see [`Ctx::request_id`](crate::Ctx::request_id).
+    pub(crate) fn request_id(&self) -> RequestId {
+        if self.request != RequestId::default() {
+            return self.request;
+        }
+        if let Some(FireInfo { id, due, .. }) = &self.fire {
+            let (schedule, due) = (id.0.to_be_bytes(), due.0.to_be_bytes());
+            return derived_request(&[b"firing", self.actor.id.as_bytes(), &schedule, &due]);
+        }
+        let draw = || {
+            let session = SessionId(self.host.random_u128());
+            Box::new(RequestId { session, seq: 1 })
+        };
+        **self.ledger.lock().drawn.get_or_insert_with(draw)
+    }
+
+    /// Returns the request id for an update that this turn makes. Background work gets a new id afterwards, so that the rounds of a loop
+    /// do not share one.
+    pub fn pass_on_request(&self) -> RequestId {
+        self.ledger
+            .lock()
+            .drawn
+            .take()
+            .map_or(self.request, |drawn| *drawn)
     }
 
     /// Sets the client behind this turn, before the turn runs. Only the first call has an effect.
@@ -429,7 +463,7 @@ impl Turn {
     }
 
     /// Whether this is background work itself, not an update that the work makes.
-    fn is_beside(&self) -> bool {
+    pub(crate) fn is_beside(&self) -> bool {
         self.origin == Origin::Background && self.kind == ActionKind::Interleaved
     }
 

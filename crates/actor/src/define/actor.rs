@@ -78,6 +78,8 @@ pub type ExclusiveFn<A> = for<'a> fn(&'a mut A, Ctx<A>, Args) -> BoxFuture<'a, R
 pub type SharedFn<A> = for<'a> fn(&'a A, Ctx<A>, Args) -> BoxFuture<'a, Result<Vec<u8>, Error>>;
 /// Runs an action without `self`.
 pub type InterleavedFn<A> = fn(Ctx<A>, Args) -> BoxFuture<'static, Result<Vec<u8>, Error>>;
+/// Decodes the arguments of an action without running it.
+pub type ArgumentsFn = fn(&mut Args) -> Result<(), Error>;
 /// Runs a hook.
 pub type HookFn<A> = for<'a> fn(&'a mut A, Ctx<A>) -> BoxFuture<'a, Result<(), Error>>;
 /// Creates the variables of an activation.
@@ -150,6 +152,9 @@ pub(crate) enum Run<A> {
 pub struct Spec<A: Actor> {
     pub(crate) infos: Vec<ActionInfo>,
     pub(crate) runs: Vec<Run<A>>,
+    /// Further names, and decoders of arguments, each with the position of its action.
+    pub(crate) aliases: Vec<(usize, &'static str)>,
+    pub(crate) arguments: Vec<(usize, ArgumentsFn)>,
     pub(crate) hooks: Vec<(Hook, HookFn<A>)>,
     pub(crate) create: CreateFn<A>,
     pub(crate) migrate: Option<MigrateFn<A>>,
@@ -201,6 +206,8 @@ impl<A: Actor> Spec<A> {
         Self {
             infos: Vec::new(),
             runs: Vec::new(),
+            aliases: Vec::new(),
+            arguments: Vec::new(),
             hooks: Vec::new(),
             create,
             migrate: None,
@@ -249,6 +256,22 @@ impl<A: Actor> Spec<A> {
         .interleaved(control::RESULT, |c, args| {
             Box::pin(control::result(c.turn().clone(), args))
         })
+    }
+
+    /// Gives the action that was added last another name. Calls, sends and schedules with that name run it.
+    #[must_use]
+    pub fn alias(mut self, name: &'static str) -> Self {
+        let last = self.infos.len().checked_sub(1);
+        self.aliases.extend(last.map(|action| (action, name)));
+        self
+    }
+
+    /// Says how the action that was added last decodes its arguments. A schedule whose arguments do not fit then waits for other code.
+    #[must_use]
+    pub fn arguments(mut self, decode: ArgumentsFn) -> Self {
+        let last = self.infos.len().checked_sub(1);
+        self.arguments.extend(last.map(|action| (action, decode)));
+        self
     }
 
     /// Adds a hook. A second one for the same [`Hook`] replaces the first.

@@ -58,6 +58,15 @@ impl Hook {
     }
 }
 
+/// What an action would not read of stored arguments.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct UnreadArguments {
+    /// The number of arguments after those that it takes.
+    pub extra: usize,
+    /// The names of the fields that its arguments skip.
+    pub fields: Vec<String>,
+}
+
 /// An actor type with its Rust type erased. Implemented by [`crate::TypeOf`].
 pub trait ActorType: Send + Sync + 'static {
     /// The type name on the wire.
@@ -68,8 +77,13 @@ pub trait ActorType: Send + Sync + 'static {
     fn options(&self) -> &ActorOptions;
     /// The actions. Other methods refer to them by their index here.
     fn actions(&self) -> &[ActionInfo];
-    /// The index of the action with this name.
+    /// The index of the action with this name or alias.
     fn action(&self, name: &str) -> Option<usize>;
+    /// Decodes the arguments of an action without running it.
+    ///
+    /// # Errors
+    /// `actor.invalid_request` naming the argument that does not fit.
+    fn check_arguments(&self, action: usize, args: &[u8]) -> Result<UnreadArguments, Error>;
     /// The function that describes the TypeScript types, if there is one.
     #[cfg(feature = "typescript")]
     fn typescript(&self) -> Option<crate::TellTypes> {
@@ -89,6 +103,16 @@ pub trait ActorType: Send + Sync + 'static {
     /// # Errors
     /// Names both versions when the state is newer than the code, or the field that does not fit.
     fn decode(&self, version: u32, bytes: &[u8]) -> Result<StateArc, Error>;
+    /// As [`ActorType::decode`]. Also returns the paths of the stored fields that the type skips. What `migrate` skips is its own choice.
+    ///
+    /// # Errors
+    /// As [`ActorType::decode`].
+    fn decode_checked(&self, version: u32, bytes: &[u8]) -> Result<(StateArc, Vec<String>), Error>;
+    /// Decodes a state written by hand, with the coercion of arguments.
+    ///
+    /// # Errors
+    /// When it does not fit the type, or the type keeps no state.
+    fn decode_by_hand(&self, bytes: &[u8]) -> Result<StateArc, Error>;
     /// Whether the state holds any data. An empty struct does not.
     fn has_state(&self) -> bool;
     /// Decodes a state written by hand, with the coercion of arguments, and replaces the current state with it. The new

@@ -16,7 +16,7 @@ use super::registry::RegistryError;
 use crate::context::turn::Effect;
 use crate::{
     Access, ActionInfo, Actor, ActorOptions, ActorType, Any, Args, BoxFuture, ConnHooks, ConnSeat, Ctx,
-    Error, Frame, Hook, Input, Spec, StateArc, Turn, cbor, raw_http,
+    Error, Frame, Hook, Input, Spec, StateArc, Turn, UnreadArguments, cbor, raw_http,
 };
 
 /// A typed actor as an [`ActorType`].
@@ -39,18 +39,14 @@ impl<A: Actor> TypeOf<A> {
         })?;
         let spec = A::spec();
         let mut index = BTreeMap::new();
-        for (position, info) in spec.infos.iter().enumerate() {
-            if info.name.is_empty() || info.name.len() > limits::ACTION_NAME_MAX {
-                return Err(RegistryError::ActionName {
-                    actor: A::NAME,
-                    action: info.name,
-                });
+        let names = spec.infos.iter().map(|info| info.name).enumerate();
+        for (position, action) in names.chain(spec.aliases.iter().copied()) {
+            let actor = A::NAME;
+            if action.is_empty() || action.len() > limits::ACTION_NAME_MAX {
+                return Err(RegistryError::ActionName { actor, action });
             }
-            if index.insert(info.name, position).is_some() {
-                return Err(RegistryError::DuplicateAction {
-                    actor: A::NAME,
-                    action: info.name,
-                });
+            if index.insert(action, position).is_some() {
+                return Err(RegistryError::DuplicateAction { actor, action });
             }
         }
         Ok(Self {
@@ -62,6 +58,33 @@ impl<A: Actor> TypeOf<A> {
 
     fn info(&self, action: usize) -> &'static str {
         self.spec.infos.get(action).map_or("?", |info| info.name)
+    }
+
+    /// Decodes a state with `migrate` if that applies, and otherwise with `read`.
+    fn decode_with(
+        &self,
+        version: u32,
+        bytes: &[u8],
+        read: impl FnOnce(&[u8]) -> Result<(A, Vec<String>), cbor::CborError>,
+    ) -> Result<(StateArc, Vec<String>), Error> {
+        let (name, ours) = (A::NAME, A::VERSION);
+        if version > ours {
+            let message =
+                format!("the state of {name} has version {version}, this node's code has version {ours}");
+            return Err(Error::new(group::ACTOR, "state_too_new", message));
+        }
+        let (state, skipped) = match self.spec.migrate {
+            Some(migrate) if version < ours => {
+                let state = migrate(version, bytes).map_err(|e| {
+                    Error::internal(format!("migrating {name} from version {version} to {ours}: {e}"))
+                })?;
+                (state, Vec::new())
+            }
+            _ => read(bytes).map_err(|e| {
+                Error::internal(format!("reading the state of {name}, version {version}: {e}"))
+            })?,
+        };
+        Ok((Arc::new(state), skipped))
     }
 
     /// Runs work on the state in an exclusive turn that starts and ends with it.
@@ -210,6 +233,16 @@ impl<A: Actor> ActorType for TypeOf<A> {
         self.index.get(name).copied()
     }
 
+    fn check_arguments(&self, action: usize, args: &[u8]) -> Result<UnreadArguments, Error> {
+        let Some((_, decode)) = self.spec.arguments.iter().find(|(at, _)| *at == action) else {
+            return Ok(UnreadArguments::default());
+        };
+        let mut args = Args::parse(self.info(action), args)?;
+        let (decoded, fields) = cbor::skipped::in_arguments(|| decode(&mut args));
+        let extra = args.len();
+        decoded.map(|()| UnreadArguments { extra, fields })
+    }
+
     fn has_hook(&self, hook: Hook) -> bool {
         self.hook_fn(hook).is_some()
     }
@@ -232,21 +265,20 @@ impl<A: Actor> ActorType for TypeOf<A> {
     }
 
     fn decode(&self, version: u32, bytes: &[u8]) -> Result<StateArc, Error> {
-        let (name, ours) = (A::NAME, A::VERSION);
-        if version > ours {
-            let message =
-                format!("the state of {name} has version {version}, this node's code has version {ours}");
-            return Err(Error::new(group::ACTOR, "state_too_new", message));
+        let read = |bytes: &[u8]| Ok((cbor::from_slice_strict(bytes)?, Vec::new()));
+        Ok(self.decode_with(version, bytes, read)?.0)
+    }
+
+    fn decode_checked(&self, version: u32, bytes: &[u8]) -> Result<(StateArc, Vec<String>), Error> {
+        self.decode_with(version, bytes, cbor::skipped::read)
+    }
+
+    fn decode_by_hand(&self, bytes: &[u8]) -> Result<StateArc, Error> {
+        if !self.has_state() {
+            let message = format!("actors of type {} keep no state", A::NAME);
+            return Err(Error::new(group::ACTOR, "state_not_enabled", message));
         }
-        let state: A = match self.spec.migrate {
-            Some(migrate) if version < ours => migrate(version, bytes).map_err(|e| {
-                Error::internal(format!("migrating {name} from version {version} to {ours}: {e}"))
-            })?,
-            _ => cbor::from_slice_strict(bytes).map_err(|e| {
-                Error::internal(format!("reading the state of {name}, version {version}: {e}"))
-            })?,
-        };
-        Ok(Arc::new(state))
+        Ok(Arc::new(cbor::decode::<A>("the state", bytes)?))
     }
 
     fn has_state(&self) -> bool {
@@ -259,15 +291,10 @@ impl<A: Actor> ActorType for TypeOf<A> {
         turn: Arc<Turn>,
         bytes: Bytes,
     ) -> BoxFuture<'static, (StateArc, Result<Vec<u8>, Error>)> {
-        let replaced = if self.has_state() {
-            cbor::decode::<A>("the state", &bytes)
-        } else {
-            let message = format!("actors of type {} keep no state", A::NAME);
-            Err(Error::new(group::ACTOR, "state_not_enabled", message))
-        };
+        let replaced = self.decode_by_hand(&bytes);
         let replaced = replaced.and_then(|new| turn.record(Effect::Save).map(|()| new));
         Box::pin(ready(match replaced {
-            Ok(new) => (Arc::new(new) as StateArc, Ok(Vec::new())),
+            Ok(new) => (new, Ok(Vec::new())),
             Err(error) => (state, Err(error)),
         }))
     }
