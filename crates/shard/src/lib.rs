@@ -17,6 +17,7 @@
 //! | `split` | a shard's part in its split |
 //! | `crashes` | turns that end or block the process |
 //! | `diagnostics` | turn log, warnings, wake failures |
+//! | `stored` | pages of stored actors, for the check of a new build |
 //! | `store` | record kinds, keys, formats, and the only way to write |
 //!
 //! Not here: the choice of a shard's owner, its Raft log and its lease (crate `clinch`), and the network.
@@ -37,6 +38,7 @@ mod seeded_map;
 mod shard;
 mod split;
 mod store;
+pub mod stored;
 
 pub use calls::reply::{HttpSeat, RemoteCaller, ReplyTo};
 pub use calls::stale::{StaleRead, max_age};

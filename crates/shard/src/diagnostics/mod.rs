@@ -1,10 +1,11 @@
-//! What a shard notes for operators: its latest turns (`turn_log`), the load of its actors (`warnings`), and failures to wake them
-//! (`wake_failures`).
+//! What a shard notes for operators: its latest turns (`turn_log`), the load of its actors (`warnings`), failures to wake them
+//! (`wake_failures`), and what its code cannot read of them (`misreads`).
 //!
 //! Invariant: nothing here changes what runs.
 //! Not here: answering questions about it (`shard::status`).
 
 pub(crate) mod display;
+pub(crate) mod misreads;
 pub(crate) mod turn_log;
 mod wake_failures;
 pub(crate) mod warnings;
@@ -15,10 +16,12 @@ use clinch_actor::{Error, Turn};
 use clinch_types::ActorId;
 use tokio::time::Instant;
 
+use crate::diagnostics::misreads::Misreads;
 use crate::diagnostics::turn_log::{Begun, Ending, TurnLog};
 use crate::diagnostics::wake_failures::WakeFailures;
 use crate::diagnostics::warnings::Usage;
 use crate::runtime::run::{Exclusive, Outcome};
+use crate::stored::TypeSearch;
 use crate::{PendingCall, Running};
 
 /// The diagnostics of a shard in one epoch.
@@ -27,6 +30,8 @@ pub(crate) struct Diagnostics {
     pub(crate) turns: TurnLog,
     pub(crate) usage: Usage,
     pub(crate) wake_failures: WakeFailures,
+    pub(crate) misreads: Misreads,
+    pub(crate) type_search: TypeSearch,
 }
 
 impl Diagnostics {
@@ -35,6 +40,8 @@ impl Diagnostics {
             turns: TurnLog::new(now),
             usage: Usage::new(now),
             wake_failures: WakeFailures::default(),
+            misreads: Misreads::default(),
+            type_search: TypeSearch::default(),
         }
     }
 

@@ -23,8 +23,8 @@ const COUNT_BITS: u32 = 10;
 pub(crate) struct QueueCounts {
     /// Number of messages in all queues.
     messages: usize,
-    /// The last message number of each queue.
-    tails: BTreeMap<String, u64>,
+    /// The last message number of each queue, and the number of its messages.
+    queues: BTreeMap<String, (u64, usize)>,
     /// Messages whose sender waits for the completion.
     waiters: BTreeMap<RequestId, (String, MessageId)>,
 }
@@ -53,7 +53,8 @@ impl QueueCounts {
                 return Err(io::Error::other("malformed key"));
             };
             queue_counts.messages += 1;
-            queue_counts.tails.insert(queue.to_owned(), number.0);
+            let (tail, len) = queue_counts.queues.entry(queue.to_owned()).or_default();
+            (*tail, *len) = (number.0, *len + 1);
             if let Some((request, _)) = record.waiter {
                 queue_counts.waiters.insert(request, (queue.to_owned(), number));
             }
@@ -61,8 +62,10 @@ impl QueueCounts {
         Ok(queue_counts)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.messages == 0
+    /// The queues that have messages.
+    pub(crate) fn filled(&self) -> impl Iterator<Item = &str> {
+        let filled = self.queues.iter().filter(|(_, (_, len))| *len > 0);
+        filled.map(|(queue, _)| queue.as_str())
     }
 
     /// Whether there is a message whose sender waits with this request.
@@ -92,7 +95,8 @@ impl QueueCounts {
         now: WallMs,
     ) -> MessageId {
         let NewMessage { queue, body, waiter } = message;
-        let tail = self.tails.entry(queue.to_owned()).or_default();
+        let (tail, len) = self.queues.entry(queue.to_owned()).or_default();
+        *len += 1;
         *tail = (*tail + 1).max(now.0 << COUNT_BITS);
         let number = MessageId(*tail);
         self.messages += 1;
@@ -149,6 +153,9 @@ impl QueueCounts {
             commit.delete(key);
         }
         self.messages = self.messages.saturating_sub(1);
+        if let Some((_, len)) = self.queues.get_mut(queue) {
+            *len = len.saturating_sub(1);
+        }
         let waiter = record.waiter?;
         self.waiters.remove(&waiter.0);
         Some(Settled { waiter, result })

@@ -12,6 +12,7 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
+use super::repair::Repair;
 use super::{Prefetched, Shard};
 use crate::calls::Admission;
 use crate::store::keys::{self, ActorRecord, KeyHash};
@@ -93,6 +94,7 @@ impl Shard {
         };
         let (op, call) = match op {
             CallOp::Receive { luggage: moved } => return self.begin_move_in(&moved, call),
+            CallOp::Stored { request } => return self.answer_stored(&request, call),
             CallOp::Move { region } => return self.move_target(&target, region, call),
             op => (op, call),
         };
@@ -253,7 +255,7 @@ impl Shard {
         let meta = self.meta(id, &namespace, &name, key, self.context.clock.wall());
         call.created = true;
         let input = spec.input.map(Bytes::from);
-        self.create_actor(id, meta, actor_type, input);
+        self.create_actor(meta, actor_type, input, call.request);
         self.enqueue_call(id, op, call);
     }
 
@@ -299,7 +301,7 @@ impl Shard {
             // Creating or waking the actor failed at once, before this call was queued.
             let error = self.actors.why_not_awake(self.context.id, id);
             self.actors.take_start_error(id);
-            return self.answer(call, Err(error));
+            return self.repair_or_refuse(id, Repair::of_op(op), call, error);
         };
         let limit = activation.actor_type.options().queue_max;
         if activation.busy.as_ref().is_some_and(|b| b.queue.len() >= limit) {

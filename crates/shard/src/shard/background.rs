@@ -261,7 +261,8 @@ impl Shard {
         }
     }
 
-    /// Whether background work keeps the actor awake: spawned work that asked for it, or messages for the `run` hook.
+    /// Whether background work keeps the actor awake: spawned work that asked for it, or messages in a queue from which the
+    /// `run` hook receives.
     pub(super) fn kept_awake(&mut self, id: ActorId) -> bool {
         let Some(activation) = self.actors.get(&id) else {
             return false;
@@ -271,10 +272,16 @@ impl Shard {
         }
         let runs =
             activation.actor_type.has_run() && (activation.life.is_running() || activation.run_failures > 0);
+        // A hook that fails may not have come to its queues.
+        let (life, has_failed) = (activation.life.clone(), activation.run_failures > 0);
         runs && self
             .actors
             .queue_counts(&mut self.commit, id)
-            .is_some_and(|queue_counts| !queue_counts.is_empty())
+            .is_some_and(|counts| {
+                counts
+                    .filled()
+                    .any(|queue| has_failed || life.leases().has_receiver(queue))
+            })
     }
 
     /// Signals the background work of an actor that falls asleep to stop. Returns `true` if there is none to wait for.

@@ -403,7 +403,7 @@ impl Shard {
         let init = TurnFor {
             what: "on_disconnect",
             began,
-            request: call.as_ref().map_or_else(RequestId::default, |call| call.request),
+            request: clinch_actor::derived_request(&[b"on_disconnect", id.as_bytes(), &conn.0.to_be_bytes()]),
             chain: &[],
             origin: Origin::Hook,
             kind: ActionKind::Exclusive,

@@ -363,7 +363,7 @@ impl Shard {
         let init = TurnFor {
             what: parent.what,
             began,
-            request: parent.request,
+            request: parent.pass_on_request(),
             chain: &parent.chain,
             origin: parent.origin,
             kind: clinch_actor::ActionKind::Exclusive,

@@ -4,17 +4,40 @@
 //! next time, so it fires once, whatever fails in between.
 //! Not here: the schedules in the store and in memory (`crate::durable::schedules`).
 
-use clinch_actor::{ActionKind, FireInfo, MissedTick, Origin, RunOutcome, ScheduleId};
+use std::panic::AssertUnwindSafe;
+
+use clinch_actor::{
+    ActionKind, ActorType, FireInfo, MissedTick, Origin, RunOutcome, ScheduleEntry, ScheduleId,
+};
 use clinch_types::{ActorId, RequestId, WallMs, limit, planted};
 use tokio::time::Instant;
 
 use super::Shard;
 use super::turns::TurnFor;
+use crate::diagnostics::misreads::{Misread, shortened};
 use crate::store::{keys, records};
 use crate::{Running, Work};
 
 /// Schedules that one tick fires, so that calls are served in between.
 const FIRE_MAX: usize = 256;
+
+/// The index of the action that a schedule runs, or why the code cannot run it.
+fn action_of(actor_type: &dyn ActorType, entry: &ScheduleEntry) -> Result<usize, String> {
+    let name = &entry.action;
+    let index = actor_type
+        .action(name)
+        .filter(|&i| actor_type.actions()[i].kind == ActionKind::Exclusive)
+        .ok_or_else(|| {
+            format!("there is no `&mut self` action {name:?} (a renamed action needs `#[action(alias = {name:?})]`)")
+        })?;
+    // A panic is repeated in the turn, and fails it.
+    match std::panic::catch_unwind(AssertUnwindSafe(|| {
+        actor_type.check_arguments(index, &entry.args)
+    })) {
+        Ok(Err(error)) => Err(format!("its arguments do not fit ({})", error.message())),
+        Ok(Ok(_)) | Err(_) => Ok(index),
+    }
+}
 
 impl Shard {
     /// Fires the schedules that are due.
@@ -99,15 +122,21 @@ impl Shard {
             return;
         };
         let actor_type = activation.actor_type.clone();
-        let exclusive = actor_type
-            .action(&entry.action)
-            .filter(|&i| actor_type.actions()[i].kind == ActionKind::Exclusive);
-        let Some(index) = exclusive else {
-            // The code of an earlier release may have had this action, and may come back.
-            let action = entry.action;
-            tracing::error!(actor = %id, action, "a schedule names no `&mut self` action of its actor; tried again later");
-            return self.put_off(id, schedule, due);
+        let index = match action_of(&*actor_type, &entry) {
+            Ok(index) => index,
+            Err(cause) => {
+                // The code of an earlier release may have run it, and may come back.
+                let (action, cause) = (entry.action, shortened(&cause));
+                tracing::error!(actor = %id, %schedule, action, cause, "a schedule does not fit the code of its actor; tried again later");
+                self.diagnostics
+                    .misreads
+                    .schedule_waits(&activation.meta, (schedule, due), &cause);
+                return self.put_off(id, schedule, due);
+            }
         };
+        self.diagnostics
+            .misreads
+            .forget(id, Misread::Schedule(schedule, due));
         let passed = match entry.timing {
             clinch_actor::Timing::Once => 0,
             _ if entry.missed == MissedTick::FireAll => 0,

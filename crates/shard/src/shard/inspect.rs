@@ -25,23 +25,44 @@ const CONNS_MAX: usize = 1000;
 impl Shard {
     /// Shows the actor as the last executed turn has left it. The answer waits for the commit.
     pub(super) fn inspect(&mut self, id: ActorId, call: PendingCall) {
-        let shown = self.encode_state(id).and_then(|state| {
-            let parts = [
-                ("state", value(&state)),
-                ("isStateEnabled", self.has_state(id).into()),
-                ("connections", self.shown_conns(id)),
-                ("queue", self.shown_queue(id)?),
-            ];
-            let output = encode_around(&map(parts))?;
-            match output.len() {
-                len if len <= limits::REPLY_MAX => Ok(output),
-                len => {
-                    let max = limits::REPLY_MAX;
-                    let message = format!("the actor takes {len} bytes to show, at most {max} are allowed");
-                    Err(Error::new(group::MESSAGE, "outgoing_too_long", message))
-                }
-            }
-        });
+        let state = self.encode_state(id);
+        let shown = state.and_then(|state| self.shown(id, (&state, self.has_state(id)), None));
+        self.answer_inspection(id, call, shown);
+    }
+
+    /// The output of an inspection. `not_woken` is why the actor is shown as it is stored.
+    pub(super) fn shown(
+        &self,
+        id: ActorId,
+        (state, has_state): (&[u8], bool),
+        not_woken: Option<String>,
+    ) -> Result<Vec<u8>, Error> {
+        // No action can show the state of an actor that does not wake.
+        let max = limits::REPLY_MAX + not_woken.as_ref().map_or(0, |_| limits::STATE_MAX);
+        let parts = [
+            ("state", value(state)),
+            ("isStateEnabled", has_state.into()),
+            ("connections", self.shown_conns(id)),
+            ("queue", self.shown_queue(id)?),
+        ];
+        let not_woken = not_woken.map(|why| ("notWoken", why.into()));
+        let output = encode_around(&map(parts.into_iter().chain(not_woken)))?;
+        if output.len() > max {
+            let message = format!(
+                "the actor takes {} bytes to show, at most {max} are allowed",
+                output.len()
+            );
+            return Err(Error::new(group::MESSAGE, "outgoing_too_long", message));
+        }
+        Ok(output)
+    }
+
+    pub(super) fn answer_inspection(
+        &mut self,
+        id: ActorId,
+        call: PendingCall,
+        shown: Result<Vec<u8>, Error>,
+    ) {
         let result = match shown {
             Ok(output) => Ok(self.reply_of(id, &call, output)),
             Err(error) => Err(self.explain(id, call.request, &error)),

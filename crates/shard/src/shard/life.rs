@@ -4,16 +4,22 @@
 //! destruction (G9).
 //! Not here: background work (`background`), the order of the hooks (`runtime::hooks`).
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use clinch_actor::{ActionKind, ActorMeta, ActorType, Durability, Error, Hook, Life, Origin, StateArc};
+use clinch_actor::{
+    ActionKind, ActorMeta, ActorType, Durability, Error, Hook, Life, Origin, StateArc, derived_request,
+};
 use clinch_types::{ActorId, CallError, CallReply, RequestId, Version, fp, planted};
 use tokio::time::Instant;
 
 use super::Shard;
+use super::repair::Repair;
 use super::turns::TurnFor;
+use crate::diagnostics::misreads::Misread;
 use crate::runtime::hooks::start_up;
+use crate::runtime::run::panic_text;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::{OnDestroy, RecordKind};
 use crate::store::states::{self, Patched, StateError};
@@ -32,13 +38,19 @@ impl Shard {
     /// Creates an actor: runs `create`, then the hooks. Calls wait until they have ended.
     pub(super) fn create_actor(
         &mut self,
-        id: ActorId,
         meta: Arc<ActorMeta>,
         actor_type: Arc<dyn ActorType>,
         input: Option<Bytes>,
+        by: RequestId,
     ) {
+        let id = meta.id;
+        // A repeated creation draws another actor id, but comes from the same call.
+        let request = match by.seq {
+            0 => RequestId::default(),
+            seq => derived_request(&[b"create", &by.session.0.to_be_bytes(), &seq.to_be_bytes()]),
+        };
         self.insert_activation(id, meta, actor_type, None, Version(0));
-        self.start_actor(id, true, None, input);
+        self.start_actor(id, request, None, input);
     }
 
     /// Loads a stored actor into memory.
@@ -51,28 +63,37 @@ impl Shard {
             }
             Err(StateError::Store(error)) => return Err(error),
             Err(damaged @ StateError::Damaged(_)) => {
-                let error = self.explain(id, RequestId::default(), &Error::internal(damaged.to_string()));
-                self.not_woken(id, error);
+                self.not_woken(id, &record, &Error::internal(damaged.to_string()));
                 return Ok(());
             }
         };
         let Some(actor_type) = self.actor_type(&record.name) else {
             tracing::warn!(actor = %id, name = record.name, "an actor of a type that is not registered here was called");
-            let error = self.not_registered(&record.name).into();
-            self.not_woken(id, error);
+            self.not_woken(id, &record, &self.not_registered(&record.name).into());
             return Ok(());
         };
-        let state = match actor_type.decode(stored.code, &stored.state) {
-            Ok(state) => state,
+        // `migrate` and `Deserialize` are code of the user.
+        let decode = AssertUnwindSafe(|| actor_type.decode_checked(stored.code, &stored.state));
+        let decoded = std::panic::catch_unwind(decode).unwrap_or_else(|panic| {
+            Err(Error::internal(format!(
+                "decoding panicked: {}",
+                panic_text(&*panic)
+            )))
+        });
+        let (state, skipped) = match decoded {
+            Ok(decoded) => decoded,
             Err(error) => {
                 // A state that cannot be decoded (a newer format, a failed migration) concerns this actor, not the shard.
                 tracing::error!(actor = %id, %error, "the state of an actor cannot be read");
-                let error = self.explain(id, RequestId::default(), &error);
-                self.not_woken(id, error);
+                self.not_woken(id, &record, &error);
                 return Ok(());
             }
         };
         let meta = self.meta(id, &record.namespace, &record.name, record.key, record.created);
+        self.diagnostics.misreads.forget(id, Misread::State);
+        if !skipped.is_empty() {
+            self.diagnostics.misreads.skipped(&meta, &skipped);
+        }
         let hooked = actor_type.has_hook(Hook::OnWake) || actor_type.has_vars();
         self.insert_activation(id, meta, actor_type, Some(state.clone()), stored.version);
         if let (Some(activation), Some(patches)) = (self.actors.get_mut(&id), stored.patches) {
@@ -82,7 +103,7 @@ impl Shard {
             if let Some(activation) = self.actors.get_mut(&id) {
                 activation.state = None;
             }
-            self.start_actor(id, false, Some(state), None);
+            self.start_actor(id, RequestId::default(), Some(state), None);
         } else {
             self.diagnostics.wake_failures.forget(id);
             self.start_background(id);
@@ -119,14 +140,23 @@ impl Shard {
             version,
             last_seq: 0,
             state_at: 0,
-            beside_seq: 0,
+            // Its state may come from a repair that is not committed yet.
+            beside_seq: self.repaired_seq,
             used,
             busy: None,
         };
         self.actors.insert(id, actor);
     }
 
-    fn start_actor(&mut self, id: ActorId, created: bool, state: Option<StateArc>, input: Option<Bytes>) {
+    /// Runs the hooks of the start. An actor without a `state` is created.
+    fn start_actor(
+        &mut self,
+        id: ActorId,
+        request: RequestId,
+        state: Option<StateArc>,
+        input: Option<Bytes>,
+    ) {
+        let created = state.is_none();
         let Some(activation) = self.actors.get(&id) else {
             return;
         };
@@ -147,7 +177,7 @@ impl Shard {
         let init = TurnFor {
             what: if created { "create" } else { "on_wake" },
             began,
-            request: RequestId::default(),
+            request,
             chain: &[],
             origin,
             kind: ActionKind::Exclusive,
@@ -177,11 +207,7 @@ impl Shard {
         for work in activation.busy.into_iter().flat_map(|b| b.queue) {
             match work {
                 Work::Fire { id: schedule, due } => self.put_off(id, schedule, due),
-                other => {
-                    if let Some(call) = other.into_call() {
-                        self.answer(call, Err(error.clone()));
-                    }
-                }
+                other => self.refuse_work(id, other, error.clone()),
             }
         }
         self.actors.start_failed(id, error);
@@ -190,8 +216,22 @@ impl Shard {
         }
     }
 
-    /// Notes that an existing actor could not be woken.
-    fn not_woken(&mut self, id: ActorId, error: CallError) {
+    /// Answers work whose actor did not wake.
+    fn refuse_work(&mut self, id: ActorId, work: Work, error: CallError) {
+        let repair = Repair::of_work(&work);
+        if let Some(call) = work.into_call() {
+            self.repair_or_refuse(id, repair, call, error);
+        }
+    }
+
+    /// Notes that the state of an existing actor could not be read.
+    fn not_woken(&mut self, id: ActorId, record: &ActorRecord, error: &Error) {
+        let cause = error
+            .internal_cause()
+            .map_or_else(|| error.message().to_owned(), ToString::to_string);
+        let names = (&*record.namespace, &*record.name, &record.key);
+        self.diagnostics.misreads.unreadable(id, names, &cause);
+        let error = self.explain(id, RequestId::default(), error);
         let now = self.context.clock.wall();
         self.diagnostics.wake_failures.not_woken(id, &error, now);
         self.actors.start_failed(id, error);
@@ -222,7 +262,7 @@ impl Shard {
         let init = TurnFor {
             what: "on_destroy",
             began,
-            request: RequestId::default(),
+            request: derived_request(&[b"on_destroy", id.as_bytes()]),
             chain: &chain,
             origin: Origin::Hook,
             kind: ActionKind::Exclusive,
@@ -262,29 +302,9 @@ impl Shard {
             &activation.meta.name,
             &activation.meta.key,
         );
-        self.delete_single_records(id, hash, OnDestroy::DeleteFirst);
-        self.schedules.remove_all(&mut self.commit, id);
         let is_lossy = activation.actor_type.options().durability != Durability::Replicated;
-        if let Some(deliveries) = self.connections().drop_conns_of(id, is_lossy) {
-            self.commit.end_with(id, Release::Deliver(deliveries));
-        }
-        let has_conns = self.connections.has(id);
-        if let Err(error) = self.purges.begin(&mut self.commit, id, has_conns) {
-            self.commit.unreadable(&error);
-        }
-        self.delete_single_records(id, hash, OnDestroy::DeleteLast);
-        let version = Version(activation.version.0 + 1);
-        let release = call.map(|call| {
-            let reply = CallReply {
-                meta: self.call_meta(id, version, call.created),
-                output,
-            };
-            self.recorded(call, reply)
-        });
-        self.forget_epoch_offset(id);
-        self.commit.end_turn(id, release, None);
+        self.delete_actor((id, hash), (activation.version, is_lossy), call, output);
         let seq = self.commit.horizon();
-        self.dismiss_senders(id, seq);
         let shard = self.context.id;
         for work in activation.busy.into_iter().flat_map(|b| b.queue) {
             match work {
@@ -303,6 +323,37 @@ impl Shard {
                 }
             }
         }
+    }
+
+    /// Deletes the records of an actor that is not in memory. `is_lossy`: its connections may have missed events.
+    pub(super) fn delete_actor(
+        &mut self,
+        (id, hash): (ActorId, KeyHash),
+        (version, is_lossy): (Version, bool),
+        call: Option<PendingCall>,
+        output: Vec<u8>,
+    ) {
+        self.delete_single_records(id, hash, OnDestroy::DeleteFirst);
+        self.schedules.remove_all(&mut self.commit, id);
+        if let Some(deliveries) = self.connections().drop_conns_of(id, is_lossy) {
+            self.commit.end_with(id, Release::Deliver(deliveries));
+        }
+        let has_conns = self.connections.has(id);
+        if let Err(error) = self.purges.begin(&mut self.commit, id, has_conns) {
+            self.commit.unreadable(&error);
+        }
+        self.delete_single_records(id, hash, OnDestroy::DeleteLast);
+        let version = Version(version.0 + 1);
+        let release = call.map(|call| {
+            let reply = CallReply {
+                meta: self.call_meta(id, version, call.created),
+                output,
+            };
+            self.recorded(call, reply)
+        });
+        self.forget_epoch_offset(id);
+        self.commit.end_turn(id, release, None);
+        self.dismiss_senders(id, self.commit.horizon());
     }
 
     /// Deletes the records of a destroyed actor of which it has at most one, and whose time is `when`.
@@ -389,11 +440,7 @@ impl Shard {
         let error = self.actors.why_not_awake(self.context.id, id);
         match work {
             Work::Fire { id: schedule, due } => self.fire_later(id, schedule, due),
-            other => {
-                if let Some(call) = other.into_call() {
-                    self.answer(call, Err(error));
-                }
-            }
+            other => self.refuse_work(id, other, error),
         }
     }
 

@@ -38,8 +38,16 @@ impl Shard {
                 .usage
                 .short_lived(&request.namespace, name, second)
         });
+        let misreads = type_of.into_iter().flat_map(|name| {
+            let is_stored = |id, what| self.is_stored(id, what);
+            self.diagnostics
+                .misreads
+                .of_type((&request.namespace, name), is_stored)
+        });
+        // Publishable tokens may look actors up by id, and a cause may quote a stored value.
+        let misreads = misreads.filter(|_| request.ids.is_empty());
         let mut reply = ViewReply {
-            warnings: warnings.into_iter().collect(),
+            warnings: misreads.chain(warnings).collect(),
             ..ViewReply::default()
         };
         let mut rows = if request.ids.is_empty() {

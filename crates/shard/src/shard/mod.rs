@@ -23,6 +23,7 @@ mod listing;
 mod planted;
 mod queues;
 mod regions;
+mod repair;
 mod state;
 mod status;
 mod ticking;
@@ -86,6 +87,8 @@ pub struct Shard {
     split: SplitState,
     purges: Purges,
     diagnostics: Diagnostics,
+    /// The last batch that replaces the state of a sleeping actor.
+    repaired_seq: u64,
     /// Cancelled when the epoch ends. Running turns see it.
     cancelled: CancellationToken,
 }
@@ -123,6 +126,7 @@ impl Shard {
             split,
             purges: Purges::default(),
             diagnostics: Diagnostics::new(clock.born()),
+            repaired_seq: 0,
             cancelled: context.tasks.stop().child_token(),
             clock,
             context,

@@ -4,13 +4,16 @@
 //! Not here: the details of an awake actor (`inspect`), listings (`listing`).
 
 use clinch_types::{
-    ActorId, ActorLook, ActorStatus, ActorWarning, CallOp, CallReply, Target, TurnsReply, WallMs, codec,
+    ActorId, ActorLook, ActorStatus, ActorWarning, CallOp, CallReply, Target, TurnsReply, Version, WallMs,
+    codec,
 };
 use tokio::time::Instant;
 
 use super::Shard;
+use crate::diagnostics::misreads::Misread;
 use crate::diagnostics::warnings;
 use crate::store::keys::{self, ActorRecord, KeyHash};
+use crate::stored::{self, PageReader};
 use crate::{PendingCall, Running};
 
 impl Shard {
@@ -110,11 +113,36 @@ impl Shard {
             large,
             self.diagnostics.usage.short_lived(namespace, name, second),
         ];
-        found
-            .into_iter()
-            .flatten()
-            .chain(self.parked_runs(id, name))
-            .collect()
+        let misreads = self
+            .diagnostics
+            .misreads
+            .of_actor(id, |id, what| self.is_stored(id, what));
+        let found = found.into_iter().flatten().chain(self.parked_runs(id, name));
+        misreads.into_iter().chain(found).collect()
+    }
+
+    /// Whether the store still has what the code could not read.
+    pub(super) fn is_stored(&self, id: ActorId, what: Misread) -> bool {
+        let key = match what {
+            Misread::State | Misread::Fields => keys::record(id),
+            Misread::Schedule(schedule, due) => keys::schedule(due, id, schedule),
+        };
+        self.commit.get(&key).is_ok_and(|found| found.is_some())
+    }
+
+    /// Answers with a page of the stored actors.
+    pub(super) fn answer_stored(&mut self, query: &[u8], call: PendingCall) -> std::io::Result<()> {
+        let reader = PageReader {
+            serving: self.serving(),
+            registry: &self.context.registry,
+            state_in_memory: &|id| self.actors.contains(&id).then(|| self.base(id).ok()?)?,
+        };
+        let result = reader.read(query)?.map(|page| CallReply {
+            meta: self.call_meta(ActorId::default(), Version::default(), false),
+            output: stored::to_cbor(&page),
+        });
+        self.answer_after(self.commit.horizon(), call, result);
+        Ok(())
     }
 
     /// Warnings about runs of workflows that the code cannot continue.

@@ -26,6 +26,9 @@ impl Shard {
         self.calls.expire(&mut self.commit, self.clock.steady());
         self.purge();
         self.splitter().clear_given();
+        if let Err(error) = self.diagnostics.type_search.step(&self.commit, &self.context) {
+            self.commit.unreadable(&error);
+        }
         if self.calls.has_much_garbage() {
             self.calls.clear(&mut self.commit, self.context.clock.wall());
         }

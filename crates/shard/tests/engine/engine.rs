@@ -263,6 +263,28 @@ impl Engine {
         self.0.group.reader()
     }
 
+    /// Overwrites a record of a stopped shard, as a faulty disk would.
+    pub fn damage(&self, key: &[u8], value: &[u8]) {
+        let mut batch = clinch_storage::BatchBuilder::new();
+        batch.put(key, value);
+        self.0.group.apply(batch.finish()).expect("a sound batch");
+    }
+
+    /// Sends an operation to an actor by its id, and returns the output.
+    pub async fn ask(&self, id: ActorId, op: CallOp) -> Result<Vec<u8>, Error> {
+        Ok(self.carry(OutgoingCall::new(Target::Id(id), op)).await?.output)
+    }
+
+    /// The warnings in the status of an actor, each as its code and its message.
+    pub async fn warnings(&self, id: ActorId) -> Vec<String> {
+        let look = self.ask(id, CallOp::Look).await.expect("the actor exists");
+        let look: clinch_types::ActorLook = clinch_types::codec::decode(&look).expect("a status");
+        let warnings = look.warnings.iter();
+        warnings
+            .map(|one| format!("{}: {}", one.code, one.message))
+            .collect()
+    }
+
     /// The committed batches of a shard from [`Engine::start_in`].
     pub fn log(&self) -> Vec<Batch> {
         self.0.log.lock().clone().expect("a shard that keeps its log")

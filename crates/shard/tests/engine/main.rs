@@ -1,6 +1,7 @@
 //! The rules of actors, tested on one shard without a cluster. Time is paused, so no test waits for it.
 
 mod background;
+mod changed_code;
 mod collections;
 mod connections;
 mod destroying;
@@ -12,13 +13,17 @@ mod lifecycle;
 mod limits;
 mod moves;
 mod outbox;
+mod outside_keys;
 mod queues;
 mod record_kinds;
+mod repairs;
 mod repeated_schedules;
 mod rollback;
 mod rules;
 mod schedules;
 mod splitting;
+mod stored_pages;
 mod unreadable_states;
+mod waits;
 mod websockets;
 mod workflows;
