@@ -67,6 +67,10 @@ pub mod simulate;
 mod telemetry;
 
 pub use clinch_actor::{
+    ActionResult, BoxError, CallWithMeta, FromKeyPart, Input, IntoActionError, IntoWallMs, KeyPart, Kv,
+    KvEntry, RegistryError, Rest, Schedules,
+};
+pub use clinch_actor::{
     Actor, ActorKey, ActorOptions, Any, Body, BodySender, Call, Conn, ConnId, ConnKind, ConnStatus,
     Connection, Consistency, Ctx, Durability, Emits, Error, Event, Events, FireInfo, Frame, FromKey, IntoKey,
     Message, MessageId, MissedTick, Origin, Queue, QueueHandle, RawHandle, RawSocket, Region, Registry,
@@ -84,6 +88,10 @@ pub use clinch_gateway::Network;
 pub use clinch_raft::RaftConfig;
 pub use clinch_shard::{EventBatch, EventHub, EventStream, ProposerConfig};
 pub use clinch_transport::{CertBundle, PeerId};
+pub use clinch_types::{
+    ActorError, ActorId, ActorInfo, CallError, CallMeta, Epoch, Key, KeyError, NodeId, Reaction, RegionId,
+    RequestId, SessionId, ShardId, Version, WallMs,
+};
 pub use config::tuning::{
     ClusterTuning, HttpTuning, MovesTuning, RaftTuning, RunnersTuning, StorageEngine, StorageTuning, Tuning,
 };

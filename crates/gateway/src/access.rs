@@ -35,6 +35,12 @@ pub(crate) fn of_runners(gateway: &Gateway, headers: &HeaderMap) -> Result<(), H
     refuse_pages_from(Page::Local, gateway, headers)
 }
 
+/// Checks a request for the states of many actors. Its handler checks the namespaces.
+pub(crate) fn all_states(gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
+    gateway.backend.authorize(bearer(headers), Scope::Secret, None)?;
+    refuse_pages_from(Page::Local, gateway, headers)
+}
+
 /// The runners of a node that has started.
 pub(crate) fn runners(gateway: &Gateway) -> Result<&Arc<Runners>, HttpError> {
     gateway

@@ -227,6 +227,17 @@ pub trait Backend: Send + Sync + 'static {
     /// Lists actors of all shards. Ids without an actor are left out.
     fn list(&self, query: ListQuery) -> BoxFuture<'_, Result<Listing, CallError>>;
 
+    /// A page of what is stored of the actors, in all namespaces unless one is named: an object with `actors` and `cursor`. With
+    /// `without_code`, it only names the actors whose owner has no code for their type.
+    fn stored(
+        &self,
+        _namespace: Option<String>,
+        _without_code: bool,
+        _cursor: Option<String>,
+    ) -> BoxFuture<'_, Result<serde_json::Value, ActorError>> {
+        unsupported("reading stored actors is not supported here")
+    }
+
     /// The registered actor types.
     fn actor_names(&self) -> Vec<String>;
 

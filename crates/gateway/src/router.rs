@@ -28,7 +28,7 @@ use crate::http::error::HttpError;
 use crate::http::{cors, drain_body};
 use crate::limits::backlog::Backlogs;
 use crate::limits::per_address::Client;
-use crate::routes::actor::{action, manager, queue, raw, status};
+use crate::routes::actor::{action, manager, queue, raw, status, stored};
 use crate::routes::admin::{copies, namespaces, nodes, regions, settings, shards};
 use crate::routes::runners::pools;
 use crate::routes::{inspector, node, runners};
@@ -231,6 +231,7 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
         namespaces::PATH => Box::pin(namespaces::answer(gateway, request)),
         regions::PATH => Box::pin(regions::answer(gateway, request)),
         settings::PATH => Box::pin(settings::answer(gateway, request)),
+        stored::PATH => Box::pin(stored::answer(gateway, request)),
         path if path.starts_with("/actors") => Box::pin(manager::answer(gateway, request)),
         path if path.starts_with(copies::PREFIX) => Box::pin(copies::answer(gateway, request)),
         path if path.starts_with(nodes::PREFIX) => Box::pin(nodes::answer(gateway, request)),

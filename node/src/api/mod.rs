@@ -9,6 +9,7 @@ mod listing;
 mod regions;
 pub(crate) mod starting;
 pub(crate) mod status;
+mod stored;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -242,6 +243,15 @@ impl Backend for NodeBackend {
 
     fn list(&self, query: ListQuery) -> BoxFuture<'_, Result<Listing, CallError>> {
         Box::pin(self.list_all(query))
+    }
+
+    fn stored(
+        &self,
+        namespace: Option<String>,
+        without_code: bool,
+        cursor: Option<String>,
+    ) -> BoxFuture<'_, Result<Value, ActorError>> {
+        Box::pin(self.stored_page(namespace, without_code, cursor))
     }
 
     fn actor_names(&self) -> Vec<String> {

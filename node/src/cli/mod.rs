@@ -9,6 +9,7 @@
 
 pub mod actors;
 mod ask;
+mod check;
 mod commands;
 mod demo;
 mod doctor;
@@ -140,7 +141,7 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Config(args) => config::run(&args),
             Command::Status(args) => status::status(&args).await,
             Command::Shards(args) => status::shards(&args).await,
-            Command::Actors(args) => commands::actors::run(&args).await,
+            Command::Actors(args) => commands::actors::run(&args, &registry).await,
             Command::Namespaces(args) => namespaces::run(&args).await,
             Command::Runner(args) => runner::run(&args).await,
             Command::Runners(args) => runners::runners(&args).await,

@@ -19,6 +19,8 @@ fn every_command_has_help_with_an_example() {
         &["actors", "ls"],
         &["actors", "get"],
         &["actors", "call"],
+        &["actors", "check"],
+        &["actors", "state"],
         &["actors", "destroy"],
         &["cert", "init"],
         &["cert", "issue"],

@@ -4,6 +4,7 @@
 mod cli_support;
 
 mod cli_balancers;
+mod cli_check;
 mod cli_cluster;
 mod cli_commands;
 mod cli_demo;

@@ -10,6 +10,9 @@ use super::owners::KnownOwners;
 /// The `reason` of a failure at a node of an earlier release.
 pub(crate) const NOT_SUPPORTED: &str = "not_supported";
 
+/// The words with which all releases refuse a call whose operation they do not know.
+const UNKNOWN_OPERATION: &str = "a call that cannot be read";
+
 /// The `reason` of a failure before anything was sent.
 pub(crate) const NOT_SENT: &str = "not_sent";
 
@@ -43,7 +46,8 @@ impl Failure {
     pub(crate) fn of_transport(known: &KnownOwners, node: NodeId, error: TransportError) -> Failure {
         let text = format!("node {node}: {error}");
         if let TransportError::Refused { code, .. } = &error
-            && *code == RefusalCode::UnknownKind
+            && (*code == RefusalCode::UnknownKind
+                || *code == RefusalCode::Invalid && text.contains(UNKNOWN_OPERATION))
         {
             // The same node would give the same answer again.
             return Failure {

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use clinch_types::{
-    ActorId, ActorLook, ActorView, CallError, CallOp, RegionId, ShardId, Target, code, codec, group,
+    ActorId, ActorLook, ActorView, CallError, CallOp, CallReply, RegionId, ShardId, Target, code, codec,
+    group,
 };
 use tokio::time::Instant;
 
@@ -24,12 +25,37 @@ impl Router {
         home: Option<RegionId>,
         timeout: Duration,
     ) -> Result<Option<ActorView>, CallError> {
+        let shard = self.shard_in(&Target::Id(id), home).unwrap_or(ShardId(0));
+        let answer = self.ask_owner(id, CallOp::Look, home, timeout).await;
+        let unavailable = |reason: String| CallError::Unavailable { shard, reason };
+        match answer {
+            Ok(reply) => match codec::decode::<ActorLook>(&reply.output) {
+                Ok(look) => Ok(Some(look.view)),
+                Err(error) => Err(unavailable(format!("the answer cannot be decoded: {error}"))),
+            },
+            Err(CallError::Failed(error)) if error.is(group::ACTOR, code::NOT_FOUND) => Ok(None),
+            Err(CallError::Perhaps { reason }) => Err(unavailable(reason)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sends an operation to the owner of an id. With a `home`, it goes to that region.
+    ///
+    /// # Errors
+    /// As [`Router::call`].
+    pub async fn ask_owner(
+        &self,
+        id: ActorId,
+        op: CallOp,
+        home: Option<RegionId>,
+        timeout: Duration,
+    ) -> Result<CallReply, CallError> {
         let mut call = Prepared::from(RoutedCall {
             timeout: Some(timeout),
-            ..RoutedCall::new(Target::Id(id), CallOp::Look)
+            ..RoutedCall::new(Target::Id(id), op)
         });
         let shard = self.shard_in(&call.request.target, home).unwrap_or(ShardId(0));
-        let answer = match home {
+        match home {
             None => self.call_prepared(&mut call).await,
             Some(home) => {
                 let (deadline, _ticket) = self.begin(&mut call, Instant::now());
@@ -43,16 +69,6 @@ impl Router {
                 )
                 .await
             }
-        };
-        let unavailable = |reason: String| CallError::Unavailable { shard, reason };
-        match answer {
-            Ok(reply) => match codec::decode::<ActorLook>(&reply.output) {
-                Ok(look) => Ok(Some(look.view)),
-                Err(error) => Err(unavailable(format!("the answer cannot be decoded: {error}"))),
-            },
-            Err(CallError::Failed(error)) if error.is(group::ACTOR, code::NOT_FOUND) => Ok(None),
-            Err(CallError::Perhaps { reason }) => Err(unavailable(reason)),
-            Err(error) => Err(error),
         }
     }
 }

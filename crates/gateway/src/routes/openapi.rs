@@ -55,6 +55,7 @@ mod tests {
             [
                 "/actors",
                 "/actors/names",
+                "/actors/stored",
                 "/actors/{actor_id}",
                 "/actors/{actor_id}/kv/keys/{key}",
                 "/actors/{actor_id}/move",

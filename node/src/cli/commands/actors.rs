@@ -1,6 +1,7 @@
 //! `clinch actors`: listing, finding, calling and destroying actors through a gateway.
 
 use clap::Subcommand;
+use clinch_actor::Registry;
 use clinch_client::percent_encode;
 use clinch_types::text::visible;
 use clinch_types::{ActorId, Clock as _, Key, code, group, limits};
@@ -8,12 +9,14 @@ use http::Method;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
+use super::actor_state;
 use crate::SystemClock;
+use crate::cli::check;
 use crate::cli::exit::{Failure, Outcome, ResultExt as _};
 use crate::cli::remote::Remote;
 use crate::cli::terminal::{print, say, table};
 
-/// List, find, call and destroy actors
+/// List, find, call, check and destroy actors
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -65,6 +68,8 @@ enum ActorsCommand {
         #[command(flatten)]
         common: Common,
     },
+    Check(check::Args),
+    State(actor_state::Args),
     /// Move an actor to another region
     #[command(
         after_help = "The actor takes along all that it has. Its calls wait meanwhile, and its connections move with it.\n\nExample:\n  \
@@ -137,8 +142,10 @@ impl Listed {
     }
 }
 
-pub(crate) async fn run(args: &Args) -> Outcome {
+pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     match &args.command {
+        ActorsCommand::Check(args) => check::run(args, registry).await,
+        ActorsCommand::State(args) => actor_state::run(args).await,
         ActorsCommand::Ls {
             name,
             region,
@@ -229,6 +236,7 @@ async fn get(common: &Common, name: &str, key: &[String]) -> Outcome {
         Some([]) | None => Err(Failure::failed(format!("there is no {name} with the key {key}"))),
         Some(actors) => common.print(&Listed {
             actors: actors.to_vec(),
+            warnings: super::status::items(&answer["warnings"]).to_vec(),
             ..Listed::default()
         }),
     }

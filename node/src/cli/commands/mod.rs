@@ -1,5 +1,6 @@
-//! The commands, one file for each command or group of commands. `demo`, `doctor` and `runner` have folders of their own.
+//! The commands, one file for each command or group of commands. `actors check`, `demo`, `doctor` and `runner` have folders of their own.
 
+mod actor_state;
 pub(crate) mod actors;
 pub(crate) mod cert;
 pub(crate) mod config;

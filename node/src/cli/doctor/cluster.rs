@@ -91,6 +91,7 @@ pub(super) async fn examine(
             findings.extend(notes.map(|note| Finding::warn("regions", note.found, note.advice)));
             findings.extend(clocks(gateway, &answer.body, timeout).await);
             findings.extend(super::runners::examine(gateway, token, timeout).await);
+            findings.extend(super::types::examine(gateway, token, timeout).await);
         }
         Ok(answer) if matches!(answer.status, 401 | 403) => findings.push(Finding::warn(
             "cluster",

@@ -7,6 +7,7 @@
 mod cluster;
 mod machine;
 mod runners;
+mod types;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -236,7 +236,7 @@ async fn an_actor_that_cannot_be_woken_is_crashed_until_it_can_and_says_why() {
     );
     assert_eq!(
         (&summary["state"], &summary["rpcs"][0]),
-        (&Value::Null, &json!("rings")),
+        (&json!({ "rings": 0 }), &json!("rings")),
         "{summary}"
     );
 

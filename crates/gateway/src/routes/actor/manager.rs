@@ -191,13 +191,16 @@ async fn list(gateway: &Gateway, headers: &HeaderMap, query: Query) -> Result<Re
                 key: Key::parse(key).map_err(key_error)?,
                 create: None,
             };
-            let actors = match status_of(gateway, target, None).await {
-                Ok(status) => vec![status.view],
-                Err(error) if error.is_missing_actor() => Vec::new(),
+            let (actors, mut warnings) = match status_of(gateway, target, None).await {
+                Ok(status) => (vec![status.view], status.warnings),
+                Err(error) if error.is_missing_actor() => Default::default(),
                 Err(error) => return Err(error),
             };
+            // A warning may quote a stored value.
+            warnings.retain(|_| admit(gateway, headers, Scope::Secret, &query.namespace).is_ok());
             let found = Listing {
                 actors,
+                warnings,
                 ..Listing::default()
             };
             Ok(page(gateway, &found))

@@ -5,3 +5,4 @@ pub(crate) mod manager;
 pub(crate) mod queue;
 pub(crate) mod raw;
 pub(crate) mod status;
+pub(crate) mod stored;

@@ -40,6 +40,8 @@ use crate::state::{Gateway, VERSION};
 
 /// CBOR of `{}`.
 const EMPTY_MAP: u8 = 0xa0;
+/// The part of an inspection that says why the actor is shown as it is stored.
+const NOT_WOKEN: &str = "notWoken";
 /// The key under which tools look for the inspector token among the KV entries of an actor.
 const TOKEN_KEY: &[u8] = &[3];
 
@@ -250,6 +252,9 @@ impl Inspected<'_> {
         for name in names {
             member(name, &all, name, &mut out)?;
         }
+        if cbor::field(&all, NOT_WOKEN).map_err(broken_output)?.is_some() {
+            member(NOT_WOKEN, &all, NOT_WOKEN, &mut out)?;
+        }
         out.push(b'}');
         Ok(respond(JSON, out))
     }
@@ -275,11 +280,20 @@ impl Inspected<'_> {
         };
         let (status, all) = match self.output_of(CallOp::Inspect).await {
             Ok(all) => match before {
-                Some(status) => (status, all),
+                Some(status) if status.view.info.awake => (status, all),
+                // The attempt to wake it may have failed, or have found something to warn of.
+                Some(mut status) => {
+                    let after = self.status().await?;
+                    status.warnings = after.warnings;
+                    if matches!(after.view.status, ActorStatus::Crashed(_)) {
+                        status.view = after.view;
+                    }
+                    (status, all)
+                }
                 // The call has created the actor, because its target says so.
                 None => (self.status().await?, all),
             },
-            // An actor that crashes when it wakes is shown without its state.
+            // An owner of an earlier release does not show an actor that crashes when it wakes.
             Err(error) => match self.status().await {
                 Ok(status) if matches!(status.view.status, ActorStatus::Crashed(_)) => {
                     (status, vec![EMPTY_MAP])
@@ -292,9 +306,10 @@ impl Inspected<'_> {
         let queue = queue.map_or(&[EMPTY_MAP][..], |range| &all[range]);
         // Tools need these flags, also without databases and workflows.
         let mut out = b"{\"isDatabaseEnabled\":false".to_vec();
-        let runs = match status.view.status {
-            ActorStatus::Crashed(_) if all == [EMPTY_MAP] => workflows::Runs::default(),
-            _ => workflows::Runs::of(self).await?,
+        let is_woken = all != [EMPTY_MAP] && cbor::field(&all, NOT_WOKEN).map_err(broken_output)?.is_none();
+        let runs = match is_woken {
+            true => workflows::Runs::of(self).await?,
+            false => workflows::Runs::default(),
         };
         let (has_workflows, state, history) = (runs.0.is_some(), runs.state(), json!(runs.0));
         let flows = format!(

@@ -1,0 +1,109 @@
+//! Pages of what is stored of the actors, shard after shard.
+//!
+//! Invariant: an actor that stays in its region is not left out. After a split it may be in two pages, because the new shard has a higher
+//! number and is read from its beginning.
+//! Not here: the page of one shard (`clinch-shard`), who may read it (`clinch-gateway`).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use clinch_gateway::Backend as _;
+use clinch_shard::stored::{Blob, StoredPage, StoredQuery, to_cbor};
+use clinch_types::{ActorError, ActorId, CallError, CallOp, Homes, RouteMap, ShardId, Slot, code, group};
+use serde_json::{Value, json};
+
+use super::{NodeBackend, invalid};
+
+/// Timeout of one page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl NodeBackend {
+    pub(super) async fn stored_page(
+        &self,
+        namespace: Option<String>,
+        without_code: bool,
+        cursor: Option<String>,
+    ) -> Result<Value, ActorError> {
+        let (first, after) = cursor.as_deref().map_or(Ok((ShardId(0), None)), parse_cursor)?;
+        self.until_formed(PAGE_TIMEOUT)
+            .await
+            .map_err(CallError::into_actor_error)?;
+        let namespaces = namespace
+            .clone()
+            .map_or_else(|| self.namespaces(), |only| vec![only]);
+        let (map, homes) = self.router.maps();
+        let Some(&shard) = shards_of(&map, &homes, &namespaces).range(first..).next() else {
+            return Ok(json!({ "actors": [], "cursor": null }));
+        };
+        let query = StoredQuery {
+            namespace,
+            without_code,
+            after: after.filter(|_| shard == first),
+        };
+        let page = self.page_of(shard, &query).await?;
+        let cursor = match &page.next {
+            Some(next) => format!("{}.{}", shard.0, URL_SAFE_NO_PAD.encode(&next.0)),
+            None => format!("{}.", shard.0 + 1),
+        };
+        Ok(json!({ "actors": page.actors, "cursor": cursor }))
+    }
+
+    /// Asks by the last slot of the shard, which leaves it with each split. So if the shard answers, this node knows its splits.
+    async fn page_of(&self, shard: ShardId, query: &StoredQuery) -> Result<StoredPage, ActorError> {
+        let unavailable = |reason: String| CallError::Unavailable { shard, reason }.into_actor_error();
+        for _ in 0..3 {
+            let (map, homes) = self.router.maps();
+            let region = homes.region_of_shard(shard);
+            let Some(slot) = homes.slots_of_shard(&map, shard).last() else {
+                break;
+            };
+            let (id, request) = (ActorId::new(region, slot, 0), to_cbor(query));
+            let home = homes.are_several().then_some(region);
+            match self
+                .router
+                .ask_owner(id, CallOp::Stored { request }, home, PAGE_TIMEOUT)
+                .await
+            {
+                Ok(reply) if reply.meta.shard == shard => {
+                    let page = ciborium::from_reader(&reply.output[..]);
+                    return page
+                        .map_err(|error| unavailable(format!("the answer cannot be decoded: {error}")));
+                }
+                Ok(_) => {}
+                Err(CallError::Failed(error)) if error.is(group::GUARD, code::NOT_SUPPORTED) => {
+                    let message = format!("the owner of shard {shard} runs an earlier release of Clinch");
+                    return Err(ActorError::new(group::GUARD, code::NOT_SUPPORTED, message));
+                }
+                // The call has no effect.
+                Err(CallError::Perhaps { reason }) => return Err(unavailable(reason)),
+                Err(error) => return Err(error.into_actor_error()),
+            }
+        }
+        Err(unavailable("the shard is being split".into()))
+    }
+}
+
+/// The shards that may have actors of these namespaces.
+fn shards_of(map: &RouteMap, homes: &Homes, namespaces: &[String]) -> BTreeSet<ShardId> {
+    let regions: BTreeSet<_> = namespaces
+        .iter()
+        .flat_map(|name| homes.regions_of(name))
+        .collect();
+    let living = regions.into_iter().filter(|region| !homes.is_given_up(*region));
+    living
+        .flat_map(|region| (0..Slot::COUNT).filter_map(move |slot| homes.shard_in(map, region, Slot(slot))))
+        .collect()
+}
+
+fn parse_cursor(cursor: &str) -> Result<(ShardId, Option<Blob>), ActorError> {
+    let parsed = cursor.split_once('.').and_then(|(shard, after)| {
+        let after = URL_SAFE_NO_PAD.decode(after).ok()?;
+        Some((
+            ShardId(shard.parse().ok()?),
+            (!after.is_empty()).then(|| Blob(after.into())),
+        ))
+    });
+    parsed.ok_or_else(|| invalid("the cursor is not one of this route".into()))
+}

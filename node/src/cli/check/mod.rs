@@ -1,0 +1,136 @@
+//! `clinch actors check`: says what this program would misread of the actors that a running cluster has stored.
+//!
+//! Invariant: it sends only `GET` requests that wake no actor. It holds one page, one actor and a bounded report in memory.
+//! Not here: reading the pages (`api::stored`).
+
+mod judge;
+pub(super) mod pages;
+mod report;
+
+use clinch_actor::Registry;
+use clinch_client::{HttpClient, percent_encode};
+use clinch_shard::stored::StoredActor;
+use clinch_types::{ActorError, code, group};
+use http::Method;
+use serde_json::Value;
+
+use self::judge::Judge;
+use self::pages::Pages;
+use self::report::{Example, Problem, Report};
+use super::commands::status::items;
+use super::exit::{Failure, Outcome};
+use super::remote::Common;
+use super::terminal::print;
+
+/// Say which stored states and schedules this program would misread
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Example:\n  clinch actors check --gateway http://10.0.0.1:6420\n\n\
+                        Run it with the new build of your program, before you deploy that. It wakes no actor and writes nothing. \
+                        Exit codes: 0 all is read, 1 something would be misread or could not be checked, 3 the cluster does not answer."
+)]
+pub(crate) struct Args {
+    /// Only this namespace; default: all
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
+    let (client, namespace) = (args.common.remote.client()?, args.namespace.as_deref());
+    let mut report = Report::default();
+    match check_all(Pages::of_contents(&client, namespace), registry, &mut report).await {
+        Ok(()) => {}
+        Err(error) if pages::is_of_earlier_release(&error) => {
+            let why = match error.is(group::GUARD, code::NOT_SUPPORTED) {
+                true => error.message,
+                false => "the gateway runs an earlier release of Clinch".to_owned(),
+            };
+            report.unchecked = Some(format!(
+                "states and schedules: {why}, which cannot hand them out. Only the names of the actor types were compared. \
+                 Upgrade Clinch on all nodes with your actors unchanged, and check again"
+            ));
+            compare_names(&client, namespace, registry, &mut report).await?;
+        }
+        Err(mut error) => {
+            if namespace.is_none() && error.is("api", code::FORBIDDEN) {
+                error.message += " (all namespaces need a secret token for all; --namespace checks one)";
+            }
+            return Err(error.into());
+        }
+    }
+    print(&match args.common.json {
+        true => report.as_json().to_string(),
+        false => report.as_text(),
+    })?;
+    report.failure().map_or(Ok(()), |text| Err(Failure::failed(text)))
+}
+
+async fn check_all(mut pages: Pages<'_>, registry: &Registry, report: &mut Report) -> Result<(), ActorError> {
+    let mut judge = Judge { registry, report };
+    // The last actor, whose rows may go on in the next page.
+    let mut open: Option<StoredActor> = None;
+    while let Some(page) = pages.next().await? {
+        for mut actor in page {
+            judge.state_and_schedules(&actor);
+            match &mut open {
+                Some(open) if open.id == actor.id && actor.state.is_none() => {
+                    open.workflows.append(&mut actor.workflows);
+                }
+                _ => open
+                    .replace(actor)
+                    .iter()
+                    .for_each(|whole| judge.whole_actor(whole)),
+            }
+        }
+    }
+    open.iter().for_each(|whole| judge.whole_actor(whole));
+    Ok(())
+}
+
+/// For a cluster of an earlier release: finds the types of the running program that have actors, and that this program lacks.
+async fn compare_names(
+    client: &HttpClient,
+    only: Option<&str>,
+    registry: &Registry,
+    report: &mut Report,
+) -> Result<(), ActorError> {
+    let get = async |path: String| client.request(Method::GET, &path, None).await;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let namespaces = match only {
+        Some(only) => vec![only.to_owned()],
+        None => {
+            let all = get("/namespaces".into()).await?;
+            items(&all["namespaces"])
+                .iter()
+                .map(|one| text(&one["name"]))
+                .collect()
+        }
+    };
+    for namespace in namespaces {
+        let query = format!("namespace={}", percent_encode(&namespace));
+        let names = get(format!("/actors/names?{query}")).await?;
+        // Releases without TypeScript actors do not have this route.
+        let pool = get(format!("/pools/default?{query}")).await.unwrap_or_default();
+        let is_hosted = |name: &str| items(&pool["names"]).iter().any(|hosted| hosted == name);
+        let names = names["names"]
+            .as_object()
+            .into_iter()
+            .flat_map(|names| names.keys());
+        for name in names.filter(|name| registry.get(name).is_none() && !is_hosted(name)) {
+            let mut cursor = Some(String::new());
+            while let Some(after) = cursor {
+                let (of, after) = (percent_encode(name), percent_encode(&after));
+                let page = get(format!("/actors?{query}&name={of}&limit=1000&cursor={after}")).await?;
+                for actor in items(&page["actors"]) {
+                    let (id, key) = (text(&actor["actor_id"]), text(&actor["key"]));
+                    let namespace = namespace.clone();
+                    report.add(name, &Problem::NoCode, Example { namespace, key, id });
+                }
+                cursor = page["pagination"]["cursor"].as_str().map(str::to_owned);
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! Fetches the pages of `/actors/stored`, one at a time.
+
+use std::time::Duration;
+
+use clinch_client::{HttpClient, percent_encode};
+use clinch_shard::stored::StoredActor;
+use clinch_types::{ActorError, code, group};
+use http::Method;
+use serde::Deserialize;
+
+/// Attempts for a page that the gateway refuses because of its load or its limits, and the pause between them.
+const ATTEMPTS: u32 = 20;
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// The pages that are left.
+pub(in crate::cli) struct Pages<'a> {
+    client: &'a HttpClient,
+    query: String,
+    /// `None` after the last page.
+    cursor: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    actors: Vec<StoredActor>,
+    cursor: Option<String>,
+}
+
+/// Whether the gateway does not have the route, or an owner does not have its operation.
+pub(in crate::cli) fn is_of_earlier_release(error: &ActorError) -> bool {
+    // An earlier gateway reads `stored` as the id of an actor, which can only be deleted.
+    error.is("api", "method_not_allowed") || error.is(group::GUARD, code::NOT_SUPPORTED)
+}
+
+impl<'a> Pages<'a> {
+    /// The actors with their contents, in all namespaces unless one is named.
+    pub(super) fn of_contents(client: &'a HttpClient, namespace: Option<&str>) -> Self {
+        let query = format!("namespace={}", percent_encode(namespace.unwrap_or_default()));
+        let cursor = Some(String::new());
+        Self {
+            client,
+            query,
+            cursor,
+        }
+    }
+
+    /// The actors for whose type the running program has no code.
+    pub(in crate::cli) fn without_code(client: &'a HttpClient) -> Self {
+        Self {
+            query: "without_code=true".to_owned(),
+            ..Self::of_contents(client, None)
+        }
+    }
+
+    /// The next page, which may be empty. `None` after the last one.
+    pub(in crate::cli) async fn next(&mut self) -> Result<Option<Vec<StoredActor>>, ActorError> {
+        let Some(cursor) = &self.cursor else {
+            return Ok(None);
+        };
+        let path = format!("/actors/stored?{}&cursor={}", self.query, percent_encode(cursor));
+        let mut attempts = 1;
+        let answer = loop {
+            match self.client.request(Method::GET, &path, None).await {
+                Err(error)
+                    if matches!(&*error.code, code::OVERLOADED | "rate_limit") && attempts < ATTEMPTS =>
+                {
+                    attempts += 1;
+                    tokio::time::sleep(PAUSE).await;
+                }
+                answer => break answer?,
+            }
+        };
+        let page: Page = serde_json::from_value(answer).map_err(|error| {
+            ActorError::new(
+                "api",
+                "bad_response",
+                format!("the gateway's page cannot be read: {error}"),
+            )
+        })?;
+        self.cursor = page.cursor;
+        Ok(Some(page.actors))
+    }
+}

@@ -1,0 +1,82 @@
+//! `clinch actors state`: shows and replaces the state of an actor through its inspector, also of one that cannot be woken.
+
+use std::path::{Path, PathBuf};
+
+use clinch_client::percent_encode;
+use clinch_types::Key;
+use clinch_types::text::visible;
+use http::Method;
+use serde_json::{Value, json};
+
+use crate::cli::exit::{Failure, Outcome, ResultExt as _};
+use crate::cli::remote::Common;
+use crate::cli::terminal::{print, say};
+
+/// Show or replace the state of an actor
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  clinch actors state counter my-counter > state.json\n  \
+                        clinch actors state counter my-counter --replace state.json\n\n\
+                        The state is JSON. An actor that cannot be woken is shown and replaced as it is stored."
+)]
+pub(crate) struct Args {
+    /// The actor type
+    name: String,
+    /// The parts of the key
+    key: Vec<String>,
+    /// Replace the state with the JSON in this file; - is standard input
+    #[arg(long, value_name = "FILE")]
+    replace: Option<PathBuf>,
+    /// The namespace of the actor
+    #[arg(long, default_value = "default")]
+    namespace: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    let key = Key::new(&args.key).usage()?;
+    let new = args.replace.as_deref().map(read).transpose()?;
+    let client = args.common.remote.client()?;
+    let path = format!(
+        "/actors?namespace={}&name={}&key={}",
+        percent_encode(&args.namespace),
+        percent_encode(&args.name),
+        percent_encode(&key.to_string()),
+    );
+    let found = client.request(Method::GET, &path, None).await?;
+    let Some(id) = found["actors"][0]["actor_id"].as_str() else {
+        return Err(Failure::failed(format!(
+            "there is no {} with the key {key}",
+            args.name
+        )));
+    };
+    let path = format!("/gateway/{}/inspector/state", percent_encode(id));
+    if let Some(state) = new {
+        client
+            .request(Method::PATCH, &path, Some(&json!({ "state": state })))
+            .await?;
+        return print(&match args.common.json {
+            true => json!({ "replaced": id }).to_string(),
+            false => format!("the state of {id} is replaced"),
+        });
+    }
+    let shown = client.request(Method::GET, &path, None).await?;
+    if let Some(why) = shown["notWoken"].as_str() {
+        say(&format!("warning: the actor cannot be woken: {}", visible(why)));
+    }
+    print(&match args.common.json {
+        true => shown["state"].to_string(),
+        false => format!("{:#}", shown["state"]),
+    })
+}
+
+fn read(file: &Path) -> Outcome<Value> {
+    let text = match file == Path::new("-") {
+        true => std::io::read_to_string(std::io::stdin()),
+        false => std::fs::read_to_string(file),
+    };
+    let refused = |why: String| Failure::usage(format!("--replace {}: {why}", file.display()));
+    let text = text.map_err(|error| refused(error.to_string()))?;
+    serde_json::from_str(&text).map_err(|error| refused(format!("this is not JSON: {error}")))
+}

@@ -1,0 +1,164 @@
+//! `clinch actors check` and `clinch actors state`. The cluster runs older versions of the example actors, so `clinch` is the new build.
+
+use std::time::Duration;
+
+use clinch::prelude::*;
+use clinch::{Node, NodeConfig};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::cli_support::{PATIENCE, failure_of, run, stdout_of, text};
+
+/// A counter with any state.
+#[derive(Default, Serialize, Deserialize)]
+struct Counter(Value);
+
+#[clinch::actor(name = "counter")]
+impl Counter {
+    #[action]
+    fn set(&mut self, state: Value) {
+        self.0 = state;
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Reminder {
+    fired: Vec<Value>,
+}
+
+#[clinch::actor(name = "reminder")]
+impl Reminder {
+    #[action]
+    fn plan(&mut self, c: &Ctx<Self>, action: String, args: Vec<Value>) -> Result<()> {
+        c.me()
+            .action::<()>(action, args)
+            .after(Duration::from_secs(3600))
+            .map(drop)
+    }
+
+    #[action]
+    fn fire(&mut self) {}
+
+    #[action]
+    fn ring(&mut self) {}
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Gone {
+    left: u32,
+}
+
+#[clinch::actor(name = "gone")]
+impl Gone {}
+
+async fn start(registry: Registry, dir: &std::path::Path) -> (Node, String) {
+    let mut config = NodeConfig::embedded(dir).unwrap();
+    config.gateway = vec!["127.0.0.1:0".parse().unwrap()];
+    let node = registry.node(config).start().await.unwrap();
+    node.ready(PATIENCE).await.unwrap();
+    let gateway = node.gateways()[0].to_string();
+    (node, gateway)
+}
+
+#[test]
+fn check_names_what_a_new_build_would_misread_and_state_repairs_it() {
+    let (runtime, dir) = (
+        tokio::runtime::Runtime::new().unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
+    let old = Registry::new()
+        .actor::<Counter>()
+        .actor::<Reminder>()
+        .actor::<Gone>();
+    let (node, gateway) = runtime.block_on(start(old, dir.path()));
+    let ask = |args: &[&str]| stdout_of(&[args, &["--gateway", &gateway]].concat());
+    let call = |name, key, action, args| ask(&["actors", "call", name, key, action, args]);
+    call("counter", "fine", "set", r#"[{"count":1}]"#);
+    call("reminder", "fine", "plan", r#"["fire",["hi","after"]]"#);
+    assert!(ask(&["actors", "check"]).contains("checked 2 actors and 1 schedule: this program reads all"));
+
+    call("counter", "a", "set", r#"[{"count":"one"}]"#);
+    call("counter", "b", "set", r#"[{"count":"two"}]"#);
+    call("reminder", "c", "plan", r#"["ring",[]]"#);
+    call("reminder", "d", "plan", r#"["fire",["hi"]]"#);
+    call("reminder", "e", "plan", r#"["fire",["hi","after",3]]"#);
+    ask(&["namespaces", "create", "shop"]);
+    ask(&[
+        "actors",
+        "call",
+        "counter",
+        "f",
+        "set",
+        r#"[{"count":1,"label":"x"}]"#,
+        "--namespace",
+        "shop",
+    ]);
+    let gone = runtime
+        .block_on(node.cluster().get::<Gone>("g").resolve())
+        .unwrap();
+
+    let found = |more: &[&str]| {
+        let output = run(&[&["actors", "check", "--json", "--gateway", &gateway], more].concat());
+        assert_eq!(output.status.code(), Some(1), "{}", text(&output.stderr));
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let findings = report["findings"].as_array().unwrap().iter();
+        Value::from_iter(findings.map(|finding| json!([finding["name"], finding["code"], finding["actors"]])))
+    };
+    let expected = json!([
+        ["counter", "skipped-fields", 1],
+        ["counter", "unreadable-state", 2],
+        ["gone", "no-code", 1],
+        ["reminder", "skipped-arguments", 1],
+        ["reminder", "unknown-action", 1],
+        ["reminder", "unreadable-arguments", 1],
+    ]);
+    assert_eq!(found(&[]), expected);
+    assert_eq!(found(&["--namespace", "shop"]), json!([expected[0]]));
+    let shown = text(&run(&["actors", "check", "--gateway", &gateway]).stdout);
+    for part in [
+        "key f in namespace shop",
+        "#[serde(alias = \"label\")]",
+        "in `count`",
+    ] {
+        assert!(shown.contains(part), "{part} is not in {shown}");
+    }
+    failure_of(
+        &["actors", "check", "--namespace", "none", "--gateway", &gateway],
+        1,
+    );
+    runtime.block_on(node.stop());
+
+    // The new build is deployed all the same.
+    let (node, gateway) = runtime.block_on(start(clinch::cli::actors::registry(), dir.path()));
+    let ask = |args: &[&str]| stdout_of(&[args, &["--gateway", &gateway]].concat());
+    let doctor = || text(&run(&["doctor", "--gateway", &gateway, "--timeout", "60"]).stdout);
+    assert!(doctor().contains("1 of \"gone\""), "{}", doctor());
+    let state = |name, key| serde_json::from_str::<Value>(&ask(&["actors", "state", name, key])).unwrap();
+    assert_eq!(
+        (state("gone", "g"), state("counter", "a")),
+        (json!({ "left": 0 }), json!({ "count": "one" }))
+    );
+    for shown in [
+        ask(&["actors", "get", "counter", "a"]),
+        ask(&["actors", "ls", "counter"]),
+    ] {
+        assert!(
+            shown.contains("crashed") && shown.contains("its state cannot be read"),
+            "{shown}"
+        );
+    }
+    let file = dir.path().join("state.json");
+    std::fs::write(&file, r#"{"count":41}"#).unwrap();
+    ask(&[
+        "actors",
+        "state",
+        "counter",
+        "a",
+        "--replace",
+        file.to_str().unwrap(),
+    ]);
+    assert_eq!(ask(&["actors", "call", "counter", "a", "increment"]).trim(), "42");
+    ask(&["actors", "destroy", &gone.to_string()]);
+    assert!(doctor().contains("no stored actor lacks the code of its type"));
+    runtime.block_on(node.stop());
+}
