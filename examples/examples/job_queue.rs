@@ -63,7 +63,7 @@ async fn work(c: Ctx<Shouter>) -> Result<()> {
     Ok(())
 }
 
-/// The work itself. It may run more than once for a job, so it should be idempotent: pass `job.id()` to external
+/// The work itself. It may run more than once for a job, so it should be idempotent: pass `job.key()` to external
 /// services.
 async fn shout(job: &Message<Job>) -> Option<String> {
     tokio::time::sleep(Duration::from_millis(5)).await;

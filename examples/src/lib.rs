@@ -30,6 +30,8 @@ mod guides {
     struct Queues;
     #[doc = include_str!("../../docs/guide/workflows.md")]
     struct Workflows;
+    #[doc = include_str!("../../docs/guide/changes.md")]
+    struct Changes;
     #[doc = include_str!("../../docs/guide/connections.md")]
     struct Connections;
     #[doc = include_str!("../../docs/guide/errors.md")]
