@@ -39,6 +39,7 @@
 //! |---|---|
 //! | `mimalloc` (default) | `Allocator`, which a program may choose as its global allocator |
 //! | `typescript` | TypeScript types of Rust actors for the npm client, and the command `typescript` |
+//! | `sql` | an SQLite database in each actor that asks for one: `c.sql()` |
 //! | `otlp` | the module `otlp`, which sends spans of turns to an OpenTelemetry collector |
 //! | `simulate` | the module `simulate`: whole clusters in one thread of virtual time, for tests |
 //!
@@ -66,6 +67,8 @@ mod rpc;
 pub mod simulate;
 mod telemetry;
 
+#[cfg(feature = "sql")]
+pub use clinch_actor::Sql;
 pub use clinch_actor::{
     ActionResult, BoxError, CallWithMeta, FromKeyPart, Input, IntoActionError, IntoWallMs, KeyPart, Kv,
     KvEntry, RegistryError, Rest, Schedules,

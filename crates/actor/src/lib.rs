@@ -10,6 +10,7 @@
 mod cbor;
 mod collections;
 mod context;
+pub mod database;
 mod define;
 mod error;
 mod handle;
@@ -37,6 +38,8 @@ pub use context::timing::{CRON_MAX, EVERY_MIN, MissedTick, Timing};
 pub use context::turn::{
     Host, Origin, ReadState, SPANS, Spawn, Turn, TurnInit, UpdateState, derived_request,
 };
+#[cfg(feature = "sql")]
+pub use database::Sql;
 pub use define::actor::{
     AccessFn, Actor, ArgumentsFn, BeforeConnectFn, ConnFn, ConnStateFn, CreateFn, DefaultState, ExclusiveFn,
     HookFn, Input, InterleavedFn, MessageFn, MigrateFn, RequestFn, ResponseFn, RunFn, SharedFn, Spec,
@@ -90,9 +93,28 @@ macro_rules! __typescript {
     };
 }
 
+/// The code that `#[actor(sql = ..)]` generates, with the feature on.
+#[cfg(feature = "sql")]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __sql {
+    ($($code:tt)*) => { $($code)* };
+}
+
+/// The code that `#[actor(sql = ..)]` generates, with the feature off.
+#[cfg(not(feature = "sql"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __sql {
+    ($($code:tt)*) => {
+        compile_error!("`#[actor(sql = ..)]` needs the feature `sql` of the crate `clinch`");
+    };
+}
+
 /// Items that generated code refers to. Not part of the public interface: they change without notice.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::__sql as sql;
     pub use crate::__typescript as typescript;
     pub use clinch_types::{Key, KeyError, RegionId};
     pub use serde::Serialize;

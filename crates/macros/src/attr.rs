@@ -11,7 +11,8 @@ use syn::{Lit, LitInt, LitStr, Path, Token, Type};
 
 use crate::names::check_actor_name;
 
-const DURATIONS: [&str; 10] = [
+const DURATIONS: [&str; 11] = [
+    "migrate_timeout",
     "connect_timeout",
     "disconnect_timeout",
     "vars_timeout",
@@ -24,7 +25,7 @@ const DURATIONS: [&str; 10] = [
     "on_destroy_timeout",
 ];
 
-const KNOWN: &str = "name, version, events(..), vars, durability, reentrant, region, typescript, handle, crate, action_timeout, sleep_after, \
+const KNOWN: &str = "name, version, events(..), vars, sql, sql_max, migrate_timeout, durability, reentrant, region, typescript, handle, crate, action_timeout, sleep_after, \
                      queue_max, state_max, kv_max, request_body_max, connect_timeout, disconnect_timeout, vars_timeout, background_timeout, create_timeout, on_create_timeout, on_wake_timeout, on_sleep_timeout, on_destroy_timeout";
 
 /// The parsed arguments of the attribute.
@@ -34,6 +35,8 @@ pub(crate) struct ActorAttr {
     pub(crate) events: Vec<Type>,
     /// The type of the variables. They are created with `Default`.
     pub(crate) vars: Option<Type>,
+    /// The list of SQL migrations.
+    pub(crate) sql: Option<syn::Expr>,
     /// Whether the actor describes its types for TypeScript.
     pub(crate) typescript: bool,
     pub(crate) handle: Option<Ident>,
@@ -49,6 +52,7 @@ impl ActorAttr {
             version: None,
             events: Vec::new(),
             vars: None,
+            sql: None,
             typescript: false,
             handle: None,
             krate: syn::parse_quote!(::clinch),
@@ -92,6 +96,7 @@ impl ActorAttr {
                     .collect();
             }
             "vars" => self.vars = Some(meta.value()?.parse()?),
+            "sql" => self.sql = Some(meta.value()?.parse()?),
             "durability" => {
                 let text: LitStr = meta.value()?.parse()?;
                 self.options.push(durability(&text)?);
@@ -124,7 +129,7 @@ impl ActorAttr {
                 max.base10_parse::<u32>()?;
                 self.options.push(quote!(__options.queue_max = #max;));
             }
-            "state_max" | "kv_max" | "request_body_max" => {
+            "state_max" | "kv_max" | "sql_max" | "request_body_max" => {
                 let (field, max) = (meta.path.get_ident(), size(&meta.value()?.parse()?)?);
                 self.options.push(quote!(__options.#field = #max;));
             }
@@ -203,6 +208,7 @@ fn parse_size(text: &str) -> Option<usize> {
         "" | "B" => 1,
         "KiB" => 1 << 10,
         "MiB" => 1 << 20,
+        "GiB" => 1 << 30,
         _ => return None,
     };
     usize::try_from(count.checked_mul(each)?)

@@ -109,6 +109,7 @@ fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) ->
         version,
         events,
         vars,
+        sql,
         typescript,
         handle,
         krate,
@@ -142,6 +143,9 @@ fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) ->
         .iter()
         .map(|event| quote_spanned!(event.span()=> impl #krate::__private::Emits<#event> for #actor {}));
     let typescript = typescript.then(|| crate::typescript::tell(&found.actions, events, actor, krate));
+    let sql = sql
+        .as_ref()
+        .map(|list| quote!(#krate::__private::sql! { let __spec = __spec.sql(&(#list)[..]); }));
     let handle_items = handle::handle(&handle, actor, &found.actions, krate);
     let workflows = found
         .workflows
@@ -164,6 +168,7 @@ fn generate(ident: &Ident, attr: &ActorAttr, block: &ItemImpl, found: &Found) ->
                 #(#hooks)*
                 #(#actions)*
                 #(#workflows)*
+                #sql
                 #typescript
                 __spec
             }

@@ -37,7 +37,8 @@ use syn::parse_macro_input;
 /// lose everything"`), `reentrant`, `typescript` (describes the types of actions and events for `Registry::typescript`;
 /// the types must derive `ts_rs::TS`), `vars = Cache` (created with `Default` at each start), `vars_timeout`,
 /// `background_timeout`, `create_timeout`, `on_create_timeout`, `on_wake_timeout`, `on_sleep_timeout`,
-/// `on_destroy_timeout`, and `crate = "path"` for the path of the crate in generated code.
+/// `on_destroy_timeout`, `sql = MIGRATIONS` (a list of texts; needs the feature `sql`), `sql_max = "10GiB"`,
+/// `migrate_timeout = "60s"`, and `crate = "path"` for the path of the crate in generated code.
 ///
 /// Hooks, in the order of an actor's life: `create(c, input) -> Self`, `on_create(&mut self, c, input)`, `vars(&self,
 /// c) -> Vars`, `on_wake(&mut self, c)`, `run(c: Ctx<Self>)`. With every action: `on_state_change(&self, c)` and

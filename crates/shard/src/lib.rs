@@ -11,7 +11,7 @@
 //! | `shard` | [`Shard`] and the rules of a turn. Only this folder sees its fields |
 //! | `calls` | pending calls, deduplication, replies, stale reads |
 //! | `runtime` | activations, and running user code |
-//! | `durable` | what an actor keeps beside its state: KV, queues, schedules, outbox |
+//! | `durable` | what an actor keeps beside its state: KV, pages of SQL, queues, schedules, outbox |
 //! | `connections` | connections, subscriptions, delivery |
 //! | `regions` | homes, moves and copies |
 //! | `split` | a shard's part in its split |

@@ -24,6 +24,7 @@ const SEAMS: &str = "clinch-seams";
 const SHARD: &str = "clinch-shard";
 const RAFT: &str = "clinch-raft";
 const RUNNER: &str = "clinch-runner";
+const SQL: &str = "clinch-sql";
 const SIM: &str = "clinch-sim";
 const BENCH: &str = "clinch-bench";
 const JEPSEN: &str = "jepsen-like-tests";
@@ -31,14 +32,15 @@ const FUZZ: &str = "clinch-fuzz";
 const EXAMPLES: &str = "clinch-examples";
 
 /// Crate → the crates of this workspace it may depend on.
-const ARROWS: [(&str, &[&str]); 23] = [
+const ARROWS: [(&str, &[&str]); 24] = [
     (TYPES, &[]),
     (SEAMS, &[]),
     (MEMBERSHIP, &[TYPES]),
     (STORAGE, &[TYPES]),
     (TRANSPORT, &[TYPES]),
     (MACROS, &[]),
-    (ACTOR, &[TYPES, MACROS]),
+    (SQL, &[]),
+    (ACTOR, &[TYPES, MACROS, SQL]),
     (SHARD, &[TYPES, SEAMS, STORAGE, ACTOR]),
     (RAFT, &[TYPES, SEAMS, STORAGE, TRANSPORT, MEMBERSHIP]),
     (SIM, &[TYPES, TRANSPORT]),
@@ -75,7 +77,7 @@ const CONFINED: [(&str, &[&str]); 8] = [
     ("hashring", &[MEMBERSHIP]),
     ("croner", &[ACTOR]),
     ("jiff", &[ACTOR]),
-    ("rusqlite", &[EXAMPLES]),
+    ("rusqlite", &[SQL, EXAMPLES]),
 ];
 
 /// Crate without I/O → external crates that it must not use, in addition to the confined ones.

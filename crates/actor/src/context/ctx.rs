@@ -384,6 +384,24 @@ impl<A: Actor> Ctx<A> {
         *downcast::<Result<R, Error>>(read)?
     }
 
+    /// As [`Ctx::read`], with the context of an inner turn that may read KV entries and SQL. It returns only what is committed.
+    ///
+    /// # Errors
+    /// The error that `read` returned; `actor.read_only` if it writes; when the actor has stopped, or in an action with `self`.
+    pub async fn try_read<R, E, F>(&self, read: F) -> Result<R, Error>
+    where
+        R: Send + 'static,
+        E: IntoActionError,
+        F: FnOnce(&A, &Ctx<A>) -> Result<R, E> + Send + 'static,
+    {
+        self.check_interleaved("try_read")?;
+        self.try_update(move |state, c| {
+            c.turn
+                .only_reading(|| read(state, c).map_err(E::into_action_error))
+        })
+        .await
+    }
+
     /// Changes the state in a separate turn that is committed, in an action without `self`.
     ///
     /// # Errors

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use clinch_types::{CallOp, ConnId, RegionId, Target, WallMs};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::database::PagesOut;
 use crate::{MissedTick, QueueOp, Timing};
 
 /// Maximum bytes of names, keys and values in the effects of one turn, without the state: what fits one large log
@@ -232,6 +233,8 @@ pub struct Effects {
     pub queue: Vec<QueueOp>,
     /// Operations on single connections, in order.
     pub conns: Vec<ConnOp>,
+    /// Changed pages of the SQL database.
+    pub pages: Option<Box<PagesOut>>,
     /// The state must be durable before the reply is sent, whatever the actor's durability.
     pub save: bool,
     /// Whether the actor is destroyed.
@@ -251,6 +254,7 @@ impl Effects {
             && self.sends.is_empty()
             && self.queue.is_empty()
             && self.conns.is_empty()
+            && self.pages.is_none()
             && !self.save
             && !self.destroy
     }

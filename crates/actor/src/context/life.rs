@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::queue::Leases;
+use crate::database::Database;
 use crate::workflow::runs::Runs;
 use crate::{ActorType, Error};
 
@@ -30,6 +31,7 @@ struct Rest {
     vars: OnceLock<Arc<dyn Any + Send + Sync>>,
     leases: OnceLock<Box<Leases>>,
     runs: OnceLock<Box<Runs>>,
+    database: OnceLock<Box<Database>>,
     tasks: AtomicUsize,
     holds: AtomicUsize,
     running: AtomicBool,
@@ -86,6 +88,11 @@ impl Life {
     /// The leases on messages of the actor's queues.
     pub fn leases(&self) -> &Leases {
         self.rest().leases.get_or_init(Box::default)
+    }
+
+    /// What the activation knows of the actor's SQL database.
+    pub fn database(&self) -> &Database {
+        self.rest().database.get_or_init(Box::default)
     }
 
     /// Wakes the receivers of the actor's queues after a commit that may have added messages.

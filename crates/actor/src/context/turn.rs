@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::effects::EFFECTS_MAX;
+use crate::database::{PageStore, PagesOut};
 use crate::{
     ActionKind, ActorMeta, BoxFuture, Caller, ConnOp, ConnSeat, Effects, Error, EventOut, FireInfo, Life,
     QueueOp, Visit,
@@ -103,6 +104,10 @@ pub trait Host: Send + Sync + 'static {
     fn conns(&self, actor: ActorId) -> Vec<Arc<ConnSeat>> {
         let _unused = actor;
         Vec::new()
+    }
+    /// The pages of SQL databases, if the node stores any.
+    fn pages(&self) -> Option<&dyn PageStore> {
+        None
     }
     /// Adds a span to the trace described by the headers of a request, if they describe one.
     fn continue_trace(&self, span: &tracing::Span, headers: &[(String, String)]) {
@@ -201,6 +206,9 @@ pub struct Turn {
     payload: OnceLock<Bytes>,
     arguments: AtomicUsize,
     ledger: Mutex<Ledger>,
+    /// The SQL of the turn, while it may use any.
+    #[cfg(feature = "sql")]
+    pub(crate) sql: Mutex<Option<Box<crate::database::Session>>>,
 }
 
 #[derive(Default)]
@@ -216,6 +224,8 @@ struct Ledger {
     is_stateless: bool,
     /// The random request id of a turn that is never repeated, once it was asked for.
     drawn: Option<Box<RequestId>>,
+    /// The turn is exclusive, but its code may only read.
+    only_reads: bool,
 }
 
 /// One recorded effect.
@@ -226,6 +236,8 @@ pub(crate) enum Effect {
     Send(SendOut),
     Queue(QueueOp),
     Conn(ConnOp),
+    #[cfg_attr(not(feature = "sql"), expect(dead_code, reason = "only SQL changes pages"))]
+    Pages(PagesOut),
     Save,
     Destroy,
     Sleep,
@@ -247,6 +259,7 @@ impl Effect {
                 _ => 64,
             },
             Self::Queue(op) => op.bytes(),
+            Self::Pages(out) => out.pages.iter().map(|(_, page)| page.len()).sum(),
             Self::Conn(op) => match op {
                 ConnOp::State { state: bytes, .. } | ConnOp::Message { data: bytes, .. } => bytes.len() + 16,
                 ConnOp::Close { reason, .. } => reason.len() + 16,
@@ -293,6 +306,8 @@ impl Turn {
             payload: OnceLock::new(),
             arguments: AtomicUsize::new(0),
             ledger,
+            #[cfg(feature = "sql")]
+            sql: Mutex::default(),
         })
     }
 
@@ -382,6 +397,28 @@ impl Turn {
             .update_state(self.actor.id, self.clone(), update)
             .await?;
         Ok(*super::ctx::downcast(value)?)
+    }
+
+    /// Runs code that may only read, in an exclusive turn that then has no access to the state.
+    pub(crate) fn only_reading<R>(&self, read: impl FnOnce() -> Result<R, Error>) -> Result<R, Error> {
+        self.ledger.lock().only_reads = true;
+        let value = read()?;
+        self.verdict("the read")?;
+        if self.asks_for_something() {
+            let message = "`c.try_read` only reads: use `c.try_update` to write, schedule or broadcast";
+            return Err(Error::new(group::ACTOR, "read_only", message));
+        }
+        self.ledger.lock().is_stateless = true;
+        Ok(value)
+    }
+
+    /// Whether the code of the turn may write.
+    #[cfg_attr(
+        not(feature = "sql"),
+        expect(dead_code, reason = "only SQL asks before it writes")
+    )]
+    pub(crate) fn may_write(&self) -> bool {
+        self.kind == ActionKind::Exclusive && !self.ledger.lock().only_reads
     }
 
     /// Whether the turn has recorded anything that the node must act on.
@@ -505,6 +542,7 @@ impl Turn {
                 Effect::Send(send) => ledger.effects.sends.push(send),
                 Effect::Queue(op) => ledger.effects.queue.push(op),
                 Effect::Conn(op) => ledger.effects.conns.push(op),
+                Effect::Pages(out) => ledger.effects.pages = Some(Box::new(out)),
                 Effect::Save => ledger.effects.save = true,
                 Effect::Destroy => ledger.effects.destroy = true,
                 Effect::Sleep => ledger.effects.sleep = true,

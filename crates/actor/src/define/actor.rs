@@ -164,6 +164,7 @@ pub struct Spec<A: Actor> {
     pub(crate) before_response: Option<ResponseFn<A>>,
     pub(crate) conns: ConnTable<A>,
     pub(crate) workflows: Vec<Workflow>,
+    pub(crate) schema: Option<Arc<dyn crate::database::Schema>>,
     #[cfg(feature = "typescript")]
     pub(crate) typescript: Option<crate::TellTypes>,
 }
@@ -217,6 +218,7 @@ impl<A: Actor> Spec<A> {
             before_response: None,
             conns: ConnTable::default(),
             workflows: Vec::new(),
+            schema: None,
             #[cfg(feature = "typescript")]
             typescript: None,
         }
@@ -380,6 +382,14 @@ impl<A: Actor> Spec<A> {
     #[must_use]
     pub fn can_publish(mut self, hook: AccessFn<A>) -> Self {
         self.conns.can_publish = Some(hook);
+        self
+    }
+
+    /// Gives each actor an SQLite database with these migrations. Add new ones to the end, and change none that has run.
+    #[cfg(feature = "sql")]
+    #[must_use]
+    pub fn sql(mut self, migrations: &[&'static str]) -> Self {
+        self.schema = Some(Arc::new(crate::database::Migrations::new(migrations)));
         self
     }
 

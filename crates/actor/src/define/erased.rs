@@ -89,6 +89,10 @@ pub trait ActorType: Send + Sync + 'static {
     fn typescript(&self) -> Option<crate::TellTypes> {
         None
     }
+    /// The SQL of the type, if its actors have a database.
+    fn schema(&self) -> Option<&Arc<dyn crate::database::Schema>> {
+        None
+    }
     /// Whether the type has this hook.
     fn has_hook(&self, hook: Hook) -> bool;
     /// Creates the initial state.

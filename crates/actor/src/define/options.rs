@@ -7,7 +7,7 @@ use clinch_types::limits;
 /// When an actor's changes become durable, and so what a crash may lose. Set it with `#[clinch::actor(durability =
 /// "..")]`.
 ///
-/// With every setting, KV entries, schedules, queue messages and one-way calls commit before the reply is sent,
+/// With every setting, KV entries, SQL rows, schedules, queue messages and one-way calls commit before the reply is sent,
 /// together with the state. [`crate::Ctx::save`] requests the same for a turn that only changes the state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Durability {
@@ -38,6 +38,10 @@ pub struct ActorOptions {
     pub request_body_max: usize,
     /// Maximum total size of the KV keys and values of one actor, in bytes. Default: 10 GiB.
     pub kv_max: usize,
+    /// Maximum size of the SQL database of one actor, in bytes. Default: 10 GiB.
+    pub sql_max: usize,
+    /// Maximum duration of the SQL migrations that run when an actor wakes. Default: 60 s.
+    pub migrate_timeout: Duration,
     /// What a crash may lose. Default: nothing.
     pub durability: Durability,
     /// Whether a call may reenter an actor that waits for it, if the call needs no `&mut self`. It sees the state as it
@@ -76,6 +80,8 @@ impl Default for ActorOptions {
             state_max: limits::STATE_MAX,
             request_body_max: limits::HTTP_BODY_MAX,
             kv_max: limits::KV_MAX,
+            sql_max: limits::KV_MAX,
+            migrate_timeout: Duration::from_secs(60),
             durability: Durability::default(),
             reentrant: false,
             region: None,
@@ -118,7 +124,7 @@ const QUEUE_MAX: usize = 1 << 20;
 
 /// Upper bound of `request_body_max`. Bodies are streamed, so it bounds time, not memory.
 const REQUEST_BODY_MAX: usize = 1 << 40;
-/// Upper bound of `kv_max`.
+/// Upper bound of `kv_max` and `sql_max`.
 const KV_MAX: usize = 1 << 40;
 
 impl ActorOptions {
@@ -131,6 +137,7 @@ impl ActorOptions {
             ("action_timeout", Some(self.action_timeout)),
             ("sleep_after", self.sleep_after),
             ("vars_timeout", Some(self.vars_timeout)),
+            ("migrate_timeout", Some(self.migrate_timeout)),
             ("background_timeout", Some(self.background_timeout)),
             (
                 "durability",
@@ -157,6 +164,7 @@ impl ActorOptions {
             ("state_max", self.state_max, limits::STATE_MAX),
             ("request_body_max", self.request_body_max, REQUEST_BODY_MAX),
             ("kv_max", self.kv_max, KV_MAX),
+            ("sql_max", self.sql_max, KV_MAX),
         ];
         for (option, value, max) in sizes {
             if value == 0 || value > max {

@@ -63,6 +63,14 @@ pub enum RegistryError {
         /// The action.
         action: &'static str,
     },
+    /// A migration fails in an empty database.
+    #[error("SQL of actor {actor:?}: {reason}")]
+    Migration {
+        /// The actor.
+        actor: &'static str,
+        /// The migration and its error.
+        reason: String,
+    },
     /// An option is out of range.
     #[error("options of actor {actor:?}: {source}")]
     Options {

@@ -38,6 +38,12 @@ impl<A: Actor> TypeOf<A> {
             source,
         })?;
         let spec = A::spec();
+        if let Some(Err(reason)) = spec.schema.as_ref().map(|schema| schema.check()) {
+            return Err(RegistryError::Migration {
+                actor: A::NAME,
+                reason,
+            });
+        }
         let mut index = BTreeMap::new();
         let names = spec.infos.iter().map(|info| info.name).enumerate();
         for (position, action) in names.chain(spec.aliases.iter().copied()) {
@@ -241,6 +247,10 @@ impl<A: Actor> ActorType for TypeOf<A> {
         let (decoded, fields) = cbor::skipped::in_arguments(|| decode(&mut args));
         let extra = args.len();
         decoded.map(|()| UnreadArguments { extra, fields })
+    }
+
+    fn schema(&self) -> Option<&Arc<dyn crate::database::Schema>> {
+        self.spec.schema.as_ref()
     }
 
     fn has_hook(&self, hook: Hook) -> bool {

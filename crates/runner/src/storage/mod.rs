@@ -11,7 +11,6 @@ mod input;
 mod keys;
 mod kv;
 pub(crate) mod messages;
-mod page;
 mod record;
 mod sqlite;
 mod supervisor;

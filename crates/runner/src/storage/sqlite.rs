@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use clinch_actor::database::{PAGE, pack, unpack};
 use clinch_types::{limit, planted};
 
 use super::PIECE_BYTES;
 use super::client::{Store, StoreError};
 use super::messages::{Committed, FencedChange, FencedQuery, Pages};
-use super::page::{PAGE, pack, unpack};
 use crate::protocol::{Page, SqliteAnswer, SqliteOp};
 
 /// Pages that one call reads.

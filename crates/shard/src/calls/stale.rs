@@ -19,9 +19,11 @@ use clinch_types::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::durable::pages;
 use crate::runtime::host::ShardHost;
 use crate::runtime::results::answer_of;
 use crate::runtime::run::{poll_now, spawn};
+use crate::runtime::sql_turns;
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 use crate::store::states::{self, StoredState};
 use crate::{Context, Provisional, ReplyTo};
@@ -130,7 +132,25 @@ impl StaleRead {
             Err(_) => return self.ask_owner(),
         };
         let args = Bytes::from(args.clone());
-        let future = self.found.actor_type.shared(self.found.action, state, turn, args);
+        let future = self
+            .found
+            .actor_type
+            .shared(self.found.action, state, turn.clone(), args);
+        let future = sql_turns::reading(&turn, future);
+        if let Some(pool) = sql_turns::pool_for(&self.context, &turn) {
+            let pooled = sql_turns::Pooled {
+                context: self.context.clone(),
+                pool,
+                turn,
+                future,
+                deadline: Instant::now() + limit,
+                end: move |outcome| {
+                    let outcome = answer_of(&self.context, id, self.request.request, outcome, limit);
+                    self.end(outcome, left);
+                },
+            };
+            return pooled.run();
+        }
         match poll_now(future) {
             Ok(outcome) => {
                 let outcome = answer_of(&self.context, id, self.request.request, outcome, limit);
@@ -231,6 +251,12 @@ impl Found {
         let StoredState {
             version, code, state, ..
         } = (0..TRIES).find_map(|_| states::read(&store, id).ok())??;
+        // Migrations run when the owner wakes the actor.
+        if let Some(schema) = actor_type.schema()
+            && pages::Head::read(&store, id).ok()?.shown().schema != schema.hash()
+        {
+            return None;
+        }
         let meta = Arc::new(ActorMeta {
             id,
             namespace: record.namespace.into(),

@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::crashes::notes::CrashNotes;
 use crate::metric_names::TURNS_BLOCKING;
+use crate::runtime::pool::Pool;
 use clinch_seams::Tasks;
 
 /// Time between two checks of all shards: much shorter than the election timeout.
@@ -26,6 +27,8 @@ pub struct Watchdog {
     threads: Arc<Mutex<Vec<Arc<Mutex<Seen>>>>>,
     /// One permit for each turn that the node may offload. There are none until a thread watches them.
     offload_permits: Arc<OnceLock<Arc<Semaphore>>>,
+    /// The threads for turns with SQL. A simulation has none.
+    pool: Arc<OnceLock<Arc<Pool>>>,
 }
 
 struct Seen {
@@ -73,6 +76,7 @@ impl Watchdog {
             return Ok(());
         }
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        self.pool.get_or_init(|| Pool::new(processors));
         if processors > 1 {
             self.offload_permits
                 .get_or_init(|| Arc::new(Semaphore::new(processors)));
@@ -159,6 +163,11 @@ impl ShardThread {
             thread: self.watchdog.enter(notes),
             _permit: permit,
         })
+    }
+
+    /// The threads for turns with SQL, unless they run in place.
+    pub(crate) fn pool(&self) -> Option<Arc<Pool>> {
+        self.watchdog.pool.get().cloned()
     }
 
     fn still_runs(&self, turn: &Arc<Turn>) -> bool {

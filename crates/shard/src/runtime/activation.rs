@@ -9,6 +9,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use clinch_actor::database::SqlRequest;
 use clinch_actor::{
     ActorMeta, ActorType, ConnSeat, Durability, Error, Frame, Hook, Life, ReadState, ScheduleEntry,
     ScheduleId, StateArc, Turn, UpdateState,
@@ -73,6 +74,12 @@ pub(crate) enum Work {
     Inspect { call: PendingCall },
     /// Replace the state by one that an operator wrote.
     ReplaceState { call: PendingCall, state: Bytes },
+    /// Run a request of an operator on the SQL database. `payload` is the request as it came.
+    Sql {
+        call: PendingCall,
+        request: Box<SqlRequest>,
+        payload: Bytes,
+    },
     /// Empty the queues.
     ClearQueues { call: PendingCall },
     /// Return the description of the actor. It is awake, so it exists.
@@ -139,6 +146,7 @@ impl Work {
             Self::Action { call, .. }
             | Self::Inspect { call }
             | Self::ReplaceState { call, .. }
+            | Self::Sql { call, .. }
             | Self::ClearQueues { call }
             | Self::Resolve { call }
             | Self::Destroy { call }
@@ -163,6 +171,7 @@ impl Work {
             | Self::Resolve { call }
             | Self::Inspect { call }
             | Self::ReplaceState { call, .. }
+            | Self::Sql { call, .. }
             | Self::ClearQueues { call }
             | Self::Destroy { call }
             | Self::Push { call, .. }
@@ -184,6 +193,7 @@ impl Work {
             | Self::Resolve { .. }
             | Self::Inspect { .. }
             | Self::ReplaceState { .. }
+            | Self::Sql { .. }
             | Self::ClearQueues { .. }
             | Self::Destroy { .. }
             | Self::Fire { .. }
@@ -226,6 +236,12 @@ pub(crate) enum Running {
     Guard {
         call: PendingCall,
         then: Guarded,
+    },
+    /// An update by an action without `self`, in an actor with SQL. The updates of other actors end in place.
+    Update {
+        /// Gets what the update returns.
+        value: oneshot::Receiver<Box<dyn std::any::Any + Send>>,
+        done: crate::runtime::host::Done,
     },
     /// `on_destroy`, after the turn or call that asked for the destruction.
     Destroy {
@@ -292,7 +308,7 @@ impl Running {
             | Self::Request { call }
             | Self::Guard { call, .. } => Some(call),
             Self::Destroy { call, .. } | Self::Disconnect { call, .. } => call.as_ref(),
-            Self::Start { .. } | Self::Fire { .. } | Self::Sleep => None,
+            Self::Start { .. } | Self::Fire { .. } | Self::Update { .. } | Self::Sleep => None,
         }
     }
 
@@ -304,7 +320,7 @@ impl Running {
             | Self::Request { call }
             | Self::Guard { call, .. } => Some(call),
             Self::Destroy { call, .. } | Self::Disconnect { call, .. } => call,
-            Self::Start { .. } | Self::Fire { .. } | Self::Sleep => None,
+            Self::Start { .. } | Self::Fire { .. } | Self::Update { .. } | Self::Sleep => None,
         }
     }
 }

@@ -10,7 +10,8 @@ use clinch_types::{code, group};
 
 use crate::runtime::run::Exclusive;
 
-/// Runs `create` if there is no state yet, and then the hooks in order. `vars` are created directly before `on_wake`.
+/// Runs the SQL migrations of an actor that wakes, `create` if there is no state yet, and then the hooks in order.
+/// `vars` are created directly before `on_wake`.
 pub(crate) async fn start_up(
     actor_type: Arc<dyn ActorType>,
     turn: Arc<Turn>,
@@ -18,6 +19,11 @@ pub(crate) async fn start_up(
     hooks: &'static [Hook],
 ) -> Exclusive {
     let options = actor_type.options();
+    if hooks.contains(&Hook::OnWake)
+        && let Some(Err(error)) = actor_type.schema().map(|schema| schema.migrate(&turn))
+    {
+        return (Arc::new(()) as StateArc, Err(error));
+    }
     let mut state = match state {
         Some(state) => state,
         None => {

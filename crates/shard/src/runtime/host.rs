@@ -8,6 +8,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use clinch_actor::database::{PageHead, PageStore};
 use clinch_actor::{
     BoxFuture, Caller, ConnSeat, Error, Host, ReadState, RunRecord, ScheduleEntry, ScheduleId, Spawn, Stored,
     Turn, UpdateState,
@@ -16,9 +17,13 @@ use clinch_types::{ActorId, CallError, Epoch, NodeId, WallMs, codec};
 use tokio::sync::oneshot;
 
 use crate::connections::subscribers::OpenConnections;
+use crate::durable::pages;
 use crate::store::keys;
 use crate::store::records::{self, MessageRecord, Prefix};
 use crate::{Asked, Context, Provisional};
+
+/// Gets the answer to a request.
+pub(crate) type Done = oneshot::Sender<Result<Box<dyn Any + Send>, Error>>;
 
 /// What a running turn, or background work, asks of the shard.
 pub(crate) enum Internal {
@@ -33,6 +38,12 @@ pub(crate) enum Internal {
         turn: Arc<Turn>,
         work: UpdateState,
         done: oneshot::Sender<Result<Box<dyn std::any::Any + Send>, Error>>,
+    },
+    /// A large turn stages pages of its database.
+    Stage {
+        turn: Arc<Turn>,
+        pages: Vec<(u32, Bytes)>,
+        done: Done,
     },
     /// Background work waits until everything that its actor has executed is committed.
     Settled {
@@ -65,22 +76,71 @@ impl ShardHost {
 
     fn ask(
         &self,
-        make: impl FnOnce(oneshot::Sender<Result<Box<dyn Any + Send>, Error>>) -> Internal,
+        make: impl FnOnce(Done) -> Internal,
     ) -> BoxFuture<'static, Result<Box<dyn Any + Send>, Error>> {
-        let (done, answer) = oneshot::channel();
-        let message = make(done);
-        let asked = self.context.asked.clone();
-        let shard = self.context.id;
-        Box::pin(async move {
-            let lost = || {
-                Error::from(CallError::Unavailable {
-                    shard,
-                    reason: "the shard changed its owner".into(),
-                })
-            };
-            asked.send(Asked(message)).await.map_err(|_| lost())?;
-            answer.await.map_err(|_| lost())?
+        ask(&self.context, make)
+    }
+}
+
+fn ask(
+    context: &Context,
+    make: impl FnOnce(Done) -> Internal,
+) -> BoxFuture<'static, Result<Box<dyn Any + Send>, Error>> {
+    let (done, answer) = oneshot::channel();
+    let message = make(done);
+    let asked = context.asked.clone();
+    let shard = context.id;
+    Box::pin(async move {
+        let lost = || {
+            Error::from(CallError::Unavailable {
+                shard,
+                reason: "the shard changed its owner".into(),
+            })
+        };
+        asked.send(Asked(message)).await.map_err(|_| lost())?;
+        answer.await.map_err(|_| lost())?
+    })
+}
+
+impl PageStore for ShardHost {
+    fn head(&self, actor: ActorId) -> Result<PageHead, Error> {
+        let head = pages::Head::read(&self.provisional, actor)
+            .map_err(Error::internal)?
+            .shown();
+        if head.count == 0 && !(self.context.has_layout_6)() {
+            let message = "SQL needs data layout 6, which this cluster does not have yet: upgrade all nodes, then run `clinch set layout 6`";
+            return Err(Error::new("sql", "unavailable", message));
+        }
+        Ok(head)
+    }
+
+    fn packed(&self, actor: ActorId, head: &PageHead, number: u32) -> Result<Option<Bytes>, Error> {
+        pages::read(&self.provisional, actor, head, number).map_err(|error| {
+            tracing::error!(%actor, number, %error, "a page of a database cannot be read");
+            Error::new(
+                "sql",
+                "storage",
+                format!("page {number} cannot be read: see the node's log"),
+            )
         })
+    }
+
+    fn stage(&self, turn: &Arc<Turn>, mut pages: Vec<(u32, Bytes)>) -> BoxFuture<'static, Result<(), Error>> {
+        let (context, turn) = (self.context.clone(), turn.clone());
+        Box::pin(async move {
+            while !pages.is_empty() {
+                let turn = turn.clone();
+                let left = ask(&context, |done| Internal::Stage { turn, pages, done }).await?;
+                pages = *left
+                    .downcast()
+                    .map_err(|_| Error::internal("the shard answered with no pages"))?;
+            }
+            Ok(())
+        })
+    }
+
+    fn pace(&self) -> bool {
+        crate::runtime::pool::pace()
     }
 }
 
@@ -206,6 +266,10 @@ impl Host for ShardHost {
 
     fn conns(&self, actor: ActorId) -> Vec<Arc<ConnSeat>> {
         self.seats.of(actor)
+    }
+
+    fn pages(&self) -> Option<&dyn PageStore> {
+        Some(self)
     }
 
     fn node(&self) -> NodeId {

@@ -1,4 +1,5 @@
-//! Actors in memory (`activation`, `actors`), and running their code: turns (`run`, `offload`), hooks (`hooks`), background work
+//! Actors in memory (`activation`, `actors`), and running their code: turns (`run`, `offload`, `sql_turns`, `pool`),
+//! hooks (`hooks`), background work
 //! (`spawned`), what that code may ask of its node (`host`), and its results (`results`).
 //!
 //! Not here: which turn may start, and what becomes of its effects (`crate::shard`).
@@ -8,6 +9,8 @@ pub(crate) mod actors;
 pub(crate) mod hooks;
 pub(crate) mod host;
 pub(crate) mod offload;
+pub(crate) mod pool;
 pub(crate) mod results;
 pub(crate) mod run;
 pub(crate) mod spawned;
+pub(crate) mod sql_turns;

@@ -23,7 +23,7 @@ use crate::runtime::spawned::{BESIDE, beside_turn, run_beside, turn_of};
 use crate::store::commit::Commit;
 use crate::store::kinds::RecordKind;
 use crate::store::{keys, records};
-use crate::{Ended, Release, Work};
+use crate::{Ended, Release, Running, Work};
 
 /// First pause before a failed `run` hook starts again. The pause doubles with each failure.
 const RESTART_MIN: Duration = Duration::from_secs(1);
@@ -313,8 +313,11 @@ impl Shard {
         };
         let busy = activation.busy();
         // The last request of the work may have destroyed the actor.
-        if std::mem::take(&mut busy.stopping) && busy.running.is_none() {
-            self.run_on_sleep(id);
+        match (std::mem::take(&mut busy.stopping), &busy.running) {
+            (true, None) => self.run_on_sleep(id),
+            // The work has ended without waiting for its last update.
+            (true, Some((_, Running::Update { .. }, _))) => busy.queue.push_front(Work::Sleep),
+            _ => {}
         }
     }
 

@@ -118,6 +118,7 @@ impl Shard {
                 let state = Bytes::from(state);
                 Some(Work::ReplaceState { call, state })
             }
+            CallOp::Sql { request } => self.work_of_sql(id, request, call),
             CallOp::ClearQueues => Some(Work::ClearQueues { call }),
             // Handled before this function is called.
             _ => None,

@@ -63,6 +63,11 @@ impl Shard {
         };
         let (wrote, move_to) = (self.commit.turns(), left.effects.move_to);
         match running {
+            Running::Update { mut value, done } => {
+                let value = value.try_recv().unwrap_or_else(|_| Box::new(()));
+                self.commit_update(id, turn, left, Release::Update { done, value });
+                return;
+            }
             Running::Action { call } => self.commit_action(id, call, left, output),
             Running::Request { mut call } => {
                 call.reply.put_answer(turn.visit().and_then(Visit::take_answer));
@@ -269,6 +274,9 @@ impl Shard {
         self.write_state(id, state);
         fp!("turn.state_written");
         self.commit.write_kv(id, version.0, effects.kv, kv_total);
+        if let Some(pages) = effects.pages {
+            self.write_pages(id, *pages);
+        }
         for op in effects.schedules {
             if matches!(&op, clinch_actor::ScheduleOp::Put(entry) if clinch_actor::is_workflow_action(&entry.action))
             {
@@ -350,7 +358,7 @@ impl Shard {
             .put(keys::directory(hash), Bytes::copy_from_slice(id.as_bytes()));
     }
 
-    /// Runs a change of the state by an interleaved action: an exclusive turn of its own, in place.
+    /// Runs a change of the state by an interleaved action: an exclusive turn of its own. It runs in place, unless it may use SQL.
     pub(super) fn run_update(
         &mut self,
         id: ActorId,
@@ -360,6 +368,9 @@ impl Shard {
     ) {
         let seat = parent.visit().and_then(clinch_actor::Visit::seat);
         let began = tokio::time::Instant::now();
+        let actor_type = parent.life.actor_type();
+        let limit = actor_type.schema().map(|_| actor_type.options().action_timeout);
+        let deadline = began + limit.unwrap_or_default();
         let init = TurnFor {
             what: parent.what,
             began,
@@ -367,7 +378,7 @@ impl Shard {
             chain: &parent.chain,
             origin: parent.origin,
             kind: clinch_actor::ActionKind::Exclusive,
-            deadline: began,
+            deadline,
             input: None,
             fire: None,
             payload: Bytes::new(),
@@ -382,6 +393,14 @@ impl Shard {
         let Some(mut state) = self.actors.get_mut(&id).and_then(|s| s.state.take()) else {
             return;
         };
+        if limit.is_some() {
+            let (inside, (returned, value)) = (turn.clone(), oneshot::channel());
+            let future = Box::pin(async move {
+                let result = work(&mut state, &inside).map(|value| drop(returned.send(value)));
+                (state, result.map(|()| Vec::new()))
+            });
+            return self.launch(id, future, Running::Update { value, done }, turn, deadline);
+        }
         let notes = &self.context.crash_notes;
         let reporter = RunningTurn { turn: parent, notes };
         let worked = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
@@ -402,25 +421,8 @@ impl Shard {
             .note_update(id, &turn, panicked, checked.as_ref().err());
         match checked {
             Ok((value, left)) => {
-                let release = Release::Update { done, value };
-                if !left.must_write() {
-                    let seq = self.actors.get(&id).map_or(0, |s| s.seen());
-                    self.commit.after(seq, release);
-                    return self.begin_spawns(id, &turn, false);
-                }
-                if self.may_hold(id, &left.effects) {
-                    self.hold(id, left.state, left.effects, None);
-                    let seq = self.actors.get(&id).map_or(0, |s| s.seen());
-                    self.commit.after(seq, release);
-                    return self.begin_spawns(id, &turn, false);
-                }
-                let destroy = left.effects.destroy;
-                self.write_turn(id, left, None);
-                self.diagnostics.turns.wrote(noted, self.commit.filling());
-                self.commit.end_with(id, release);
-                self.begin_spawns(id, &turn, true);
-                if destroy {
-                    self.start_destroy(id, None, Vec::new());
+                if self.commit_update(id, &turn, left, Release::Update { done, value }) {
+                    self.diagnostics.turns.wrote(noted, self.commit.filling());
                 }
             }
             Err(error) => {
@@ -429,6 +431,27 @@ impl Shard {
                 drop(done.send(Err(error)));
             }
         }
+    }
+
+    /// Commits an update that ended well. Returns whether it has written anything.
+    fn commit_update(&mut self, id: ActorId, turn: &Arc<Turn>, left: TurnResult, release: Release) -> bool {
+        if !left.must_write() || self.may_hold(id, &left.effects) {
+            if left.must_write() {
+                self.hold(id, left.state, left.effects, None);
+            }
+            let seq = self.actors.get(&id).map_or(0, |s| s.seen());
+            self.commit.after(seq, release);
+            self.begin_spawns(id, turn, false);
+            return false;
+        }
+        let destroy = left.effects.destroy;
+        self.write_turn(id, left, None);
+        self.commit.end_with(id, release);
+        self.begin_spawns(id, turn, true);
+        if destroy {
+            self.start_destroy(id, None, Vec::new());
+        }
+        true
     }
 
     /// Only for a planted bug: executes what a failed turn asked for besides its state.
@@ -476,6 +499,11 @@ impl Shard {
                 let error = self.explain(id, call.request, &error);
                 // The error may contain data of turns that are not committed yet, so it waits for their commit (G6).
                 self.answer_after(seq, call, Err(error));
+            }
+            Running::Update { done, .. } => {
+                self.restore(id);
+                // The interleaved action may have ended.
+                drop(done.send(Err(error)));
             }
             Running::Fire { entry } => {
                 self.restore(id);

@@ -39,9 +39,14 @@ impl Shard {
     ) -> Result<Vec<u8>, Error> {
         // No action can show the state of an actor that does not wake.
         let max = limits::REPLY_MAX + not_woken.as_ref().map_or(0, |_| limits::STATE_MAX);
+        let has_sql = self
+            .actors
+            .get(&id)
+            .is_some_and(|actor| actor.actor_type.schema().is_some());
         let parts = [
             ("state", value(state)),
             ("isStateEnabled", has_state.into()),
+            ("isDatabaseEnabled", has_sql.into()),
             ("connections", self.shown_conns(id)),
             ("queue", self.shown_queue(id)?),
         ];

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use clinch_actor::{BoxFuture, Turn};
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 
 use super::{Finished, Shard};
@@ -14,6 +15,7 @@ use crate::crashes::notes::{RunningTurn, with_crash_report};
 use crate::crashes::signal_handler;
 use crate::crashes::watchdog::{Offload, ShardThread};
 use crate::runtime::run::{Outcome, poll_now, spawn};
+use crate::runtime::sql_turns::{Pooled, pool_for};
 use crate::{Context, Ended};
 
 /// A turn that has not ended in place.
@@ -24,7 +26,7 @@ pub(super) struct Unfinished<T> {
 }
 
 impl Shard {
-    /// Polls a turn once in place, unless it is offloaded. Returns the outcome, or what [`Shard::run_rest`] needs. A turn that has
+    /// Polls a turn once in place, unless it is offloaded or may use SQL. Returns the outcome, or what [`Shard::run_rest`] needs. A turn that has
     /// ended other nodes is refused.
     pub(super) fn run_first<T>(
         &mut self,
@@ -33,6 +35,12 @@ impl Shard {
     ) -> Result<Outcome<T>, Unfinished<T>> {
         if let Some(error) = self.crashed_turns.judge(turn, &self.context).refusal() {
             return Ok(Outcome::Refused(error));
+        }
+        if pool_for(&self.context, turn).is_some() {
+            return Err(Unfinished {
+                future,
+                offload: None,
+            });
         }
         if self.long_actions.wants_offload(turn)
             && self.crashed_turns.suspect(turn).is_none()
@@ -59,6 +67,24 @@ impl Shard {
         deadline: Instant,
         end: impl FnOnce(Outcome<T>) -> Ended + Send + 'static,
     ) {
+        if let Some(pool) = pool_for(&self.context, &turn) {
+            let context = self.context.clone();
+            let pooled = Pooled {
+                context: context.clone(),
+                pool,
+                turn,
+                future,
+                deadline,
+                end: move |outcome| {
+                    if let Err(TrySendError::Full(Finished(ended))) =
+                        context.ended.try_send(Finished(end(outcome)))
+                    {
+                        context.tasks.spawn(report(context.ended.clone(), ended));
+                    }
+                },
+            };
+            return pooled.run();
+        }
         let Some(offload) = offload else {
             return run_in_task(&self.context, turn, future, deadline, end);
         };

@@ -94,7 +94,11 @@ impl Shard {
         if !skipped.is_empty() {
             self.diagnostics.misreads.skipped(&meta, &skipped);
         }
-        let hooked = actor_type.has_hook(Hook::OnWake) || actor_type.has_vars();
+        let must_migrate = match actor_type.schema() {
+            Some(schema) => self.pages.wake(&self.commit, id)? != schema.hash(),
+            None => false,
+        };
+        let hooked = actor_type.has_hook(Hook::OnWake) || actor_type.has_vars() || must_migrate;
         self.insert_activation(id, meta, actor_type, Some(state.clone()), stored.version);
         if let (Some(activation), Some(patches)) = (self.actors.get_mut(&id), stored.patches) {
             activation.patched = Some(Box::new(Patched::new(patches, stored.code)));
@@ -172,7 +176,8 @@ impl Shard {
         };
         // Each hook has its own limit. This one ends hooks that ignore theirs.
         let began = Instant::now();
-        let deadline = began + limit + options.vars_timeout;
+        let migrations = actor_type.schema().map(|_| options.migrate_timeout);
+        let deadline = began + limit + options.vars_timeout + migrations.unwrap_or_default();
         let origin = if created { Origin::Create } else { Origin::Hook };
         let init = TurnFor {
             what: if created { "create" } else { "on_wake" },

@@ -24,6 +24,7 @@ mod planted;
 mod queues;
 mod regions;
 mod repair;
+mod sql;
 mod state;
 mod status;
 mod ticking;
@@ -49,6 +50,7 @@ use crate::context::Ownership;
 use crate::crashes::policy::CrashedTurns;
 use crate::diagnostics::Diagnostics;
 use crate::durable::outbox::Outbox;
+use crate::durable::pages::Pages;
 use crate::durable::queue_waiters::QueueWaiters;
 use crate::durable::schedules::Schedules;
 use crate::regions::copies::CopiesState;
@@ -86,6 +88,7 @@ pub struct Shard {
     background: Background,
     split: SplitState,
     purges: Purges,
+    pages: Pages,
     diagnostics: Diagnostics,
     /// The last batch that replaces the state of a sleeping actor.
     repaired_seq: u64,
@@ -125,6 +128,7 @@ impl Shard {
             background: Background::default(),
             split,
             purges: Purges::default(),
+            pages: Pages::default(),
             diagnostics: Diagnostics::new(clock.born()),
             repaired_seq: 0,
             cancelled: context.tasks.stop().child_token(),
@@ -302,6 +306,7 @@ impl Shard {
                 work,
                 done,
             } => (actor, turn.life.clone(), Work::Update { turn, work, done }),
+            Internal::Stage { turn, pages, done } => return self.stage_pages(&turn, pages, done),
             Internal::Settled { turn, done } => {
                 // In another activation, `done` is dropped, which ends the wait with an error.
                 let activation = self.actors.get(&turn.actor.id);

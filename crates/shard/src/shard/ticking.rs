@@ -25,6 +25,7 @@ impl Shard {
         self.actors.forget_sealed(self.clock.seconds());
         self.calls.expire(&mut self.commit, self.clock.steady());
         self.purge();
+        self.tidy_pages();
         self.splitter().clear_given();
         if let Err(error) = self.diagnostics.type_search.step(&self.commit, &self.context) {
             self.commit.unreadable(&error);
@@ -63,6 +64,7 @@ impl Shard {
         if !planted!("purge-too-slow") {
             self.purge();
         }
+        self.tidy_pages();
         if let Err(error) = self.copies().tend() {
             self.commit.unreadable(&error);
         }

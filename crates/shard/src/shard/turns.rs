@@ -17,6 +17,7 @@ use crate::crashes::policy::Verdict;
 use crate::diagnostics::turn_log::Begun;
 use crate::runtime::results::{answer_of, explain};
 use crate::runtime::run::{Exclusive, Outcome, timed_out};
+use crate::runtime::sql_turns;
 use crate::{Ended, PendingCall, Running, Work};
 
 /// A shared or interleaved turn in progress.
@@ -63,6 +64,10 @@ impl Shard {
                         kind != ActionKind::Shared || visits,
                     )
                 }
+                Work::Sql { request, .. } => {
+                    let writes = request.kind() == ActionKind::Exclusive;
+                    (!writes, writes)
+                }
                 Work::Read { .. } | Work::Resolve { .. } | Work::Inspect { .. } => (true, false),
                 Work::Destroy { .. }
                 | Work::Fire { .. }
@@ -106,6 +111,11 @@ impl Shard {
             Work::Resolve { call } => self.resolve(id, call),
             Work::Inspect { call } => self.inspect(id, call),
             Work::ReplaceState { call, state } => self.start_replace(id, call, state),
+            Work::Sql {
+                call,
+                request,
+                payload,
+            } => self.start_sql(id, call, request, payload),
             Work::ClearQueues { call } => self.clear_queues(id, call),
             Work::Destroy { call } => self.start_destroy(id, Some(call), Vec::new()),
             Work::Fire { id: schedule, due } => self.start_fire(id, schedule, due),
@@ -293,7 +303,7 @@ impl Shard {
             return;
         };
         activation.busy().running = Some((number, running, turn.clone()));
-        match self.run_first(&turn, future) {
+        match self.run_first(&turn, sql_turns::writing(&turn, future)) {
             Ok(outcome) => self.end_exclusive(id, number, outcome, true),
             Err(rest) => self.run_rest(turn, rest, deadline, move |outcome| Ended::Exclusive {
                 id,
@@ -304,7 +314,7 @@ impl Shard {
     }
 
     /// Runs the future of a shared turn. A turn that does not wait is not counted in `readers`.
-    fn launch_shared(
+    pub(super) fn launch_shared(
         &mut self,
         id: ActorId,
         future: BoxFuture<'static, Result<Vec<u8>, Error>>,
@@ -313,7 +323,7 @@ impl Shard {
         deadline: Instant,
     ) {
         let begun = Begun::of(&turn);
-        let polled = self.run_first(&turn, future);
+        let polled = self.run_first(&turn, sql_turns::reading(&turn, future));
         let Some(activation) = self.actors.get_mut(&id) else {
             return;
         };

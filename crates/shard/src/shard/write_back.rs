@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use clinch_actor::{Durability, Effects};
-use clinch_types::{ActorId, CallReply, Version};
+use clinch_types::{ActorId, CallReply, Version, planted};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -30,6 +30,7 @@ impl Shard {
             sends,
             queue,
             conns,
+            pages,
             save,
             destroy,
             events: _,
@@ -47,6 +48,7 @@ impl Shard {
             && sends.is_empty()
             && queue.is_empty()
             && conns.is_empty()
+            && (pages.is_none() || planted!("pages-held-back"))
     }
 
     /// Keeps the state of a turn in memory, and answers.

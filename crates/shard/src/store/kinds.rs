@@ -54,6 +54,12 @@ record_kinds! {
     AwakeMark = b'W',
     /// id, KV key: the KV value.
     Kv = b'V',
+    /// id: the number of pages of the actor's SQL database, and which stage is valid.
+    PageHead = b'd',
+    /// id, number: a page of that database.
+    Page = b'p',
+    /// id, stage, number: a page of a large turn that is not in its place yet.
+    StagedPage = b'q',
     /// id, schedule id: the due time. These list the schedules of one actor.
     ScheduleIndex = b'I',
     /// Due time, id, schedule id: action and arguments. These list all schedules in order of time.
@@ -226,6 +232,9 @@ impl RecordKind {
             | Self::KvSize
             | Self::AwakeMark
             | Self::Kv
+            | Self::PageHead
+            | Self::Page
+            | Self::StagedPage
             | Self::ScheduleIndex
             | Self::QueueMessage
             | Self::ScheduleRun
@@ -256,7 +265,13 @@ impl RecordKind {
             Self::ScheduleIndex | Self::Schedule | Self::Connection | Self::EpochOffset => {
                 OnDestroy::DeleteByPart
             }
-            Self::StatePart | Self::Kv | Self::QueueMessage | Self::ScheduleRun => OnDestroy::Purge,
+            Self::StatePart
+            | Self::Kv
+            | Self::PageHead
+            | Self::Page
+            | Self::StagedPage
+            | Self::QueueMessage
+            | Self::ScheduleRun => OnDestroy::Purge,
             Self::DisconnectMark | Self::Events => OnDestroy::PurgeUnlessConnected,
             // A send arrives even if its sender is gone.
             Self::Send => OnDestroy::Keep,
@@ -281,9 +296,14 @@ impl RecordKind {
     pub(crate) const fn on_move(self) -> OnMove {
         match self {
             Self::Actor | Self::Directory | Self::State | Self::KvSize | Self::AwakeMark => OnMove::SendOne,
-            Self::StatePart | Self::Kv | Self::ScheduleIndex | Self::QueueMessage | Self::ScheduleRun => {
-                OnMove::SendAll
-            }
+            Self::StatePart
+            | Self::Kv
+            | Self::PageHead
+            | Self::Page
+            | Self::StagedPage
+            | Self::ScheduleIndex
+            | Self::QueueMessage
+            | Self::ScheduleRun => OnMove::SendAll,
             Self::Schedule => OnMove::SendWithIndex,
             Self::Connection | Self::DisconnectMark | Self::Events => OnMove::SendWithConnections,
             Self::Answer | Self::Home | Self::EpochOffset => OnMove::Rewrite,
@@ -313,6 +333,9 @@ impl RecordKind {
             | Self::KvSize
             | Self::AwakeMark
             | Self::Kv
+            | Self::PageHead
+            | Self::Page
+            | Self::StagedPage
             | Self::ScheduleIndex
             | Self::Schedule
             | Self::QueueMessage
@@ -343,6 +366,8 @@ impl RecordKind {
         match self {
             Self::State => OnCompare::Version,
             Self::Kv => OnCompare::KvSize,
+            // They change only with the version.
+            Self::PageHead | Self::Page | Self::StagedPage => OnCompare::Ignore,
             Self::ScheduleIndex | Self::Schedule | Self::QueueMessage => OnCompare::Hash,
             Self::Actor
             | Self::Directory
@@ -380,6 +405,9 @@ impl RecordKind {
             | Self::KvSize
             | Self::AwakeMark
             | Self::Kv
+            | Self::PageHead
+            | Self::Page
+            | Self::StagedPage
             | Self::ScheduleIndex
             | Self::QueueMessage
             | Self::ScheduleRun
@@ -414,6 +442,9 @@ impl RecordKind {
             | Self::KvSize
             | Self::AwakeMark
             | Self::Kv
+            | Self::PageHead
+            | Self::Page
+            | Self::StagedPage
             | Self::ScheduleIndex
             | Self::Schedule
             | Self::QueueMessage

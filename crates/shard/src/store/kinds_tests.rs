@@ -8,10 +8,10 @@ fn letters(kinds: impl Iterator<Item = RecordKind>) -> String {
 
 #[test]
 fn record_kinds_keep_their_letters() {
-    assert_eq!(letters(RecordKind::all()), "AKSsBWVITQHOCLEXDRFPMUJNZYybxG");
+    assert_eq!(letters(RecordKind::all()), "AKSsBWVdpqITQHOCLEXDRFPMUJNZYybxG");
     assert_eq!(
         letters(RecordKind::in_key_order()),
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZbsxy"
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZbdpqsxy"
     );
     for kind in RecordKind::all() {
         assert_eq!(RecordKind::of(kind.prefix()), Some(kind));

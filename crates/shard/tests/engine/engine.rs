@@ -17,7 +17,7 @@ use clinch_shard::{
     Context, CrashNotes, EventHub, EventStream, HttpSeat, ProposerConfig, Replicas, ReplyTo, Shard, SlotSet,
     Watchdog,
 };
-use clinch_storage::{Batch, GroupId, GroupReader, MemoryGroup};
+use clinch_storage::{Batch, BatchBuilder, GroupId, GroupReader, MemoryGroup};
 use clinch_types::{
     ActorId, CallError, CallOp, CallReply, CallRequest, Clock, ClusterId, Epoch, Homes, Homing, HomingSlot,
     NodeId, Reaction, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs, hash_128,
@@ -258,6 +258,17 @@ impl Engine {
         result.await.expect("the shard runs")
     }
 
+    /// Stores a record, without the shard.
+    pub fn put_record(&self, key: &[u8], value: &[u8]) {
+        let mut batch = BatchBuilder::with_capacity(0);
+        batch.put(key, value);
+        let batch = batch.finish();
+        if let Some(log) = &mut *self.0.log.lock() {
+            log.push(batch.clone());
+        }
+        self.0.group.apply(batch).expect("a sound batch");
+    }
+
     /// Reads the committed records.
     pub fn reader(&self) -> GroupReader {
         self.0.group.reader()
@@ -298,6 +309,28 @@ impl Engine {
         drop(owner.messages.send(Message::GiveAway(slots, done)));
         given.await.expect("the shard runs");
         owner.tasks.end().await;
+    }
+
+    /// As [`Engine::give_away`], and starts a shard with the records that go along with the slot.
+    pub async fn split_off(&self, slot: Slot, registry: Registry) -> Self {
+        self.give_away(slot).await;
+        let (slots, mut batch): (SlotSet, _) = ([slot].into_iter().collect(), BatchBuilder::with_capacity(0));
+        let all = self
+            .reader()
+            .scan(Bound::Unbounded, Bound::Unbounded, usize::MAX, false);
+        for (key, value) in all.expect("a readable store") {
+            if clinch_shard::goes_along(&slots, &key, &value) {
+                batch.put(&key, &value);
+            }
+        }
+        let new = Self::start(Registry::new());
+        new.stop().await;
+        new.0.group.apply(batch.finish()).expect("a sound batch");
+        new.0
+            .calls
+            .store(self.0.calls.load(Ordering::Relaxed), Ordering::Relaxed);
+        new.begin(registry);
+        new
     }
 
     /// Number of stored records that have the id of this actor in their key.
@@ -364,6 +397,11 @@ impl Engine {
             ..self.request_of(call)
         })
         .await
+    }
+
+    /// Sends a call once.
+    pub async fn call_once(&self, call: OutgoingCall) -> Result<CallReply, CallError> {
+        self.request(&self.request_of(call)).await
     }
 
     /// Sends a request as it is.

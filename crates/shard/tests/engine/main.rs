@@ -22,6 +22,7 @@ mod rollback;
 mod rules;
 mod schedules;
 mod splitting;
+mod sql;
 mod stored_pages;
 mod unreadable_states;
 mod waits;

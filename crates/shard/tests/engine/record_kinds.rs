@@ -59,6 +59,9 @@ fn role(kind: RecordKind) -> Role {
         | K::KvSize
         | K::AwakeMark
         | K::Kv
+        | K::PageHead
+        | K::Page
+        | K::StagedPage
         | K::ScheduleIndex
         | K::Schedule
         | K::QueueMessage
@@ -87,7 +90,7 @@ struct Full {
 #[event(name = "said")]
 struct Said(String);
 
-#[clinch::actor(name = "full", events(Said), sleep_after = "never")]
+#[clinch::actor(name = "full", events(Said), sleep_after = "never", sql = ["CREATE TABLE t (a)"])]
 impl Full {
     #[hook]
     async fn run(c: Ctx<Self>) -> Result<()> {
@@ -100,6 +103,7 @@ impl Full {
         (0..40).try_for_each(|entry| c.kv().put(format!("{entry}"), &entry))?;
         self.text = "a base of more than two KiB ".repeat(100);
         c.queue("numbers").push(&7_u32)?;
+        c.sql().execute("INSERT INTO t VALUES ('a row')", ())?;
         c.me().tick().every("beat", Duration::from_secs(120)).map(drop)
     }
 
@@ -195,6 +199,11 @@ impl Scene {
         let gate = format!("record-kinds-{name}");
         actor.speak(gate.clone()).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
+        // A stage is gone within moments, so a test cannot hold one that the shard has made.
+        home.put_record(
+            &[RecordKind::StagedPage.prefix(), id.as_bytes(), &[0; 12]].concat(),
+            &[1],
+        );
         let mut scene = Self {
             old,
             home,

@@ -4,11 +4,12 @@
 //! endian), and its bytes. A word has 8 bytes. The format is on disk: never change it.
 
 /// Bytes of a page.
-pub(crate) const PAGE: usize = 4096;
+pub const PAGE: usize = 4096;
 const WORD: usize = 8;
 const FORMAT: u8 = 1;
 
-pub(super) fn pack(page: &[u8]) -> Vec<u8> {
+/// The stored form of a page.
+pub fn pack(page: &[u8]) -> Vec<u8> {
     let (words, _) = page.as_chunks::<WORD>();
     let (mut packed, mut first) = (vec![FORMAT], 0_u16);
     for run in words.split(|word| *word == [0; WORD]) {
@@ -23,7 +24,7 @@ pub(super) fn pack(page: &[u8]) -> Vec<u8> {
 }
 
 /// `None` if the bytes are not those of [`pack`].
-pub(super) fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
+pub fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
     let (mut page, mut rest) = (vec![0; PAGE], packed.strip_prefix(&[FORMAT])?);
     while !rest.is_empty() {
         let (&[a, b, c, d], after) = rest.split_first_chunk()?;

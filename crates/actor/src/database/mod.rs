@@ -1,0 +1,51 @@
+//! The SQL database of an actor. A node sees it as pages, which are effects of turns like any other.
+//!
+//! Invariant: only the folder `sql` needs SQLite and the feature `sql`. A node without it still stores, moves and deletes pages.
+//! Not here: SQLite itself (`clinch-sql`), the records of pages (`clinch-shard`).
+
+mod export;
+mod packing;
+mod pages;
+mod request;
+#[cfg(feature = "sql")]
+mod sql;
+
+use std::sync::Arc;
+
+use crate::{BoxFuture, Error, Turn};
+
+pub use self::export::ExportStep;
+pub use self::packing::{PAGE, pack, unpack};
+pub use self::pages::{Database, PageHead, PageStore, PagesOut};
+pub use self::request::{SqlRequest, SqlStatement};
+#[cfg(feature = "sql")]
+pub use self::sql::Sql;
+#[cfg(feature = "sql")]
+pub(crate) use self::sql::{Migrations, Session};
+
+/// The SQL of an actor type, as a node runs it.
+pub trait Schema: Send + Sync + 'static {
+    /// The hash of all migrations, or 0 without any. A database with this hash in its [`PageHead`] needs none.
+    fn hash(&self) -> u64;
+    /// Runs the migrations in an empty database.
+    ///
+    /// # Errors
+    /// Names the migration that fails.
+    fn check(&self) -> Result<(), String>;
+    /// Allows SQL in a turn that is about to run. Call it where the effects of turns are written, so that none is half written.
+    fn enter(&self, turn: &Turn);
+    /// Runs the migrations that the database lacks.
+    ///
+    /// # Errors
+    /// When one fails, or the database has run others.
+    fn migrate(&self, turn: &Turn) -> Result<(), Error>;
+    /// Runs the statements of an operator. Returns their result as CBOR.
+    ///
+    /// # Errors
+    /// Those of the statements.
+    fn operate(&self, turn: &Turn, statement: &SqlStatement) -> Result<Vec<u8>, Error>;
+    /// Commits the transaction of a turn that has ended well into its effects.
+    fn commit(&self, turn: Arc<Turn>) -> BoxFuture<'static, Result<(), Error>>;
+    /// Ends SQL in a turn, and drops what it has not committed.
+    fn leave(&self, turn: &Turn);
+}

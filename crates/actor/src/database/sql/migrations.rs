@@ -1,0 +1,124 @@
+//! The [`Schema`] of an actor type: its list of migrations, and the statements of operators.
+
+use std::sync::Arc;
+
+use ciborium::Value;
+use clinch_types::{group, hash_128, limits};
+use serde::Serialize;
+
+use super::{Session, check_result, session};
+use crate::database::{Schema, SqlStatement};
+use crate::{BoxFuture, Error, Turn, encode};
+
+/// The migrations of an actor type, each with its hash.
+pub(crate) struct Migrations {
+    list: Vec<(&'static str, i64)>,
+    hash: u64,
+}
+
+impl Migrations {
+    pub(crate) fn new(texts: &[&'static str]) -> Self {
+        // Stored hashes: never change how they are made. They ignore the kind and amount of white space, which formatters change.
+        let hash_of = |text: &str| {
+            hash_128(
+                &text
+                    .split_ascii_whitespace()
+                    .map(str::as_bytes)
+                    .collect::<Vec<_>>(),
+            ) as i64
+        };
+        let list: Vec<_> = texts.iter().map(|text| (*text, hash_of(text))).collect();
+        let chain =
+            |all: u64, (_, hash): &(_, i64)| hash_128(&[&all.to_le_bytes(), &hash.to_le_bytes()]) as u64;
+        let hash = list.iter().fold(0, chain);
+        Self { list, hash }
+    }
+}
+
+/// The answer to an operator.
+#[derive(Serialize)]
+struct Answer {
+    columns: Vec<String>,
+    /// Each is a map by the names of the columns.
+    rows: Vec<Value>,
+    changes: u64,
+}
+
+impl Schema for Migrations {
+    fn hash(&self) -> u64 {
+        self.hash
+    }
+
+    fn check(&self) -> Result<(), String> {
+        clinch_sql::try_migrations(&self.list).map_err(|error| error.to_string())
+    }
+
+    fn enter(&self, turn: &Turn) {
+        *turn.sql.lock() = Some(Box::new(Session::new(turn)));
+    }
+
+    fn migrate(&self, turn: &Turn) -> Result<(), Error> {
+        session::migrate(turn, &self.list, self.hash)
+    }
+
+    fn operate(&self, turn: &Turn, statement: &SqlStatement) -> Result<Vec<u8>, Error> {
+        let parameters = match (&statement.args, &statement.properties) {
+            (Some(_), Some(_)) => {
+                return Err(Error::invalid_request("give either args or properties, not both"));
+            }
+            (Some(given), None) | (None, Some(given)) => &given.0,
+            (None, None) => &Value::Null,
+        };
+        let (mut rows, mut total) = (Vec::new(), 0);
+        let mut each = |columns: &[String], values: Vec<Value>, bytes: usize| {
+            total += bytes + columns.iter().map(|name| name.len() + 4).sum::<usize>();
+            rows.push(values);
+            check_result(total, limits::REPLY_MAX)
+        };
+        let ran = session::with(turn, |connection| {
+            connection.run_all(&statement.sql, parameters, &mut each)
+        });
+        let ran = ran.map_err(|error| match error.is(group::ACTOR, "read_only") {
+            true => Error::new(
+                group::ACTOR,
+                "read_only",
+                "the statement writes, and only reads were allowed",
+            ),
+            false => error,
+        })?;
+        let columns = distinct(ran.columns);
+        let named = |values: Vec<Value>| {
+            Value::Map(
+                columns
+                    .iter()
+                    .map(|name| name.as_str().into())
+                    .zip(values)
+                    .collect(),
+            )
+        };
+        let rows = rows.drain(rows.len() - ran.rows..).map(named).collect();
+        encode(&Answer {
+            columns,
+            rows,
+            changes: ran.changed,
+        })
+    }
+
+    fn commit(&self, turn: Arc<Turn>) -> BoxFuture<'static, Result<(), Error>> {
+        Box::pin(session::commit(turn))
+    }
+
+    fn leave(&self, turn: &Turn) {
+        turn.sql.lock().take();
+    }
+}
+
+/// Adds its position to each name that an earlier column has, because a map has each key once.
+fn distinct(mut names: Vec<String>) -> Vec<String> {
+    for at in 0..names.len() {
+        while names[..at].contains(&names[at]) {
+            names[at] += &format!(":{}", at + 1);
+        }
+    }
+    names
+}

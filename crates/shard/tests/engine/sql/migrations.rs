@@ -1,0 +1,105 @@
+//! Migrations run when an actor wakes. Code that does not fit a database leaves it as it is.
+
+use serde::{Deserialize, Serialize};
+
+use super::*;
+
+const CREATE: &str = "CREATE TABLE notes (text TEXT)";
+
+/// A release of the actor type `notes`.
+macro_rules! release {
+    ($name:ident, $($attribute:tt)*) => {
+        #[derive(Default, Serialize, Deserialize)]
+        struct $name;
+
+        #[clinch::actor(name = "notes", $($attribute)*)]
+        impl $name {
+            #[hook]
+            fn on_create(&mut self, c: &Ctx<Self>) -> Result<()> {
+                c.sql().execute("INSERT INTO notes (text) VALUES ('same'), ('same')", ()).map(drop)
+            }
+
+            #[action]
+            fn width(&self, c: &Ctx<Self>) -> Result<(usize, usize)> {
+                let rows: Vec<Vec<clinch::Any>> = c.sql().query("SELECT * FROM notes", ())?;
+                Ok((rows.len(), rows[0].len()))
+            }
+        }
+    };
+}
+
+release!(First, sql = [CREATE]);
+release!(
+    Second,
+    sql = [
+        "CREATE TABLE notes\n  (text TEXT)",
+        "ALTER TABLE notes ADD COLUMN at"
+    ]
+);
+release!(Edited, sql = ["CREATE TABLE notes (text TEXT, at)"]);
+release!(
+    Failing,
+    sql = [
+        CREATE,
+        "ALTER TABLE notes ADD COLUMN other; CREATE UNIQUE INDEX one ON notes (text)"
+    ]
+);
+release!(Wrong, sql = [CREATE, "CREATE INDEX i ON missing (a)"]);
+release!(Without, version = 1);
+
+async fn width_with<A: Actor>(engine: &Engine) -> Result<(usize, usize)> {
+    engine.restart(Registry::new().actor::<A>()).await;
+    engine.get::<First>("a").width().await
+}
+
+#[tokio::test(start_paused = true)]
+async fn sql_migrations_run_once_and_code_that_does_not_fit_changes_nothing() {
+    let engine = Engine::start(Registry::new());
+    assert_eq!(width_with::<First>(&engine).await.unwrap(), (2, 1));
+    let says = |result: Result<_>, text: &str| {
+        let error = result.unwrap_err();
+        assert!(
+            error.group() == "sql" && error.message().contains(text),
+            "{error}"
+        );
+    };
+    says(
+        width_with::<Edited>(&engine).await,
+        "migration 1 (\"CREATE TABLE notes (text TEXT, at)\") differs",
+    );
+    says(width_with::<Failing>(&engine).await, "fails: UNIQUE constraint");
+    says(width_with::<Without>(&engine).await, "has no database");
+    engine.restart(Registry::new()).await;
+    assert_eq!(
+        code(engine.get::<First>("a").width().await),
+        "actor.not_registered"
+    );
+    assert_eq!(width_with::<First>(&engine).await.unwrap(), (2, 1));
+    for _ in 0..2 {
+        assert_eq!(width_with::<Second>(&engine).await.unwrap(), (2, 2));
+    }
+    says(
+        width_with::<First>(&engine).await,
+        "has run 2 migrations, and this node's code knows 1",
+    );
+}
+
+#[test]
+fn sql_migration_that_cannot_run_is_refused_with_the_registry() {
+    let error = Registry::new().actor::<Wrong>().check().unwrap_err().to_string();
+    assert!(
+        error.contains("migration 2") && error.contains("no such table"),
+        "{error}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn sql_needs_layout_6() {
+    let (engine, base) = start();
+    engine.set_layout_6(false);
+    let error = base.counts().await.unwrap_err();
+    assert!(error.message().contains("`clinch set layout 6`"), "{error}");
+    assert_eq!(records(&engine, b'd') + records(&engine, b'p'), 0);
+    engine.set_layout_6(true);
+    assert_sound(&base).await;
+}

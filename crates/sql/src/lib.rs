@@ -1,0 +1,25 @@
+//! SQLite on pages that its caller stores. A transaction ends as a set of changed pages, and the caller makes them durable.
+//!
+//! Invariant: SQLite gets pages, time and random numbers only from its caller, and opens no file by name. No type of rusqlite is public.
+//! Not here: turns and the conversion of rows (`clinch-actor`), the records of pages (`clinch-shard`). The tests of the engine cover this crate.
+
+mod connection;
+mod error;
+mod file;
+mod idle;
+mod migrations;
+mod rules;
+mod scratch;
+mod values;
+mod vfs;
+
+pub use connection::{Connection, EachRow, Ran};
+pub use error::Error;
+pub use file::{Access, Changes, Outside};
+pub use idle::Slot;
+pub use migrations::try_migrations;
+
+/// Bytes of a page.
+pub const PAGE: usize = 4096;
+/// Most bytes of a value, and of a row.
+pub const VALUE_MAX: usize = 16 << 20;

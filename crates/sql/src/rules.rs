@@ -1,0 +1,130 @@
+//! What the statements of users may do, and where they get random numbers.
+//!
+//! Invariant: no statement ends the transaction on purpose, reaches another file, or leaves something in its connection that is not in the pages.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use rusqlite::config::DbConfig;
+use rusqlite::functions::FunctionFlags;
+use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
+use rusqlite::limits::Limit;
+use rusqlite::{Connection, ffi};
+
+use crate::VALUE_MAX;
+use crate::file::File;
+use crate::migrations::TABLE;
+
+/// For the error of a statement that breaks a rule.
+pub(crate) const DENIED: &str = "each turn is one transaction, so use SAVEPOINT in place of BEGIN, COMMIT and ROLLBACK. ATTACH, VACUUM, \
+                                 temporary tables, pragmas that change settings, and changes of _clinch_migrations are refused";
+
+/// Instructions between two questions whether a statement may continue.
+const INSTRUCTIONS: i32 = 1000;
+
+/// Pragmas that may have an argument.
+const PRAGMAS: [&str; 14] = [
+    "application_id",
+    "defer_foreign_keys",
+    "foreign_key_check",
+    "foreign_key_list",
+    "index_info",
+    "index_list",
+    "index_xinfo",
+    "integrity_check",
+    "optimize",
+    "quick_check",
+    "table_info",
+    "table_list",
+    "table_xinfo",
+    "user_version",
+];
+/// Pragmas that may only be read.
+const READ_PRAGMAS: [&str; 9] = [
+    "compile_options",
+    "data_version",
+    "encoding",
+    "foreign_keys",
+    "freelist_count",
+    "function_list",
+    "page_count",
+    "page_size",
+    "schema_version",
+];
+
+/// Sets the rules of a new connection. They do not hold while `is_trusted` is set.
+pub(crate) fn impose(
+    sqlite: &Connection,
+    file: &Arc<Mutex<File>>,
+    is_trusted: Arc<AtomicBool>,
+) -> rusqlite::Result<()> {
+    sqlite.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+    sqlite.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_MAX as i32)?;
+    sqlite.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
+    sqlite.authorizer(Some(move |context: AuthContext<'_>| {
+        match is_trusted.load(Ordering::Relaxed) || allows(&context) {
+            true => Authorization::Allow,
+            false => Authorization::Deny,
+        }
+    }));
+    let watched = file.clone();
+    let must_end = move || {
+        !watched
+            .lock()
+            .access()
+            .is_ok_and(|access| access.outside.goes_on())
+    };
+    sqlite.progress_handler(INSTRUCTIONS, Some(must_end));
+
+    let file = file.clone();
+    let random = move || file.lock().access().map_or(0, |access| access.outside.random());
+    let (number, flags) = (
+        random.clone(),
+        FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS,
+    );
+    // `abs` fails for the smallest integer.
+    sqlite.create_scalar_function("random", 0, flags, move |_| Ok((number() as i64).max(-i64::MAX)))?;
+    sqlite.create_scalar_function("randomblob", 1, flags, move |call| {
+        let len = call.get::<f64>(0).unwrap_or(1.0).max(1.0) as usize;
+        if len > VALUE_MAX {
+            return Err(rusqlite::Error::SqliteFailure(
+                ffi::Error::new(ffi::SQLITE_TOOBIG),
+                None,
+            ));
+        }
+        let bytes = std::iter::repeat_with(|| random().to_le_bytes()).flatten();
+        Ok(bytes.take(len).collect::<Vec<u8>>())
+    })
+}
+
+fn allows(context: &AuthContext<'_>) -> bool {
+    use AuthAction as A;
+    let is_among = |names: &[&str], name: &str| names.iter().any(|known| known.eq_ignore_ascii_case(name));
+    match context.action {
+        A::Attach { .. }
+        | A::Detach { .. }
+        | A::Transaction { .. }
+        | A::CreateTempIndex { .. }
+        | A::CreateTempTable { .. }
+        | A::CreateTempTrigger { .. }
+        | A::CreateTempView { .. }
+        | A::Unknown { .. } => false,
+        // Whatever is created as `temp.name` is inserted into the schema there.
+        A::Insert { .. } | A::Pragma { .. } if context.database_name == Some("temp") => false,
+        A::Insert { table_name }
+        | A::Update { table_name, .. }
+        | A::Delete { table_name }
+        | A::DropTable { table_name }
+        | A::AlterTable { table_name, .. }
+        | A::CreateTrigger { table_name, .. } => !table_name.eq_ignore_ascii_case(TABLE),
+        A::Pragma {
+            pragma_name,
+            pragma_value,
+        } => {
+            is_among(&PRAGMAS, pragma_name) || pragma_value.is_none() && is_among(&READ_PRAGMAS, pragma_name)
+        }
+        A::Function { function_name } => !is_among(&["load_extension", "fts3_tokenizer"], function_name),
+        _ => true,
+    }
+}
