@@ -9,6 +9,7 @@
 //! | `coordinator` | one actor that creates and lists others |
 //! | `fan_out` | distributing work over actors and combining the results |
 //! | `game_room` | a tick loop, and players who receive only events near them |
+//! | `tenant` | an SQLite database in each actor |
 //! | `mirror_sqlite` | every change of the state in an external database, in order and once |
 //! | `axum_app` | a node inside a web application |
 //! | `chat` | a chat room in a browser page: raw HTTP and raw WebSockets of one actor |
@@ -22,6 +23,8 @@ mod guides {
     struct Actors;
     #[doc = include_str!("../../docs/guide/state.md")]
     struct State;
+    #[doc = include_str!("../../docs/guide/sql.md")]
+    struct Sql;
     #[doc = include_str!("../../docs/guide/life.md")]
     struct Life;
     #[doc = include_str!("../../docs/guide/schedules.md")]

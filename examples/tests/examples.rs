@@ -64,6 +64,13 @@ async fn each_tenant_has_its_own_limit() {
 }
 
 #[tokio::test]
+async fn each_tenant_has_its_own_database() {
+    let expected = "sql.constraint: UNIQUE constraint failed: invoices.number\n\
+                    acme: [(\"Lima\", 80), (\"Oslo\", 750)]\nglobex: []\nin Oslo: 2\n";
+    assert_eq!(says_alone("tenant").await, expected);
+}
+
+#[tokio::test]
 async fn jobs_are_worked_off_and_answered() {
     let expected = "HELLO\nuser.gave_up: the job failed six times\ndone: 11\n";
     assert_eq!(says_alone("job_queue").await, expected);

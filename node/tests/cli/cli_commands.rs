@@ -21,6 +21,7 @@ fn every_command_has_help_with_an_example() {
         &["actors", "call"],
         &["actors", "check"],
         &["actors", "state"],
+        &["actors", "sql"],
         &["actors", "destroy"],
         &["cert", "init"],
         &["cert", "issue"],

@@ -24,4 +24,6 @@ mod cli_reference;
 mod cli_refusals;
 mod cli_released;
 mod cli_rolling;
+#[cfg(feature = "sql")]
+mod cli_sql;
 mod cli_storage;

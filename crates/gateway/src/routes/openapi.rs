@@ -102,6 +102,9 @@ mod tests {
         }
         expected.insert("/gateway/{actor}/inspector/action/{action}".to_owned());
         expected.insert("/gateway/{actor}/inspector/workflow/{command}".to_owned());
+        for what in ["execute", "query", "export"] {
+            expected.insert(format!("/gateway/{{actor}}/inspector/database/{what}"));
+        }
         assert_eq!(paths(), expected);
     }
 }

@@ -221,6 +221,11 @@ impl Engine {
         *self.0.power_cut.lock() = Some((batch, is_kept));
     }
 
+    /// Whether the batch of [`Engine::cut_power_at`] has not come yet.
+    pub fn awaits_power_cut(&self) -> bool {
+        self.0.power_cut.lock().is_some()
+    }
+
     /// Lets the test play region 1: it answers the moves to there.
     pub fn second_region(&self) -> mpsc::UnboundedReceiver<Receipt> {
         let (far, moves) = mpsc::unbounded_channel();

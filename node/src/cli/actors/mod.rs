@@ -14,6 +14,8 @@ mod purchase;
 mod raw;
 mod reminders;
 mod shop;
+#[cfg(feature = "sql")]
+mod tenant;
 
 use clinch_actor::Registry;
 
@@ -31,7 +33,10 @@ pub(super) fn without_examples(registry: Registry) -> Registry {
 
 /// A registry with all example actors. TypeScript actors of the same names win over them.
 pub fn registry() -> Registry {
-    Registry::new()
+    let registry = Registry::new();
+    #[cfg(feature = "sql")]
+    let registry = registry.actor::<tenant::Tenant>();
+    registry
         .data(ExampleActors)
         .actor::<Counter>()
         .actor::<chat::ChatRoom>()
@@ -66,6 +71,6 @@ mod tests {
     fn the_example_actors_are_sound() {
         let registry = super::registry();
         registry.check().unwrap();
-        assert_eq!(registry.types().count(), 25);
+        assert_eq!(registry.types().count(), 25 + usize::from(cfg!(feature = "sql")));
     }
 }

@@ -70,6 +70,7 @@ enum ActorsCommand {
     },
     Check(check::Args),
     State(actor_state::Args),
+    Sql(super::actors_sql::Args),
     /// Move an actor to another region
     #[command(
         after_help = "The actor takes along all that it has. Its calls wait meanwhile, and its connections move with it.\n\nExample:\n  \
@@ -159,6 +160,7 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
             pool,
             common,
         } => call(common, name, rest, pool).await,
+        ActorsCommand::Sql(args) => super::actors_sql::run(args).await,
         ActorsCommand::Move { id, region, common } => {
             let (namespace, name) = (percent_encode(&common.namespace), percent_encode(region));
             let path = format!("/actors/{id}/move?namespace={namespace}&region={name}");

@@ -2,6 +2,7 @@
 
 mod actor_state;
 pub(crate) mod actors;
+mod actors_sql;
 pub(crate) mod cert;
 pub(crate) mod config;
 pub(crate) mod config_check;

@@ -4,6 +4,7 @@
 //! actor.
 //! Not here: the data of the actor (the backend), pages (`pages`).
 
+mod database;
 pub(crate) mod pages;
 mod workflows;
 
@@ -81,6 +82,9 @@ pub(crate) async fn answer(
     if let Some(command) = workflows::command_in(&path) {
         only(&request, &Method::POST, "POST")?;
         return workflows::command(&actor, command, request.into_body()).await;
+    }
+    if let Some(what) = path.strip_prefix("database/") {
+        return database::answer(&actor, what, request).await;
     }
     match (request.method(), path.as_str()) {
         (&Method::PATCH, "state") => return actor.replace_state(request.into_body()).await,
@@ -305,7 +309,11 @@ impl Inspected<'_> {
         let queue = cbor::field(&all, "queue").map_err(broken_output)?;
         let queue = queue.map_or(&[EMPTY_MAP][..], |range| &all[range]);
         // Tools need these flags, also without databases and workflows.
-        let mut out = b"{\"isDatabaseEnabled\":false".to_vec();
+        let mut out = Vec::new();
+        match cbor::field(&all, "isDatabaseEnabled").map_err(broken_output)? {
+            Some(_) => member("isDatabaseEnabled", &all, "isDatabaseEnabled", &mut out)?,
+            None => out.extend_from_slice(b"{\"isDatabaseEnabled\":false"),
+        }
         let is_woken = all != [EMPTY_MAP] && cbor::field(&all, NOT_WOKEN).map_err(broken_output)?.is_none();
         let runs = match is_woken {
             true => workflows::Runs::of(self).await?,

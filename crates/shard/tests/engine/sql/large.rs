@@ -34,7 +34,6 @@ pub(super) async fn turn_is_whole_or_absent_after_a_kill_at_each_commit() {
         let (engine, base) = start();
         write(&base, &[&fill(600)]).await;
         tokio::time::sleep(TIDY).await;
-        let epoch = engine.epoch();
         engine.cut_power_at(engine.committed().0 + commits, true);
         // Once, because a retry would hide what the kill has left.
         let args = clinch::encode(&(large(), End::Well)).unwrap();
@@ -47,7 +46,7 @@ pub(super) async fn turn_is_whole_or_absent_after_a_kill_at_each_commit() {
         );
         drop(engine.call_once(call).await);
         tokio::time::sleep(TIDY).await;
-        if engine.epoch() == epoch {
+        if engine.awaits_power_cut() {
             break;
         }
         seen.push(value(&base, COUNTS).await);

@@ -212,6 +212,37 @@ function actionsOf(of, refresh) {
 	return { part: section("Actions", inside, said, answer), update };
 }
 
+/** A value of SQL. The gateway writes large integers and bytes as a marker and a text. */
+function sqlCell(value) {
+	if (value === null) return el("td", { class: "code faint" }, "NULL");
+	if (!Array.isArray(value)) return code(value);
+	if (value[0] === "$BigInt") return code(value[1]);
+	return code(`x'${Array.from(atob(value[1]), (byte) => byte.charCodeAt(0).toString(16).padStart(2, "0")).join("")}'`);
+}
+
+/** Runs SQL in the database of an actor. A statement can write only if the user allows it. */
+function databaseOf(of, refresh) {
+	const SHOWN = 1000;
+	const sql = el("textarea", { "aria-label": "SQL", rows: 3, spellcheck: "false", required: true }, "SELECT name, sql FROM sqlite_schema");
+	const writes = el("input", { type: "checkbox", name: "writes" });
+	const button = el("button", {}, "Run");
+	const said = el("output", { role: "status" });
+	const place = el("div");
+	const run = (event) => {
+		event.preventDefault();
+		place.replaceChildren();
+		during(button, said, async () => {
+			const { columns, rows, changes } = await ask(`${of}/database/${writes.checked ? "execute" : "query"}`, "POST", JSON.stringify({ sql: sql.value }));
+			if (rows.length) place.append(table("Rows", columns, rows.slice(0, SHOWN).map((row) => columns.map((name) => sqlCell(row[name])))));
+			await refresh();
+			const count = (number) => `${number} ${number === 1 ? "row" : "rows"}`;
+			return columns.length ? `${count(rows.length)}${rows.length > SHOWN ? `, the first ${SHOWN} are shown` : ""}.` : `${count(changes)} changed.`;
+		});
+	};
+	const inside = el("form", { submit: run }, el("label", { class: "wide" }, "Statement", sql), button, el("label", { class: "check" }, writes, "Allow changes"));
+	return { part: section("Database", inside, said, place), update: () => {} };
+}
+
 function connectionsOf() {
 	const place = el("div");
 	const update = ({ connections }) => {
@@ -372,6 +403,8 @@ async function actor([id]) {
 		await Promise.all(parts.map((part) => part.update(now)));
 	};
 	const parts = [workflowsOf(of, refresh), stateOf(of, refresh), actionsOf(of, refresh), connectionsOf(), queueOf(of, refresh), turnsOf(of)];
+	// TypeScript actors have no route that only reads, and their summary has no status.
+	if (summary.isDatabaseEnabled === true && summary.status !== undefined) parts.splice(2, 0, databaseOf(of, refresh));
 	await Promise.all(parts.map((part) => part.update(summary)));
 	const crash = summary.crash ?? info.crash;
 	return [

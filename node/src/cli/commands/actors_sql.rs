@@ -1,0 +1,212 @@
+//! `clinch actors sql`: statements on the SQL database of an actor, and its export as a file of SQLite.
+//!
+//! Invariant: without `--write` the request goes to a route that cannot write. An export replaces its file only when it is complete.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clinch_actor::database::PAGE;
+use clinch_client::percent_encode;
+use clinch_types::text::visible;
+use clinch_types::{Key, group};
+use http::Method;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::cli::exit::{Failure, Outcome, ResultExt as _};
+use crate::cli::remote::Common;
+use crate::cli::terminal::{print, table};
+
+/// Pages that one step of an export asks for.
+const STEP_PAGES: usize = 150;
+/// Steps without progress after which an export gives up.
+const STALLS_MAX: u32 = 200;
+/// How often an export may begin, because the actor has woken again or has changed very much at once.
+const BEGINNINGS_MAX: u32 = 10;
+
+/// Run SQL in the database of an actor, or export the database
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  clinch actors sql tenant acme \"SELECT * FROM invoices LIMIT 5\"\n  \
+                        clinch actors sql tenant acme --write \"DELETE FROM invoices WHERE city = ?\" --args '[\"Oslo\"]'\n  \
+                        clinch actors sql tenant acme --export acme.db\n\n\
+                        Several statements are one transaction. The rows of the last one are printed."
+)]
+pub(crate) struct Args {
+    /// The actor type
+    name: String,
+    /// The parts of the key, and the statement
+    #[arg(value_name = "[KEY]... STATEMENT")]
+    rest: Vec<String>,
+    /// Allow statements that write; an actor that does not exist is created
+    #[arg(long)]
+    write: bool,
+    /// Values for the parameters of the statement: a JSON array for `?`, or an object for `:name`
+    #[arg(long, value_name = "JSON")]
+    args: Option<String>,
+    /// Write the database to this file, in place of a statement
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["write", "args"])]
+    export: Option<PathBuf>,
+    /// The namespace of the actor
+    #[arg(long, default_value = "default")]
+    namespace: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    match (&args.export, &args.rest[..]) {
+        (Some(file), key) => export(args, key, file).await,
+        (None, [key @ .., sql]) => statement(args, key, sql).await,
+        (None, []) => Err(Failure::usage(
+            "the statement is missing: clinch actors sql NAME [KEY]... STATEMENT",
+        )),
+    }
+}
+
+impl Args {
+    fn path(&self, key: &[String], what: &str) -> Outcome<String> {
+        let (name, namespace) = (percent_encode(&self.name), percent_encode(&self.namespace));
+        let method = if self.write {
+            "getOrCreate&rvt-runner=default"
+        } else {
+            "get"
+        };
+        let key = match Key::new(key).usage()?.in_url() {
+            none if none.is_empty() => none,
+            key => format!("&rvt-key={}", percent_encode(&key)),
+        };
+        Ok(format!(
+            "/gateway/{name}/inspector/database/{what}?rvt-namespace={namespace}&rvt-method={method}{key}"
+        ))
+    }
+}
+
+async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
+    let body = match args.args.as_deref().map(serde_json::from_str) {
+        None => json!({ "sql": sql }),
+        Some(Ok(list @ Value::Array(_))) => json!({ "sql": sql, "args": list }),
+        Some(Ok(named @ Value::Object(_))) => json!({ "sql": sql, "properties": named }),
+        Some(_) => {
+            return Err(Failure::usage(
+                "--args must be a JSON array or object, such as '[\"Oslo\", 3]'",
+            ));
+        }
+    };
+    let path = args.path(key, if args.write { "execute" } else { "query" })?;
+    let answer = args
+        .common
+        .remote
+        .client()?
+        .request(Method::POST, &path, Some(&body))
+        .await;
+    let answer = answer.map_err(|mut error| {
+        if error.is(group::ACTOR, "read_only") {
+            error.message += ": add --write";
+        }
+        error
+    })?;
+    print(&if args.common.json {
+        answer.to_string()
+    } else {
+        rows_text(&answer)
+    })
+}
+
+fn rows_text(answer: &Value) -> String {
+    let list = |name: &str| answer[name].as_array().map_or(&[][..], Vec::as_slice);
+    let columns: Vec<&str> = list("columns").iter().filter_map(Value::as_str).collect();
+    if columns.is_empty() {
+        return match answer["changes"].as_u64() {
+            Some(1) => "1 row changed".to_owned(),
+            Some(changes) => format!("{changes} rows changed"),
+            // A TypeScript actor answers with its rows alone.
+            None => answer["rows"].to_string(),
+        };
+    }
+    let cells = |row: &Value| columns.iter().map(|column| cell_text(&row[column])).collect();
+    let rows: Vec<Vec<String>> = list("rows").iter().map(cells).collect();
+    let head: Vec<_> = columns.iter().map(|column| visible(column)).collect();
+    table(&head.iter().map(|name| &**name).collect::<Vec<_>>(), &rows)
+}
+
+/// A gateway writes large integers and bytes as a marker and a text.
+fn cell_text(cell: &Value) -> String {
+    match (cell, cell[0].as_str(), cell[1].as_str()) {
+        (Value::Null, ..) => "NULL".to_owned(),
+        (Value::String(text), ..) => text.clone(),
+        (_, Some("$BigInt"), Some(digits)) => digits.to_owned(),
+        (_, Some("$Uint8Array"), Some(bytes)) => {
+            let bytes = STANDARD.decode(bytes).unwrap_or_default();
+            let digits: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            format!("x'{}'", digits.concat())
+        }
+        _ => cell.to_string(),
+    }
+}
+
+/// The reply to a step of an export.
+#[derive(Default, Deserialize)]
+struct Step {
+    watch: String,
+    generation: u64,
+    count: u32,
+    changed: Vec<u32>,
+    /// Each with its number, a marker and its bytes in base64.
+    pages: Vec<(u32, (String, String))>,
+}
+
+async fn export(args: &Args, key: &[String], target: &Path) -> Outcome {
+    let unwritable =
+        |error: std::io::Error| Failure::failed(format!("{} cannot be written: {error}", target.display()));
+    let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
+    let file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new("."))).map_err(unwritable)?;
+    let (client, path) = (args.common.remote.client()?, args.path(key, "export")?);
+    let (mut last, mut lacking) = (Step::default(), BTreeSet::new());
+    let (mut beginnings, mut stalls) = (0, 0);
+    while last.watch.is_empty() || !lacking.is_empty() {
+        let pages: Vec<_> = lacking.iter().take(STEP_PAGES).collect();
+        let body = json!({ "watch": last.watch, "generation": last.generation, "pages": pages });
+        let step = client.request(Method::POST, &path, Some(&body)).await?;
+        let step: Step = serde_json::from_value(step).map_err(not_understood)?;
+        let lacked = lacking.len();
+        if step.watch != last.watch {
+            (lacking, beginnings) = ((1..=step.count).collect(), beginnings + 1);
+        }
+        lacking.extend(&step.changed);
+        lacking.split_off(&step.count.saturating_add(1));
+        for (number, (_, page)) in &step.pages {
+            let (page, at) = (
+                STANDARD.decode(page).map_err(not_understood)?,
+                u64::from(number.saturating_sub(1)),
+            );
+            file.as_file()
+                .write_all_at(&page, at * PAGE as u64)
+                .map_err(unwritable)?;
+            lacking.remove(number);
+        }
+        stalls += u32::from(lacking.len() >= lacked);
+        if beginnings > BEGINNINGS_MAX || stalls > STALLS_MAX {
+            return Err(Failure::failed(
+                "the database changes faster than it is copied: export it when the actor is less busy",
+            ));
+        }
+        last = step;
+    }
+    let bytes = u64::from(last.count) * PAGE as u64;
+    file.as_file().set_len(bytes).map_err(unwritable)?;
+    file.as_file().sync_all().map_err(unwritable)?;
+    file.persist(target).map_err(|failed| unwritable(failed.error))?;
+    print(&if args.common.json {
+        json!({ "file": target.display().to_string(), "bytes": bytes }).to_string()
+    } else {
+        format!("{} has the database, {bytes} bytes", target.display())
+    })
+}
+
+fn not_understood(error: impl std::fmt::Display) -> Failure {
+    Failure::failed(format!("the gateway's answer is no part of an export: {error}"))
+}

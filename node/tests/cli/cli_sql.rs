@@ -1,0 +1,112 @@
+//! `clinch actors sql` with the example actor `tenant`, in a real node: there statements run on the pool of threads.
+
+use serde_json::{Value, json};
+
+use crate::cli_dev::dev;
+use crate::cli_support::{Running, curl, failure_of, free_base, stdout_of, wait_until};
+
+const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n";
+
+fn sql<'a>(gateway: &'a str, key: &'a str, rest: &[&'a str]) -> Vec<&'a str> {
+    [&["actors", "sql", "--gateway", gateway, "tenant", key], rest].concat()
+}
+
+#[test]
+fn sql_command_writes_only_with_its_flag_and_its_rows_survive_a_kill() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_base(1));
+    let gateway = format!("http://127.0.0.1:{port}");
+    let acme = |rest: &[&str]| stdout_of(&sql(&gateway, "acme", rest));
+    let refusal = |rest: &[&str]| failure_of(&sql(&gateway, "acme", rest), 1);
+    let (mut node, _) = dev(dir.path(), port, Some("first.log"));
+    assert!(refusal(&["SELECT 1"]).contains("there is no actor"));
+
+    let insert = "INSERT INTO invoices (city) VALUES (?)";
+    assert_eq!(
+        acme(&["--write", insert, "--args", r#"["a'; --\u001b"]"#]),
+        "1 row changed\n"
+    );
+    assert!(refusal(&["DELETE FROM invoices"]).contains("add --write"));
+    assert!(
+        refusal(&["--write", "DELETE FROM invoices; SELECT * FROM missing"])
+            .contains("no such table: missing")
+    );
+    node.signal(9);
+    node.wait();
+
+    let (_node, _) = dev(dir.path(), port, Some("second.log"));
+    let shown = acme(&["SELECT city, status, x'00ff' AS b, 9007199254740993 AS b FROM invoices"]);
+    assert!(
+        shown.contains("b:4") && shown.contains("NULL    x'00ff'  9007199254740993"),
+        "{shown}"
+    );
+    assert!(shown.contains("a'; --") && !shown.contains('\u{1b}'), "{shown}");
+    let url = format!(
+        "{gateway}/gateway/tenant/inspector/database/execute?rvt-namespace=default&rvt-method=get&rvt-key=acme"
+    );
+    let (status, body) = curl(&[
+        "-d",
+        r#"{"sql":"SELECT id FROM invoices WHERE id = :id","properties":{"id":1}}"#,
+        &url,
+    ]);
+    let body: Value = serde_json::from_str(&body).unwrap();
+    assert_eq!((status, &body["rows"]), (200, &json!([{ "id": 1 }])));
+}
+
+#[test]
+fn sql_export_of_a_busy_actor_is_a_sound_database() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_base(1));
+    let gateway = format!("http://127.0.0.1:{port}");
+    let acme = |rest: &[&str]| stdout_of(&sql(&gateway, "acme", rest));
+    let (_node, _) = dev(dir.path(), port, Some("node.log"));
+    let fill = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 3000) \
+                INSERT INTO invoices (city, status) SELECT hex(randomblob(200)), 'open' FROM n";
+    acme(&["--write", fill]);
+
+    let file = dir.path().join("acme.db");
+    let change = "UPDATE invoices SET city = hex(randomblob(200)) WHERE id IN (1 + abs(random()) % 3000, 1 + abs(random()) % 3000)";
+    let url = format!(
+        "{gateway}/gateway/tenant/inspector/database/execute?rvt-namespace=default&rvt-method=get&rvt-key=acme"
+    );
+    std::thread::scope(|scope| {
+        let export = scope.spawn(|| acme(&["--export", file.to_str().unwrap()]));
+        while !export.is_finished() {
+            assert_eq!(curl(&["-d", &json!({ "sql": change }).to_string(), &url]).0, 200);
+        }
+    });
+    let copy = rusqlite::Connection::open(file).unwrap();
+    let check = "SELECT integrity_check, (SELECT count(*) FROM invoices) FROM pragma_integrity_check";
+    let found: (String, i64) = copy.query_row(check, [], |row| row.try_into()).unwrap();
+    assert_eq!(found, ("ok".into(), 3000));
+}
+
+#[test]
+fn sql_query_without_an_end_holds_up_neither_other_actors_nor_the_stop() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_base(1));
+    let gateway = format!("http://127.0.0.1:{port}");
+    let (mut node, _) = dev(dir.path(), port, Some("node.log"));
+    stdout_of(&sql(&gateway, "slow", &["--write", "SELECT 1"]));
+    let mut endless = Running::start(&sql(&gateway, "slow", &[ENDLESS]), dir.path().join("endless.log"));
+    wait_until("the query runs", || {
+        let short = crate::cli_support::run(&sql(&gateway, "slow", &["--timeout", "1", "SELECT 1"]));
+        (!short.status.success()).then_some(())
+    });
+    // Some of them share the shard of the slow actor.
+    for key in 0..24 {
+        let add = [
+            "actors",
+            "call",
+            "--gateway",
+            &gateway,
+            "--timeout",
+            "30",
+            "tenant",
+            &key.to_string(),
+            "add",
+            r#"["Oslo"]"#,
+        ];
+        assert_eq!(stdout_of(&add), "1\n");
+    }
+    node.signal(2);
+    assert_eq!(node.wait(), Some(0));
+    assert_ne!(endless.wait(), Some(0));
+}
