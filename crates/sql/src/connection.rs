@@ -16,6 +16,8 @@ use crate::{Access, Changes, Error, Outside, PAGE, rules, values, vfs};
 
 /// KiB of pages that a connection keeps in memory.
 const CACHE_KIB: usize = 256;
+/// Changed pages that a transaction keeps in memory. With few, a large one would write the same pages to its file again and again.
+const CHANGED_PAGES: usize = 2000;
 /// Prepared statements that a connection keeps.
 const STATEMENTS: usize = 32;
 
@@ -56,7 +58,8 @@ impl Connection {
     pub fn open(access: Access) -> Result<Self, Error> {
         let mut settings = format!(
             "PRAGMA locking_mode = EXCLUSIVE; PRAGMA page_size = {PAGE}; PRAGMA journal_mode = TRUNCATE; PRAGMA synchronous = OFF; \
-             PRAGMA cache_size = -{CACHE_KIB}; PRAGMA temp_store = FILE; PRAGMA foreign_keys = ON; PRAGMA max_page_count = {};",
+             PRAGMA cache_size = -{CACHE_KIB}; PRAGMA cache_spill = {CHANGED_PAGES}; PRAGMA cache_spill = ON; \
+             PRAGMA temp_store = FILE; PRAGMA foreign_keys = ON; PRAGMA max_page_count = {};",
             access.count_max.max(1)
         );
         if access.may_write {

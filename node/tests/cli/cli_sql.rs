@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::cli_dev::dev;
-use crate::cli_support::{Running, curl, failure_of, free_base, stdout_of, wait_until};
+use crate::cli_support::nodes::curl;
+use crate::cli_support::{Running, failure_of, free_base, stdout_of, wait_until};
 
 const ENDLESS: &str = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i FROM n) SELECT count(*) FROM n";
 

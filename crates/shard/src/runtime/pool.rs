@@ -25,9 +25,9 @@ const LONG_MAX: usize = 256;
 const LONG: Duration = Duration::from_millis(20);
 /// How often a long job offers its processor to others. The system would let them wait for several milliseconds.
 const YIELD_EVERY: Duration = Duration::from_micros(500);
-/// What a long job adds to the nice value of its thread. It then gets a third of the usual share of a busy processor.
+/// What a long job adds to the nice value of its thread. It then gets half of the usual share of a busy processor.
 #[cfg(target_os = "linux")]
-const NICE: i32 = 5;
+const NICE: i32 = 3;
 /// A thread without work ends after this time.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Enough for the deepest expression that SQLite accepts, also without optimisation.
@@ -176,10 +176,12 @@ impl Pool {
 pub(crate) fn pace() -> bool {
     CURRENT.with_borrow_mut(|current| {
         let Some(current) = current else { return false };
-        if Instant::now() >= current.due {
+        let before = Instant::now();
+        if before >= current.due {
             current.is_long = current.is_long || current.pool.become_long();
             std::thread::yield_now();
-            current.due = Instant::now() + YIELD_EVERY;
+            // On a processor that is always busy each offer is taken for long, and frequent ones would starve the job.
+            current.due = Instant::now() + YIELD_EVERY.max(before.elapsed() * 4);
         }
         true
     })

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use clinch_actor::database::PAGE;
 use clinch_client::percent_encode;
 use clinch_types::text::visible;
-use clinch_types::{Key, group};
+use clinch_types::{Key, code, group};
 use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -106,6 +106,8 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
     let answer = answer.map_err(|mut error| {
         if error.is(group::ACTOR, "read_only") {
             error.message += ": add --write";
+        } else if error.is(group::ACTOR, code::NOT_FOUND) && key.is_empty() {
+            error.message += ". The last word is read as the statement";
         }
         error
     })?;
