@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 const ACTORS: i64 = 3;
 const NODES: usize = 3;
 const FAULTS: usize = 10;
+const SPLIT_MAX: Duration = Duration::from_secs(60);
 /// Pages in a log entry. So few that most turns are staged.
 const ENTRY_PAGES: usize = 3;
 
@@ -154,13 +155,18 @@ fn run(seed: u64) -> anyhow::Result<()> {
     for _ in 0..FAULTS {
         strike(&mut sim, &mut rng)?;
     }
+    // A fault may have lost each request for a split.
+    let until = sim.now() + SPLIT_MAX;
+    while sim.status(0).is_none_or(|status| status["shards"][1].is_null()) {
+        anyhow::ensure!(sim.now() < until, "no shard was split");
+        split(&mut sim, 0, 0);
+        sim.advance(Duration::from_secs(1));
+    }
     stop.cancel();
     for (writer, reader) in callers {
         let written = sim.run(|_| async { reader.await.and(writer.await) })??;
         anyhow::ensure!(written > 20, "only {written} writes were acknowledged");
     }
-    let shards = (0..NODES).filter_map(|node| Some(sim.status(node)?["shards"].as_array()?.len()));
-    anyhow::ensure!(shards.max() > Some(1), "no shard was split");
     Ok(())
 }
 
