@@ -99,20 +99,7 @@ impl Shard {
                 }
                 self.pass_guard(id, call, then, turn);
             }
-            Running::Start { created } => {
-                if created {
-                    self.write_record(id);
-                    let second = self.clock.seconds();
-                    if let Some(activation) = self.actors.get(&id) {
-                        self.diagnostics.usage.made(&activation.meta, second);
-                    }
-                }
-                if created || left.must_write() {
-                    self.write_turn(id, left, None);
-                }
-                self.diagnostics.wake_failures.forget(id);
-                self.start_background(id);
-            }
+            Running::Start { created } => self.commit_start(id, created, left),
             Running::Fire { entry } => {
                 let destroy = left.effects.destroy;
                 let now = self.context.clock.wall();
@@ -140,6 +127,22 @@ impl Shard {
         let wrote = self.commit.turns() > wrote;
         self.begin_spawns(id, turn, wrote);
         self.begin_own_move(id, move_to);
+    }
+
+    /// Commits the hooks with which an actor is created or wakes, and starts its background work.
+    fn commit_start(&mut self, id: ActorId, created: bool, left: TurnResult) {
+        if created {
+            self.write_record(id);
+            let second = self.clock.seconds();
+            if let Some(activation) = self.actors.get(&id) {
+                self.diagnostics.usage.made(&activation.meta, second);
+            }
+        }
+        if created || left.must_write() {
+            self.write_turn(id, left, None);
+        }
+        self.diagnostics.wake_failures.forget(id);
+        self.start_background(id);
     }
 
     /// Takes state and effects of a turn that ended well, and checks them against the limits.
