@@ -13,6 +13,7 @@ use clinch_types::{ActorError, ActorId, CallError, Grant, code, codec, group, ho
 
 use super::{Blob, StoredActor, StoredPage, StoredQuery, StoredSchedule, StoredValue};
 use crate::regions::copies::Serving;
+use crate::store::commit::Commit;
 use crate::store::keys::{self, ActorRecord, KV_PREFIX};
 use crate::store::kinds::RecordKind;
 use crate::store::records::{self, Prefix};
@@ -37,6 +38,30 @@ pub(crate) struct PageReader<'a> {
     pub(crate) registry: &'a Registry,
     /// The code version and the state of an awake actor. The store may be behind.
     pub(crate) state_in_memory: &'a dyn Fn(ActorId) -> Option<(u32, Bytes)>,
+}
+
+#[derive(Default)]
+struct Gaps {
+    schedules: Gap,
+    workflows: Gap,
+}
+
+/// The next key of a kind of record. Most actors have no such rows, and one look skips all of them up to that key.
+#[derive(Default)]
+struct Gap(Bytes);
+
+impl Gap {
+    /// Whether there are rows under this prefix. Each prefix must be greater than the one before.
+    fn has_rows(&mut self, commit: &Commit, prefix: &[u8]) -> io::Result<bool> {
+        if self.0 < prefix {
+            let end = keys::end_of(&prefix[..1]);
+            let next = commit
+                .scan(Bound::Included(prefix), Bound::Excluded(&end), 1)?
+                .pop();
+            self.0 = next.map_or_else(|| end.into(), |(key, _)| key);
+        }
+        Ok(self.0.starts_with(prefix))
+    }
 }
 
 impl PageReader<'_> {
@@ -68,7 +93,7 @@ impl PageReader<'_> {
             actors: Vec::new(),
             next: rows.get(max - 1).map(|(key, _)| Blob(key.clone())),
         };
-        let mut room = BYTES_MAX;
+        let (mut room, mut gaps) = (BYTES_MAX, Gaps::default());
         for (key, record) in rows {
             let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
             if !self.is_wanted(&query, &record) {
@@ -93,7 +118,7 @@ impl PageReader<'_> {
             let after = after.filter(|after| after[1..KV_PREFIX] == key[1..]);
             let stopped_at = match query.without_code {
                 true => None,
-                false => self.fill(&mut actor, after, &mut room)?,
+                false => self.fill(&mut actor, after, &mut room, &mut gaps)?,
             };
             page.actors.push(actor);
             if room == 0 {
@@ -119,6 +144,7 @@ impl PageReader<'_> {
         actor: &mut StoredActor,
         after: Option<&[u8]>,
         room: &mut usize,
+        gaps: &mut Gaps,
     ) -> io::Result<Option<Bytes>> {
         let id = actor.id;
         if after.is_none() {
@@ -127,8 +153,13 @@ impl PageReader<'_> {
             actor.state = Some(state);
         }
         let in_workflows = after.filter(|after| RecordKind::Kv.has(after));
-        if in_workflows.is_none() {
-            let stopped_at = self.rows(&keys::schedules_of_actor(id), after, room, |key, due| {
+        let (commit, schedules, workflows) = (
+            self.serving.commit,
+            keys::schedules_of_actor(id),
+            keys::kv(id, WORKFLOWS),
+        );
+        if in_workflows.is_none() && gaps.schedules.has_rows(commit, &schedules)? {
+            let stopped_at = self.rows(&schedules, after, room, |key, due| {
                 let schedule = self.schedule(key, due)?;
                 let len = schedule.as_ref().map_or(0, |schedule| schedule.args.0.len());
                 actor.schedules.extend(schedule);
@@ -138,7 +169,10 @@ impl PageReader<'_> {
                 return Ok(stopped_at);
             }
         }
-        self.rows(&keys::kv(id, WORKFLOWS), in_workflows, room, |key, value| {
+        if !gaps.workflows.has_rows(commit, &workflows)? {
+            return Ok(None);
+        }
+        self.rows(&workflows, in_workflows, room, |key, value| {
             actor
                 .workflows
                 .push((Blob(key.slice(KV_PREFIX..)), Blob(value.clone())));

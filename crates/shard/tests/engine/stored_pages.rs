@@ -48,6 +48,9 @@ async fn pages_have_each_state_schedule_and_workflow_record_once() {
             .await
             .unwrap();
     }
+    for key in 300..600 {
+        engine.raw("planner", key.to_string()).resolve().await.unwrap();
+    }
     for _ in 0..20 {
         engine
             .get::<Planner>("7")
@@ -77,7 +80,7 @@ async fn pages_have_each_state_schedule_and_workflow_record_once() {
 
     let before = engine.committed();
     let actors = all(&engine, StoredQuery::default()).await;
-    assert_eq!(actors.iter().filter(|actor| actor.state.is_some()).count(), 300);
+    assert_eq!(actors.iter().filter(|actor| actor.state.is_some()).count(), 600);
     assert_eq!(
         actors.iter().map(|actor| actor.schedules.len()).sum::<usize>(),
         320
@@ -97,7 +100,7 @@ async fn pages_have_each_state_schedule_and_workflow_record_once() {
     assert_eq!(all(&engine, elsewhere).await, []);
     assert_eq!(all(&engine, without_code.clone()).await, []);
     engine.restart(Registry::new()).await;
-    assert_eq!(all(&engine, without_code).await.len(), 300);
+    assert_eq!(all(&engine, without_code).await.len(), 600);
 }
 
 #[tokio::test(start_paused = true)]
