@@ -105,6 +105,7 @@ async fn a_message_is_worked_on_by_one_and_comes_again_when_its_lease_ends() {
     // The worker of the first message does not respond for too long.
     let again = queue.next().await.unwrap().unwrap();
     assert_eq!((again.id(), again.name.as_str()), (first.id(), "a"));
+    assert_eq!(again.key(), first.key());
     let error = first.ack().await.unwrap_err();
     assert!(error.is("queue", "lease_lost"), "{error}");
     again.ack().await.unwrap();
