@@ -203,7 +203,12 @@ impl Memory {
                 };
                 codec::encode(&reply).expect("it fits a frame")
             }
-            CallOp::Move { .. } | CallOp::Receive { .. } | CallOp::Follow { .. } => {
+            CallOp::Stored { .. }
+            | CallOp::Sql { .. }
+            | CallOp::Workflow { .. }
+            | CallOp::Move { .. }
+            | CallOp::Receive { .. }
+            | CallOp::Follow { .. } => {
                 return Err(ActorError::new(group::ACTOR, code::NOT_SUPPORTED, "there is one region").into());
             }
             CallOp::Action { name, args } => {
