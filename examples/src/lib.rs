@@ -6,6 +6,7 @@
 //! | `reminder` | one-shot schedules, a cron schedule in a time zone, list and cancel |
 //! | `rate_limiter` | an actor for each tenant, whose latest changes may be lost |
 //! | `job_queue` | a durable queue, workers, retries, senders that wait |
+//! | `order` | a workflow: steps with retries, a wait for an approval, and undoing |
 //! | `coordinator` | one actor that creates and lists others |
 //! | `fan_out` | distributing work over actors and combining the results |
 //! | `game_room` | a tick loop, and players who receive only events near them |

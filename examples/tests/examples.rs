@@ -77,6 +77,12 @@ async fn jobs_are_worked_off_and_answered() {
 }
 
 #[tokio::test]
+async fn orders_are_shipped_or_undone() {
+    let expected = "reserve\ncharge\nship\nreserve\ncharge\nrefund\nrelease\nuser.not_approved: nobody approved the order\n";
+    assert_eq!(says_alone("order").await, expected);
+}
+
+#[tokio::test]
 async fn the_coordinator_makes_its_rooms() {
     assert_eq!(says_alone("coordinator").await, "general, random\nmessages: 2\n");
 }
