@@ -227,7 +227,7 @@ impl ShardTask {
                 copied = signal(&mut self.copied) => self.copied(copied),
                 _ = self.ended.recv_many(&mut endings, TAKE_MAX), if endings.is_empty() => endings.reverse(),
                 () = std::future::ready(()), if more => {}
-                Some(message) = self.asked.recv(), if !is_frozen => self.asked(message),
+                Some(message) = self.asked.recv(), if !is_frozen => self.take_asked(message),
                 taken = self.rx.recv_many(&mut messages, TAKE_MAX) => {
                     if taken == 0 {
                         break;
@@ -534,6 +534,15 @@ impl ShardTask {
                     owner.rest(done);
                 }
             }
+        }
+    }
+
+    /// Handles this request of a turn, and those that wait behind it. So the steps that one commit has released share the next one.
+    fn take_asked(&mut self, first: Asked) {
+        self.asked(first);
+        for _ in 1..TAKE_MAX {
+            let Ok(next) = self.asked.try_recv() else { return };
+            self.asked(next);
         }
     }
 
