@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 70] = [
+pub const BUGS: [Bug; 72] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -322,6 +322,14 @@ pub const BUGS: [Bug; 70] = [
             "replicas that have voted for the founder of a group wait for ever for its first entry",
         )
     },
+    bug(
+        "sleep-counts-as-timeout",
+        "a workflow whose actor wakes takes its wait for a message as timed out",
+    ),
+    bug(
+        "round-keeps-records",
+        "the commit that ends a round of a workflow's loop leaves the records of the round",
+    ),
     bug(
         "purge-too-slow",
         "a shard deletes the records of one destroyed actor with each tick",

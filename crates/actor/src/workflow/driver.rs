@@ -220,7 +220,12 @@ impl Driver {
             {
                 return Err(Halt::Changed);
             }
-            if let Some(output) = execution.poll().map_err(Halt::Parked)? {
+            let polled = execution.poll();
+            if self.turn.life.stop().is_cancelled() {
+                // A step may have failed only because its actor stops. That must not be recorded.
+                return std::future::pending().await;
+            }
+            if let Some(output) = polled.map_err(Halt::Parked)? {
                 return Ok(output);
             }
             let (change, receipts) = take_changes(&run);

@@ -30,7 +30,7 @@ pub const WORKFLOW_KEYS: [u8; 2] = [crate::context::kv::RESERVED, b'w'];
 
 /// Whether this is the name of an action through which handles and schedules reach workflows. Clients of the gateway cannot call these.
 pub fn is_workflow_action(name: &str) -> bool {
-    name.starts_with(control::COMMAND)
+    [control::COMMAND, control::RESULT, control::RUNS].contains(&name)
 }
 
 /// A running workflow function. Its output is the encoded result.

@@ -86,6 +86,7 @@ impl Failure {
     pub(super) fn of(error: &Error) -> Self {
         let mut view = error.to_actor_error();
         view.message = shortened(view.message);
+        (view.group, view.code) = (shortened(view.group), shortened(view.code));
         view.metadata.take_if(|metadata| metadata.len() > METADATA_MAX);
         Self {
             error: view,

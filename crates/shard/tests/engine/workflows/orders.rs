@@ -6,7 +6,8 @@ use clinch::{Caller as _, FlowStatus};
 use clinch_engine_tests::prelude::*;
 use clinch_engine_tests::socket::{outgoing, target};
 use clinch_engine_tests::{Engine, eventually};
-use clinch_types::{CallOp, Grant, Homing, RegionId, Target};
+use clinch_shard::{CopyFilter, CopyMark, CopyPart, Wanted};
+use clinch_types::{CallOp, Grant, Homing, RegionId, ShardId, Target};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -283,4 +284,51 @@ async fn order_does_not_continue_in_the_shard_that_a_split_has_taken_it_from() {
     engine.begin(registry());
     sleep(60 * SECOND).await;
     assert_eq!((called().len(), rows_of(&engine, id).len()), (2, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn order_continues_with_its_keys_in_a_promoted_copy() {
+    let (home, copy) = (
+        Engine::start_in(registry(), RegionId(1)),
+        Engine::start_in(registry(), RegionId(0)),
+    );
+    // The home is lost in the pause after the first attempt to charge.
+    FAILING.set(vec!["charge"]);
+    let placed = home.get::<Order>("a").place(5 * SECOND).meta().await;
+    let id = placed.unwrap().1.actor;
+    sleep(SECOND / 10).await;
+    home.stop().await;
+    let wanted = Wanted {
+        namespaces: ["default".to_owned()].into(),
+        slots: [id.slot()].into_iter().collect(),
+    };
+    let mut after = Some(Vec::new());
+    while let Some(key) = after {
+        let page = CopyFilter::new(&home.reader(), &wanted)
+            .page(key, 16, usize::MAX)
+            .unwrap();
+        after = page.upto.clone();
+        let part = CopyPart {
+            source: ShardId(1 << 16),
+            rows: Vec::new(),
+            page: Some(page),
+            mark: CopyMark::new(wanted.namespaces.clone(), 0, copy.now()),
+        };
+        let (done, stored) = tokio::sync::oneshot::channel();
+        copy.with_shard(|shard| shard.store_copy(part, done)).await;
+        stored.await.unwrap().unwrap();
+    }
+    sleep(2 * SECOND).await;
+    assert_eq!(called(), ["reserve", "charge"], "a copy runs nothing");
+    copy.change_homes(|homes| homes.pinned.extend([("default".into(), RegionId(0))]));
+    eventually("the copy is promoted", || {
+        copy.with_shard(|shard| shard.must_begin_again())
+    })
+    .await;
+    copy.take_over_again();
+    sleep(10 * SECOND).await;
+    assert_eq!(
+        (effects(), called().len()),
+        (UNDONE.map(String::from).to_vec(), 5)
+    );
 }
