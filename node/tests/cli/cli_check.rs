@@ -60,6 +60,71 @@ async fn start(registry: Registry, dir: &std::path::Path) -> (Node, String) {
     (node, gateway)
 }
 
+/// A purchase of a release that had a further step.
+#[derive(Default, Serialize, Deserialize)]
+struct Purchase {
+    is_shipped: bool,
+}
+
+#[clinch::actor(name = "purchase")]
+impl Purchase {
+    #[workflow]
+    async fn fulfil(w: Flow<Self>, wait: Duration) -> Result<()> {
+        w.step("reserve", |_| async { Ok(()) }).await?;
+        // The longer wait stands for a run that has taken the further step.
+        let name = if wait.as_secs() > 3600 { "fraud" } else { "charge" };
+        w.step(name, |_| async { Ok(()) }).await?;
+        w.receive::<bool>("approval").within(wait).await.map(drop)
+    }
+}
+
+#[test]
+fn check_replays_workflows_and_names_the_step_that_would_park_a_run() {
+    let (runtime, dir) = (
+        tokio::runtime::Runtime::new().unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
+    let (node, gateway) = runtime.block_on(start(Registry::new().actor::<Purchase>(), dir.path()));
+    let begin = |key: &str, wait_s| {
+        let purchase = node.cluster().get::<Purchase>(key);
+        let waits = async {
+            purchase
+                .fulfil(Duration::from_secs(wait_s))
+                .launch()
+                .await
+                .unwrap();
+            while purchase
+                .fulfil_run()
+                .history()
+                .await
+                .unwrap()
+                .unwrap()
+                .entries
+                .len()
+                < 3
+            {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        runtime
+            .block_on(async { tokio::time::timeout(PATIENCE, waits).await })
+            .unwrap();
+    };
+    let check = ["actors", "check", "--gateway", &gateway];
+    begin("fits", 3600);
+    assert!(stdout_of(&check).contains("this program reads all"));
+    begin("changed", 7200);
+    let output = run(&check);
+    let shown = text(&output.stdout);
+    let sentence = r#"purchase, 1 actor: a run would be parked: fulfil has recorded "fraud", but now asks for "charge" first"#;
+    assert!(
+        shown.contains(sentence) && shown.contains("key changed"),
+        "{shown}"
+    );
+    assert_eq!(output.status.code(), Some(1));
+    runtime.block_on(node.stop());
+}
+
 #[test]
 fn check_names_what_a_new_build_would_misread_and_state_repairs_it() {
     let (runtime, dir) = (

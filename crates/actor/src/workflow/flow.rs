@@ -8,7 +8,7 @@ use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::hash_128;
+use clinch_types::{RequestId, SessionId, hash_128};
 use futures_util::future;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -247,17 +247,26 @@ impl<A: Actor> Step<A> {
     /// The idempotency key of this step: 32 hexadecimal digits. It is the same in each attempt, and differs between actors, runs,
     /// rounds and names.
     pub fn key(&self) -> String {
-        self.key_at(&self.attempt.path)
+        format!("{:032x}", self.key_at(&self.attempt.path))
+    }
+
+    /// [`Step::key`] as a request id. That of the context would differ between attempts.
+    pub fn request_id(&self) -> RequestId {
+        let session = SessionId(self.key_at(&self.attempt.path));
+        RequestId { session, seq: 1 }
     }
 
     /// The key of another step in the same round or branch. A step of `on_failure` tells a service with it what to undo.
     pub fn key_of(&self, name: &str) -> String {
-        self.key_at(&[&self.attempt.scope.prefix, name].concat())
+        format!(
+            "{:032x}",
+            self.key_at(&[&self.attempt.scope.prefix, name].concat())
+        )
     }
 
-    fn key_at(&self, path: &str) -> String {
+    fn key_at(&self, path: &str) -> u128 {
         let (actor, salt) = (self.context.id(), self.attempt.scope.salt.to_be_bytes());
-        format!("{:032x}", hash_128(&[actor.as_bytes(), &salt, path.as_bytes()]))
+        hash_128(&[actor.as_bytes(), &salt, path.as_bytes()])
     }
 
     /// The number of this attempt, from 1. One that a crash has interrupted does not count.

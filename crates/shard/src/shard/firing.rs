@@ -28,6 +28,9 @@ fn action_of(actor_type: &dyn ActorType, entry: &ScheduleEntry) -> Result<usize,
         .action(name)
         .filter(|&i| actor_type.actions()[i].kind == ActionKind::Exclusive)
         .ok_or_else(|| {
+            if clinch_actor::is_workflow_action(name) {
+                return "it continues a workflow, and this code has none".to_owned();
+            }
             format!("there is no `&mut self` action {name:?} (a renamed action needs `#[action(alias = {name:?})]`)")
         })?;
     // A panic is repeated in the turn, and fails it.

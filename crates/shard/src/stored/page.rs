@@ -30,7 +30,7 @@ const ROW_COST: usize = 256;
 /// Rows that are read at a time.
 const ROWS_AT_ONCE: usize = 16;
 /// The beginning of the KV keys of workflows.
-const WORKFLOWS: &[u8] = b"\xffw";
+const WORKFLOWS: &[u8] = &clinch_actor::WORKFLOW_KEYS;
 
 /// The parts of a shard that a page is read from.
 pub(crate) struct PageReader<'a> {

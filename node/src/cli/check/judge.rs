@@ -4,7 +4,7 @@
 
 use std::panic::AssertUnwindSafe;
 
-use clinch_actor::{ActionKind, ActorType, Error, Registry};
+use clinch_actor::{ActionKind, ActorType, Error, KvEntry, Registry};
 use clinch_shard::stored::{StoredActor, StoredSchedule, StoredValue};
 
 use super::report::{Example, Problem, Report};
@@ -35,8 +35,16 @@ impl Judge<'_> {
     /// Checks what needs all rows of an actor. It is called once for each actor, and `actor.workflows` is complete.
     pub(super) fn whole_actor(&mut self, actor: &StoredActor) {
         self.report.actors += 1;
-        if self.registry.get(&actor.name).is_none() {
-            self.report.add(&actor.name, &Problem::NoCode, Example::of(actor));
+        let Some(kind) = self.registry.get(&actor.name) else {
+            return self.report.add(&actor.name, &Problem::NoCode, Example::of(actor));
+        };
+        let rows = actor.workflows.iter().map(|(key, value)| KvEntry {
+            key: key.0.to_vec(),
+            value: value.0.clone(),
+        });
+        for why in kind.check_workflows(&rows.collect::<Vec<_>>()) {
+            self.report
+                .add(&actor.name, &Problem::Parks(why), Example::of(actor));
         }
     }
 }
@@ -56,6 +64,10 @@ fn of_state(kind: &dyn ActorType, state: &StoredValue) -> Vec<Problem> {
 
 fn of_schedule(kind: &dyn ActorType, schedule: &StoredSchedule) -> Vec<Problem> {
     let action = &schedule.action;
+    if clinch_actor::is_workflow_action(action) {
+        // The replay of its run says more.
+        return Vec::new();
+    }
     let index = kind.action(action);
     let Some(index) = index.filter(|index| kind.actions()[*index].kind == ActionKind::Exclusive) else {
         return vec![Problem::UnknownAction(action.clone())];

@@ -22,7 +22,7 @@ use super::exit::{Failure, Outcome};
 use super::remote::Common;
 use super::terminal::print;
 
-/// Say which stored states and schedules this program would misread
+/// Say which stored states, schedules and workflows this program would misread
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Example:\n  clinch actors check --gateway http://10.0.0.1:6420\n\n\
@@ -48,7 +48,7 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
                 false => "the gateway runs an earlier release of Clinch".to_owned(),
             };
             report.unchecked = Some(format!(
-                "states and schedules: {why}, which cannot hand them out. Only the names of the actor types were compared. \
+                "states, schedules and workflows: {why}, which cannot hand them out. Only the names of the actor types were compared. \
                  Upgrade Clinch on all nodes with your actors unchanged, and check again"
             ));
             compare_names(&client, namespace, registry, &mut report).await?;

@@ -33,6 +33,8 @@ pub(super) enum Problem {
     Misfit(String),
     /// The action, and what it ignores.
     IgnoresArguments(String, String),
+    /// Why the run of a workflow would be parked.
+    Parks(String),
 }
 
 impl Problem {
@@ -87,6 +89,13 @@ impl Problem {
                 "skipped-arguments",
                 format!("a schedule of {action:?} would fire without {what}"),
                 "keep arguments until their schedules are gone, and give a renamed field `#[serde(alias)]`".into(),
+            ),
+            Self::Parks(why) => (
+                "parked-run",
+                format!("a run would be parked: {why}"),
+                "keep what unfinished runs have recorded. For a new operation, raise `#[workflow(version = ..)]` and test \
+                 `w.version()`. For a removed one, write `w.removed(name)`"
+                    .into(),
             ),
         }
     }

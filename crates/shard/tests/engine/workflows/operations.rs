@@ -21,6 +21,12 @@ struct Lab {
 
 #[clinch::actor(name = "lab", events(Token))]
 impl Lab {
+    /// Reads another queue than the workflows.
+    #[hook]
+    async fn run(c: Ctx<Self>) -> Result<()> {
+        c.queue::<u32>("jobs").next().await.map(drop)
+    }
+
     #[action]
     fn look(&self, c: &Ctx<Self>) -> Result<(u32, usize, usize)> {
         Ok((
@@ -32,7 +38,7 @@ impl Lab {
 
     #[workflow]
     async fn flaky(w: Flow<Self>, first_pause: Duration) -> Result<()> {
-        w.step("call", |s| outside("call", s.key()))
+        w.step("call", |s| outside("call", s.request_id().to_string()))
             .attempts(4)
             .backoff(first_pause)
             .await
@@ -119,6 +125,19 @@ impl Lab {
                 .await?;
         }
         w.receive("go").await
+    }
+
+    #[workflow]
+    async fn patient(w: Flow<Self>) -> Result<u32> {
+        w.sleep("pause", 100 * SECOND).await?;
+        w.receive("numbers").await
+    }
+
+    #[workflow]
+    async fn undone(w: Flow<Self>) -> Result<()> {
+        w.on_failure("refund", |s| outside("refund", s.key_of("charge")));
+        w.step("charge", |s| outside("charge", s.key())).await?;
+        Err(Error::user("no", ""))
     }
 
     #[workflow]
@@ -328,4 +347,21 @@ async fn records_of_a_run_keep_their_bytes() {
          0463616c6c",
     ];
     assert_eq!(rows, released);
+}
+
+#[tokio::test(start_paused = true)]
+async fn early_message_waits_without_keeping_its_actor_awake() {
+    let (engine, lab, id) = lab().await;
+    lab.patient().launch().await.unwrap();
+    lab.queue("numbers").push(7).await.unwrap();
+    sleep(40 * SECOND).await;
+    assert!(!engine.awake(id).await);
+    assert_eq!(lab.patient_run().result().await.unwrap(), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn step_of_on_failure_knows_the_key_of_the_step_that_it_undoes() {
+    let (_engine, lab, _) = lab().await;
+    assert_eq!(code_of(lab.undone().await), "user.no");
+    assert_eq!((called().len(), effects().len()), (2, 1));
 }
