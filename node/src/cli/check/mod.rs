@@ -48,7 +48,7 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
                 false => "the gateway runs an earlier release of Clinch".to_owned(),
             };
             report.unchecked = Some(format!(
-                "states, schedules and workflows: {why}, which cannot hand them out. Only the names of the actor types were compared. \
+                "states and schedules: {why}, which cannot hand them out. Only the names of the actor types were compared. \
                  Upgrade Clinch on all nodes with your actors unchanged, and check again"
             ));
             compare_names(&client, namespace, registry, &mut report).await?;

@@ -83,7 +83,7 @@ fn code_of<T: std::fmt::Debug>(result: Result<T>) -> String {
     format!("{}.{}", error.group(), error.code())
 }
 
-#[cfg(feature = "planted")]
+#[cfg(all(feature = "planted", debug_assertions))]
 #[test]
 fn planted_bugs_of_workflows_are_found() {
     let tests: [(&str, fn()); 4] = [

@@ -365,3 +365,44 @@ async fn step_of_on_failure_knows_the_key_of_the_step_that_it_undoes() {
     assert_eq!(code_of(lab.undone().await), "user.no");
     assert_eq!((called().len(), effects().len()), (2, 1));
 }
+
+#[derive(Default, Serialize, Deserialize)]
+struct Books;
+
+const BOOKS: &[&str] = &["CREATE TABLE entries (amount INTEGER)"];
+
+#[clinch::actor(name = "books", sql = BOOKS)]
+impl Books {
+    #[workflow]
+    async fn book(w: Flow<Self>) -> Result<Vec<(i64,)>> {
+        let insert = |amount: i64| {
+            w.update(format!("insert {amount}"), move |_, c| {
+                c.sql().execute("INSERT INTO entries VALUES (?)", (amount,))?;
+                if amount < 0 {
+                    Err(Error::user("negative", ""))
+                } else {
+                    Ok(())
+                }
+            })
+        };
+        insert(1).await?;
+        insert(-1).await.unwrap_err();
+        insert(2).await?;
+        w.update("read", |_, c| c.sql().query("SELECT amount FROM entries", ()))
+            .await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn update_changes_sql_exactly_once_with_the_power_cut_at_each_commit() {
+    for cut in 0..14 {
+        let engine = Engine::start(Registry::new().actor::<Books>());
+        engine.cut_power_at(cut / 2, cut % 2 == 1);
+        assert_eq!(
+            engine.get::<Books>("a").book().await.unwrap(),
+            [(1,), (2,)],
+            "cut {cut}"
+        );
+        engine.stop().await;
+    }
+}
