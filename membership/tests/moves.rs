@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clinch_membership::moves::{MoveLimits, MovesInput, NodeView, ShardView, Step, Waiting, plan};
+use clinch_membership::moves::{
+    MoveLimits, MovesInput, NodeView, ShardView, Step, Waiting, plan, waits_for_odd,
+};
 use clinch_types::{NodeId, ShardId};
 use proptest::prelude::*;
 
@@ -125,8 +127,10 @@ fn check_limits(input: &MovesInput) -> Result<(), TestCaseError> {
     Ok(())
 }
 
+/// Does what the leader of a group does, in a cluster where no node is drained.
 fn carry_out(view: &mut ShardView, step: Step) {
     match step {
+        Step::ChangeVoters { voters } if waits_for_odd(view, &voters, |_| true) => {}
         Step::AddLearner { node } => {
             view.learners.insert(node, false);
         }
@@ -350,6 +354,33 @@ fn a_single_node_grows_to_three_in_one_change() {
             },
         ]
     );
+}
+
+#[test]
+fn a_move_passes_through_an_even_number_of_voters() {
+    let moves: [(&[u64], &[u64]); 4] = [
+        (&[1], &[2, 3, 5]),
+        (&[1], &[2]),
+        (&[1, 2], &[1, 3, 4]),
+        (&[1, 2, 3, 4, 5], &[2, 3, 4]),
+    ];
+    for (voters, desired) in moves {
+        let mut shard = view(voters, desired, 1);
+        // All new replicas have caught up at the same time.
+        let new = shard.desired.difference(&shard.voters);
+        shard.learners = new.map(|node| (*node, true)).collect();
+        let steps = run(input(vec![shard], nodes(5, &[])));
+        let is_even = |step: &Step| matches!(step, Step::ChangeVoters { voters } if voters.len() % 2 == 0);
+        assert!(steps.iter().any(is_even), "{steps:?}");
+    }
+}
+
+#[test]
+fn the_second_voter_waits_for_the_third_unless_the_first_must_leave() {
+    let (shard, two) = (view(&[1], &[1, 2, 3], 1), ids(&[1, 2]));
+    assert!(waits_for_odd(&shard, &two, |_| true));
+    assert!(!waits_for_odd(&shard, &two, |node| *node != NodeId(1)));
+    assert!(!waits_for_odd(&view(&[1], &[1, 2], 1), &two, |_| true));
 }
 
 #[test]

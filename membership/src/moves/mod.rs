@@ -172,6 +172,19 @@ pub fn plan(input: &MovesInput) -> Plan {
     plan
 }
 
+/// Whether a planned change of the voters should wait for a further node. `stays` says whether a node responds and may keep its replicas.
+///
+/// Two voters survive no loss, and four no more than three. So voters are not added to an even number while a desired node is missing,
+/// unless one of the present voters is lost or must leave. No other change waits: a move passes through an even number of voters, and
+/// would never end.
+pub fn waits_for_odd(view: &ShardView, voters: &BTreeSet<NodeId>, stays: impl Fn(&NodeId) -> bool) -> bool {
+    voters.len().is_multiple_of(2)
+        && !view.desired.len().is_multiple_of(2)
+        && voters.len() > view.voters.len()
+        && !view.desired.is_subset(voters)
+        && view.voters.iter().all(stays)
+}
+
 /// Whether a formed shard has fewer responding voters than desired replicas.
 fn lacks_replicas(input: &MovesInput, view: &ShardView) -> bool {
     !view.voters.is_empty() && live(input, &view.voters).count() < view.desired.len()

@@ -148,11 +148,7 @@ async fn carry_out(
             Ok(Some(format!("a replica on node {node} gets the data")))
         }
         Step::ChangeVoters { voters } => {
-            // Two voters survive no loss. The second one waits for the third, unless the first is to leave.
-            let waits = voters.len().is_multiple_of(2)
-                && !view.desired.len().is_multiple_of(2)
-                && view.voters.iter().all(&stays);
-            if waits {
+            if moves::waits_for_odd(view, &voters, stays) {
                 return Ok(None);
             }
             let names: Vec<String> = voters.iter().map(ToString::to_string).collect();
