@@ -25,9 +25,10 @@ pub(crate) struct Schedules {
 }
 
 impl Schedules {
-    /// When the next schedule is due.
-    pub(crate) fn next(&self) -> Option<WallMs> {
-        self.timers.next()
+    /// When the next schedule may be due. One that is not loaded yet counts too, so that no pause follows each page of a backlog.
+    pub(crate) fn next(&self) -> WallMs {
+        let unloaded = self.timers.loaded_until();
+        self.timers.next().map_or(unloaded, |due| due.min(unloaded))
     }
 
     /// Removes and returns a schedule that is due at `now`. Call [`Schedules::load`] before.

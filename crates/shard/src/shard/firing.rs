@@ -57,7 +57,7 @@ impl Shard {
     }
 
     /// When a schedule next needs [`Shard::tick`].
-    pub fn next_due(&self) -> Option<WallMs> {
+    pub fn next_due(&self) -> WallMs {
         self.schedules.next()
     }
 

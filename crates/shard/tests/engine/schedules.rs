@@ -59,6 +59,33 @@ async fn g7_schedule_fires_once_and_never_early() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn g7_backlog_of_more_than_a_page_fires_without_a_pause() {
+    const COUNT: u64 = 20;
+    // A tick can then fire a whole page.
+    let lower = |name: &str| {
+        if name.ends_with("::LOAD_MAX") {
+            4
+        } else {
+            usize::MAX
+        }
+    };
+    clinch_types::probe::lower_limits(Some(Box::new(lower)));
+    let engine = Engine::start(registry());
+    let alarm = engine.get::<Alarm>("backlog");
+    for n in 0..COUNT {
+        alarm.set("backlog".into(), 100_000 + n).await.unwrap();
+    }
+    engine.stop().await;
+    tokio::time::sleep(Duration::from_secs(200)).await;
+    engine.begin(registry());
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let times = fired("backlog");
+    assert_eq!(times.len() as u64, COUNT);
+    let pause = times.windows(2).map(|pair| pair[1].0 - pair[0].0).max();
+    assert!(pause < Some(100), "a pause of {pause:?} ms");
+}
+
+#[tokio::test(start_paused = true)]
 async fn g7_cancelled_failed_and_orphaned_schedules_never_fire() {
     let engine = Engine::start(registry());
     let handle = &engine;

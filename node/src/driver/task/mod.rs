@@ -631,13 +631,13 @@ impl ShardTask {
             return (Instant::now(), None);
         }
         let now = self.context.shard.clock.wall();
-        let next = match due {
+        let pause = if self.is_leaving() {
             // What is due waits for the next owner.
-            _ if self.is_leaving() => Instant::now() + TICK,
-            Some(due) => Instant::now() + Duration::from_millis(due.0.saturating_sub(now.0)).min(TICK),
-            None => Instant::now() + TICK,
+            TICK
+        } else {
+            Duration::from_millis(due.0.saturating_sub(now.0)).min(TICK)
         };
-        (next, cut_at)
+        (Instant::now() + pause, cut_at)
     }
 
     /// Whether a transfer of the leadership is requested. From then on nothing can be committed: the next owner runs what is due.

@@ -75,10 +75,8 @@ impl Driver {
                 tick_at = Instant::now() + TICK;
             }
             self.commit();
-            if let Some(due) = self.shard.next_due() {
-                let left = due.0.saturating_sub(self.engine.now().0);
-                tick_at = tick_at.min(Instant::now() + Duration::from_millis(left));
-            }
+            let left = self.shard.next_due().0.saturating_sub(self.engine.now().0);
+            tick_at = tick_at.min(Instant::now() + Duration::from_millis(left));
             if let Some((rested, _)) = &mut stopping
                 && rested.try_recv() != Err(oneshot::error::TryRecvError::Empty)
             {
