@@ -137,6 +137,17 @@ impl RaftDispatcher {
             span,
         };
         self.inner.groups.write().insert(group.0, replica);
+        // A doubt may have ended while the replica was being opened.
+        self.allow_elections(group.0);
+    }
+
+    /// Lets the open replica of a group stand for election, unless it is in doubt.
+    pub(crate) fn allow_elections(&self, group: u32) {
+        if self.doubts().gate(group) == Gate::Open
+            && let Some(replica) = self.inner.groups.read().get(&group)
+        {
+            replica.raft.runtime_config().elect(true);
+        }
     }
 
     pub(crate) fn pulls(&self) -> &Pulls {

@@ -62,7 +62,7 @@ pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
             }
         }
         for (group, replica, voters) in &open {
-            doubts.settle(*group, &replica.raft, voters).await?;
+            doubts.settle(dispatcher, *group, &replica.raft, voters).await?;
         }
         let left = open
             .iter()
@@ -85,7 +85,13 @@ impl Doubts {
     }
 
     /// Lets a replica do what the reports allow so far.
-    async fn settle(&self, group: u32, raft: &Raft, voters: &Voters) -> anyhow::Result<()> {
+    pub(super) async fn settle(
+        &self,
+        dispatcher: &RaftDispatcher,
+        group: u32,
+        raft: &Raft,
+        voters: &Voters,
+    ) -> anyhow::Result<()> {
         let hearing = self.inner.kept.lock().groups.get(&group).cloned();
         let Some(hearing) = hearing else { return Ok(()) };
         let stage = hearing.stage(self.inner.node.0, voters);
@@ -93,7 +99,7 @@ impl Doubts {
             return Ok(());
         };
         if gate != Gate::Open {
-            self.put_gate(group, raft, gate);
+            self.put_gate(dispatcher, group, gate);
             return Ok(());
         }
         if hearing == Hearing::default() {
@@ -110,7 +116,7 @@ impl Doubts {
             );
         }
         self.change(|kept| drop(kept.groups.remove(&group)))?;
-        self.put_gate(group, raft, gate);
+        self.put_gate(dispatcher, group, gate);
         Ok(())
     }
 
@@ -122,7 +128,7 @@ impl Doubts {
         stage: Stage,
         hearing: &Hearing,
     ) -> anyhow::Result<Option<Gate>> {
-        if stage == Stage::Silent || !self.catch_up(group, raft, hearing.term()).await? {
+        if stage == Stage::Silent || !self.catch_up(group, raft, hearing.term()).await {
             return Ok(None);
         }
         if stage == Stage::Follows {
@@ -140,14 +146,14 @@ impl Doubts {
 
     /// Raises the vote of the replica to this term without voting for a candidate, because the replica may have voted
     /// in any term up to this one. Returns whether its vote has reached the term.
-    async fn catch_up(&self, group: u32, raft: &Raft, term: u64) -> anyhow::Result<bool> {
+    async fn catch_up(&self, group: u32, raft: &Raft, term: u64) -> bool {
         let standing = || self.inner.storage.standing(GroupId(group));
         let is_there = || {
             let (vote, _) = standing();
             vote.map_or(0, |vote| Ballot::of(vote).term) >= term
         };
         if is_there() {
-            return Ok(true);
+            return true;
         }
         let vote = Vote {
             leader_id: LeaderId {
@@ -158,7 +164,7 @@ impl Doubts {
         };
         // The request claims the longest possible log, so that the replica accepts it. Only the vote matters.
         let request = VoteRequest::new(vote, Some(log_id(u64::MAX, u64::MAX)));
-        raft.vote(request).await?;
-        Ok(is_there())
+        // An error means that this replica has been closed, or that the store has failed, which ends the node.
+        raft.vote(request).await.is_ok() && is_there()
     }
 }

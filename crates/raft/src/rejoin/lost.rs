@@ -125,7 +125,13 @@ impl Doubts {
     }
 
     /// Lets a replica do what the reports allow so far.
-    async fn readmit(&self, group: u32, replica: &Replica, reports: &Hearing) -> anyhow::Result<()> {
+    async fn readmit(
+        &self,
+        dispatcher: &RaftDispatcher,
+        group: u32,
+        replica: &Replica,
+        reports: &Hearing,
+    ) -> anyhow::Result<()> {
         let stage = stage(reports, self.inner.node.0);
         let Some(gate) = self.gate_after(group, &replica.raft, stage, reports).await? else {
             return Ok(());
@@ -133,7 +139,7 @@ impl Doubts {
         if gate == Gate::Open {
             self.change_lost(|lost| lost.groups.retain(|other| *other != group))?;
         }
-        self.put_gate(group, &replica.raft, gate);
+        self.put_gate(dispatcher, group, gate);
         Ok(())
     }
 }
@@ -206,7 +212,9 @@ pub(super) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
             }
         }
         for (group, replica) in &open {
-            doubts.readmit(*group, replica, &reports[group]).await?;
+            doubts
+                .readmit(dispatcher, *group, replica, &reports[group])
+                .await?;
         }
         let left = open
             .keys()

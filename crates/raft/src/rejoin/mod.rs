@@ -14,6 +14,8 @@ mod hearing;
 mod keep;
 mod lost;
 mod proof;
+#[cfg(test)]
+mod reopen_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,7 +38,7 @@ use hearing::{At, Hearing, at};
 use keep::keep;
 use lost::Lost;
 
-use crate::{Raft, RaftDispatcher};
+use crate::RaftDispatcher;
 
 /// The key of the doubts in the metadata of the node.
 const KEY: &str = "doubt";
@@ -215,14 +217,14 @@ impl Doubts {
         self.gate(group.0) != Gate::Open
     }
 
-    /// Sets what a replica may do.
-    fn put_gate(&self, group: u32, raft: &Raft, gate: Gate) {
+    /// Sets what the replica of a group may do. It may have been closed, or opened again, since the caller has looked at it.
+    fn put_gate(&self, dispatcher: &RaftDispatcher, group: u32, gate: Gate) {
         if gate != Gate::Open {
             self.inner.gates.write().insert(group, gate);
             return;
         }
         self.inner.gates.write().remove(&group);
-        raft.runtime_config().elect(true);
+        dispatcher.allow_elections(group);
         self.inner.opened.send_replace(());
     }
 
