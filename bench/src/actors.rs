@@ -9,6 +9,8 @@ use rand::rngs::StdRng;
 use rand::{RngCore as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
+use crate::workloads::data::actors::{Journal, Records, Stepper, Table};
+
 /// Name of [`BenchCounter`] on the wire.
 pub(crate) const COUNTER: &str = "counter";
 /// Size of an encoded [`BenchCounter`] with a small count: a CBOR map with the key `count` and a number.
@@ -144,6 +146,10 @@ pub(crate) fn registry() -> Registry {
         .actor::<BenchTimer>()
         .actor::<BenchRoom>()
         .actor::<BenchStore>()
+        .actor::<Records>()
+        .actor::<Journal>()
+        .actor::<Table>()
+        .actor::<Stepper>()
 }
 
 #[cfg(test)]

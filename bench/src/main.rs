@@ -31,7 +31,7 @@ use clap::Parser;
 use crate::bench::Bench;
 use crate::options::{Cli, Command, Options, Workload};
 use crate::workloads::failover::End;
-use crate::workloads::{cold, failover, fanout, increments, joining, memory, reads, scale, timers};
+use crate::workloads::{cold, data, failover, fanout, increments, joining, memory, reads, scale, timers};
 
 /// The same allocator as in the `clinch` program, whose nodes are measured.
 #[cfg(feature = "mimalloc")]
@@ -76,6 +76,7 @@ async fn measure_all(options: Options) -> anyhow::Result<bool> {
             Workload::W9 => failover::run(&mut bench, End::Stop).await?,
             Workload::W10 => joining::run(&mut bench).await?,
             Workload::W11 => scale::run(&mut bench).await?,
+            Workload::W12 => data::run(&mut bench).await?,
         }
     }
     for problem in bench.problems() {

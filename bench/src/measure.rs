@@ -131,6 +131,7 @@ pub(crate) fn record(bed: &Bed, case: Case, callers: usize, done: &Done, load_be
         fanout: None,
         moved: None,
         scale: None,
+        data: None,
         floors: bed.floors,
         machine: Machine {
             cpus: std::thread::available_parallelism().map_or(1, usize::from),

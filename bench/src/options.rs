@@ -11,6 +11,7 @@ use crate::endpoint::Endpoint;
 use crate::load::{Pace, Plan};
 use crate::report::Shape;
 use crate::targets::SPREAD;
+use crate::workloads::data::Kind;
 
 /// Default number of callers in an open loop: enough that a due operation finds a free one.
 const OPEN_CALLERS: usize = 256;
@@ -88,6 +89,9 @@ pub(crate) enum Workload {
     /// Durable increments and memory, with any number of nodes and size of state
     #[value(name = "W11", alias = "w11")]
     W11,
+    /// Large states, a long list, SQL and workflows, three nodes
+    #[value(name = "W12", alias = "w12")]
+    W12,
 }
 
 /// Options of the workloads.
@@ -103,7 +107,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "2", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) warmup: Duration,
     /// Numbers of concurrent callers, with one run for each
-    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5 and W11 256; W6 1,8; W8 to W10 32; open loop 256]
+    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5, W11 and W12 256; W6 1,8; W8 to W10 32; open loop 256]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "N,..")]
     pub(crate) callers: Option<Vec<u32>>,
     /// Transports of the calls
@@ -153,6 +157,12 @@ pub(crate) struct Options {
     /// Multiplications that each increment of W11 computes
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=100_000_000))]
     pub(crate) work: u32,
+    /// What W12 measures
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "records4k,records64k,append,push,sql,steps,query")]
+    pub(crate) data: Vec<Kind>,
+    /// Multiplies the records in the actors of W12
+    #[arg(long, default_value_t = 1.0, value_parser = rate, value_name = "FACTOR")]
+    pub(crate) data_times: f64,
     /// File to which the lines of JSON are appended
     #[arg(long)]
     pub(crate) out: Option<PathBuf>,
@@ -194,6 +204,7 @@ impl Options {
             connections: 20,
             kills: 1,
             data_mib: 8,
+            data_times: 0.01,
             ..self
         }
     }

@@ -166,6 +166,16 @@ pub(crate) struct Scale {
     pub(crate) bytes_per_actor: u64,
 }
 
+/// What a run with much data has cost.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Data {
+    /// Bytes that all nodes wrote to their disks for each operation.
+    pub(crate) written_per_op: u64,
+    /// The p99 of this run, minus the mean p99 of the runs before and after the long query.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) p99_added_ms: Option<f64>,
+}
+
 /// The conditions of the measurement.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Machine {
@@ -229,6 +239,8 @@ pub(crate) struct Record {
     pub(crate) moved: Option<Moved>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) scale: Option<Scale>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) data: Option<Data>,
     pub(crate) floors: Floors,
     pub(crate) machine: Machine,
     pub(crate) targets: Vec<Target>,
@@ -315,6 +327,10 @@ impl Record {
         }
         if let Some(s) = self.scale {
             let _ = write!(line, "\n     {} B of memory an idle actor", s.bytes_per_actor);
+        }
+        if let Some(d) = self.data {
+            let added = d.p99_added_ms.map(|ms| format!(", {ms:+.1} ms at p99")).unwrap_or_default();
+            let _ = write!(line, "\n     {}: {} B written a call{added}", self.what, d.written_per_op);
         }
         if let Some(v) = self.verified.filter(|v| !v.holds()) {
             let _ = write!(

@@ -64,6 +64,17 @@ fn kib(status: &str, name: &str) -> Option<u64> {
     line.trim().strip_suffix("kB")?.trim().parse().ok()
 }
 
+/// The bytes that a process has written to disks, in whole pages.
+///
+/// # Errors
+/// When there is no such process.
+pub(crate) fn written(pid: u32) -> anyhow::Result<u64> {
+    let path = format!("/proc/{pid}/io");
+    let io = std::fs::read_to_string(&path).with_context(|| path.clone())?;
+    let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes:")?.trim().parse().ok());
+    bytes.with_context(|| format!("{path} names no written bytes"))
+}
+
 /// Load average of the machine over the last minute.
 pub(crate) fn load_average() -> Option<f64> {
     std::fs::read_to_string("/proc/loadavg")

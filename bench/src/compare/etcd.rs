@@ -120,6 +120,7 @@ impl Etcd {
                 errors: puts.errors,
                 lost: 0,
                 bytes_per_actor: None,
+                data: None,
             }));
         }
         // The processes end before their folder is removed.

@@ -19,7 +19,7 @@ use clap::{Args, ValueEnum};
 use serde::Deserialize;
 
 use crate::options::seconds;
-use crate::report::{READ, Scale, Shape};
+use crate::report::{Data, READ, Scale, Shape};
 use processes::{lines, this_program};
 use results::{Results, Sample, thousands};
 
@@ -84,6 +84,9 @@ pub(crate) struct Compare {
     #[arg(long, value_enum, conflicts_with = "reads", num_args = 0..=1, value_delimiter = ',',
           default_missing_value = "actors,nodes,state", value_name = "KIND,..")]
     scale: Vec<Growing>,
+    /// Measure actors with much data (W12), and increments of 100 B, instead of the usual runs
+    #[arg(long, conflicts_with_all = ["reads", "scale"])]
+    data: bool,
     /// Engines of Clinch's state store, with one line for each [default: the one that a node chooses]
     #[arg(long, value_delimiter = ',', value_parser = ["sled", "redb"], value_name = "ENGINE,..")]
     engines: Vec<String>,
@@ -178,6 +181,7 @@ fn folder() -> anyhow::Result<PathBuf> {
 #[derive(Deserialize)]
 struct Line {
     workload: String,
+    what: String,
     nodes: u32,
     shape: String,
     via: String,
@@ -190,6 +194,7 @@ struct Line {
     durable: String,
     verified: Option<Lost>,
     scale: Option<Scale>,
+    data: Option<Data>,
 }
 
 #[derive(Deserialize)]
@@ -200,6 +205,10 @@ struct Lost {
 
 /// The arguments of the workloads of Clinch: three nodes, and one node if there is a peer of one node.
 fn workloads(asked: &Compare, one_node: bool) -> Vec<String> {
+    if asked.data {
+        let all = ["W11 --via quic", "W12"];
+        return all.map(|workload| format!("{workload} --actors {}", asked.actors)).into();
+    }
     if !asked.scale.is_empty() {
         let sizes = asked.scale.iter().flat_map(|growing| growing.sizes());
         return sizes
@@ -242,10 +251,10 @@ fn clinch(asked: &Compare, dir: &Path, one_node: bool) -> anyhow::Result<Vec<Sam
 impl Line {
     fn sample(self, engine: Option<&str>) -> Sample {
         let engine = engine.map(|engine| format!(" with {engine}")).unwrap_or_default();
-        let verb = if self.workload == "W3" {
-            "reads"
-        } else {
-            "increments"
+        let verb = match self.workload.as_str() {
+            "W3" => "reads",
+            "W12" => &self.what,
+            _ => "increments",
         };
         let hot = self.shape == format!("{:?}", Shape::Hot).to_lowercase();
         let actors = match self.actors {
@@ -281,6 +290,7 @@ impl Line {
             errors: self.errors,
             lost,
             bytes_per_actor: self.scale.map(|scale| scale.bytes_per_actor as f64),
+            data: self.data,
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
+use crate::report::Data;
 use crate::usage::file_system;
 
 /// The result of one run.
@@ -29,6 +30,9 @@ pub(super) struct Sample {
     /// Memory of all nodes by idle actor, if it was measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) bytes_per_actor: Option<f64>,
+    /// The costs of a run with much data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) data: Option<Data>,
 }
 
 /// How long TypeScript actors did not answer after their durable runner was killed.
@@ -208,6 +212,7 @@ pub(super) mod tests {
             errors: 0,
             lost: 0,
             bytes_per_actor: None,
+            data: None,
         };
         Results {
             date: "1 May 2026".into(),

@@ -181,6 +181,7 @@ impl Rivet {
                 errors: calls.errors,
                 lost: 0,
                 bytes_per_actor: None,
+                data: None,
             }));
         }
         Ok(samples)

@@ -132,6 +132,12 @@ fn figures(results: &Results, row: (&str, &str), base: (&str, &str), callers: u3
     if let Some(bytes) = results.median(row, callers, |sample| sample.bytes_per_actor) {
         let _ = write!(text, ", {:.1} KiB an idle actor", bytes / 1024.0);
     }
+    if let Some(bytes) = results.median(row, callers, |sample| Some(sample.data?.written_per_op as f64)) {
+        let _ = write!(text, ", {} B written a call", thousands(bytes));
+    }
+    if let Some(ms) = results.median(row, callers, |sample| sample.data?.p99_added_ms) {
+        let _ = write!(text, ", {ms:+.1} ms at p99");
+    }
     text
 }
 

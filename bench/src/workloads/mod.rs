@@ -1,6 +1,7 @@
 //! The workloads, one file each. The README describes them.
 
 pub(crate) mod cold;
+pub(crate) mod data;
 pub(crate) mod failover;
 pub(crate) mod fanout;
 pub(crate) mod increments;
