@@ -38,6 +38,7 @@ jobs:
         run: |
           sudo apt-get update -qq
           sudo apt-get install -qq -y --no-install-recommends nginx haproxy nftables
+          sudo apt-get install -qq -y --no-install-recommends promtool || sudo apt-get install -qq -y --no-install-recommends prometheus
           # Without user namespaces, the tests of hosts and of full disks are skipped.
           sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - name: Run the gate

@@ -20,13 +20,15 @@ enum Probe {
 }
 
 pub(crate) const BALANCERS: &str = "needs nginx and haproxy";
+pub(crate) const PROMTOOL: &str = "needs promtool";
 
 /// The text of `#[ignore]` → its probe.
-const NEEDS: [(&str, Probe); 7] = [
+const NEEDS: [(&str, Probe); 8] = [
     (
         BALANCERS,
         Probe::Shell("PATH=$PATH:/usr/sbin; command -v nginx && command -v haproxy"),
     ),
+    (PROMTOOL, Probe::Shell("command -v promtool")),
     ("needs IPv6", Probe::Listen("[::1]:0")),
     (
         "needs the target folder on ext4 or XFS",

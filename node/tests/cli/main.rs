@@ -16,6 +16,7 @@ mod cli_hosts;
 mod cli_http;
 mod cli_losses;
 mod cli_machines;
+mod cli_monitoring;
 #[cfg(feature = "otlp")]
 mod cli_otlp;
 mod cli_outcomes;

@@ -60,7 +60,7 @@ pub(super) struct Suite {
 
 pub(super) const BUILD: &str = "build";
 
-pub(super) static SUITES: [Suite; 15] = [
+pub(super) static SUITES: [Suite; 16] = [
     Suite {
         name: "balancers",
         about: "nginx and haproxy are installed, so that their test is not skipped",
@@ -74,6 +74,13 @@ pub(super) static SUITES: [Suite; 15] = [
         lane: Lane::First,
         uses_build: false,
         run: build,
+    },
+    Suite {
+        name: "promtool",
+        about: "promtool is installed, so that the tests of alerts and dashboard are not skipped",
+        lane: Lane::First,
+        uses_build: false,
+        run: promtool,
     },
     Suite {
         name: "lints",
@@ -172,6 +179,12 @@ pub(super) static SUITES: [Suite; 15] = [
 fn balancers(job: &Job<'_>) -> Result<Tally> {
     let is_met = needs::is_met(&job.session.root, needs::BALANCERS);
     ensure!(is_met, "nginx or haproxy is not installed");
+    Ok(Tally::passed(1))
+}
+
+fn promtool(job: &Job<'_>) -> Result<Tally> {
+    let is_met = needs::is_met(&job.session.root, needs::PROMTOOL);
+    ensure!(is_met, "promtool is not installed");
     Ok(Tally::passed(1))
 }
 

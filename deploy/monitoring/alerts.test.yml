@@ -1,0 +1,419 @@
+# Tests of alerts.yml: `promtool test rules alerts.test.yml`. A series has one value a minute.
+# Each test lists all alerts that have fired at any moment, so it also shows that the others stay silent.
+rule_files:
+  - alerts.yml
+evaluation_interval: 1m
+
+tests:
+  - name: an idle cluster
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_nodes_down{job="clinch", cluster="shop", instance="a"}', values: 0x30}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="a"}', values: 0x30}
+      - {series: 'clinch_shards{job="clinch", cluster="shop", instance="a"}', values: 3x30}
+      - {series: 'clinch_shard_owner_changes_total{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}', values: 0+4x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="5xx"}', values: 0x30}
+      - {series: 'clinch_gateway_requests_shed_total{job="clinch", cluster="shop", instance="a"}', values: 0x30}
+      - {series: 'clinch_gateway_connections_refused_total{job="clinch", cluster="shop", instance="a"}', values: 0x30}
+      - {series: 'clinch_storage_log_sync_duration_seconds_bucket{job="clinch", cluster="shop", instance="a", le="0.25"}', values: 0+0x30}
+      - {series: 'clinch_storage_log_sync_duration_seconds_bucket{job="clinch", cluster="shop", instance="a", le="0.5"}', values: 0+0x30}
+      - {series: 'clinch_storage_log_sync_duration_seconds_bucket{job="clinch", cluster="shop", instance="a", le="+Inf"}', values: 0+0x30}
+    promql_expr_test:
+      - expr: &fired group by (alertname, instance) (max_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30m
+        exp_samples: []
+
+  - name: a loaded cluster with a few errors, refusals and slow syncs
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}', values: 0+60000x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="4xx"}', values: 0+20000x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="5xx"}', values: 0+600x30}
+      - {series: 'clinch_gateway_requests_shed_total{job="clinch", cluster="shop", instance="a"}', values: 0+600x30}
+      - {series: 'clinch_gateway_connections_refused_total{job="clinch", cluster="shop", instance="a"}', values: 0x30}
+      - {series: 'clinch_copy_age_seconds{job="clinch", cluster="shop", instance="a"}', values: 0.5x30}
+      - {series: 'clinch_storage_log_sync_duration_seconds_bucket{job="clinch", cluster="shop", instance="a", le="0.25"}', values: 0+95x30}
+      - {series: 'clinch_storage_log_sync_duration_seconds_bucket{job="clinch", cluster="shop", instance="a", le="0.5"}', values: 0+100x30}
+      - {series: 'clinch_storage_log_sync_duration_seconds_bucket{job="clinch", cluster="shop", instance="a", le="+Inf"}', values: 0+100x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+
+  - name: a rolling restart in which one node is always away, for 12 minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x2 0 0 0 1 1x23}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x2 stale _ _ 0 1x23}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="a"}', values: 0x2 stale _ _ 3 0x23}
+      - {series: 'clinch_shard_owner_changes_total{job="clinch", cluster="shop", instance="a"}', values: 2x2 stale _ _ 0 2x23}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}', values: 900+60x2 stale _ _ 0+60x24}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="5xx"}', values: 0x2 stale _ _ 60 120x23}
+      - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1x6 0 0 0 1 1x19}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="b"}', values: 1x6 stale _ _ 0 1x19}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="b"}', values: 0x6 stale _ _ 3 0x19}
+      - {series: 'clinch_shard_owner_changes_total{job="clinch", cluster="shop", instance="b"}', values: 2x6 stale _ _ 0 2x19}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="b", class="2xx"}', values: 900+60x6 stale _ _ 0+60x20}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="b", class="5xx"}', values: 0x6 stale _ _ 60 120x19}
+      - {series: 'up{job="clinch", cluster="shop", instance="c"}', values: 1x10 0 0 0 1 1x15}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="c"}', values: 1x10 stale _ _ 0 1x15}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="c"}', values: 0x10 stale _ _ 3 0x15}
+      - {series: 'clinch_shard_owner_changes_total{job="clinch", cluster="shop", instance="c"}', values: 2x10 stale _ _ 0 2x15}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="c", class="2xx"}', values: 900+60x10 stale _ _ 0+60x16}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="c", class="5xx"}', values: 0x10 stale _ _ 60 120x15}
+      - {series: 'clinch_shards{job="clinch", cluster="shop", instance="a"}', values: 3x30}
+      - {series: 'clinch_nodes_down{job="clinch", cluster="shop", instance="a"}', values: 0x2 stale _ _ 0 1x7 0x15}
+      - {series: 'clinch_nodes_down{job="clinch", cluster="shop", instance="c"}', values: 0x2 1x7 stale _ _ 0x16}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+
+  - name: one node of three is dead
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="b"}', values: 1x30}
+      - {series: 'up{job="clinch", cluster="shop", instance="c"}', values: 1 0x29}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="c"}', values: 1 stale}
+      - {series: 'clinch_nodes_down{job="clinch", cluster="shop", instance="a"}', values: 0 1x29}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="a"}', values: 0 1 0x28}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchNodeDown", instance="c"}', value: 1}
+    alert_rule_test:
+      - alertname: ClinchNodeDown
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {cluster: shop, instance: c, severity: warning}
+            exp_annotations:
+              summary: "c does not answer Prometheus."
+              runbook: docs/guide/runbook.md#clinchnodedown
+
+  - name: two nodes of three are dead
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1 0x29}
+      - {series: 'up{job="clinch", cluster="shop", instance="c"}', values: 1 0x29}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1 0x29}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="a"}', values: 0 3x29}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchClusterDown"}', value: 1}
+          - {labels: '{alertname="ClinchNodeDown", instance="b"}', value: 1}
+          - {labels: '{alertname="ClinchNodeDown", instance="c"}', value: 1}
+          - {labels: '{alertname="ClinchNodeNotReady", instance="a"}', value: 1}
+    alert_rule_test:
+      - alertname: ClinchClusterDown
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: shop, severity: critical}
+            exp_annotations:
+              summary: "No node of the cluster is ready, or Prometheus reaches none."
+              runbook: docs/guide/runbook.md#clinchclusterdown
+
+  - name: all nodes are dead
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1 0x29}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1 stale}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchClusterDown"}', value: 1}
+          - {labels: '{alertname="ClinchNodeDown", instance="a"}', value: 1}
+
+  - name: Prometheus has no targets
+    interval: 1m
+    input_series: []
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchClusterDown"}', value: 1}
+
+  - name: some shards are lost
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="a"}', values: 0 2x29}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchShardsUnavailable"}', value: 1}
+    alert_rule_test:
+      - alertname: ClinchShardsUnavailable
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {cluster: shop, severity: critical}
+            exp_annotations:
+              summary: "Shards without an owner: 2. Their actors are not served."
+              runbook: docs/guide/runbook.md#clinchshardsunavailable
+
+  - name: a node is cut off, and answers its probes with 503
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_nodes_down{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="a"}', values: 0x30}
+      - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="b"}', values: 0x30}
+      - {series: 'clinch_replicas{job="clinch", cluster="shop", instance="b"}', values: 3x30}
+      - {series: 'clinch_nodes_down{job="clinch", cluster="shop", instance="b"}', values: 2x30}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="b"}', values: 3x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="b", class="5xx"}', values: 0+60x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchNodeNotReady", instance="b"}', value: 1}
+
+  - name: a node is drained in 18 minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="b"}', values: 1 0x29}
+      - {series: 'clinch_replicas{job="clinch", cluster="shop", instance="b"}', values: 3x5 2x5 1x5 0x12}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="b"}', values: 0x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="b", class="5xx"}', values: 0+60x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+
+  - name: a drain makes no progress
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="b"}', values: 1 0x29}
+      - {series: 'clinch_replicas{job="clinch", cluster="shop", instance="b"}', values: 3 2x29}
+      - {series: 'clinch_shards_without_owner{job="clinch", cluster="shop", instance="b"}', values: 0x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchNodeNotReady", instance="b"}', value: 1}
+
+  - name: a member that Prometheus does not know is dead
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_nodes_down{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchMemberMissing"}', value: 1}
+
+  - name: a tenth of the requests fail
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}', values: 0+540x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="5xx"}', values: 0+60x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchRequestsFail"}', value: 1}
+    alert_rule_test:
+      - alertname: ClinchRequestsFail
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {cluster: shop, severity: critical}
+            exp_annotations:
+              summary: "10% of the HTTP requests fail with 5xx."
+              runbook: docs/guide/runbook.md#clinchrequestsfail
+
+  - name: requests fail for one minute
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}', values: 0+540x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="5xx"}', values: 0x9 5000x20}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+
+  - name: one request a minute fails on an idle cluster
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}', values: 0+4x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="5xx"}', values: 0+1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+
+  - name: a node restarts every three minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}', values: 0+4x2 0+4x2 0+4x2 0+4x2 0+4x2 0+4x2 0+4x12}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchNodeRestarts", instance="a"}', value: 1}
+
+  - name: a node ends right after each start
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1 0 1 0 1 0 1 0 1 0 1 0 1x18}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchNodeRestarts", instance="b"}', value: 1}
+
+  - name: a node gets three deployments in ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1 0 1x2 0 1x2 0 1x20}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}', values: 90x1 0+4x3 0+4x3 0+4x20}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+
+  - name: elections do not end
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_shards{job="clinch", cluster="shop", instance="a"}', values: 3x30}
+      - {series: 'clinch_shard_owner_changes_total{job="clinch", cluster="shop", instance="a"}', values: 0+3x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchOwnersUnstable"}', value: 1}
+    alert_rule_test:
+      - alertname: ClinchOwnersUnstable
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {cluster: shop, severity: warning}
+            exp_annotations:
+              summary: "Shards change their owner 10 times in 10 minutes, on average."
+              runbook: docs/guide/runbook.md#clinchownersunstable
+
+  - name: one burst of elections
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_shards{job="clinch", cluster="shop", instance="a"}', values: 3x30}
+      - {series: 'clinch_shard_owner_changes_total{job="clinch", cluster="shop", instance="a"}', values: 0x2 50x27}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+
+  - name: half of the syncs are slow
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_storage_log_sync_duration_seconds_bucket{job="clinch", cluster="shop", instance="a", le="0.25"}', values: 0+50x30}
+      - {series: 'clinch_storage_log_sync_duration_seconds_bucket{job="clinch", cluster="shop", instance="a", le="0.5"}', values: 0+100x30}
+      - {series: 'clinch_storage_log_sync_duration_seconds_bucket{job="clinch", cluster="shop", instance="a", le="+Inf"}', values: 0+100x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchDiskSlow", instance="a"}', value: 1}
+    alert_rule_test:
+      - alertname: ClinchDiskSlow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: shop, instance: a, severity: warning}
+            exp_annotations:
+              summary: "A tenth of the syncs of a take 450ms or longer."
+              runbook: docs/guide/runbook.md#clinchdiskslow
+
+  - name: a gateway is at its limits
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_gateway_requests_total{job="clinch", cluster="shop", instance="a", class="2xx"}', values: 0+1200x30}
+      - {series: 'clinch_gateway_requests_shed_total{job="clinch", cluster="shop", instance="a"}', values: 0+120x30}
+      - {series: 'clinch_gateway_connections_refused_total{job="clinch", cluster="shop", instance="a"}', values: 0+60x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchRequestsRefused", instance="a"}', value: 1}
+    alert_rule_test:
+      - alertname: ClinchRequestsRefused
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: shop, instance: a, severity: warning}
+            exp_annotations:
+              summary: "a refuses 3 requests and connections a second because of its limits."
+              runbook: docs/guide/runbook.md#clinchrequestsrefused
+
+  - name: a copy falls behind
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_copy_age_seconds{job="clinch", cluster="shop", instance="a", shard="0", source="65536"}', values: 1+60x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchCopyBehind"}', value: 1}
+
+  - name: a copy does not become complete
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_copy_age_seconds{job="clinch", cluster="shop", instance="a", shard="0", source="65536"}', values: Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf Inf 1x18}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchCopyBehind"}', value: 1}
+
+  - name: the first copy takes five minutes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_copy_age_seconds{job="clinch", cluster="shop", instance="a", shard="0", source="65536"}', values: Inf Inf Inf Inf Inf 1x25}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []

@@ -1,0 +1,134 @@
+# Alerts for the job `clinch`. `critical`: callers get errors now. `warning`: the cluster serves, but somebody must look at it.
+# After a change, run `promtool test rules alerts.test.yml`.
+groups:
+  - name: clinch
+    rules:
+      - alert: ClinchClusterDown
+        expr: |
+          (count by (cluster) (up{job="clinch"}) unless count by (cluster) (clinch_ready == 1))
+          or absent(up{job="clinch"})
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No node of the cluster is ready, or Prometheus reaches none.
+          runbook: docs/guide/runbook.md#clinchclusterdown
+
+      # Only ready nodes count: a node that starts or is cut off sees no owners, although the others serve.
+      - alert: ClinchShardsUnavailable
+        expr: max by (cluster) (clinch_shards_without_owner and clinch_ready == 1) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Shards without an owner: {{ $value }}. Their actors are not served."
+          runbook: docs/guide/runbook.md#clinchshardsunavailable
+
+      # Only ready nodes count: a 503 of /ready is a 5xx too.
+      - alert: ClinchRequestsFail
+        expr: |
+          (
+            sum by (cluster) (
+              rate(clinch_gateway_requests_total{class="5xx"}[2m])
+              and on (cluster, instance) min_over_time(clinch_ready[2m]) == 1
+            ) > 0.1
+          ) / sum by (cluster) (rate(clinch_gateway_requests_total[2m])) > 0.05
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the HTTP requests fail with 5xx."
+          runbook: docs/guide/runbook.md#clinchrequestsfail
+
+      # By instance, so that the stops of a rolling restart do not add up.
+      - alert: ClinchNodeDown
+        expr: max by (cluster, instance) (up{job="clinch"}) == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer Prometheus."
+          runbook: docs/guide/runbook.md#clinchnodedown
+
+      # A drained node is not ready on purpose. It is left out while it gives replicas away, and when it has none.
+      - alert: ClinchNodeNotReady
+        expr: |
+          max by (cluster, instance) (
+            clinch_ready == 0
+            unless clinch_replicas < max_over_time(clinch_replicas[10m])
+            unless (clinch_replicas == 0 and clinch_shards_without_owner == 0)
+          )
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} runs, but is not ready."
+          runbook: docs/guide/runbook.md#clinchnodenotready
+
+      # Members that are down, less those that the two alerts above report.
+      - alert: ClinchMemberMissing
+        expr: |
+          max by (cluster) (clinch_nodes_down and clinch_ready == 1)
+          - (count by (cluster) (up{job="clinch"}) - sum by (cluster) (clinch_ready)) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Members that the other nodes do not reach, and that no other alert names: {{ $value }}."
+          runbook: docs/guide/runbook.md#clinchmembermissing
+
+      # Each scrape raises this counter, and each start resets it. A node that lives for less than two scrapes shows only in `up`.
+      - alert: ClinchNodeRestarts
+        expr: |
+          max by (cluster, instance) (
+            resets(clinch_gateway_requests_total{class="2xx"}[15m]) >= 4
+            or changes(up{job="clinch"}[15m]) >= 8
+          )
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has restarted at least four times in 15 minutes."
+          runbook: docs/guide/runbook.md#clinchnoderestarts
+
+      # A rolling restart moves each shard away and back. `for` is longer than the range, so one burst does not fire.
+      - alert: ClinchOwnersUnstable
+        expr: |
+          sum by (cluster) (increase(clinch_shard_owner_changes_total[10m]))
+          / (max by (cluster) (clinch_shards) > 0) > 5
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Shards change their owner {{ $value | printf "%.0f" }} times in 10 minutes, on average.'
+          runbook: docs/guide/runbook.md#clinchownersunstable
+
+      - alert: ClinchDiskSlow
+        expr: |
+          histogram_quantile(0.9, sum by (cluster, instance, le) (rate(clinch_storage_log_sync_duration_seconds_bucket[5m]))) > 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A tenth of the syncs of {{ $labels.instance }} take {{ $value | humanizeDuration }} or longer."
+          runbook: docs/guide/runbook.md#clinchdiskslow
+
+      - alert: ClinchRequestsRefused
+        expr: |
+          sum by (cluster, instance) (
+            rate(clinch_gateway_requests_shed_total[2m]) + rate(clinch_gateway_connections_refused_total[2m]) > 1
+          ) > 0.05 * sum by (cluster, instance) (rate(clinch_gateway_requests_total[2m]))
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.instance }} refuses {{ $value | printf "%.0f" }} requests and connections a second because of its limits.'
+          runbook: docs/guide/runbook.md#clinchrequestsrefused
+
+      - alert: ClinchCopyBehind
+        expr: max by (cluster) (clinch_copy_age_seconds) > 60
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A copy in another region is more than a minute old, or not complete.
+          runbook: docs/guide/runbook.md#clinchcopybehind
