@@ -1,0 +1,19 @@
+# From the root of the repository: docker build -f deploy/containers/Dockerfile -t clinch .
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN cargo build --locked --profile production --bin clinch
+
+FROM debian:bookworm-slim
+# The roots are for serverless runners at https addresses.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists \
+    && install -d -o 10001 -g 10001 /var/lib/clinch
+COPY --from=build /src/target/production/clinch /usr/local/bin/clinch
+USER 10001:10001
+ENV CLINCH_DATA_DIR=/var/lib/clinch/data \
+    CLINCH_CERT_DIR=/etc/clinch/certs \
+    CLINCH_LISTEN=0.0.0.0:7420 \
+    CLINCH_GATEWAY=0.0.0.0:6420
+EXPOSE 6420/tcp 7420/udp
+ENTRYPOINT ["clinch"]
+CMD ["start", "--config", "/etc/clinch/clinch.toml"]

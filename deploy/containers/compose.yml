@@ -1,0 +1,52 @@
+# Three nodes on one machine. See docs/guide/containers.md.
+name: clinch
+
+x-node: &node
+  image: clinch
+  pull_policy: never
+  restart: unless-stopped
+  stop_grace_period: 120s
+  ulimits:
+    nofile: 65536
+
+services:
+  node1:
+    <<: *node
+    environment:
+      CLINCH_NODE: "1"
+      CLINCH_ADVERTISE: node1:7420
+      # FOUNDER=true and JOIN= for the first start only.
+      CLINCH_CLUSTER_BOOTSTRAP: ${FOUNDER:-false}
+      CLINCH_CLUSTER_JOIN: ${JOIN-node2:7420,node3:7420}
+    ports: ["127.0.0.1:6420:6420"]
+    volumes:
+      - data1:/var/lib/clinch
+      - ./clinch.toml:/etc/clinch/clinch.toml:ro
+      - ./certs/1:/etc/clinch/certs:ro
+  node2:
+    <<: *node
+    environment:
+      CLINCH_NODE: "2"
+      CLINCH_ADVERTISE: node2:7420
+      CLINCH_CLUSTER_JOIN: node1:7420,node3:7420
+    ports: ["127.0.0.1:6421:6420"]
+    volumes:
+      - data2:/var/lib/clinch
+      - ./clinch.toml:/etc/clinch/clinch.toml:ro
+      - ./certs/2:/etc/clinch/certs:ro
+  node3:
+    <<: *node
+    environment:
+      CLINCH_NODE: "3"
+      CLINCH_ADVERTISE: node3:7420
+      CLINCH_CLUSTER_JOIN: node1:7420,node2:7420
+    ports: ["127.0.0.1:6422:6420"]
+    volumes:
+      - data3:/var/lib/clinch
+      - ./clinch.toml:/etc/clinch/clinch.toml:ro
+      - ./certs/3:/etc/clinch/certs:ro
+
+volumes:
+  data1:
+  data2:
+  data3:
