@@ -184,6 +184,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClinchNodeNotReady", instance="b"}', value: 1}
 
+  - name: a node waits to join, and exports no readiness
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_nodes_down{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchNodeNotReady", instance="b"}', value: 1}
+
   - name: a node is drained in 18 minutes
     interval: 1m
     input_series:
@@ -289,6 +302,7 @@ tests:
       - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
       - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
       - {series: 'up{job="clinch", cluster="shop", instance="b"}', values: 1 0 1 0 1 0 1 0 1 0 1 0 1x18}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="b"}', values: _x12 1x18}
     promql_expr_test:
       - expr: *fired
         eval_time: 30m

@@ -50,11 +50,13 @@ groups:
           summary: "{{ $labels.instance }} does not answer Prometheus."
           runbook: docs/guide/runbook.md#clinchnodedown
 
+      # A node that waits to join answers without `clinch_ready`.
       # A drained node is not ready on purpose. It is left out while it gives replicas away, and when it has none.
       - alert: ClinchNodeNotReady
         expr: |
           max by (cluster, instance) (
-            clinch_ready == 0
+            up{job="clinch"} == 1
+            unless clinch_ready == 1
             unless clinch_replicas < max_over_time(clinch_replicas[10m])
             unless (clinch_replicas == 0 and clinch_shards_without_owner == 0)
           )
