@@ -307,13 +307,14 @@ mod tests {
             std::fs::write(dir.path().join(layout::FILE), half_written).unwrap();
             drop(FileDisk::open(dir.path()).expect("nothing is in it yet"));
         }
-        for layout in ["3", "4", "5", "2 redb", "5 large-values redb"] {
+        for layout in ["3", "4", "5", "2 redb", "5 large-values redb", "6", "6 copies redb"] {
             std::fs::write(dir.path().join(layout::FILE), layout).unwrap();
             drop(FileDisk::open(dir.path()).expect("its own, in a cluster with splits, regions or copies"));
         }
         std::fs::create_dir(dir.path().join("log")).unwrap();
         for (written, found) in [
-            (Some("6"), "layout 6"),
+            (Some("7"), "layout 7"),
+            (Some("5 regions"), "layout 5 regions"),
             (Some("2 other"), "layout 2 other"),
             (None, "layout 1"),
         ] {
