@@ -144,7 +144,7 @@ async fn beside_query(bench: &Bench, bed: &Bed, run: Run) -> anyhow::Result<Vec<
 
 /// Creates the actors of a run, with their records.
 async fn prepare(bed: &Bed, run: Run) -> anyhow::Result<Arc<[RawHandle]>> {
-    let actor = |n| bed.client().get_named(run.actor_type, format!("data-{n}"));
+    let actor = |n| bed.client().raw(run.actor_type, format!("data-{n}"));
     let actors: Arc<[RawHandle]> = (0..run.actors).map(actor).collect();
     for done in (0..run.size.max(1)).step_by(FILL_MAX as usize) {
         call_all(&actors, "fill", &[FILL_MAX.min(run.size - done)]).await?;
