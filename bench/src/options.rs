@@ -158,7 +158,12 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(..=100_000_000))]
     pub(crate) work: u32,
     /// What W12 measures
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "records4k,records64k,append,push,sql,steps,query")]
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "records4k,records64k,append,push,sql,steps,query"
+    )]
     pub(crate) data: Vec<Kind>,
     /// Multiplies the records in the actors of W12
     #[arg(long, default_value_t = 1.0, value_parser = rate, value_name = "FACTOR")]

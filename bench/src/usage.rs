@@ -71,7 +71,9 @@ fn kib(status: &str, name: &str) -> Option<u64> {
 pub(crate) fn written(pid: u32) -> anyhow::Result<u64> {
     let path = format!("/proc/{pid}/io");
     let io = std::fs::read_to_string(&path).with_context(|| path.clone())?;
-    let bytes = io.lines().find_map(|line| line.strip_prefix("write_bytes:")?.trim().parse().ok());
+    let bytes = io
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes:")?.trim().parse().ok());
     bytes.with_context(|| format!("{path} names no written bytes"))
 }
 

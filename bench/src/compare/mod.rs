@@ -207,7 +207,9 @@ struct Lost {
 fn workloads(asked: &Compare, one_node: bool) -> Vec<String> {
     if asked.data {
         let all = ["W11 --via quic", "W12"];
-        return all.map(|workload| format!("{workload} --actors {}", asked.actors)).into();
+        return all
+            .map(|workload| format!("{workload} --actors {}", asked.actors))
+            .into();
     }
     if !asked.scale.is_empty() {
         let sizes = asked.scale.iter().flat_map(|growing| growing.sizes());

@@ -221,18 +221,13 @@ pub enum CallOp {
         epoch: Epoch,
     },
     /// Reads what is stored of the actor, without waking or creating it. The output is CBOR. The releases before layout 6 cannot read
-    /// this operation and the next two.
+    /// this operation and the next one.
     Stored {
         /// What to read, as CBOR.
         request: Vec<u8>,
     },
     /// Runs an operator's statements on the actor's SQL database, or reads its pages. The output is CBOR.
     Sql {
-        /// What to do, as CBOR.
-        request: Vec<u8>,
-    },
-    /// Shows or controls the runs of the actor's workflows. The output is CBOR.
-    Workflow {
         /// What to do, as CBOR.
         request: Vec<u8>,
     },
@@ -269,7 +264,7 @@ impl CallOp {
                 }
             }
             Self::ReplaceState { state } => over("state", state.len(), limits::STATE_MAX),
-            Self::Stored { request } | Self::Sql { request } | Self::Workflow { request } => {
+            Self::Stored { request } | Self::Sql { request } => {
                 over("request", request.len(), limits::INPUT_MAX)
             }
             Self::Action { .. }

@@ -256,6 +256,15 @@ impl DiskFile for RealFile {
         self.named(self.file.write_all_at(bytes, offset))
     }
 
+    /// Linux caches a large write in large pages, and counts a whole one as written for each later write to it. `iotop` and the limits
+    /// of containers would then see a hundred times the bytes that reach the disk.
+    fn write_zeros(&self, offset: u64, len: usize) -> io::Result<()> {
+        const PAGE: [u8; 4096] = [0; 4096];
+        let mut starts = (0..len).step_by(PAGE.len());
+        starts
+            .try_for_each(|start| self.write_at(offset + start as u64, &PAGE[..PAGE.len().min(len - start)]))
+    }
+
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.named(self.file.set_len(len))
     }
@@ -307,7 +316,15 @@ mod tests {
             std::fs::write(dir.path().join(layout::FILE), half_written).unwrap();
             drop(FileDisk::open(dir.path()).expect("nothing is in it yet"));
         }
-        for layout in ["3", "4", "5", "2 redb", "5 large-values redb", "6", "6 copies redb"] {
+        for layout in [
+            "3",
+            "4",
+            "5",
+            "2 redb",
+            "5 large-values redb",
+            "6",
+            "6 copies redb",
+        ] {
             std::fs::write(dir.path().join(layout::FILE), layout).unwrap();
             drop(FileDisk::open(dir.path()).expect("its own, in a cluster with splits, regions or copies"));
         }

@@ -540,8 +540,8 @@ impl LogWriter {
             let filled = (current.filled + ZERO_STEP)
                 .min(self.options.segment_bytes)
                 .max(end);
-            let zeros = vec![0; usize::try_from(filled - end).map_err(io::Error::other)?];
-            current.segment.file.write_at(end, &zeros)?;
+            let zeros = usize::try_from(filled - end).map_err(io::Error::other)?;
+            current.segment.file.write_zeros(end, zeros)?;
             current.filled = filled;
         }
         current.segment.file.write_at(current.pos, &self.buf)?;

@@ -100,7 +100,10 @@ impl Table {
     #[action]
     fn work(&mut self, c: &Ctx<Self>) -> Result<i64> {
         let Message { author, text, .. } = message(c.random_u64());
-        c.sql().execute("INSERT INTO messages (author, text) VALUES (?, ?)", (author, text))?;
+        c.sql().execute(
+            "INSERT INTO messages (author, text) VALUES (?, ?)",
+            (author, text),
+        )?;
         Ok(0)
     }
 
@@ -138,7 +141,11 @@ impl Stepper {
     #[workflow]
     async fn steps(w: Flow<Self>) -> Result<i64> {
         for step in 1..STEPS {
-            w.step(format!("step-{step}"), move |_| async move { Ok::<_, Error>(step) }).await?;
+            w.step(
+                format!("step-{step}"),
+                move |_| async move { Ok::<_, Error>(step) },
+            )
+            .await?;
         }
         w.update("last", |stepper, _| {
             stepper.runs += 1;

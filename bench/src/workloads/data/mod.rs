@@ -96,14 +96,38 @@ async fn measure_kind(bench: &Bench, bed: &Bed, kind: Kind, callers: usize) -> a
         Kind::Append => vec![Run {
             action: "append",
             callers: 1,
-            ..run("appends to a Vec of 1 MB", "records", Shape::Hot, 1, 1_000_000 / MESSAGE_BYTES)
+            ..run(
+                "appends to a Vec of 1 MB",
+                "records",
+                Shape::Hot,
+                1,
+                1_000_000 / MESSAGE_BYTES,
+            )
         }],
         Kind::Push => vec![
             run("increments", "records", Shape::Hot, 1, 0),
-            run("pushes to a list of 1,000,000 items", "journal", Shape::Hot, 1, 1_000_000),
+            run(
+                "pushes to a list of 1,000,000 items",
+                "journal",
+                Shape::Hot,
+                1,
+                1_000_000,
+            ),
         ],
-        Kind::Sql => vec![run("turns with one SQL insert", "table", Shape::Spread, actors.div_ceil(10), 10)],
-        Kind::Steps => vec![run("steps of workflows", "stepper", Shape::Own, callers as u32, 0)],
+        Kind::Sql => vec![run(
+            "turns with one SQL insert",
+            "table",
+            Shape::Spread,
+            actors.div_ceil(10),
+            10,
+        )],
+        Kind::Steps => vec![run(
+            "steps of workflows",
+            "stepper",
+            Shape::Own,
+            callers as u32,
+            0,
+        )],
         Kind::Query => return beside_query(bench, bed, records("increments beside a long query", 0)).await,
     };
     let mut records = Vec::new();
@@ -132,7 +156,9 @@ async fn beside_query(bench: &Bench, bed: &Bed, run: Run) -> anyhow::Result<Vec<
     let times = 1.5 * (plan.warmup + plan.window).div_duration_f64(begun.elapsed());
 
     let before = verified(bench, bed, run, &actors, plan).await?;
-    let query = table.think((TRIAL as f64 * times) as i64).timeout(Duration::from_secs(600));
+    let query = table
+        .think((TRIAL as f64 * times) as i64)
+        .timeout(Duration::from_secs(600));
     let (during, thought) = tokio::join!(verified(bench, bed, run, &actors, plan), query.into_future());
     let (mut during, _) = (during?, thought?);
     let after = verified(bench, bed, run, &actors, plan).await?;
@@ -154,13 +180,24 @@ async fn prepare(bed: &Bed, run: Run) -> anyhow::Result<Arc<[RawHandle]>> {
 
 /// Calls each actor once, and returns the sum of the answers.
 async fn call_all(actors: &[RawHandle], action: &str, args: &[u32]) -> anyhow::Result<u64> {
-    let call = |actor: &RawHandle| actor.action::<u64>(action, args).timeout(PREPARE_MAX).into_future();
+    let call = |actor: &RawHandle| {
+        actor
+            .action::<u64>(action, args)
+            .timeout(PREPARE_MAX)
+            .into_future()
+    };
     let answers = stream::iter(actors).map(call).buffer_unordered(IN_FLIGHT);
     Ok(answers.try_fold(0, async |sum, answer| Ok(sum + answer)).await?)
 }
 
 /// Measures a run, and compares the counts with the answers.
-async fn verified(bench: &Bench, bed: &Bed, run: Run, actors: &Arc<[RawHandle]>, plan: Plan) -> anyhow::Result<Record> {
+async fn verified(
+    bench: &Bench,
+    bed: &Bed,
+    run: Run,
+    actors: &Arc<[RawHandle]>,
+    plan: Plan,
+) -> anyhow::Result<Record> {
     let case = Case {
         workload: "W12",
         what: run.what,

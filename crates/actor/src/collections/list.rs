@@ -1,19 +1,25 @@
-//! A list beside the state. An item is stored under its index (8 bytes, big-endian).
+//! A list beside the state.
 //!
-//! Invariant: an index is never used twice. Items that were dropped are invisible at once, and are deleted in steps.
+//! Small items share a KV entry, because each entry costs a checkpoint more than a whole turn costs the owner. The newest items are in
+//! the list's head, and the others in chunks. A chunk is stored under the index after its last item (8 bytes, big-endian).
+//! Invariant: an index is never used twice. Dropped items are invisible at once, and their chunks are deleted in steps.
+//! Not here: the bytes of heads and chunks (`chunk`).
 
 use std::marker::PhantomData;
 use std::ops::{Bound, Range, RangeBounds};
 
+use bytes::Bytes;
 use clinch_types::{group, limit};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
+use super::chunk::{Chunk, Head};
 use super::{Entries, Items};
-use crate::{Error, Spawn};
+use crate::context::turn::Effect;
+use crate::{Error, KvEntry, Spawn};
 
-/// Most dropped items that one turn deletes.
-const DELETE_MAX: usize = 256;
+/// Most chunks that one turn deletes.
+const DELETE_MAX: usize = 64;
 
 /// A list of an actor: see [`Ctx::list`](crate::Ctx::list). Its changes commit with the turn. The first item ever pushed has index 0, and
 /// an item keeps its index when earlier ones are dropped.
@@ -21,10 +27,6 @@ pub struct List<T> {
     entries: Entries,
     item: PhantomData<fn() -> T>,
 }
-
-/// The entry of the length: the first index that is still stored, the first that is visible, and the next.
-#[derive(Default, Serialize, Deserialize)]
-struct Indexes(u64, u64, u64);
 
 impl<T> List<T> {
     pub(super) fn new(entries: Entries) -> Self {
@@ -37,8 +39,7 @@ impl<T> List<T> {
     /// # Errors
     /// When the store cannot be read.
     pub fn indexes(&self) -> Result<Range<u64>, Error> {
-        let Indexes(_, first, next) = self.entries.length()?;
-        Ok(first..next)
+        Ok(head(&self.entries)?.indexes())
     }
 
     /// The number of items.
@@ -57,7 +58,7 @@ impl<T> List<T> {
         self.indexes().map(|indexes| indexes.is_empty())
     }
 
-    /// Drops all items but the last `count`. The turn deletes the first 256 of them, and background work the others.
+    /// Drops all items but the last `count`. If they are many, background work deletes most of them.
     ///
     /// # Errors
     /// In an action without `self`, or when the turn's effects exceed their limit.
@@ -75,13 +76,11 @@ impl<T: Serialize + DeserializeOwned> List<T> {
     /// # Errors
     /// In an action without `self`, or when the item or the turn's effects exceed their limit.
     pub fn push(&self, item: &T) -> Result<u64, Error> {
-        let (list, Indexes(stored, first, next)) = (&self.entries, self.entries.length()?);
-        let indexes = Indexes(stored, first, next + 1);
-        list.write(vec![
-            list.put(&next.to_be_bytes(), item)?,
-            list.put(&[], &indexes)?,
-        ])?;
-        Ok(next)
+        let (list, mut head) = (&self.entries, head(&self.entries)?);
+        let index = head.newest.end;
+        head.newest.items.push(list.encode(item)?);
+        head.newest.end += 1;
+        write(list, head, None).map(|()| index)
     }
 
     /// The item with this index.
@@ -89,13 +88,13 @@ impl<T: Serialize + DeserializeOwned> List<T> {
     /// # Errors
     /// When the store cannot be read, or the item does not fit `T`.
     pub fn get(&self, index: u64) -> Result<Option<T>, Error> {
-        if !self.indexes()?.contains(&index) {
+        let (list, head) = (&self.entries, head(&self.entries)?);
+        if !head.indexes().contains(&index) {
             return Ok(None);
         }
-        let bytes = self.entries.get(&index.to_be_bytes())?;
-        bytes
-            .map(|bytes| self.entries.decode(format_args!("item {index}"), &bytes))
-            .transpose()
+        let mut chunk = older_chunk(list, &head, index)?.unwrap_or(head.newest);
+        let item = chunk.item(index).ok_or_else(|| damaged(list))?;
+        list.decode(format_args!("item {index}"), item).map(Some)
     }
 
     /// Replaces the item with this index.
@@ -103,13 +102,17 @@ impl<T: Serialize + DeserializeOwned> List<T> {
     /// # Errors
     /// `kv.no_such_index` when there is no such item. Otherwise as [`List::push`].
     pub fn set(&self, index: u64, item: &T) -> Result<(), Error> {
-        let (list, indexes) = (&self.entries, self.indexes()?);
+        let (list, mut head) = (&self.entries, head(&self.entries)?);
+        let indexes = head.indexes();
         if !indexes.contains(&index) {
             let message =
                 format!("{list} has no item {index}, its indexes are {indexes:?}: `push` adds an item");
             return Err(Error::new(group::KV, "no_such_index", message));
         }
-        list.write(vec![list.put(&index.to_be_bytes(), item)?])
+        let mut older = older_chunk(list, &head, index)?;
+        let chunk = older.as_mut().unwrap_or(&mut head.newest);
+        *chunk.item(index).ok_or_else(|| damaged(list))? = list.encode(item)?;
+        write(list, head, older)
     }
 
     /// All items, oldest first.
@@ -129,29 +132,89 @@ impl<T: Serialize + DeserializeOwned> List<T> {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        let key = |index: u64| index.to_be_bytes().to_vec();
-        let bounds = self
-            .indexes()
-            .map(|all| (key(start.max(all.start)), Some(key(end.min(all.end)))));
-        self.entries.items(bounds, |list, entry| {
-            let index = entry.key.try_into().map_or(0, u64::from_be_bytes);
-            list.decode(format_args!("item {index}"), &entry.value)
-        })
+        self.entries
+            .items(Unread::new(&self.entries, start..end), |list, entry| {
+                list.decode(format_args!("item {}", index_in(&entry.key)), &entry.value)
+            })
     }
 }
 
-/// Hides all items but the last `keep`, and deletes some hidden ones. Returns whether hidden ones are left.
+fn index_in(key: &[u8]) -> u64 {
+    key.try_into().map_or(0, u64::from_be_bytes)
+}
+
+fn damaged(list: &Entries) -> Error {
+    Error::internal(format!("a KV entry of {list} is missing or damaged"))
+}
+
+fn head(list: &Entries) -> Result<Head, Error> {
+    let head = list.get(&[])?.map_or(Some(Head::default()), Head::read);
+    head.ok_or_else(|| damaged(list))
+}
+
+/// The chunks whose keys are in the range.
+fn chunks(
+    list: &Entries,
+    ends: Range<u64>,
+) -> Result<impl DoubleEndedIterator<Item = Result<Chunk, Error>> + use<>, Error> {
+    let entries = list.range(&ends.start.to_be_bytes(), Some(&ends.end.to_be_bytes()))?;
+    let list = list.clone();
+    Ok(entries.map(move |entry| {
+        let KvEntry { key, value } = entry?;
+        Chunk::read(index_in(&key), value).ok_or_else(|| damaged(&list))
+    }))
+}
+
+/// The chunk with an item, unless the item is in the head.
+fn older_chunk(list: &Entries, head: &Head, index: u64) -> Result<Option<Chunk>, Error> {
+    if index >= head.newest.start() {
+        return Ok(None);
+    }
+    let found = chunks(list, index + 1..u64::MAX)?.next();
+    found.ok_or_else(|| damaged(list))?.map(Some)
+}
+
+/// Writes the head, and a chunk that has changed. What has become too large is divided.
+fn write(list: &Entries, mut head: Head, changed: Option<Chunk>) -> Result<(), Error> {
+    let mut chunks = head.newest.take_full();
+    if let Some(mut changed) = changed {
+        chunks.extend(changed.take_full());
+        chunks.extend((!changed.items.is_empty()).then_some(changed));
+    }
+    let mut effects = Vec::with_capacity(chunks.len() + 1);
+    for chunk in chunks {
+        head.oldest = Some(head.oldest.map_or(chunk.end, |oldest| oldest.min(chunk.end)));
+        effects.push(list.put(&chunk.end.to_be_bytes(), chunk.write())?);
+    }
+    effects.push(list.put(&[], head.write())?);
+    list.write(effects)
+}
+
+/// Hides all items but the last `keep`, and deletes some chunks that have only hidden ones. Returns whether such chunks are left.
 fn drop_items(list: &Entries, keep: u64) -> Result<bool, Error> {
-    let Indexes(stored, first, next) = list.length()?;
-    let first = first.max(next.saturating_sub(keep));
-    if stored == first {
+    let mut head = head(list)?;
+    let first = head.first.max(head.newest.end.saturating_sub(keep));
+    let is_hidden = |end: &u64| *end <= first;
+    let mut effects: Vec<Effect> = Vec::new();
+    if let Some(oldest) = head.oldest.take_if(|end| is_hidden(end)) {
+        for chunk in chunks(list, oldest..u64::MAX)? {
+            let end = chunk?.end;
+            if !is_hidden(&end) || effects.len() == limit!(DELETE_MAX) {
+                head.oldest = Some(end);
+                break;
+            }
+            effects.push(list.delete(&end.to_be_bytes())?);
+        }
+    } else if first == head.first {
         return Ok(false);
     }
-    let until = first.min(stored + limit!(DELETE_MAX) as u64);
-    let deletions = (stored..until).map(|index| list.delete(&index.to_be_bytes()));
-    let effects = deletions.chain([list.put(&[], &Indexes(until, first, next))]);
-    list.write(effects.collect::<Result<_, _>>()?)?;
-    Ok(until < first)
+    head.newest
+        .items
+        .drain(..first.saturating_sub(head.newest.start()) as usize);
+    head.first = first;
+    effects.push(list.put(&[], head.write())?);
+    list.write(effects)?;
+    Ok(head.oldest.as_ref().is_some_and(is_hidden))
 }
 
 /// Deletes the hidden items of a list, in as many turns as it takes. If the actor stops before, the next `keep_last` goes on.
@@ -171,5 +234,69 @@ fn delete_dropped(name: String) -> Spawn {
                 }
             })
         }),
+    }
+}
+
+/// The items of a range of indexes, each with its index as the key.
+struct Unread {
+    /// Has more: the rest of the first and the last chunk, and items that a `set` has moved to another chunk meanwhile.
+    stored: Box<dyn DoubleEndedIterator<Item = Result<(u64, Bytes), Error>> + Send>,
+    left: Range<u64>,
+}
+
+impl Unread {
+    fn new(list: &Entries, wanted: Range<u64>) -> Result<Self, Error> {
+        let head = head(list)?;
+        let left = wanted.start.max(head.first)..wanted.end.min(head.newest.end);
+        let last = match left.is_empty() {
+            true => 0,
+            false => older_chunk(list, &head, left.end - 1)?.map_or(head.newest.start(), |chunk| chunk.end),
+        };
+        let chunks = chunks(list, left.start.saturating_add(1)..last + 1)?.chain([Ok(head.newest)]);
+        let stored = Box::new(chunks.flat_map(|chunk| match chunk {
+            Ok(chunk) => (chunk.start()..).zip(chunk.items).map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        }));
+        Ok(Self { stored, left })
+    }
+
+    fn take_at(&mut self, is_back: bool) -> Option<Result<KvEntry, Error>> {
+        while !self.left.is_empty() {
+            let next = if is_back {
+                self.stored.next_back()
+            } else {
+                self.stored.next()
+            };
+            let (index, value) = match next? {
+                Ok((index, _)) if !self.left.contains(&index) => continue,
+                Ok(item) => item,
+                Err(error) => {
+                    self.left = 0..0;
+                    return Some(Err(error));
+                }
+            };
+            self.left = if is_back {
+                self.left.start..index
+            } else {
+                index + 1..self.left.end
+            };
+            let key = index.to_be_bytes().to_vec();
+            return Some(Ok(KvEntry { key, value }));
+        }
+        None
+    }
+}
+
+impl Iterator for Unread {
+    type Item = Result<KvEntry, Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.take_at(false)
+    }
+}
+
+impl DoubleEndedIterator for Unread {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.take_at(true)
     }
 }

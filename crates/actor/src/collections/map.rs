@@ -1,4 +1,4 @@
-//! An ordered map beside the state. A value is stored under the encoding of its key (`key`).
+//! An ordered map beside the state. A value is stored under the encoding of its key (`key`). The head is the number of entries.
 
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds};
@@ -27,7 +27,8 @@ impl<K, V> Map<K, V> {
     /// # Errors
     /// When the store cannot be read.
     pub fn len(&self) -> Result<u64, Error> {
-        self.entries.length()
+        let head = self.entries.get(&[])?;
+        head.map_or(Ok(0), |bytes| self.entries.decode("the length", &bytes))
     }
 
     /// Whether there are no entries.
@@ -65,9 +66,9 @@ impl<K: MapKey, V: Serialize + DeserializeOwned> Map<K, V> {
     /// In an action without `self`, or when the key, the value or the turn's effects exceed their limit.
     pub fn insert(&self, key: impl AsMapKey<K>, value: &V) -> Result<(), Error> {
         let (map, key) = (&self.entries, encoded(&key));
-        let mut effects = vec![map.put(&key, value)?];
+        let mut effects = vec![map.put(&key, map.encode(value)?)?];
         if map.get(&key)?.is_none() {
-            effects.push(map.put(&[], &(self.len()? + 1))?);
+            effects.push(map.put(&[], map.encode(&(self.len()? + 1))?)?);
         }
         map.write(effects)
     }
@@ -83,14 +84,14 @@ impl<K: MapKey, V: Serialize + DeserializeOwned> Map<K, V> {
         }
         let length = match self.len()?.saturating_sub(1) {
             0 => map.delete(&[])?,
-            len => map.put(&[], &len)?,
+            len => map.put(&[], map.encode(&len)?)?,
         };
         map.write(vec![map.delete(&key)?, length]).map(|()| true)
     }
 
     /// All keys and values, in the order of the keys.
     pub fn iter(&self) -> Items<(K, V)> {
-        self.entries.items(Ok((Vec::new(), None)), read)
+        self.entries.items(self.entries.range(&[], None), read)
     }
 
     /// The keys in the range, with their values, in order.
@@ -106,7 +107,8 @@ impl<K: MapKey, V: Serialize + DeserializeOwned> Map<K, V> {
             Bound::Excluded(end) => Some(encoded(end)),
             Bound::Unbounded => None,
         };
-        self.entries.items(Ok((start, end)), read)
+        self.entries
+            .items(self.entries.range(&start, end.as_deref()), read)
     }
 
     /// The keys that begin with `prefix`, with their values, in order. For tuples, the prefix is a shorter tuple, such as `("Oslo",)`.
@@ -115,7 +117,8 @@ impl<K: MapKey, V: Serialize + DeserializeOwned> Map<K, V> {
         let mut start = Vec::new();
         prefix.write_prefix(&mut start);
         let end = after_prefix(&start);
-        self.entries.items(Ok((start, end)), read)
+        self.entries
+            .items(self.entries.range(&start, end.as_deref()), read)
     }
 }
 

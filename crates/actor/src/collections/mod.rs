@@ -1,11 +1,12 @@
 //! Lists and maps beside the state: typed views of the actor's key-value store.
 //!
-//! A collection has one KV entry for each item, and one for its length. Their keys begin with [`RESERVED`], a letter for the kind, the
-//! length of the name (1 byte) and the name. The entry for the length has nothing after that.
+//! The keys of a collection's KV entries begin with [`RESERVED`], a letter for the kind, the length of the name (1 byte) and the name. The
+//! key of its head has nothing after that. The head knows the length.
 //!
-//! Invariant: an item and the length change together, in a turn that runs alone.
+//! Invariant: an item and the head change together, in a turn that runs alone.
 //! Not here: committing and rolling back, which are those of all KV entries.
 
+mod chunk;
 mod key;
 mod list;
 mod map;
@@ -20,7 +21,7 @@ use serde::de::DeserializeOwned;
 pub use self::key::{AsMapKey, MapKey, MapPrefix};
 pub use self::list::List;
 pub use self::map::Map;
-use crate::context::kv::RESERVED;
+use crate::context::kv::{RESERVED, after_prefix};
 use crate::context::turn::Effect;
 use crate::{ActionKind, Ctx, Error, Kv, KvEntry, KvIter, Turn, cbor};
 
@@ -53,7 +54,7 @@ impl Entries {
         Self { turn, kind, name }
     }
 
-    /// The KV key for the bytes that name an item. For no bytes, it is the key of the length.
+    /// The KV key for the bytes that name an item. For no bytes, it is the key of the head.
     fn key(&self, item: &[u8]) -> Result<Vec<u8>, Error> {
         let (kind, name) = (self.kind, self.name.as_bytes());
         let Ok(len) = u8::try_from(name.len()) else {
@@ -78,14 +79,7 @@ impl Entries {
         Kv::new(&self.turn).get_bytes(self.key(item)?)
     }
 
-    /// The entry of the length, or its default.
-    fn length<L: DeserializeOwned + Default>(&self) -> Result<L, Error> {
-        let length = self.get(&[])?.map(|bytes| self.decode("the length", &bytes));
-        Ok(length.transpose()?.unwrap_or_default())
-    }
-
-    /// The effect that stores a value.
-    fn put<T: Serialize + DeserializeOwned>(&self, item: &[u8], value: &T) -> Result<Effect, Error> {
+    fn encode<T: Serialize + DeserializeOwned>(&self, value: &T) -> Result<Bytes, Error> {
         let mut bytes = Vec::with_capacity(128);
         cbor::write_kept(value, &mut bytes)?;
         if bytes.len() > limits::KV_VALUE_MAX {
@@ -95,7 +89,11 @@ impl Entries {
             );
             return Err(Error::new(group::KV, "value_too_large", message));
         }
-        Ok(Effect::Kv(self.key(item)?, Some(bytes.into())))
+        Ok(bytes.into())
+    }
+
+    fn put(&self, item: &[u8], value: Bytes) -> Result<Effect, Error> {
+        Ok(Effect::Kv(self.key(item)?, Some(value)))
     }
 
     fn delete(&self, item: &[u8]) -> Result<Effect, Error> {
@@ -124,22 +122,27 @@ impl Entries {
         })
     }
 
-    /// The items from the first bound (included) to the second (excluded; `None` is the end), as `read` converts them.
+    /// The entries from `start` (included) to `end` (excluded; `None` is the end of the collection), without the head.
+    fn range(&self, start: &[u8], end: Option<&[u8]>) -> Result<KvIter, Error> {
+        let all = self.key(&[])?;
+        let start = [&all[..], if start.is_empty() { &[0] } else { start }].concat();
+        let end = end
+            .map(|end| [&all[..], end].concat())
+            .or_else(|| after_prefix(&all));
+        Ok(KvIter::new(self.turn.clone(), start, end, all.len()))
+    }
+
+    /// These entries as `read` converts them.
     fn items<T>(
         &self,
-        bounds: Result<(Vec<u8>, Option<Vec<u8>>), Error>,
+        entries: Result<impl DoubleEndedIterator<Item = Result<KvEntry, Error>> + Send + 'static, Error>,
         read: fn(&Entries, KvEntry) -> Result<T, Error>,
     ) -> Items<T> {
-        let entries = bounds.and_then(|(start, end)| {
-            let all = self.key(&[])?;
-            // The entry of the length comes before all items.
-            let start = [&all[..], if start.is_empty() { &[0] } else { &start }].concat();
-            let end = end.map(|end| [&all[..], &end].concat());
-            let end = end.or_else(|| crate::context::kv::after_prefix(&all));
-            Ok(KvIter::new(self.turn.clone(), start, end, all.len()))
-        });
         Items {
-            entries: entries.unwrap_or_else(|error| KvIter::failed(self.turn.clone(), error)),
+            entries: match entries {
+                Ok(entries) => Box::new(entries),
+                Err(error) => Box::new(std::iter::once(Err(error))),
+            },
             of: self.clone(),
             read,
         }
@@ -154,7 +157,7 @@ impl std::fmt::Display for Entries {
 
 /// The items of a list or a map, in order. `rev` gives them backwards. They are read page by page, and never stop short.
 pub struct Items<T> {
-    entries: KvIter,
+    entries: Box<dyn DoubleEndedIterator<Item = Result<KvEntry, Error>> + Send>,
     of: Entries,
     read: fn(&Entries, KvEntry) -> Result<T, Error>,
 }

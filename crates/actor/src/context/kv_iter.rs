@@ -10,7 +10,7 @@ use super::kv::{after_prefix, check_key};
 use crate::{Error, Kv, KvEntry, Turn};
 
 /// Entries of the first page. Most readers want few. Each further page is twice as large.
-const PAGE_FIRST: usize = 16;
+const PAGE_FIRST: usize = 4;
 /// Entries of the largest page.
 const PAGE_MAX: usize = 256;
 
@@ -45,16 +45,11 @@ impl KvIter {
     pub(crate) fn of_prefix(turn: Arc<Turn>, prefix: &[u8]) -> Self {
         match check_key(prefix) {
             Ok(()) => Self::new(turn, prefix.to_vec(), after_prefix(prefix), prefix.len()),
-            Err(error) => Self::failed(turn, error),
-        }
-    }
-
-    /// An iterator that returns only this error.
-    pub(crate) fn failed(turn: Arc<Turn>, error: Error) -> Self {
-        Self {
-            unread: None,
-            failure: Some(error),
-            ..Self::new(turn, Vec::new(), None, 0)
+            Err(error) => Self {
+                unread: None,
+                failure: Some(error),
+                ..Self::new(turn, Vec::new(), None, 0)
+            },
         }
     }
 

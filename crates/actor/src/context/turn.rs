@@ -214,7 +214,7 @@ pub struct Turn {
 #[derive(Default)]
 struct Ledger {
     effects: Effects,
-    /// Bytes recorded so far. A KV value that is replaced counts twice.
+    /// Bytes recorded so far. A KV value that a batch replaces may count twice.
     bytes: usize,
     /// The first failure of an effect whose method returns no error. It fails the turn.
     failure: Option<Error>,
@@ -527,6 +527,16 @@ impl Turn {
             .iter()
             .map(Effect::bytes)
             .fold(ledger.bytes, usize::saturating_add);
+        // The head of a collection is written last, and again with each change.
+        let replaced = match all.last() {
+            Some(Effect::Kv(key, _)) => ledger
+                .effects
+                .kv
+                .get(key)
+                .map(|old| key.len() + old.as_ref().map_or(0, Bytes::len)),
+            _ => None,
+        };
+        let bytes = bytes - replaced.unwrap_or(0);
         if bytes > EFFECTS_MAX {
             let message = format!(
                 "the effects of one turn have {bytes} bytes, at most {EFFECTS_MAX} are allowed: spread the work over several turns"

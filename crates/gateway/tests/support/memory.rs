@@ -205,7 +205,6 @@ impl Memory {
             }
             CallOp::Stored { .. }
             | CallOp::Sql { .. }
-            | CallOp::Workflow { .. }
             | CallOp::Move { .. }
             | CallOp::Receive { .. }
             | CallOp::Follow { .. } => {

@@ -42,19 +42,17 @@ impl Commit {
 
     /// Writes the KV changes of a turn into the batch being filled, with the new total from [`Commit::check_kv`].
     pub(crate) fn write_kv(&mut self, id: ActorId, version: u64, kv: Writes, total: Option<u64>) {
-        if let Some(total) = total {
-            self.put_encoded(
-                keys::kv_bytes(id),
-                codec::encode(&total),
-                "the size of a KV store",
-            );
+        match total.as_ref().map(codec::encode) {
+            Some(Ok(total)) => self.put_once(keys::kv_bytes(id), total.into()),
+            Some(Err(error)) => self.fail(format!("the size of a KV store cannot be encoded: {error}")),
+            None => {}
         }
         for (key, value) in kv {
             if planted!("kv-left-out") && version.is_multiple_of(8) {
                 continue;
             }
             match value {
-                Some(value) => self.put(keys::kv(id, &key), value),
+                Some(value) => self.put_once(keys::kv(id, &key), value),
                 None => self.delete(keys::kv(id, &key)),
             }
         }

@@ -101,9 +101,6 @@ pub(crate) fn read(
 /// The writer of pages in one ownership of a shard.
 #[derive(Default)]
 pub(crate) struct Pages {
-    /// Where the batch `batch` has its put of each page, so that it has only the last one.
-    puts: FxHashMap<(ActorId, u32), usize>,
-    batch: u64,
     /// Awake actors that may need steps.
     untidy: VecDeque<ActorId>,
     /// The number of the turn that has opened the stage of each such actor.
@@ -137,12 +134,12 @@ impl Pages {
             ..before
         };
         for (number, page) in out.pages {
-            self.put(commit, id, number, page);
+            commit.put_once(page_key(id, number), page);
             if head.staged == Staged::Valid {
                 commit.delete(staged_key(id, head.stage, number));
             }
         }
-        self.trim(commit, id, &mut head);
+        Self::trim(commit, id, &mut head);
         if head != before {
             self.put_head(commit, id, &head);
         }
@@ -168,7 +165,7 @@ impl Pages {
         for (number, page) in pages {
             if number > head.count {
                 head.stored = head.stored.max(number);
-                self.put(commit, id, number, page);
+                commit.put_once(page_key(id, number), page);
             } else {
                 commit.put(staged_key(id, head.stage, number), page);
             }
@@ -213,35 +210,24 @@ impl Pages {
         for (key, page) in staged {
             let number = key.last_chunk().map_or(0, |number| u32::from_be_bytes(*number));
             if head.shown().stage.is_some() && number <= head.count {
-                self.put(commit, id, number, page);
+                commit.put_once(page_key(id, number), page);
             }
             commit.delete(key.to_vec());
         }
         if is_last {
             head.staged = Staged::None;
         }
-        self.trim(commit, id, &mut head);
+        Self::trim(commit, id, &mut head);
         self.put_head(commit, id, &head);
         Ok(())
     }
 
     /// Deletes some pages beyond the end.
-    fn trim(&mut self, commit: &mut Commit, id: ActorId, head: &mut Head) {
+    fn trim(commit: &mut Commit, id: ActorId, head: &mut Head) {
         for _ in 0..head.stored.saturating_sub(head.count).min(limit!(STEP) as u32) {
-            // A later put must follow the deletion.
-            self.puts.remove(&(id, head.stored));
             commit.delete(page_key(id, head.stored));
             head.stored -= 1;
         }
-    }
-
-    fn put(&mut self, commit: &mut Commit, id: ActorId, number: u32, page: Bytes) {
-        if std::mem::replace(&mut self.batch, commit.filling()) != commit.filling() {
-            self.puts.clear();
-        }
-        let earlier = self.puts.get(&(id, number)).copied();
-        self.puts
-            .insert((id, number), commit.put_once(earlier, page_key(id, number), page));
     }
 
     fn put_head(&mut self, commit: &mut Commit, id: ActorId, head: &Head) {

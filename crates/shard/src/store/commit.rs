@@ -9,6 +9,7 @@
 //! (`provisional`).
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
@@ -50,6 +51,8 @@ struct Pending {
     events: Vec<EventBatch>,
     /// Keys to remove from the provisional view when the batch is applied.
     provisional: Vec<Vec<u8>>,
+    /// Positions of the writes that [`Commit::put_once`] may replace.
+    replaceable: BTreeMap<Vec<u8>, usize>,
     actors: Vec<ActorId>,
 }
 
@@ -146,14 +149,21 @@ impl Commit {
         self.write(key, Write::Put(value));
     }
 
-    /// As [`Commit::put`], but replaces the `earlier` put of this key in the batch being filled. Returns the position of the put.
-    pub(crate) fn put_once(&mut self, earlier: Option<usize>, key: Vec<u8>, value: Bytes) -> usize {
-        self.show(&key, Some(value.clone()));
-        let Some(at) = earlier else {
-            return self.write(key, Write::Put(value));
-        };
-        self.rewrite(at, value);
-        at
+    /// As [`Commit::put`], for a record that many turns may write. If the last write of the key is such a put in the batch being filled,
+    /// it is replaced. So the order of this record and others in the batch must not matter.
+    pub(crate) fn put_once(&mut self, key: Vec<u8>, value: Bytes) {
+        self.store.put(key.clone(), self.filling, Some(value.clone()));
+        match self.pending.replaceable.entry(key) {
+            Entry::Occupied(earlier) => {
+                let at = *earlier.get();
+                self.rewrite(at, value);
+            }
+            Entry::Vacant(place) => {
+                let key = place.insert_entry(self.pending.writes.len()).key().clone();
+                self.pending.provisional.push(key.clone());
+                self.write(key, Write::Put(value));
+            }
+        }
     }
 
     /// As [`Commit::put`], for a record that may fail to be encoded. `what` names it in the error.
@@ -181,6 +191,7 @@ impl Commit {
 
     /// Shows a write to later turns until it is applied.
     fn show(&mut self, key: &[u8], value: Option<Bytes>) {
+        self.pending.replaceable.remove(key);
         self.store.put(key.to_vec(), self.filling, value);
         self.pending.provisional.push(key.to_vec());
     }

@@ -1,5 +1,6 @@
 //! Lists and maps commit and roll back with their turn, and their iterators never stop short.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use clinch::{List, Map};
@@ -47,16 +48,66 @@ impl Shelf {
         numbers(c).get(index)
     }
 
+    /// Changes a list of texts and a `Vec` in the same random ways, and compares them.
+    #[action]
+    fn compare(&mut self, c: &Ctx<Self>, mut model: Vec<String>) -> Result<Vec<String>> {
+        let list = c.list::<String>("texts");
+        let text = || {
+            format!("{} ", c.random_below(100)).repeat([1, 1, 30, 30, 30, 900][c.random_below(6) as usize])
+        };
+        for _ in 0..40 {
+            let Range { start, end } = list.indexes()?;
+            let [from, to] = [(); 2].map(|()| start + c.random_below(end - start + 1));
+            let at = |index: u64| (index - start) as usize;
+            match c.random_below(60) {
+                0 => {
+                    list.keep_last(end - from)?;
+                    model.drain(..at(from));
+                }
+                1 => {
+                    // Each item is read once, although the chunks are divided meanwhile.
+                    for (item, index) in list.iter().rev().zip((start..end).rev()) {
+                        assert_eq!(item?, std::mem::replace(&mut model[at(index)], text()));
+                        list.set(index, &model[at(index)])?;
+                    }
+                }
+                2..10 => {
+                    assert_eq!(list.get(from)?.as_ref(), model.get(at(from)));
+                    let part = model.get(at(from)..at(to)).unwrap_or_default();
+                    assert_eq!(list.range(from..to).collect::<Result<Vec<_>>>()?, part);
+                    assert!(
+                        list.range(from..to)
+                            .rev()
+                            .map(Result::unwrap)
+                            .eq(part.iter().rev().cloned())
+                    );
+                }
+                _ => {
+                    model.push(text());
+                    assert_eq!(list.push(&model[at(end)])?, end);
+                }
+            }
+        }
+        assert_eq!(list.iter().collect::<Result<Vec<_>>>()?, model);
+        Ok(model)
+    }
+
+    #[action]
+    fn entries(&mut self, c: &Ctx<Self>, added: u32) -> Result<(usize, usize)> {
+        (0..added).try_for_each(|key| c.kv().put(key.to_be_bytes(), &key))?;
+        Ok((c.kv().iter("").rev().count(), c.kv().list("")?.len()))
+    }
+
     /// Reads from both ends in turns, until they meet.
     #[action]
-    fn all(&self, c: &Ctx<Self>) -> Result<(Vec<u64>, usize, usize)> {
+    fn all(&self, c: &Ctx<Self>) -> Result<(Vec<u64>, usize)> {
         let (mut items, mut front, mut back) = (numbers(c).iter(), Vec::new(), Vec::new());
         while let Some(item) = items.next() {
             front.push(item?);
             back.extend(items.next_back().transpose()?);
         }
         front.extend(back.into_iter().rev());
-        Ok((front, c.kv().iter("").count(), c.kv().list("")?.len()))
+        Ok((front, c.kv().iter("").count()))
     }
 
     #[action]
@@ -110,7 +161,7 @@ async fn a_list_commits_with_its_turn_reads_all_items_and_shrinks_by_itself() {
     engine.restart(registry()).await;
     assert_eq!(
         shelf.all().await.unwrap(),
-        ((0..17_000).collect(), 17_001, 16_384)
+        ((0..17_000).collect(), 17_000 / 32 + 1)
     );
 
     assert_eq!(shelf.keep(2).await.unwrap(), [16_999, 16_998]);
@@ -122,7 +173,7 @@ async fn a_list_commits_with_its_turn_reads_all_items_and_shrinks_by_itself() {
     );
     assert_eq!(shelf.push(1, false).await.unwrap(), 3);
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(shelf.all().await.unwrap(), (vec![7, 16_999, 17_000], 4, 4));
+    assert_eq!(shelf.all().await.unwrap(), (vec![7, 16_999, 17_000], 1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,7 +191,7 @@ async fn a_list_refuses_what_could_lose_an_item() {
         "an item of list \"n\" has 131077 bytes, at most 131072 are allowed: store it as several items"
     );
     assert_eq!(shelf.push_text(256, 1).await.unwrap_err().code(), "key_too_large");
-    assert_eq!(shelf.all().await.unwrap(), (Vec::new(), 0, 0));
+    assert_eq!(shelf.all().await.unwrap(), (Vec::new(), 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -167,5 +218,22 @@ async fn a_map_is_ordered_by_its_keys_and_leaves_nothing_when_it_is_empty() {
         [vec![1, 2, 3, 4, 5, 6], vec![2, 3, 4], vec![3], vec![3, 4, 5]]
     );
     assert_eq!(shelf.put(Vec::new(), all).await.unwrap(), 0);
-    assert_eq!(shelf.all().await.unwrap(), (Vec::new(), 0, 0));
+    assert_eq!(shelf.all().await.unwrap(), (Vec::new(), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_of_items_of_all_sizes_behaves_as_a_vec() {
+    let engine = Engine::start_with(registry(), true);
+    let mut model = Vec::new();
+    for _ in 0..60 {
+        model = engine.get::<Shelf>("a").compare(model).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_kv_iterator_reads_more_entries_than_a_listing_has() {
+    let engine = Engine::start(registry());
+    let shelf = engine.get::<Shelf>("a");
+    assert_eq!(shelf.entries(20_000).await.unwrap(), (20_000, 16_384));
+    assert_eq!(shelf.entries(0).await.unwrap(), (20_000, 16_384));
 }

@@ -34,8 +34,6 @@ pub(crate) struct Patched {
     pub(crate) code: u32,
     /// The sealed state, for a while after it was needed.
     sealed: Option<Bytes>,
-    /// The last batch with a new base, and the position of the base in it.
-    base_at: Option<(u64, usize)>,
 }
 
 impl Patched {
@@ -122,9 +120,7 @@ impl Patched {
     }
 
     fn write_base(&mut self, commit: &mut Commit, id: ActorId, state: &Bytes) {
-        let (key, filling) = (keys::state_part(id, 0), commit.filling());
-        let earlier = self.base_at.filter(|(seq, _)| *seq == filling).map(|(_, at)| at);
-        self.base_at = Some((filling, commit.put_once(earlier, key, state.clone())));
+        commit.put_once(keys::state_part(id, 0), state.clone());
         if !planted!("base-keeps-patches") {
             let sealed = std::mem::take(&mut self.patches.sealed);
             (1..=sealed).for_each(|number| commit.delete(keys::state_part(id, number)));
