@@ -176,6 +176,14 @@ pub(crate) struct Data {
     pub(crate) p99_added_ms: Option<f64>,
 }
 
+impl std::fmt::Display for Data {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} B written a call", self.written_per_op)?;
+        self.p99_added_ms
+            .map_or(Ok(()), |ms| write!(f, ", {ms:+.1} ms at p99"))
+    }
+}
+
 /// The conditions of the measurement.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Machine {

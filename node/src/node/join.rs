@@ -16,7 +16,7 @@ use clinch_raft::{
 use clinch_seams::Tasks;
 use clinch_storage::{GroupId, Storage};
 use clinch_transport::{PeerId, Transport};
-use clinch_types::{Clock, ClusterId, NodeId, RegionId, codec};
+use clinch_types::{Clock, ClusterId, NodeId, RegionId, WallMs, codec};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -110,24 +110,8 @@ pub(crate) async fn join_cluster(
     work.spawn_until_stop(rivals.clone().keep_claiming(heartbeat));
     work.spawn_until_stop(rivals.clone().end_if_claimed(is_founder, clock.clone()));
     if config.cluster.bootstrap && control.state().is_none() {
-        let settings = Settings {
-            shards: config.cluster.shard_count(),
-            replicas: config.cluster.replicas,
-            expect_nodes: config.cluster.expect_nodes,
-        };
-        let state = ClusterState::new(
-            cluster,
-            &config.cluster.name,
-            config.region,
-            settings,
-            clock.wall(),
-        )?;
-        let state = state.apply(Command::Join {
-            record: record.clone(),
-        })?;
-        control
-            .bootstrap(state.apply(Command::set_layout_6(clock.wall()))?)
-            .await?;
+        let state = first_state(config, cluster, record.clone(), clock.wall())?;
+        control.bootstrap(state).await?;
     }
     let presence = Presence {
         control: control.clone(),
@@ -147,6 +131,24 @@ pub(crate) async fn join_cluster(
         refused.send_replace(Some(format!("{error:#}")));
     });
     Ok(control)
+}
+
+/// The state with which a new cluster begins. It has the newest layout.
+fn first_state(
+    config: &NodeConfig,
+    cluster: ClusterId,
+    record: NodeRecord,
+    now: WallMs,
+) -> anyhow::Result<ClusterState> {
+    let settings = Settings {
+        shards: config.cluster.shard_count(),
+        replicas: config.cluster.replicas,
+        expect_nodes: config.cluster.expect_nodes,
+    };
+    let state = ClusterState::new(cluster, &config.cluster.name, config.region, settings, now)?;
+    Ok(state
+        .apply(Command::Join { record })?
+        .apply(Command::set_layout_6(now))?)
 }
 
 /// Gives the first node of a new cluster the id of that cluster.

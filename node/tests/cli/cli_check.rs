@@ -193,8 +193,12 @@ fn check_names_what_a_new_build_would_misread_and_state_repairs_it() {
     );
     runtime.block_on(node.stop());
 
-    // The new build is deployed all the same.
-    let (node, gateway) = runtime.block_on(start(clinch::cli::actors::registry(), dir.path()));
+    repair(&runtime, dir.path(), gone);
+}
+
+/// The new build is deployed all the same.
+fn repair(runtime: &tokio::runtime::Runtime, dir: &std::path::Path, gone: clinch::ActorId) {
+    let (node, gateway) = runtime.block_on(start(clinch::cli::actors::registry(), dir));
     let ask = |args: &[&str]| stdout_of(&[args, &["--gateway", &gateway]].concat());
     let doctor = || text(&run(&["doctor", "--gateway", &gateway, "--timeout", "60"]).stdout);
     assert!(doctor().contains("1 of \"gone\""), "{}", doctor());
@@ -212,7 +216,7 @@ fn check_names_what_a_new_build_would_misread_and_state_repairs_it() {
             "{shown}"
         );
     }
-    let file = dir.path().join("state.json");
+    let file = dir.join("state.json");
     std::fs::write(&file, r#"{"count":41}"#).unwrap();
     ask(&[
         "actors",

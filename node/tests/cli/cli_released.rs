@@ -10,18 +10,20 @@
 //! all values in sled. `large-values.tar.gz` and `redb.tar.gz` have the formats of these names.
 //!
 //! `runners.tar.gz` has the TypeScript actors of `examples/orders`. `.ci/runners` reads their states with RivetKit.
+//!
+//! `layout-6.tar.gz` has a state that is a base and patches, an SQL database, and a workflow that waits.
 
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use clinch_storage::{Engine, FileDisk, FileStore, StateStore as _};
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::cli_dev::dev;
 use crate::cli_support::nodes::{MAKE, curl};
-use crate::cli_support::{Running, failure_of, free_base, stdout_of};
+use crate::cli_support::{Running, failure_of, free_base, stdout_of, wait_until};
 
 /// The default engine, and redb.
 const ENGINES: [Option<Engine>; 2] = [None, Some(Engine::Redb)];
@@ -70,6 +72,25 @@ fn a_data_directory_with_typescript_actors_opens_with_their_names_and_keys() {
         );
         let listed = stdout_of(&["actors", "ls", "shop", "--gateway", &gateway]);
         assert!(listed.contains("main"), "{listed}");
+    }
+}
+
+#[test]
+fn a_data_directory_with_layout_6_opens_whole() {
+    for engine in ENGINES {
+        let (_dir, _node, gateway) = start("layout-6.tar.gz", engine);
+        let call = |args: &[&str]| call(&gateway, args);
+        let said = |number| json!({ "from": "anonymous", "text": format!("message {number} ").repeat(20) });
+        let history: Value = serde_json::from_str(&call(&["chatRoom", "long", "history"])).unwrap();
+        assert_eq!(history, Value::from_iter((0..40).map(said)));
+        if cfg!(feature = "sql") {
+            assert_eq!(call(&["tenant", "acme", "count"]), "2001");
+            assert!(call(&["tenant", "acme", "find", r#"["Oslo"]"#]).contains("2001"));
+        }
+        call(&["purchase", "p", "approve"]);
+        wait_until("the purchase is shipped", || {
+            (call(&["purchase", "p", "steps"]) == r#"["reserve","charge","ship"]"#).then_some(())
+        });
     }
 }
 

@@ -30,6 +30,9 @@ const ERROR_PAUSE: Duration = Duration::from_secs(5);
 /// Bytes of values from which a turn takes no further records.
 const BATCH_MAX: usize = 1 << 20;
 
+/// The records that a turn has written, each with its path and size, and the paths that it has deleted.
+type Committed = (Vec<(String, Record, usize)>, Vec<String>);
+
 /// Why the function is not polled any more.
 enum Halt {
     /// With this sentence.
@@ -333,7 +336,7 @@ impl Driver {
             due.map(|due| control::plan(turn, name, due)).transpose()?;
             Ok::<_, Error>(Some((written, deletes)))
         };
-        let committed: Option<(Vec<(String, Record, usize)>, Vec<String>)> = if has_update {
+        let committed: Option<Committed> = if has_update {
             let update: UpdateState = Box::new(move |state, turn| {
                 let value = work(Some(state), turn)?;
                 turn.verdict("the update")?;
