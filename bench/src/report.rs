@@ -337,15 +337,7 @@ impl Record {
             let _ = write!(line, "\n     {} B of memory an idle actor", s.bytes_per_actor);
         }
         if let Some(d) = self.data {
-            let added = d
-                .p99_added_ms
-                .map(|ms| format!(", {ms:+.1} ms at p99"))
-                .unwrap_or_default();
-            let _ = write!(
-                line,
-                "\n     {}: {} B written a call{added}",
-                self.what, d.written_per_op
-            );
+            let _ = write!(line, "\n     {}: {d}", self.what);
         }
         if let Some(v) = self.verified.filter(|v| !v.holds()) {
             let _ = write!(

@@ -62,6 +62,15 @@ mod guides {
     /// Has no Rust code: `node/tests/cli` runs its configurations.
     #[doc = include_str!("../../docs/guide/balancers.md")]
     struct Balancers;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/containers.md")]
+    struct Containers;
+    /// Has no Rust code: `node/tests/cli` checks the rules and the dashboard.
+    #[doc = include_str!("../../docs/guide/monitoring.md")]
+    struct Monitoring;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/runbook.md")]
+    struct Runbook;
     #[doc = include_str!("../../docs/guide/regions.md")]
     struct Regions;
     #[doc = include_str!("../../docs/guide/testing.md")]

@@ -55,6 +55,10 @@ impl Connection {
             ran.map_err(|error| match error {
                 Error::Stopped => Error::Migration(format!("{} ran longer than `migrate_timeout`", name())),
                 Error::Full | Error::Storage(_) => error,
+                Error::Constraint(_) => Error::Migration(format!(
+                    "{} fails: {error}. Correct this actor's rows with `clinch actors sql --write`",
+                    name()
+                )),
                 error => Error::Migration(format!("{} fails: {error}", name())),
             })?;
             self.own(&format!("INSERT INTO {TABLE} VALUES ({}, {hash})", at + 1))?;

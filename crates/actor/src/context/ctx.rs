@@ -325,9 +325,8 @@ impl<A: Actor> Ctx<A> {
     /// When the event exceeds its limit, when the turn was not committed, or in an action with `self`.
     pub async fn emit<E: EmittedBy<A>>(&self, event: E) -> Result<(), Error> {
         if self.turn.kind != crate::ActionKind::Interleaved {
-            return Err(Error::internal(
-                "`c.emit` is for actions without `self`; use `c.broadcast` in this one",
-            ));
+            let message = "`c.emit` is for actions without `self`; use `c.broadcast` in this one";
+            return Err(Error::new(clinch_types::group::ACTOR, "has_self", message));
         }
         let event = Effect::Event(event_out(&event, Audience::Everyone)?);
         self.turn

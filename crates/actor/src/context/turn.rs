@@ -5,6 +5,7 @@
 //! Not here: running and committing turns (`clinch-shard`).
 
 use std::any::{Any, TypeId};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -226,6 +227,8 @@ struct Ledger {
     drawn: Option<Box<RequestId>>,
     /// The turn is exclusive, but its code may only read.
     only_reads: bool,
+    /// How often the turn has started a workflow, by the hash of actor, name and arguments.
+    starts: BTreeMap<u128, u64>,
 }
 
 /// One recorded effect.
@@ -335,6 +338,36 @@ impl Turn {
             .drawn
             .take()
             .map_or(self.request, |drawn| *drawn)
+    }
+
+    /// Counts one more start of a workflow with this hash, and returns its number.
+    pub(crate) fn count_start(&self, start: u128) -> u64 {
+        if self.request == RequestId::default() && self.fire.is_none() {
+            // Such work is never repeated under its request id, and it may run for months.
+            return self.host.random_u128() as u64;
+        }
+        let mut ledger = self.ledger.lock();
+        let count = ledger.starts.entry(start).or_default();
+        *count += 1;
+        *count
+    }
+
+    /// A turn for the same background work, with this request id.
+    pub(crate) fn with_request(&self, request: RequestId) -> Arc<Self> {
+        Self::new(TurnInit {
+            actor: self.actor.clone(),
+            what: self.what,
+            began: self.began,
+            request,
+            chain: Vec::new(),
+            origin: self.origin,
+            kind: self.kind,
+            deadline: self.deadline,
+            input: None,
+            host: self.host.clone(),
+            life: self.life.clone(),
+            fire: None,
+        })
     }
 
     /// Sets the client behind this turn, before the turn runs. Only the first call has an effect.

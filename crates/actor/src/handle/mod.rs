@@ -255,6 +255,20 @@ impl RawHandle {
         }
     }
 
+    /// The idempotency key for the start of a workflow by a turn. It is the same when the turn runs again.
+    pub(crate) fn key_of_start(&self, workflow: &str, arguments: &[u8]) -> Option<String> {
+        let (Route::Turn(turn) | Route::Me(turn)) = &self.route else {
+            return None;
+        };
+        let target = clinch_types::codec::encode(self.target.as_ref().ok()?).ok()?;
+        let start = clinch_types::hash_128(&[&target, workflow.as_bytes(), arguments]);
+        Some(format!(
+            "{}-{start:x}-{}",
+            turn.request_id(),
+            turn.count_start(start)
+        ))
+    }
+
     pub(crate) fn is_outside(&self) -> bool {
         matches!(self.route, Route::Outside(_))
     }

@@ -236,37 +236,37 @@ pub struct Step<A> {
     attempt: Attempt,
 }
 
+/// The key of the step with this path, in the scope of an attempt.
+fn key_at(attempt: &Attempt, path: &str) -> u128 {
+    let (actor, salt) = (attempt.turn.actor.id, attempt.scope.salt.to_be_bytes());
+    hash_128(&[actor.as_bytes(), &salt, path.as_bytes()])
+}
+
 impl<A: Actor> Step<A> {
     fn new(attempt: Attempt) -> Self {
-        Self {
-            context: Ctx::new(attempt.turn.clone()),
-            attempt,
-        }
+        let session = SessionId(key_at(&attempt, &attempt.path));
+        let context = Ctx::new(attempt.turn.with_request(RequestId { session, seq: 1 }));
+        Self { context, attempt }
     }
 
     /// The idempotency key of this step: 32 hexadecimal digits. It is the same in each attempt, and differs between actors, runs,
     /// rounds and names.
     pub fn key(&self) -> String {
-        format!("{:032x}", self.key_at(&self.attempt.path))
-    }
-
-    /// [`Step::key`] as a request id. That of the context would differ between attempts.
-    pub fn request_id(&self) -> RequestId {
-        let session = SessionId(self.key_at(&self.attempt.path));
-        RequestId { session, seq: 1 }
+        format!("{:032x}", key_at(&self.attempt, &self.attempt.path))
     }
 
     /// The key of another step in the same round or branch. A step of `on_failure` tells a service with it what to undo.
     pub fn key_of(&self, name: &str) -> String {
-        format!(
-            "{:032x}",
-            self.key_at(&[&self.attempt.scope.prefix, name].concat())
-        )
-    }
-
-    fn key_at(&self, path: &str) -> u128 {
-        let (actor, salt) = (self.context.id(), self.attempt.scope.salt.to_be_bytes());
-        hash_128(&[actor.as_bytes(), &salt, path.as_bytes()])
+        let path = [&self.attempt.scope.prefix, name].concat();
+        let turn = &self.attempt.turn;
+        if matches!(
+            crate::Kv::new(turn).get_bytes(super::records::record_key(self.attempt.workflow, &path)),
+            Ok(None)
+        ) {
+            let (actor, workflow) = (turn.actor.id, self.attempt.workflow);
+            tracing::warn!(%actor, workflow, name, "`key_of` names a step without a record: it was not reached or was cancelled, or the name is wrong");
+        }
+        format!("{:032x}", key_at(&self.attempt, &path))
     }
 
     /// The number of this attempt, from 1. One that a crash has interrupted does not count.

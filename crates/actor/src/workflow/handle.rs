@@ -54,13 +54,20 @@ impl<R> FlowCall<R> {
     }
 
     /// The call that starts the run, and returns its number when the start is committed. It fails with `workflow.already_running`
-    /// when the actor has an unfinished run of this workflow.
+    /// when the actor has an unfinished run of this workflow. An action or a step that runs again, as after a crash, gets the run that
+    /// it has started before.
     pub fn launch(self) -> Call<u64> {
-        match self.arguments {
-            Ok(arguments) => self
-                .workflow
-                .command(Command::Start(Any(ciborium::Value::Bytes(arguments)))),
-            Err(error) => self.workflow.actor.call(Err(error)),
+        let arguments = match self.arguments {
+            Ok(arguments) => arguments,
+            Err(error) => return self.workflow.actor.call(Err(error)),
+        };
+        let key = self.workflow.actor.key_of_start(&self.workflow.name, &arguments);
+        let start = self
+            .workflow
+            .command(Command::Start(Any(ciborium::Value::Bytes(arguments))));
+        match key {
+            Some(key) => start.idempotency_key(key),
+            None => start,
         }
     }
 }

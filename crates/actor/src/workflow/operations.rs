@@ -49,6 +49,7 @@ impl Default for Policy {
 
 /// One attempt of a step.
 pub(super) struct Attempt {
+    pub(super) workflow: &'static str,
     pub(super) turn: Arc<Turn>,
     pub(super) scope: Arc<Scope>,
     pub(super) path: String,
@@ -150,6 +151,7 @@ impl Operation {
         work: &mut StepFn<'_>,
     ) -> Result<Result<Vec<u8>, Error>, Error> {
         let attempt = Attempt {
+            workflow: self.run.workflow,
             turn: turn.clone(),
             scope: self.scope.clone(),
             path: self.path.clone(),

@@ -137,6 +137,8 @@ pub(crate) enum Work {
     },
     /// Go to sleep: the actor has been idle for long enough, or asked for sleep.
     Sleep,
+    /// Leave memory without a hook: the actor was loaded only for a repair.
+    Leave,
 }
 
 impl Work {
@@ -160,7 +162,8 @@ impl Work {
             | Self::Settle { .. }
             | Self::Read { .. }
             | Self::Update { .. }
-            | Self::Sleep => None,
+            | Self::Sleep
+            | Self::Leave => None,
         }
     }
 
@@ -181,7 +184,7 @@ impl Work {
             | Self::Request { call, .. }
             | Self::Settle { call, .. } => Some(call),
             Self::Disconnect { call, .. } => call,
-            Self::Fire { .. } | Self::Read { .. } | Self::Update { .. } | Self::Sleep => None,
+            Self::Fire { .. } | Self::Read { .. } | Self::Update { .. } | Self::Sleep | Self::Leave => None,
         }
     }
 
@@ -203,7 +206,8 @@ impl Work {
             | Self::Subscribe { .. }
             | Self::Disconnect { .. }
             | Self::Request { .. }
-            | Self::Sleep => false,
+            | Self::Sleep
+            | Self::Leave => false,
         }
     }
 }

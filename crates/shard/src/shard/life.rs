@@ -53,8 +53,29 @@ impl Shard {
         self.start_actor(id, request, None, input);
     }
 
-    /// Loads a stored actor into memory.
+    /// Loads a stored actor into memory, and starts it.
     pub(super) fn wake(&mut self, id: ActorId, record: ActorRecord) -> std::io::Result<()> {
+        self.load_actor(id, record)?;
+        let Some(activation) = self.actors.get_mut(&id) else {
+            return Ok(());
+        };
+        let actor_type = &activation.actor_type;
+        let must_migrate = match actor_type.schema() {
+            Some(schema) => self.pages.wake(&self.commit, id)? != schema.hash(),
+            None => false,
+        };
+        if actor_type.has_hook(Hook::OnWake) || actor_type.has_vars() || must_migrate {
+            let state = activation.state.take();
+            self.start_actor(id, RequestId::default(), state, None);
+        } else {
+            self.diagnostics.wake_failures.forget(id);
+            self.start_background(id);
+        }
+        Ok(())
+    }
+
+    /// Loads a stored actor into memory, unless its state cannot be read. Runs no hook but `migrate`.
+    pub(super) fn load_actor(&mut self, id: ActorId, record: ActorRecord) -> std::io::Result<()> {
         let stored = match states::read(self.commit.store(), id) {
             Ok(Some(stored)) => stored,
             Ok(None) => {
@@ -94,23 +115,9 @@ impl Shard {
         if !skipped.is_empty() {
             self.diagnostics.misreads.skipped(&meta, &skipped);
         }
-        let must_migrate = match actor_type.schema() {
-            Some(schema) => self.pages.wake(&self.commit, id)? != schema.hash(),
-            None => false,
-        };
-        let hooked = actor_type.has_hook(Hook::OnWake) || actor_type.has_vars() || must_migrate;
-        self.insert_activation(id, meta, actor_type, Some(state.clone()), stored.version);
+        self.insert_activation(id, meta, actor_type, Some(state), stored.version);
         if let (Some(activation), Some(patches)) = (self.actors.get_mut(&id), stored.patches) {
             activation.patched = Some(Box::new(Patched::new(patches, stored.code)));
-        }
-        if hooked {
-            if let Some(activation) = self.actors.get_mut(&id) {
-                activation.state = None;
-            }
-            self.start_actor(id, RequestId::default(), Some(state), None);
-        } else {
-            self.diagnostics.wake_failures.forget(id);
-            self.start_background(id);
         }
         Ok(())
     }

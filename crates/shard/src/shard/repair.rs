@@ -1,5 +1,5 @@
 //! Shows, replaces and destroys an actor that cannot be woken: its state does not decode or is damaged, its type has no code, or its
-//! `on_wake` fails.
+//! `on_wake` or a migration of its database fails. Also runs an operator's SQL there.
 //!
 //! Invariant: a repair runs no hook. It is committed before it is answered, and before any answer of the repaired actor.
 //! Not here: the same operations on an awake actor (`inspect`, `life`).
@@ -8,6 +8,7 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
+use clinch_actor::database::SqlRequest;
 use clinch_actor::{Any, Durability, Error};
 use clinch_types::{ActorId, CallError, CallOp, CallReply, Version, code, codec, group, limits};
 
@@ -24,6 +25,8 @@ pub(super) enum Repair {
     Inspect,
     Replace(Bytes),
     Destroy,
+    /// A request for the database, as CBOR.
+    Sql(Vec<u8>),
 }
 
 impl Repair {
@@ -32,6 +35,7 @@ impl Repair {
             CallOp::Inspect => Some(Self::Inspect),
             CallOp::ReplaceState { state } => Some(Self::Replace(state.into())),
             CallOp::Destroy => Some(Self::Destroy),
+            CallOp::Sql { request } => Self::of_sql(request),
             _ => None,
         }
     }
@@ -41,8 +45,15 @@ impl Repair {
             Work::Inspect { .. } => Some(Self::Inspect),
             Work::ReplaceState { state, .. } => Some(Self::Replace(state.clone())),
             Work::Destroy { .. } => Some(Self::Destroy),
+            Work::Sql { payload, .. } => Self::of_sql(payload.to_vec()),
             _ => None,
         }
+    }
+
+    /// An export needs one activation for all of its steps, so it is no repair.
+    fn of_sql(request: Vec<u8>) -> Option<Self> {
+        let decoded = clinch_actor::decode("the request", &request);
+        matches!(decoded, Ok(SqlRequest::Query(_) | SqlRequest::Execute(_))).then_some(Self::Sql(request))
     }
 }
 
@@ -68,6 +79,7 @@ impl Shard {
         };
         match repair {
             Repair::Inspect => self.inspect_stored(id, &record, call, error),
+            Repair::Sql(request) => self.run_sql_alone((id, record), request, call, error),
             _ if self.commit.full() => {
                 let (shard, reason) = (self.context.id, "the batch being filled is full".into());
                 self.answer(call, Err(CallError::Unavailable { shard, reason }));
@@ -96,6 +108,26 @@ impl Shard {
         };
         let record = codec::decode(&record).map_err(io::Error::other)?;
         Ok(states::read_head(self.commit.store(), id)?.map(|head| (record, head)))
+    }
+
+    /// Loads the actor for one request to its database, without its migrations. Other calls wait until it has left memory again.
+    fn run_sql_alone(
+        &mut self,
+        (id, record): (ActorId, ActorRecord),
+        request: Vec<u8>,
+        call: PendingCall,
+        why: CallError,
+    ) {
+        if let Err(error) = self.load_actor(id, record) {
+            self.commit.unreadable(&error);
+        }
+        if !self.actors.contains(&id) {
+            return self.answer(call, Err(why));
+        }
+        if let Some(work) = self.work_of_sql(id, request, call) {
+            self.enqueue(id, work);
+        }
+        self.enqueue(id, Work::Leave);
     }
 
     fn inspect_stored(&mut self, id: ActorId, record: &ActorRecord, call: PendingCall, why: CallError) {

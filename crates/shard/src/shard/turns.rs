@@ -81,7 +81,8 @@ impl Shard {
                 | Work::Request { .. }
                 | Work::ReplaceState { .. }
                 | Work::ClearQueues { .. }
-                | Work::Sleep => (false, true),
+                | Work::Sleep
+                | Work::Leave => (false, true),
             };
             if !shared && busy.readers > 0 {
                 return;
@@ -153,6 +154,7 @@ impl Shard {
             }
             Work::Update { turn, work, done } => self.run_update(id, &turn, work, done),
             Work::Sleep => self.start_sleep(id),
+            Work::Leave => self.slept(id),
         }
     }
 

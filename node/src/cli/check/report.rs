@@ -93,8 +93,9 @@ impl Problem {
             Self::Parks(why) => (
                 "parked-run",
                 format!("a run would be parked: {why}"),
-                "keep what unfinished runs have recorded. For a new operation, raise `#[workflow(version = ..)]` and test \
-                 `w.version()`. For a removed one, write `w.removed(name)`"
+                "if the code has changed, keep what unfinished runs have recorded. For a new operation, raise `#[workflow(version = ..)]` and test \
+                 `w.version()`. For a removed one, write `w.removed(name)`. A run that \
+                 is parked already is reported until it continues or is discarded"
                     .into(),
             ),
         }

@@ -184,9 +184,19 @@ pub struct TestCluster {
     registry: Registry,
 }
 
+/// An address that stays free while its node is stopped. The system gives out no port of this range by itself, and a TCP listener on
+/// the same number keeps other tests away until the process ends.
 pub fn free_udp() -> SocketAddr {
-    let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    socket.local_addr().expect("an address")
+    static HELD: std::sync::Mutex<Vec<std::net::TcpListener>> = std::sync::Mutex::new(Vec::new());
+    let first = 31_100 + (std::process::id() % 50) as u16 * 20;
+    let reserve = |port| {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let listener = std::net::TcpListener::bind(address).ok()?;
+        UdpSocket::bind(address).ok()?;
+        HELD.lock().expect("the list").push(listener);
+        Some(address)
+    };
+    (first..32_700).find_map(reserve).expect("a free port")
 }
 
 impl TestCluster {

@@ -117,8 +117,11 @@ impl<'de> Deserializer<'de> for Row<'_> {
 
 impl Cell<'_> {
     fn coerced<T>(self, read: impl FnOnce(Coerce) -> Result<T, CoerceError>) -> Result<T, CoerceError> {
-        read(Coerce::new(self.value))
-            .map_err(|error| CoerceError::custom(format!("column {}: {error}", self.column)))
+        let (column, is_null) = (self.column, self.value.is_null());
+        read(Coerce::new(self.value)).map_err(|error| match is_null {
+            true => CoerceError::custom(format!("column {column} is NULL: read it as an `Option`")),
+            false => CoerceError::custom(format!("column {column}: {error}")),
+        })
     }
 }
 

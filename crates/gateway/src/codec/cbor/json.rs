@@ -227,7 +227,11 @@ impl<'a> Writer<'a, '_> {
         self.in_key = outer;
         let name = String::from_utf8_lossy(&self.out[from..]).into_owned();
         self.out.truncate(from);
-        string(&name, self.out);
+        // A name is a string anyway, so a long integer needs no wrapper, and can be read back.
+        let digits = name
+            .strip_prefix(r#"["$BigInt",""#)
+            .and_then(|rest| rest.strip_suffix(r#""]"#));
+        string(digits.filter(|_| head.major != ARRAY).unwrap_or(&name), self.out);
         Ok(())
     }
 
@@ -388,6 +392,10 @@ mod tests {
         assert_eq!(
             json(&[0x1b, 0, 0x20, 0, 0, 0, 0, 0, 0]),
             r#"["$BigInt","9007199254740992"]"#
+        );
+        assert_eq!(
+            json(&[0xa1, 0x1b, 0, 0x20, 0, 0, 0, 0, 0, 0, 1]),
+            r#"{"9007199254740992":1}"#
         );
         assert_eq!(
             json(&[0x3b, 255, 255, 255, 255, 255, 255, 255, 255]),

@@ -84,6 +84,24 @@ async fn sql_migrations_run_once_and_code_that_does_not_fit_changes_nothing() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn sql_of_an_operator_corrects_the_rows_for_which_a_migration_fails() {
+    let engine = Engine::start(Registry::new().actor::<First>());
+    let id = engine.get::<First>("a").resolve().await.unwrap();
+    let error = width_with::<Failing>(&engine).await.unwrap_err();
+    assert!(
+        error.message().ends_with("`clinch actors sql --write`"),
+        "{error}"
+    );
+    let delete = serde_json::json!({ "execute": { "sql": "DELETE FROM notes WHERE rowid = 2" } });
+    let request = clinch::encode(&delete).unwrap();
+    engine
+        .ask(id, clinch_types::CallOp::Sql { request })
+        .await
+        .unwrap();
+    assert_eq!(engine.get::<First>("a").width().await.unwrap(), (1, 2));
+}
+
 #[test]
 fn sql_migration_that_cannot_run_is_refused_with_the_registry() {
     let error = Registry::new().actor::<Wrong>().check().unwrap_err().to_string();

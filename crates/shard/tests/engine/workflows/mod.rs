@@ -4,6 +4,7 @@ mod changes;
 mod operations;
 mod orders;
 mod programs;
+mod repeated_starts;
 
 use std::cell::RefCell;
 use std::ops::Bound;
