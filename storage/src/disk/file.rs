@@ -342,7 +342,7 @@ mod tests {
             }
             let error = FileDisk::open(dir.path()).unwrap_err().to_string();
             assert!(
-                error.contains(found) && error.contains("2, 3, 4 and 5"),
+                error.contains(found) && error.contains("2, 3, 4, 5 and 6"),
                 "{error}"
             );
         }

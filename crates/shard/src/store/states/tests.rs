@@ -60,9 +60,10 @@ fn a_patch_above_its_limit_is_not_made() {
 
 #[test]
 fn patches_and_heads_keep_their_bytes() {
+    let kept: Vec<u8> = (0..200).collect();
     let patch = diff(
-        &[b"old ".as_slice(), &[7; 200]].concat(),
-        &[&[7; 200], b"!".as_slice()].concat(),
+        &[b"old ".as_slice(), &kept].concat(),
+        &[&kept, b"!".as_slice()].concat(),
         99,
     )
     .unwrap();
