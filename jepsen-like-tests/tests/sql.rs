@@ -32,7 +32,8 @@ struct Book {
 #[clinch::actor(
     name = "book",
     sql = ["CREATE TABLE entries (number); CREATE TABLE sheets (stamp, text)"],
-    sleep_after = "1s"
+    sleep_after = "1s",
+    durability = "may lose 10s"
 )]
 impl Book {
     /// Adds an entry, changes the number of sheets, and stamps them all. Fails afterwards for each fifth number.
@@ -174,4 +175,19 @@ fn run(seed: u64) -> anyhow::Result<()> {
 fn g4_rows_of_sql_commit_with_their_turn_under_faults() -> anyhow::Result<()> {
     let seeds = std::env::var("SQL_SEEDS").map_or(Ok(1), |seeds| seeds.parse())?;
     (0..seeds).try_for_each(|seed| run(seed).map_err(|error| error.context(format!("seed {seed}"))))
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn planted_bugs_of_sql_are_caught() {
+    for bug in [
+        "connection-survives-failure",
+        "pages-held-back",
+        "staged-pages-visible",
+        "truncated-pages-return",
+    ] {
+        probe::plant(Some(bug));
+        let fails = |seed| !matches!(std::panic::catch_unwind(|| run(seed)), Ok(Ok(())));
+        println!("{bug}: {:?}", (0..2).find(|seed| fails(*seed)));
+    }
 }

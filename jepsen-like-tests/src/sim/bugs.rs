@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 72] = [
+pub const BUGS: [Bug; 74] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -320,6 +320,17 @@ pub const BUGS: [Bug; 72] = [
         ..bug(
             "founder-awaited",
             "replicas that have voted for the founder of a group wait for ever for its first entry",
+        )
+    },
+    bug(
+        "base-keeps-patches",
+        "the patches of a large state stay when it gets a new base",
+    ),
+    Bug {
+        faults: &[Fault::RegionSlow],
+        ..bug(
+            "move-without-patches",
+            "an actor moves to another region with the base of its state, but without the patches",
         )
     },
     bug(

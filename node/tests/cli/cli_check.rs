@@ -277,3 +277,29 @@ fn check_says_what_it_cannot_check_in_an_earlier_release() {
         "{shown}"
     );
 }
+
+#[test]
+fn state_of_megabytes_is_replaced_from_a_file_with_a_byte_order_mark_and_shown() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), crate::cli_support::free_base(1));
+    let gateway = format!("http://127.0.0.1:{port}");
+    let (_node, _) = crate::cli_dev::dev(dir.path(), port, Some("node.log"));
+    let room = |command, rest: &[&str]| {
+        let words = [
+            &["actors", command, "--gateway", &gateway, "chatRoom", "large"],
+            rest,
+        ]
+        .concat();
+        crate::cli_support::stdout_of(&words)
+    };
+    room("call", &["whoAmI"]);
+    let messages = json!([{ "from": "a", "text": "x".repeat(2 << 20) }]);
+    let file = dir.path().join("state.json");
+    std::fs::write(
+        &file,
+        format!("\u{feff}{}", json!({ "log": [], "messages": messages })),
+    )
+    .unwrap();
+    room("state", &["--replace", file.to_str().unwrap()]);
+    let shown: Value = serde_json::from_str(&room("state", &[])).unwrap();
+    assert!(shown["messages"] == messages);
+}

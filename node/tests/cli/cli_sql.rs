@@ -74,6 +74,12 @@ fn sql_export_of_a_busy_actor_is_a_sound_database() {
             assert_eq!(curl(&["-d", &json!({ "sql": change }).to_string(), &url]).0, 200);
         }
     });
+    let refusal = |target: &std::path::Path| {
+        failure_of(&sql(&gateway, "acme", &["--export", target.to_str().unwrap()]), 2)
+    };
+    assert!(refusal(dir.path()).contains("regular file"));
+    std::fs::write(dir.path().join("used.db-wal"), "").unwrap();
+    assert!(refusal(&dir.path().join("used.db")).contains("used.db-wal"));
     let copy = rusqlite::Connection::open(file).unwrap();
     let check = "SELECT integrity_check, (SELECT count(*) FROM invoices) FROM pragma_integrity_check";
     let found: (String, i64) = copy.query_row(check, [], |row| row.try_into()).unwrap();

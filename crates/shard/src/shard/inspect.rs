@@ -37,8 +37,7 @@ impl Shard {
         (state, has_state): (&[u8], bool),
         not_woken: Option<String>,
     ) -> Result<Vec<u8>, Error> {
-        // No action can show the state of an actor that does not wake.
-        let max = limits::REPLY_MAX + not_woken.as_ref().map_or(0, |_| limits::STATE_MAX);
+        let max = limits::REPLY_MAX + limits::STATE_MAX;
         let has_sql = self
             .actors
             .get(&id)

@@ -1,5 +1,6 @@
 //! `clinch actors state`: shows and replaces the state of an actor through its inspector, also of one that cannot be woken.
 
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use clinch_client::percent_encode;
@@ -72,11 +73,12 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 }
 
 fn read(file: &Path) -> Outcome<Value> {
-    let text = match file == Path::new("-") {
-        true => std::io::read_to_string(std::io::stdin()),
-        false => std::fs::read_to_string(file),
+    let bytes = match file == Path::new("-") {
+        true => std::io::stdin().lock().bytes().collect(),
+        false => std::fs::read(file),
     };
     let refused = |why: String| Failure::usage(format!("--replace {}: {why}", file.display()));
-    let text = text.map_err(|error| refused(error.to_string()))?;
-    serde_json::from_str(&text).map_err(|error| refused(format!("this is not JSON: {error}")))
+    let bytes = bytes.map_err(|error| refused(error.to_string()))?;
+    let text = clinch_types::text::decode(&bytes).map_err(|error| refused(error.to_string()))?;
+    serde_json::from_str(text).map_err(|error| refused(format!("this is not JSON: {error}")))
 }

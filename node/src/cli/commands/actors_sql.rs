@@ -161,7 +161,35 @@ struct Step {
     pages: Vec<(u32, (String, String))>,
 }
 
+/// The file that an export may replace: the given one, or that to which it links.
+fn export_target(given: &Path) -> Outcome<PathBuf> {
+    if given == Path::new("-") || given.metadata().is_ok_and(|found| !found.is_file()) {
+        return Err(Failure::usage(format!(
+            "--export {}: give the name of a regular file",
+            given.display()
+        )));
+    }
+    let target = match given.is_symlink() {
+        true => given
+            .canonicalize()
+            .map_err(|error| Failure::usage(format!("--export {}: {error}", given.display())))?,
+        false => given.to_owned(),
+    };
+    for ending in ["-wal", "-journal"] {
+        let mut journal = target.clone().into_os_string();
+        journal.push(ending);
+        if Path::new(&journal).exists() {
+            return Err(Failure::usage(format!(
+                "SQLite would apply {} to the export: remove that file, or choose another name",
+                journal.display()
+            )));
+        }
+    }
+    Ok(target)
+}
+
 async fn export(args: &Args, key: &[String], target: &Path) -> Outcome {
+    let target = &export_target(target)?;
     let unwritable =
         |error: std::io::Error| Failure::failed(format!("{} cannot be written: {error}", target.display()));
     let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
