@@ -188,6 +188,6 @@ fn planted_bugs_of_sql_are_caught() {
     ] {
         probe::plant(Some(bug));
         let fails = |seed| !matches!(std::panic::catch_unwind(|| run(seed)), Ok(Ok(())));
-        println!("{bug}: {:?}", (0..2).find(|seed| fails(*seed)));
+        assert!((0..4).any(fails), "the bug {bug} is not caught");
     }
 }
