@@ -25,8 +25,7 @@ impl Payer {
     #[workflow]
     async fn pay(w: Flow<Self>) -> Result<()> {
         w.step("pay", |s| outside("pay", s.key())).await?;
-        w.sleep("wait", 2 * SECOND).await;
-        Ok(())
+        w.sleep("wait", 2 * SECOND).await
     }
 
     #[action]
