@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use clinch_types::{fp, planted, step_aside};
+use clinch_types::{fp, limit, planted, step_aside};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -437,7 +437,8 @@ impl Storage {
     }
 
     /// The writes of the next entries after `after`, up to `upto`, each with its index. The caller knows that these are committed. At least
-    /// one entry if there is any; about as many bytes as one read of the log has. `None` if the log begins later.
+    /// one entry if there is any; about as many bytes as one read of the log has. `None` if the log begins later. The entries after
+    /// `after` are kept for the next seconds, so that a reader that falls behind in a burst of writes can catch up.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -457,12 +458,25 @@ impl Storage {
         {
             return Ok(None);
         }
+        self.keep_for_copy(group, after);
         let entries = entries.into_iter().take_while(|entry| entry.log_id.index <= upto);
         let writes = entries.map(|entry| match entry.payload {
             EntryPayload::Normal(batch) => (entry.log_id.index, batch),
             EntryPayload::Blank | EntryPayload::Membership(_) => (entry.log_id.index, Batch::empty()),
         });
         Ok(Some(writes.collect()))
+    }
+
+    fn keep_for_copy(&self, group: GroupId, after: u64) {
+        /// How long a copy may take until it reads again.
+        const COPY_WAIT_MS: usize = 10_000;
+        let Some(cell) = self.core.cells.lock().get(&group).cloned() else {
+            return;
+        };
+        let (now, mut state) = (Instant::now(), cell.state.write());
+        while state.copying.pop_front_if(|(_, until)| *until <= now).is_some() {}
+        let until = now + Duration::from_millis(limit!(COPY_WAIT_MS) as u64);
+        state.copying.push_back((after, until));
     }
 
     /// Size of a group's log, in bytes. When it is large, a checkpoint and a purge are due.
@@ -497,10 +511,10 @@ impl Storage {
 
     /// The index up to which a group's log may be purged: everything durable in the state store. While the log is below
     /// its limit, `retain_bytes` are kept for slow followers, and so are the entries that a snapshot being sent needs
-    /// afterwards. A snapshot whose log was purged must be sent again. `None` when nothing may be purged.
+    /// afterwards, or a copy that reads the log. A snapshot whose log was purged must be sent again. `None` when nothing may be purged.
     pub fn purge_target(&self, group: GroupId) -> Option<u64> {
         let cell = self.core.cells.lock().get(&group).cloned()?;
-        let is_full = self.log_is_full();
+        let (is_full, presses, now) = (self.log_is_full(), self.log_presses(), Instant::now());
         let limit = {
             let state = cell.state.read();
             let flushed = if planted!("purge-early") {
@@ -509,9 +523,11 @@ impl Storage {
                 state.flushed.index()?
             };
             let sending = state.sending.keys().next().filter(|_| !is_full);
-            sending.map_or(flushed, |start| flushed.min(*start))
+            let copying = state.copying.iter().filter(|(_, until)| *until > now && !presses);
+            let needed = copying.map(|(after, _)| after).chain(sending);
+            needed.fold(flushed, |lowest, index| lowest.min(*index))
         };
-        let retain = if self.log_presses() {
+        let retain = if presses {
             0
         } else {
             self.core.options.retain_bytes

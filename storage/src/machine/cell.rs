@@ -3,7 +3,7 @@
 //! Invariant: `flushed` describes what is durable in the store, `applied` what readers see. At most one checkpoint or
 //! snapshot install runs at a time. The machine, the readers and the checkpointer share a cell.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::io;
 use std::ops::Bound;
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::RwLock;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::applied::Applied;
 use super::generation::Held;
@@ -48,6 +49,8 @@ pub(crate) struct State {
     pub(crate) phase: Phase,
     /// Start indexes of the snapshots being sent, with the number of snapshots for each.
     pub(crate) sending: BTreeMap<u64, u32>,
+    /// The positions from which copies in other regions have lately read the log, each with the time until which it is kept.
+    pub(crate) copying: VecDeque<(u64, Instant)>,
     /// How often the whole state was replaced or deleted.
     pub(crate) replaced: u64,
     /// Bytes of the entries applied since the start of the node.
@@ -88,6 +91,7 @@ impl Cell {
             overlay: Overlay::default(),
             phase: if lost { Phase::Lost } else { Phase::Idle },
             sending: BTreeMap::new(),
+            copying: VecDeque::new(),
             replaced: 0,
             written: 0,
         };

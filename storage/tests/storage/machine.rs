@@ -235,6 +235,25 @@ async fn log_purge_ends_at_the_checkpoint_and_keeps_entries_for_followers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_copy_holds_the_log_after_its_position_while_it_reads() {
+    let disk = SimDisk::new(1);
+    let storage = on(&disk);
+    let (mut log, mut machine, _) = storage.group(A).unwrap();
+    let all: Vec<_> = (0..20).map(|index| entry(A, 1, index, 10)).collect();
+    append(&mut log, all.clone()).await.unwrap();
+    apply(&mut machine, all).await.unwrap();
+    storage.checkpoint_blocking().unwrap();
+    let pause = std::time::Duration::from_secs(6);
+    for after in [4, 9] {
+        assert!(storage.writes_after(A, after, 19).unwrap().is_some());
+        tokio::time::advance(pause).await;
+        assert_eq!(storage.purge_target(A), Some(after));
+    }
+    tokio::time::advance(pause).await;
+    assert_eq!(storage.purge_target(A), Some(19), "the copy has stopped");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_being_sent_holds_the_log_after_its_start() {
     let disk = SimDisk::new(1);
     let storage = on(&disk);
