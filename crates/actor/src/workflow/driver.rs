@@ -218,10 +218,11 @@ impl Driver {
     async fn complete(&mut self, execution: &mut Execution, head: &Head) -> Result<Output, Halt> {
         let (run, signal) = (execution.run.clone(), execution.signal.clone());
         loop {
-            if self.slot.has_news.load(Ordering::Acquire)
-                && !self.read_news()?.is_some_and(|now| now.is_same(head))
-            {
-                return Err(Halt::Changed);
+            if self.slot.has_news.load(Ordering::Acquire) {
+                if !self.read_news()?.is_some_and(|now| now.is_same(head)) {
+                    return Err(Halt::Changed);
+                }
+                run.fired.notify_waiters();
             }
             let polled = execution.poll();
             if self.turn.life.stop().is_cancelled() {

@@ -263,7 +263,7 @@ impl Operation {
                 tokio::select! {
                     biased;
                     () = changed => {}
-                    () = reach(&turn, until) => {}
+                    () = self.reach(&turn, until) => {}
                 }
             } else {
                 self.begin_wait(until, Some(inbox.clone())).await;
@@ -343,18 +343,22 @@ impl Operation {
 
     async fn wait_for_time(&self, turn: &Turn) {
         self.note_wait(None);
-        reach(turn, self.record.until).await;
+        self.reach(turn, self.record.until).await;
         self.run.state().waits.remove(&self.path);
     }
-}
 
-/// Returns when the wall clock shows this time; without one, never.
-async fn reach(turn: &Turn, time: Option<WallMs>) {
-    let Some(time) = time else {
-        return std::future::pending().await;
-    };
-    while let left @ 1.. = time.0.saturating_sub(turn.host.now().0) {
-        tokio::time::sleep(Duration::from_millis(left).min(TIMER_MAX)).await;
+    /// Returns when the wall clock shows this time; without one, never.
+    async fn reach(&self, turn: &Turn, time: Option<WallMs>) {
+        let Some(time) = time else {
+            return std::future::pending().await;
+        };
+        while let left @ 1.. = time.0.saturating_sub(turn.host.now().0) {
+            tokio::select! {
+                biased;
+                () = self.run.fired.notified() => {}
+                () = tokio::time::sleep(Duration::from_millis(left).min(TIMER_MAX)) => {}
+            }
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use std::task::{Poll, Waker};
 
 use clinch_types::WallMs;
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::Workflow;
 use super::operations::{Inbox, StepFn};
@@ -141,6 +141,8 @@ pub(super) struct Run {
     pub(super) workflow: &'static str,
     /// The version of the code.
     pub(super) version: u32,
+    /// Notified when the schedule may have fired. It follows the wall clock, so after a jump of that it fires before the timers of waits.
+    pub(super) fired: Notify,
     state: Mutex<State>,
 }
 
@@ -170,6 +172,7 @@ impl Run {
         Arc::new(Self {
             workflow: workflow.name,
             version: workflow.version,
+            fired: Notify::new(),
             state: Mutex::new(state),
         })
     }

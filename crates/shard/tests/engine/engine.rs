@@ -87,7 +87,10 @@ enum Message {
 }
 
 /// Wall time that follows the time of tokio, which a test can pause.
-struct TestClock(Instant);
+struct TestClock {
+    began: Instant,
+    jumped: Mutex<Duration>,
+}
 
 impl Clock for TestClock {
     fn mono(&self) -> std::time::Instant {
@@ -96,7 +99,7 @@ impl Clock for TestClock {
 
     fn wall(&self) -> WallMs {
         // 2026-01-01, because the first milliseconds of 1970 leave no room for times in the past.
-        WallMs(1_767_225_600_000).after(self.0.elapsed())
+        WallMs(1_767_225_600_000).after(self.began.elapsed() + *self.jumped.lock())
     }
 }
 
@@ -121,7 +124,10 @@ impl Engine {
     fn new(registry: Registry, expose_errors: bool, region: RegionId) -> Self {
         let engine = Self(Arc::new(Inner {
             group: MemoryGroup::new(GroupId::shard(SHARD)),
-            clock: Arc::new(TestClock(Instant::now())),
+            clock: Arc::new(TestClock {
+                began: Instant::now(),
+                jumped: Mutex::default(),
+            }),
             rng: Arc::new(NodeRng::new(Some(1 + u64::from(region.0)))),
             events: Arc::default(),
             expose_errors,
@@ -365,6 +371,11 @@ impl Engine {
     /// The wall time of the shard.
     pub fn now(&self) -> WallMs {
         self.0.clock.wall()
+    }
+
+    /// Sets the wall clock forward. Timers do not notice it.
+    pub fn jump_clock(&self, by: Duration) {
+        *self.0.clock.jumped.lock() += by;
     }
 
     /// The committed events of an actor from now on.

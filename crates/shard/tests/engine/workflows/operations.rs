@@ -159,6 +159,20 @@ async fn lab() -> (Engine, LabHandle, clinch_types::ActorId) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn wait_of_an_awake_actor_ends_when_the_wall_clock_jumps_past_it() {
+    let (engine, lab, _) = lab().await;
+    FAILING.set(vec!["call"]);
+    lab.flaky(20 * SECOND).launch().await.unwrap();
+    sleep(SECOND).await;
+    // The cut ends a run that commits without a pause, so that the test cannot hang.
+    engine.cut_power_at(20, true);
+    engine.jump_clock(HOUR);
+    sleep(2 * SECOND).await;
+    assert!(engine.awaits_power_cut(), "the run has looped");
+    assert_eq!(called().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn step_is_tried_again_after_growing_pauses_that_outlast_sleep_and_restarts() {
     let (engine, lab, id) = lab().await;
     FAILING.set(vec!["call"; 9]);
