@@ -1,6 +1,6 @@
 //! The drivers of one activation: at most one for each workflow.
 //!
-//! Invariant: a driver leaves only if nobody has told it of a change since it last read its head.
+//! Invariant: a driver leaves only if no turn has reported a change since it last read its head.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
