@@ -220,6 +220,11 @@ pub enum Rejected {
         /// The node.
         node: NodeId,
     },
+    /// Earlier releases could not read the state after this command.
+    #[error(
+        "the cluster has the data layout of an earlier release: upgrade all nodes, and run `clinch set layout 6`"
+    )]
+    NeedsLayout6,
     /// The node has left or was replaced.
     #[error("node {node} is {state}: its id is never used again, join under a new one")]
     Gone {

@@ -1,22 +1,27 @@
 //! The cluster state as bytes.
 //!
 //! Invariant: with one region, the bytes are those of format 1, which every release reads. With several, they have format 3, and with
-//! copies of namespaces format 4. Releases that do not know a format refuse it by its number. Golden bytes in the tests hold all of them.
+//! copies of namespaces format 4. With tokens of the cluster or a restore they have format 5, which needs layout 6. Releases that do not
+//! know a format refuse it by its number. Golden bytes in the tests hold all of them.
 
 use std::collections::BTreeMap;
 
 use clinch_types::codec::{self, CodecError};
 use clinch_types::{ClusterId, NodeId, RegionId, ShardId};
 
+use crate::access::Access;
 use crate::copies::Copies;
 use crate::node::NodeRecord;
 use crate::regions::Regions;
+use crate::restore::Restore;
 use crate::state::{ClusterState, NamespaceRecord, Settings, ShardPlacement, TokenRecord};
 
 /// The format of a state with several regions.
 const REGIONS: u8 = 3;
 /// The format of a state with copies of namespaces.
 const COPIES: u8 = 4;
+/// The format of a state with [`Access`] or [`Restore`].
+const ALL: u8 = 5;
 
 /// The fields of format 1, in their order.
 type Fields = (
@@ -50,6 +55,12 @@ impl ClusterState {
             &self.namespaces,
             &self.tokens,
         );
+        if self.needs_format_5() {
+            let mut bytes = vec![ALL];
+            let all = (fields, &self.regions, &self.copies, &self.access, &self.restore);
+            codec::encode_into(&all, &mut bytes)?;
+            return Ok(bytes);
+        }
         if !self.has_regions() {
             return codec::encode(&fields);
         }
@@ -68,7 +79,13 @@ impl ClusterState {
     /// # Errors
     /// See [`CodecError`].
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let (mut access, mut restore): (Access, Option<Restore>) = Default::default();
         let (fields, regions, copies): (Fields, Regions, Copies) = match bytes.split_first() {
+            Some((&ALL, body)) => {
+                let (fields, regions, copies);
+                (fields, regions, copies, access, restore) = codec::decode_body(body)?;
+                (fields, regions, copies)
+            }
             Some((&COPIES, body)) => codec::decode_body(body)?,
             Some((&REGIONS, body)) => {
                 let (fields, regions) = codec::decode_body(body)?;
@@ -97,6 +114,12 @@ impl ClusterState {
             tokens,
             regions,
             copies,
+            access,
+            restore,
         })
+    }
+
+    pub(crate) fn needs_format_5(&self) -> bool {
+        self.access != Access::default() || self.restore.is_some()
     }
 }

@@ -37,8 +37,11 @@ impl ClusterState {
         self.tokens.contains_key(LAYOUT_NOTE)
     }
 
-    /// Refuses a state with layout 6 and a node that cannot read it.
+    /// Refuses a state with layout 6 and a node that cannot read it, and one that needs layout 6 and lacks it.
     pub(crate) fn check_layout(&self) -> Result<(), Rejected> {
+        if self.needs_format_5() && !self.has_layout_6() {
+            return Err(Rejected::NeedsLayout6);
+        }
         let knows = |node: &NodeRecord| node.actor_types.iter().any(|name| name == KNOWS_LAYOUT_6);
         let mut present = self.nodes.values().filter(|node| !node.state.is_gone());
         match self.has_layout_6().then(|| present.find(|node| !knows(node))) {

@@ -4,6 +4,7 @@
 //! independent of its order. Time is an argument, and there are no random numbers.
 //! Not here: replicating the state (the control group in `node`), sending heartbeats, performing moves.
 
+mod access;
 mod apply;
 mod augment;
 mod command;
@@ -24,6 +25,7 @@ mod quota;
 mod refound;
 mod regions;
 mod repair;
+mod restore;
 mod ring;
 mod shrink;
 pub mod size;
@@ -32,6 +34,7 @@ mod split;
 mod state;
 mod voters;
 
+pub use access::Access;
 pub use command::{Command, Desired, Rejected, Setting};
 pub use copies::Copies;
 pub use detector::{Detector, DetectorConfig};
@@ -40,6 +43,7 @@ pub use layout::{KNOWS_LAYOUT_6, LAYOUT_NEWEST};
 pub use node::{NodeRecord, NodeState};
 pub use placement::{Placement, PlacementInput, PlacementNode, place};
 pub use regions::{RegionRecord, RegionView, Regions};
+pub use restore::Restore;
 pub use shrink::{NodeChange, Refused};
 pub use split::Split;
 pub use state::{

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use clinch_types::{Homes, NodeId, RegionId, ShardId, WallMs};
 
+use crate::access::Access;
 use crate::command::{Desired, Rejected};
 use crate::copies::Copies;
 use crate::limits;
@@ -160,6 +161,8 @@ impl ClusterState {
             tokens,
             regions: Regions::default(),
             copies: Copies::default(),
+            access: Access::default(),
+            restore: None,
         }
     }
 

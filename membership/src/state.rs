@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bincode::{Decode, Encode};
 use clinch_types::{ClusterId, Epoch, NodeId, NodeRoute, RegionId, RouteMap, ShardId, ShardRoute, WallMs};
 
+use crate::access::Access;
 use crate::command::{Desired, Rejected};
 use crate::copies::Copies;
 use crate::limits;
 use crate::node::NodeRecord;
 use crate::placement::{self, PlacementInput, PlacementNode};
 use crate::regions::Regions;
+use crate::restore::Restore;
 
 /// The namespace that exists from the start.
 pub const DEFAULT_NAMESPACE: &str = "default";
@@ -56,6 +58,10 @@ pub struct ClusterState {
     pub regions: Regions,
     /// Copies of namespaces in other regions.
     pub copies: Copies,
+    /// Who may use the cluster, beyond what [`ClusterState::tokens`] says.
+    pub access: Access,
+    /// How far a restore is. `None` in a cluster that was not restored from a backup.
+    pub restore: Option<Restore>,
 }
 
 /// Settings that are chosen when a cluster is created.
@@ -203,6 +209,8 @@ impl ClusterState {
             tokens: BTreeMap::new(),
             regions: Regions::default(),
             copies: Copies::default(),
+            access: Access::default(),
+            restore: None,
         })
     }
 

@@ -5,7 +5,7 @@ pub const FIRST: u8 = 32;
 
 /// Whether a number lies among those that nodes use.
 pub fn is_used(kind: u8) -> bool {
-    (FIRST..=CAN_LAYOUT_6).contains(&kind) && ![44, 46].contains(&kind)
+    (FIRST..=OVERVIEW).contains(&kind) && ![44, 46].contains(&kind)
 }
 
 /// Append entries to a log. Heartbeats are appends without entries.
@@ -70,3 +70,9 @@ pub const CLAIM: u8 = 70;
 /// Ask whether the node knows layout 6. If it does, it first keeps earlier releases away from its data directory. Earlier releases refuse
 /// this kind.
 pub const CAN_LAYOUT_6: u8 = 71;
+/// An exchange for a backup or a restore. Earlier releases drop it.
+pub const BACKUP: u8 = 72;
+/// Ask about tokens, certificates and the removal of namespaces. Earlier releases refuse this kind.
+pub const ACCESS: u8 = 73;
+/// Ask for the counters of the overview. Earlier releases refuse this kind.
+pub const OVERVIEW: u8 = 74;

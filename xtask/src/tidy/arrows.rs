@@ -15,6 +15,7 @@ const NODE: &str = "clinch";
 const GATEWAY: &str = "clinch-gateway";
 const CLIENT: &str = "clinch-client";
 const ACTOR: &str = "clinch-actor";
+const BACKUP: &str = "clinch-backup";
 const MACROS: &str = "clinch-macros";
 const MEMBERSHIP: &str = "clinch-membership";
 const STORAGE: &str = "clinch-storage";
@@ -32,12 +33,13 @@ const FUZZ: &str = "clinch-fuzz";
 const EXAMPLES: &str = "clinch-examples";
 
 /// Crate → the crates of this workspace it may depend on.
-const ARROWS: [(&str, &[&str]); 24] = [
+const ARROWS: [(&str, &[&str]); 25] = [
     (TYPES, &[]),
     (SEAMS, &[]),
     (MEMBERSHIP, &[TYPES]),
     (STORAGE, &[TYPES]),
     (TRANSPORT, &[TYPES]),
+    (BACKUP, &[TYPES]),
     (MACROS, &[]),
     (SQL, &[]),
     (ACTOR, &[TYPES, MACROS, SQL]),
@@ -51,14 +53,19 @@ const ARROWS: [(&str, &[&str]); 24] = [
         NODE,
         &[
             TYPES, SEAMS, MEMBERSHIP, STORAGE, TRANSPORT, MACROS, ACTOR, SHARD, RAFT, CLIENT, RUNNER,
-            GATEWAY, SIM,
+            GATEWAY, SIM, BACKUP,
         ],
     ),
     (BENCH, &[NODE, CLIENT, TRANSPORT, TYPES]),
-    (JEPSEN, &[NODE, CLIENT, TRANSPORT, TYPES, SIM, STORAGE, ACTOR]),
+    (
+        JEPSEN,
+        &[NODE, CLIENT, TRANSPORT, TYPES, SIM, STORAGE, ACTOR, BACKUP],
+    ),
     (
         FUZZ,
-        &[GATEWAY, SHARD, TRANSPORT, STORAGE, MEMBERSHIP, ACTOR, TYPES],
+        &[
+            GATEWAY, SHARD, TRANSPORT, STORAGE, MEMBERSHIP, ACTOR, BACKUP, TYPES,
+        ],
     ),
     ("clinch-fuzzer", &[FUZZ]),
     (EXAMPLES, &[NODE]),
@@ -69,14 +76,15 @@ const ARROWS: [(&str, &[&str]); 24] = [
 ];
 
 /// External crate (and all whose names start with it and a `-`) → the only crates that may use it.
-const CONFINED: [(&str, &[&str]); 8] = [
+const CONFINED: [(&str, &[&str]); 9] = [
     ("openraft", &[STORAGE, RAFT, NODE, JEPSEN]),
     ("sled", &[STORAGE]),
     ("redb", &[STORAGE]),
     ("quinn", &[TRANSPORT, SIM, JEPSEN]),
     ("hashring", &[MEMBERSHIP]),
     ("croner", &[ACTOR]),
-    ("jiff", &[ACTOR]),
+    ("jiff", &[ACTOR, BACKUP]),
+    ("object_store", &[BACKUP]),
     ("rusqlite", &[SQL, EXAMPLES]),
 ];
 
