@@ -86,7 +86,7 @@ pub use clinch_actor::{
 };
 #[cfg(feature = "typescript")]
 pub use clinch_actor::{TypeScriptError, WideIntegers, ts_rs};
-pub use clinch_client::{Client, ClientConfig, Cluster, HttpClient, gateway_url};
+pub use clinch_client::{Client, ClientConfig, Cluster, HttpClient, Trust, gateway_url};
 pub use clinch_gateway::Network;
 pub use clinch_raft::RaftConfig;
 pub use clinch_shard::{EventBatch, EventHub, EventStream, ProposerConfig};

@@ -12,11 +12,14 @@ use clinch_actor::{Error, RawHandle};
 use clinch_types::{ActorError, Key, Target, code, group};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
 use hyper_util::rt::TokioExecutor;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use serde_json::Value;
+
+use crate::trust::{Trust, with_tls_advice};
 
 /// Maximum size of a response, in bytes.
 const ANSWER_MAX: usize = 64 << 20;
@@ -35,7 +38,7 @@ pub struct HttpClient {
     pool: String,
     token: Option<String>,
     timeout: Duration,
-    client: Client<HttpConnector, Full<Bytes>>,
+    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     /// Whether a request has changed something, if all requests belong to one operation.
     has_changed: Option<Arc<AtomicBool>>,
 }
@@ -53,9 +56,14 @@ impl std::fmt::Debug for HttpClient {
 impl HttpClient {
     /// A client of the gateway at the base URL `http://host:port` or `http://namespace:token@host:port`. The URL may
     /// contain the namespace of the actors (otherwise `default`) and the token, percent-encoded. The argument `token`
-    /// takes precedence.
+    /// takes precedence. With `https`, the client accepts certificates of the authorities of the system.
     pub fn new(base: &str, token: Option<String>, timeout: Duration) -> Self {
-        let client = Client::builder(TokioExecutor::new()).build_http();
+        Self::trusting(&Trust::default(), base, token, timeout)
+    }
+
+    /// As [`HttpClient::new`], for an `https` gateway whose certificate is from one of these authorities.
+    pub fn trusting(trust: &Trust, base: &str, token: Option<String>, timeout: Duration) -> Self {
+        let client = Client::builder(TokioExecutor::new()).build(trust.connector(base));
         let (base, credentials) = without_credentials(base.trim_end_matches('/'));
         let (namespace, found) = credentials.unwrap_or_else(|| ("default".into(), None));
         let token = token.or(found);
@@ -165,7 +173,7 @@ impl HttpClient {
                 .client
                 .request(request)
                 .await
-                .map_err(|error| with_cause(&error))?;
+                .map_err(|error| with_tls_advice(with_cause(&error)))?;
             let status = response.status();
             let body = Limited::new(response.into_body(), ANSWER_MAX).collect().await;
             Ok((status, body.map_err(|error| with_cause(&*error))?.to_bytes()))

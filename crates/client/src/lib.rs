@@ -11,6 +11,7 @@ mod metric_names;
 mod recent;
 mod router;
 mod session;
+mod trust;
 
 pub use client::{Client, ClientConfig, ClientError, Cluster};
 pub use clinch_actor::Answered;
@@ -20,3 +21,4 @@ pub use http::{HttpClient, encode as percent_encode, gateway_url};
 pub use recent::Recent;
 pub use router::{BoxFuture, LocalShards, RoutedCall, Router, RouterConfig};
 pub use session::Session;
+pub use trust::{Trust, with_tls_advice};

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use clinch_client::{Trust, with_tls_advice};
 use clinch_types::{Clock as _, WallMs};
 use http::header::{AUTHORIZATION, DATE};
 use http_body_util::{BodyExt as _, Empty, Limited};
@@ -16,6 +17,13 @@ use crate::SystemClock;
 /// Maximum size of a response, in bytes.
 const ANSWER_MAX: usize = 16 << 20;
 
+/// How to reach gateways.
+pub(super) struct Reach {
+    pub(super) trust: Trust,
+    /// How long to wait for each response.
+    pub(super) timeout: Duration,
+}
+
 /// The response of a gateway.
 pub(super) struct Answer {
     pub(super) status: u16,
@@ -25,7 +33,7 @@ pub(super) struct Answer {
     pub(super) ahead_ms: Option<i64>,
 }
 
-/// Sends `GET path` to the gateway at `http://host:port`.
+/// Sends `GET path` to the gateway at this base URL.
 ///
 /// # Errors
 /// The reason why there is no response.
@@ -33,15 +41,15 @@ pub(super) async fn get(
     gateway: &str,
     path: &str,
     token: Option<&str>,
-    timeout: Duration,
+    Reach { trust, timeout }: &Reach,
 ) -> Result<Answer, String> {
-    let answer = tokio::time::timeout(timeout, exchange(gateway, path, token)).await;
+    let answer = tokio::time::timeout(*timeout, exchange(gateway, path, token, trust)).await;
     let answer = answer.map_err(|_| format!("no response within {timeout:?}"))?;
     // The first cause says the most, as "Connection refused" does.
     answer.map_err(|error| {
         let error: &dyn Error = &*error;
         let cause = std::iter::successors(error.source(), |cause| (*cause).source()).last();
-        cause.unwrap_or(error).to_string()
+        with_tls_advice(cause.unwrap_or(error).to_string())
     })
 }
 
@@ -49,12 +57,13 @@ async fn exchange(
     gateway: &str,
     path: &str,
     token: Option<&str>,
+    trust: &Trust,
 ) -> Result<Answer, Box<dyn Error + Send + Sync>> {
     let mut request = http::Request::get(format!("{}{path}", gateway.trim_end_matches('/')));
     if let Some(token) = token {
         request = request.header(AUTHORIZATION, format!("Bearer {token}").into_bytes());
     }
-    let client = Client::builder(TokioExecutor::new()).build_http();
+    let client = Client::builder(TokioExecutor::new()).build(trust.connector(gateway));
     let response = client.request(request.body(Empty::<Bytes>::new())?).await?;
     let (head, body) = response.into_parts();
     let date = head.headers.get(DATE).and_then(|date| date.to_str().ok());

@@ -1,9 +1,10 @@
 //! The client of the commands for a running cluster: it uses the gateway of any node.
 
+use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use clinch_client::HttpClient;
+use clinch_client::{HttpClient, Trust};
 use clinch_types::text;
 
 use super::exit::{Failure, Outcome};
@@ -23,12 +24,41 @@ pub(crate) struct Remote {
     /// Token, if the gateway requires one
     #[arg(long, value_name = "TOKEN", env = "CLINCH_TOKEN", hide_env_values = true)]
     token: Option<String>,
+    #[command(flatten)]
+    authority: Authority,
     /// Seconds to wait for a response; a gateway says after 75 why a call has no answer
     #[arg(long, value_name = "SECONDS", default_value_t = 80, value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: u64,
     /// The client of all requests of the command.
     #[arg(skip)]
     client: OnceLock<Box<HttpClient>>,
+}
+
+/// The argument for a gateway whose certificate the system does not trust.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Authority {
+    /// Authorities of an https gateway (PEM), instead of those of the system
+    #[arg(long, value_name = "FILE", env = "CLINCH_CA_CERT", hide_env_values = true)]
+    ca_cert: Option<String>,
+}
+
+impl Authority {
+    /// The file, if one is given.
+    fn file(&self) -> Option<std::path::PathBuf> {
+        let given = text::setting(self.ca_cert.as_deref()?);
+        let home = std::env::var_os("HOME").map(Into::into);
+        (!given.is_empty()).then(|| text::at_home(Path::new(given), home))
+    }
+
+    /// Reads the file.
+    pub(crate) fn trust(&self) -> Outcome<Trust> {
+        let Some(file) = self.file() else {
+            return Ok(Trust::default());
+        };
+        let read = std::fs::read(&file).map_err(|error| error.to_string());
+        read.and_then(|text| Trust::from_pem(&text))
+            .map_err(|why| Failure::usage(format!("--ca-cert or CLINCH_CA_CERT: {}: {why}", file.display())))
+    }
 }
 
 /// The arguments of commands that ask the cluster and print its answer.
@@ -44,7 +74,8 @@ pub(crate) struct Common {
 impl Remote {
     pub(crate) fn client(&self) -> Outcome<HttpClient> {
         let (base, token) = (base(&self.gateway)?, token(self.token.as_deref())?);
-        let new = || HttpClient::new(&base, token, Duration::from_secs(self.timeout)).for_one_operation();
+        let (trust, timeout) = (self.authority.trust()?, Duration::from_secs(self.timeout));
+        let new = || HttpClient::trusting(&trust, &base, token, timeout).for_one_operation();
         Ok(HttpClient::clone(self.client.get_or_init(|| Box::new(new()))))
     }
 }
@@ -71,13 +102,8 @@ pub(crate) fn base(gateway: &str) -> Outcome<String> {
     let refused = |why: &str| Failure::usage(format!("--gateway {shown}: {why}"));
     let parts = gateway.split_once("://");
     let url = match parts.map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest)) {
-        Some((scheme, rest)) if scheme == "http" => format!("http://{rest}"),
-        Some((scheme, _)) if scheme == "https" => {
-            return Err(refused(
-                "https is not supported: give the http:// address of a gateway",
-            ));
-        }
-        Some(_) => return Err(refused("must be http://HOST:PORT")),
+        Some((scheme, rest)) if scheme == "http" || scheme == "https" => format!("{scheme}://{rest}"),
+        Some(_) => return Err(refused("must be http://HOST:PORT or https://HOST:PORT")),
         None => format!("http://{gateway}"),
     };
     let uri: http::Uri = url.parse().map_err(|error| refused(&format!("{error}")))?;
@@ -97,10 +123,10 @@ mod tests {
 
     #[test]
     fn a_gateway_that_is_refused_is_shown_without_its_token() {
-        let refused = base("https://default:a-secret@host:1").unwrap_err();
+        let refused = base("ftp://default:a-secret@host:1").unwrap_err();
         let text = format!("{:#}", refused.error);
         assert!(
-            text.contains("https://host:1") && !text.contains("secret"),
+            text.contains("ftp://host:1") && !text.contains("secret"),
             "{text}"
         );
         let refused = base("http://default:a-secret").unwrap_err();
@@ -129,7 +155,8 @@ mod tests {
         assert_eq!(base("127.0.0.1:6420").unwrap(), "http://127.0.0.1:6420");
         assert_eq!(base("http://[::1]:6420").unwrap(), "http://[::1]:6420");
         assert_eq!(base(" HTTP://a:1/\r\n").unwrap(), "http://a:1");
-        for bad in ["https://a", "ftp://a", "", "http://", "a b"] {
+        assert_eq!(base("HTTPS://a").unwrap(), "https://a");
+        for bad in ["ftp://a", "", "http://", "a b"] {
             assert!(base(bad).is_err(), "{bad}");
         }
     }

@@ -14,6 +14,7 @@ mod cli_growth;
 mod cli_guides;
 mod cli_hosts;
 mod cli_http;
+mod cli_https;
 mod cli_losses;
 mod cli_machines;
 mod cli_monitoring;

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::Finding;
-use crate::cli::ask::{Answer, get};
+use crate::cli::ask::{Answer, Reach, get};
 use crate::cli::commands::status::{is_orphan, items};
 use crate::cli::commands::status_notes;
 
@@ -22,10 +21,10 @@ pub(super) struct Examined {
 }
 
 impl Examined {
-    /// For a node whose gateway accepts only TLS, even from this machine: `doctor` has no TLS client.
+    /// For a node whose gateway accepts only TLS, even from this machine. Its certificate has a name that is not known here.
     pub(super) fn unasked(gateway: SocketAddr) -> Self {
         let found = format!(
-            "not examined: its gateway at {gateway} accepts only TLS, which this command does not support"
+            "not examined: its gateway at {gateway} accepts only TLS. Give its name with --gateway https://HOST:PORT"
         );
         Self {
             findings: vec![Finding::ok("node", found)],
@@ -38,10 +37,10 @@ impl Examined {
 pub(super) async fn examine(
     gateway: &str,
     token: Option<&str>,
-    timeout: Duration,
+    reach: &Reach,
     is_asked_for: bool,
 ) -> Examined {
-    let health = match get(gateway, "/health", None, timeout).await {
+    let health = match get(gateway, "/health", None, reach).await {
         Ok(answer) if answer.body["runtime"] == "clinch" => answer,
         other => {
             let reason = other
@@ -64,7 +63,7 @@ pub(super) async fn examine(
         }
     };
     let mut findings = vec![version(gateway, &health), clock("clock", gateway, &health)];
-    findings.push(match get(gateway, "/ready?shards=all", None, timeout).await {
+    findings.push(match get(gateway, "/ready?shards=all", None, reach).await {
         Ok(answer) if answer.status == 200 => Finding::ok("ready", "the node serves every shard"),
         Ok(answer) => Finding::bad(
             "ready",
@@ -73,7 +72,7 @@ pub(super) async fn examine(
         ),
         Err(reason) => Finding::bad("ready", reason, "check the log of the node"),
     });
-    match get(gateway, "/cluster", token, timeout).await {
+    match get(gateway, "/cluster", token, reach).await {
         Ok(answer) if answer.status == 200 => {
             findings.extend(answer.body["engine"].as_str().map(|engine| {
                 let found = format!("the running node keeps its state in {engine}");
@@ -89,9 +88,9 @@ pub(super) async fn examine(
             findings.push(shards(&answer.body));
             let notes = status_notes::of_regions(&answer.body).into_iter();
             findings.extend(notes.map(|note| Finding::warn("regions", note.found, note.advice)));
-            findings.extend(clocks(gateway, &answer.body, timeout).await);
-            findings.extend(super::runners::examine(gateway, token, timeout).await);
-            findings.extend(super::types::examine(gateway, token, timeout).await);
+            findings.extend(clocks(gateway, &answer.body, reach).await);
+            findings.extend(super::runners::examine(gateway, token, reach).await);
+            findings.extend(super::types::examine(gateway, token, reach).await);
         }
         Ok(answer) if matches!(answer.status, 401 | 403) => findings.push(Finding::warn(
             "cluster",
@@ -266,14 +265,14 @@ fn fewer_shards(shards: usize, nodes: &[Value]) -> Option<String> {
 }
 
 /// Findings about the clocks of the other nodes whose gateways can be reached from this machine.
-async fn clocks(asked: &str, cluster: &Value, timeout: Duration) -> Vec<Finding> {
+async fn clocks(asked: &str, cluster: &Value, reach: &Reach) -> Vec<Finding> {
     let me = &cluster["node"];
     let gateways = items(&cluster["nodes"]).iter().filter_map(|node| {
         let up = node["state"] == "up" && node["id"] != *me;
         node["gateway"].as_str().filter(|gateway| up && *gateway != asked)
     });
     let findings = gateways.map(|gateway| async move {
-        match get(gateway, "/health", None, timeout).await {
+        match get(gateway, "/health", None, reach).await {
             Ok(answer) => clock("clock", gateway, &answer),
             // Not a warning: the gateway may listen on the loopback address of its machine only.
             Err(reason) => Finding::ok(

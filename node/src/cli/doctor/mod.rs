@@ -19,6 +19,7 @@ use clinch_types::{Clock, text};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::ask::Reach;
 use super::exit::{Failure, Kind, Outcome};
 use super::remote;
 use super::terminal::print;
@@ -46,6 +47,8 @@ pub(crate) struct Args {
     /// Token, if the gateway requires one
     #[arg(long, value_name = "TOKEN", env = "CLINCH_TOKEN", hide_env_values = true)]
     token: Option<String>,
+    #[command(flatten)]
+    authority: remote::Authority,
     /// Seconds to wait for each response
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: u64,
@@ -124,7 +127,10 @@ impl Finding {
 }
 
 pub(crate) async fn run(args: Args) -> Outcome {
-    let timeout = Duration::from_secs(args.timeout);
+    let reach = Reach {
+        trust: args.authority.trust()?,
+        timeout: Duration::from_secs(args.timeout),
+    };
     let token = remote::token(args.token.as_deref())?;
     let gateway = args.gateway.as_deref().map(remote::base).transpose()?;
     let gateway = gateway.as_deref().map(text::without_credentials);
@@ -155,7 +161,7 @@ pub(crate) async fn run(args: Args) -> Outcome {
         (gateway, _) => {
             let gateway = gateway.or_else(|| config.as_ref().and_then(gateway_of));
             let gateway = gateway.unwrap_or_else(|| GATEWAY.to_owned());
-            cluster::examine(&gateway, token.as_deref(), timeout, is_asked_for).await
+            cluster::examine(&gateway, token.as_deref(), &reach, is_asked_for).await
         }
     };
     let answers = node.answers;

@@ -1,20 +1,18 @@
 //! Findings about the runners of TypeScript actors. A cluster that never had one has none.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use super::Finding;
-use crate::cli::ask::get;
+use crate::cli::ask::{Reach, get};
 use crate::cli::commands::status::items;
 
 const ABOUT: &str = "runners";
 
 /// Examines the runners of all namespaces, and the pools of the namespace `default`.
-pub(super) async fn examine(gateway: &str, token: Option<&str>, timeout: Duration) -> Vec<Finding> {
+pub(super) async fn examine(gateway: &str, token: Option<&str>, reach: &Reach) -> Vec<Finding> {
     // Nodes of earlier releases have none of these routes.
     let body = async |path| {
-        get(gateway, path, token, timeout)
+        get(gateway, path, token, reach)
             .await
             .map(|answer| answer.body)
             .unwrap_or_default()

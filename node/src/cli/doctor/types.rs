@@ -1,21 +1,21 @@
 //! The finding about stored actors whose type the running program has no code for.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use clinch_client::HttpClient;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::Finding;
+use crate::cli::ask::Reach;
 use crate::cli::check::pages::{self, Pages};
 
 const ABOUT: &str = "actor types";
 
-/// Searches the actors of all namespaces for as long as `timeout`. A cluster of an earlier release gives no finding.
-pub(super) async fn examine(gateway: &str, token: Option<&str>, timeout: Duration) -> Option<Finding> {
-    let client = HttpClient::new(gateway, token.map(str::to_owned), timeout);
-    let (mut pages, until) = (Pages::without_code(&client), Instant::now() + timeout);
+/// Searches the actors of all namespaces for as long as one response may take. A cluster of an earlier release gives no finding.
+pub(super) async fn examine(gateway: &str, token: Option<&str>, reach: &Reach) -> Option<Finding> {
+    let client = HttpClient::trusting(&reach.trust, gateway, token.map(str::to_owned), reach.timeout);
+    let (mut pages, until) = (Pages::without_code(&client), Instant::now() + reach.timeout);
     let mut found = BTreeMap::<String, u64>::new();
     let is_complete = loop {
         match tokio::time::timeout_at(until, pages.next()).await {

@@ -10,7 +10,7 @@ use clinch_types::NodeId;
 use tokio::time::Instant;
 
 use super::LocalCluster;
-use crate::cli::ask::{Answer, get};
+use crate::cli::ask::{Answer, Reach, get};
 
 /// Pause between two requests to nodes that are not ready.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -59,7 +59,11 @@ pub(super) async fn wait(cluster: &LocalCluster, nodes: &[NodeId], timeout: Dura
 
 /// Asks one gateway whether it can serve all shards. The error is the reason that the gateway gives.
 async fn ask(gateway: SocketAddr) -> Result<(), String> {
-    let answer = get(&format!("http://{gateway}"), "/ready?shards=all", None, ASK_MAX).await;
+    let reach = Reach {
+        trust: clinch_client::Trust::default(),
+        timeout: ASK_MAX,
+    };
+    let answer = get(&format!("http://{gateway}"), "/ready?shards=all", None, &reach).await;
     judge(&answer.map_err(|reason| format!("its gateway {gateway} does not answer: {reason}"))?)
 }
 

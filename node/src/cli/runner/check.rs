@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use clinch_client::{HttpClient, percent_encode};
+use clinch_client::{HttpClient, Trust, percent_encode};
 use clinch_types::{code, group, text};
 use http::Method;
 
@@ -12,20 +12,21 @@ use http::Method;
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// Asks a gateway whether it would admit a runner, and returns that as a sentence. It changes nothing.
-pub(super) async fn gateway(endpoint: &str, namespace: Option<String>, token: Option<String>) -> String {
+pub(super) async fn gateway(
+    endpoint: &str,
+    trust: &Trust,
+    namespace: Option<String>,
+    token: Option<String>,
+) -> String {
     let shown = text::without_credentials(endpoint);
-    let Some(address) = endpoint.strip_prefix("http://") else {
-        return format!(
-            "{shown} is not checked, because it uses TLS: look for the runner in `clinch runners ls`"
-        );
-    };
+    let address = endpoint.split_once("://").map_or(endpoint, |(_, rest)| rest);
     let host = address.split('/').next().unwrap_or_default();
     let in_url = host.rsplit_once('@').and_then(|(user, _)| user.split(':').next());
     let namespace = match &namespace {
         Some(namespace) => percent_encode(namespace),
         None => in_url.unwrap_or("default").to_owned(),
     };
-    let client = HttpClient::new(endpoint, token, ANSWER_MAX);
+    let client = HttpClient::trusting(trust, endpoint, token, ANSWER_MAX);
     let asked = async {
         client
             .request(Method::GET, &format!("/pools?namespace={namespace}"), None)

@@ -33,6 +33,8 @@ pub(crate) struct Args {
     /// Token of the kind `runner`, if the gateway requires one
     #[arg(long, value_name = "TOKEN", env = "CLINCH_TOKEN", hide_env_values = true)]
     token: Option<String>,
+    #[command(flatten)]
+    authority: remote::Authority,
     /// Namespace of its actors
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
@@ -138,6 +140,12 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     }
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     let namespace = args.namespace.clone().or_else(|| variable("RIVET_NAMESPACE"));
-    say(&check::gateway(&endpoint, namespace, token.or_else(|| variable("RIVET_TOKEN"))).await);
+    say(&check::gateway(
+        &endpoint,
+        &args.authority.trust()?,
+        namespace,
+        token.or_else(|| variable("RIVET_TOKEN")),
+    )
+    .await);
     Err(args.program.cannot_run(&command.exec()))
 }

@@ -87,7 +87,8 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
 ];
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 7] = [
+const OTHERS: [&str; 8] = [
+    "CLINCH_CA_CERT",
     "CLINCH_LOG",
     "CLINCH_ENDPOINT",
     "CLINCH_TOKEN",
