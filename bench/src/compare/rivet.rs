@@ -19,7 +19,8 @@ const ACTORS_MAX: u32 = 100;
 /// Timeout of the first call, which starts an actor.
 const FIRST_MAX: Duration = Duration::from_secs(10);
 /// Clinch's preload for RivetKit. It works with Rivet's engine, too.
-const PRELOAD: &str = include_str!("../../../crates/runner/preload/durable.mjs");
+// A link to the preload of `crates/runner`: a packaged crate has no files outside its folder.
+const PRELOAD: &str = include_str!("durable.mjs");
 
 /// How the process with the actors is started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

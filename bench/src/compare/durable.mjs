@@ -1,0 +1,1 @@
+../../../crates/runner/preload/durable.mjs
