@@ -2,10 +2,10 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --profile production --bin clinch
+RUN cargo build --locked --profile production --bin clinch --features s3,sql
 
 FROM debian:bookworm-slim
-# The roots are for serverless runners at https addresses.
+# The roots are for serverless runners and S3 at https addresses.
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists \
     && install -d -o 10001 -g 10001 /var/lib/clinch
 COPY --from=build /src/target/production/clinch /usr/local/bin/clinch

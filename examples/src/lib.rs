@@ -62,6 +62,9 @@ mod guides {
     /// Has no Rust code: `node/tests/cli` runs its configurations.
     #[doc = include_str!("../../docs/guide/balancers.md")]
     struct Balancers;
+    /// Has no Rust code: `.ci/packages` runs its commands.
+    #[doc = include_str!("../../docs/guide/packages.md")]
+    struct Packages;
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/containers.md")]
     struct Containers;

@@ -1,4 +1,4 @@
-//! The checks of the repository: `cargo xtask check`, `gate`, `fix`, `tidy`, `fuzz`. Developers and CI run the same commands.
+//! The checks of the repository: `cargo xtask check`, `gate`, `fix`, `tidy`, `fuzz`; and `package`. Developers and CI run the same commands.
 //!
 //! Invariant: `check`, `gate` and `tidy` change no tracked file. Only `fix` changes files, and fuzzing adds to the corpus.
 
@@ -6,6 +6,7 @@ mod check;
 mod fuzz;
 mod gate;
 mod needs;
+mod package;
 mod packages;
 mod run;
 mod tidy;
@@ -27,6 +28,8 @@ Usage: cargo xtask <command>
   tidy                                      check only the repository rules: crate dependencies, file lengths, words
   fuzz [PART] [--seconds N] [--keep]        fuzz each decoder whose name contains PART for N seconds (default 10); failing
                                             inputs are added to crates/fuzz/corpus, with --keep also inputs with new branches
+  package [--program FILE] [--out DIR]      build the program with the profile production, and make a Debian package and an
+          [--version VERSION]               archive in DIR (default target/dist). --program takes one that is already built
 
 Steps of check, in order: fmt, tidy, clippy, test, sim, doctest, doc, deny (licences), advisories.
 advisories needs the network and cargo-deny, and runs only when named with --only.
@@ -77,6 +80,7 @@ fn try_main() -> Result<ExitCode> {
         ("fix", []) => fix(&root)?,
         ("tidy", []) => tidy::run(&root)?,
         ("fuzz", _) => fuzz::run(&root, &fuzz::Options::parse(rest)?)?,
+        ("package", _) => package::run(&root, &package::Options::parse(rest)?)?,
         (other, _) => bail!(
             "not a command: {other:?} with {} arguments\n\n{}",
             rest.len(),

@@ -18,6 +18,8 @@ pub(crate) enum Kind {
     Unavailable,
     /// The node was removed from its cluster, so starting it again is of no use.
     Removed,
+    /// The cluster refuses the node, also after a restart. The operator has chosen the exit code.
+    Refused(u8),
 }
 
 impl From<Kind> for ExitCode {
@@ -27,6 +29,7 @@ impl From<Kind> for ExitCode {
             Kind::Usage => 2,
             Kind::Unavailable => 3,
             Kind::Removed => 4,
+            Kind::Refused(code) => code,
         })
     }
 }

@@ -15,6 +15,7 @@ mod demo;
 mod doctor;
 mod exit;
 pub mod local;
+mod new;
 mod observe;
 mod remote;
 mod runner;
@@ -55,6 +56,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    New(new::Args),
     Dev(dev::Args),
     Up(up::Args),
     Demo(demo::Args),
@@ -75,6 +77,7 @@ enum Command {
     Shard(shard::Args),
     Cert(cert::Args),
     Doctor(doctor::Args),
+    Completions(commands::completions::Args),
     #[cfg(feature = "typescript")]
     Typescript(commands::typescript::Args),
 }
@@ -134,6 +137,7 @@ fn run(command: Command, registry: Registry) -> Outcome {
     // The future runs on the main thread, because child processes end together with the thread that started them.
     let outcome = runtime.block_on(spans.around(async {
         match command {
+            Command::New(args) => new::run(&args),
             Command::Dev(args) => Box::pin(dev::run(args, registry)).await,
             Command::Up(args) => Box::pin(up::run(args)).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,
@@ -154,6 +158,7 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Shard(args) => shard::run(&args).await,
             Command::Cert(args) => cert::run(&args),
             Command::Doctor(args) => doctor::run(args).await,
+            Command::Completions(args) => commands::completions::run(&args),
             #[cfg(feature = "typescript")]
             Command::Typescript(args) => commands::typescript::run(&args, &registry),
         }
@@ -161,6 +166,18 @@ fn run(command: Command, registry: Registry) -> Outcome {
     // Remaining tasks, like a DNS lookup or the closing of a connection, must not delay the exit.
     runtime.shutdown_background();
     outcome
+}
+
+/// The name under which this program was started: `clinch`, or that of a program that calls [`main_with`]. It is safe in scripts.
+fn program_name() -> Outcome<String> {
+    let path = std::path::PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || "._-".contains(c)) {
+        return Err(exit::Failure::usage(format!(
+            "the name of this program, {name:?}, does not fit into a script: rename it, with letters, digits, `.`, `_` and `-`"
+        )));
+    }
+    Ok(name.into_owned())
 }
 
 #[cfg(test)]

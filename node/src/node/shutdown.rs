@@ -48,6 +48,19 @@ pub(crate) fn is_removal(node: NodeId, reason: &str) -> bool {
         || refusals.iter().any(|refusal| reason.contains(refusal))
 }
 
+/// Whether a node has ended because the cluster refuses it or its data directory, so that a restart changes nothing.
+pub(crate) fn is_refusal(reason: &str) -> bool {
+    const FINAL: [&str; 5] = [
+        "does not admit this node",
+        "belongs to cluster",
+        "belongs to the newer cluster",
+        "belongs to node",
+        "takes part with another disk",
+    ];
+    // Each start raises the incarnation.
+    FINAL.iter().any(|part| reason.contains(part)) && !reason.contains("is at incarnation")
+}
+
 /// The parts of a node that its graceful shutdown needs.
 pub(crate) struct Shutdown {
     pub(crate) node: NodeId,

@@ -5,6 +5,7 @@ use crate::cli_support::{clinch, failure_of, free_base, run, stdout_of, text};
 #[test]
 fn every_command_has_help_with_an_example() {
     let commands: &[&[&str]] = &[
+        &["new"],
         &["dev"],
         &["up"],
         &["demo"],
@@ -26,6 +27,7 @@ fn every_command_has_help_with_an_example() {
         &["cert", "init"],
         &["cert", "issue"],
         &["doctor"],
+        &["completions"],
     ];
     for command in commands {
         let help = stdout_of(&[*command, &["--help"]].concat());

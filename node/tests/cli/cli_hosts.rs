@@ -9,6 +9,7 @@ use crate::cli_support::hosts::Hosts;
 use crate::cli_support::{CALM, PATIENCE, Running, run_command, signal, text, wait_until};
 
 const PAGE: &str = include_str!("../../../docs/guide/machines.md");
+const UNIT: &str = include_str!("../../../deploy/packages/node.service");
 
 /// The part of the page between two texts.
 fn between(before: &str, after: &str) -> &'static str {
@@ -43,7 +44,6 @@ impl Reader {
         let folder = folder.to_str().unwrap();
         line.replace("/etc/clinch", folder)
             .replace("/var/lib/clinch", &format!("{folder}/data"))
-            .replace("/usr/local/bin/", "")
     }
 
     /// Runs a command on a host.
@@ -97,7 +97,9 @@ impl Reader {
     }
 
     fn start(&self, host: usize) -> Running {
-        let line = format!("exec {}", self.here(host, between("ExecStart=", "\n")));
+        let unit = UNIT.replace("@PREFIX@/bin/", "").replace("@NAME@", "clinch");
+        let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart="));
+        let line = format!("exec {}", self.here(host, start.unwrap()));
         let command = self.hosts.command(host, &self.dir, &line);
         Running::start_command(command, self.folder(host).join("log"))
     }

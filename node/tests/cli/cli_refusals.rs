@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::cli_support::{PATIENCE, Running, free_base, program, stdout_of, wait_until};
+use crate::cli_support::nodes::Nodes;
+use crate::cli_support::{PATIENCE, Running, failure_of, free_base, program, stdout_of, wait_until};
 use clinch::cli::local::{LocalCluster, LocalOptions};
 use clinch_types::NodeId;
 
@@ -25,6 +26,24 @@ fn joiner(dir: &Path, data: &Path, certs: &Path, seed: &str) -> PathBuf {
     );
     std::fs::write(&file, text).unwrap();
     file
+}
+
+/// Starts a node with the flags of the unit. It must end with this exit code.
+fn as_a_service(file: &Path, code: i32) -> String {
+    let unit = include_str!("../../../deploy/packages/node.service");
+    let command = unit.lines().find(|line| line.starts_with("ExecStart=")).unwrap();
+    let flags: Vec<&str> = command.split_once(".toml ").unwrap().1.split(' ').collect();
+    failure_of(
+        &[&["start", "--config", file.to_str().unwrap()], &flags[..]].concat(),
+        code,
+    )
+}
+
+#[test]
+fn a_node_whose_port_is_taken_is_not_refused_for_good() {
+    let nodes = Nodes::new();
+    let _taken = std::net::UdpSocket::bind(nodes.address(1)).unwrap();
+    assert!(as_a_service(&nodes.configure(1, ""), 1).contains(&nodes.address(1)));
 }
 
 #[tokio::test]
@@ -74,6 +93,7 @@ async fn a_node_with_the_data_of_another_cluster_is_refused() {
         node.stderr().contains("belongs to cluster").then_some(())
     });
     assert_eq!(node.wait(), Some(1), "{}", node.stderr());
+    assert!(as_a_service(&file, 5).contains("belongs to cluster"));
     let status = ours.status().await.unwrap();
     assert_eq!(status["nodes"].as_array().unwrap().len(), 1, "{status}");
 }
@@ -93,6 +113,8 @@ async fn a_first_node_that_lost_its_data_does_not_stay_in_a_cluster_of_its_own()
     let said = std::fs::read_to_string(cluster.log(first)).unwrap();
     assert_eq!(status.expect(&said).unwrap().code(), Some(1), "{said}");
     assert!(said.contains("counts node 1 as its own"), "{said}");
+    let file = dir.path().join("node-1/clinch.toml");
+    assert!(as_a_service(&file, 5).contains("counts node 1 as its own"));
     // The other nodes soon serve all shards without it.
     for node in [NodeId(2), NodeId(3)] {
         cluster.wait_node_ready(node, PATIENCE).await.unwrap();

@@ -18,6 +18,7 @@ mod cli_https;
 mod cli_losses;
 mod cli_machines;
 mod cli_monitoring;
+mod cli_new;
 #[cfg(feature = "otlp")]
 mod cli_otlp;
 mod cli_outcomes;
@@ -29,3 +30,9 @@ mod cli_rolling;
 #[cfg(feature = "sql")]
 mod cli_sql;
 mod cli_storage;
+
+/// The program that `clinch new` writes, with its test.
+#[cfg(feature = "mimalloc")]
+#[expect(dead_code, reason = "its `main` does not run here")]
+#[path = "../../src/cli/new/rust/main.rs"]
+mod new_project;

@@ -60,7 +60,7 @@ pub(super) struct Suite {
 
 pub(super) const BUILD: &str = "build";
 
-pub(super) static SUITES: [Suite; 16] = [
+pub(super) static SUITES: [Suite; 17] = [
     Suite {
         name: "balancers",
         about: "nginx and haproxy are installed, so that their test is not skipped",
@@ -144,6 +144,13 @@ pub(super) static SUITES: [Suite; 16] = [
         lane: Lane::Pages,
         uses_build: true,
         run: real_minute,
+    },
+    Suite {
+        name: "packages",
+        about: "the Debian package and the archive, and the projects of clinch new, outside the repository",
+        lane: Lane::Clients,
+        uses_build: true,
+        run: packages,
     },
     Suite {
         name: "sim",
@@ -251,6 +258,12 @@ fn openapi(job: &Job<'_>) -> Result<Tally> {
     let mut script = script(job, "openapi");
     script.args(["--clinch", &program(job, "clinch")]);
     whole(job, OPENAPI_MAX, script.env("CLINCH_CI_PORT", port(job, 80)))
+}
+
+fn packages(job: &Job<'_>) -> Result<Tally> {
+    let mut script = script(job, "packages");
+    script.args(["--clinch", &program(job, "clinch"), "--port", &port(job, 90)]);
+    counted(job, NPM_MAX, &mut script, tally::script)
 }
 
 fn demo(job: &Job<'_>) -> Result<Tally> {

@@ -1,9 +1,10 @@
-//! The commands, one file for each command or group of commands. `actors check`, `demo`, `doctor` and `runner` have folders of their own.
+//! The commands, one file for each command or group of commands. `actors check`, `demo`, `doctor`, `new` and `runner` have folders of their own.
 
 mod actor_state;
 pub(crate) mod actors;
 mod actors_sql;
 pub(crate) mod cert;
+pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod config_check;
 pub(crate) mod dev;

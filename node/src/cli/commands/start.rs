@@ -15,7 +15,7 @@ use crate::cli::actors;
 use crate::cli::commands::config_check;
 use crate::cli::exit::{Failure, Kind, Outcome, ResultExt as _};
 use crate::config::file::{self as config_file, Settings};
-use crate::node::shutdown::is_removal;
+use crate::node::shutdown::{is_refusal, is_removal};
 use crate::platform::Platform;
 use crate::platform::signals::Signals;
 
@@ -41,6 +41,9 @@ pub(crate) struct Args {
     /// Node through which to join the cluster, instead of those in the file; may be repeated
     #[arg(long, value_name = "HOST:PORT")]
     join: Vec<String>,
+    /// Exit code of a node that its cluster refuses for good, so that a supervisor does not start it again
+    #[arg(long, value_name = "CODE", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    refused_exit_code: u8,
     /// Serve the example actors instead of the program's own
     #[arg(long, hide = true)]
     example_actors: bool,
@@ -105,8 +108,11 @@ pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
     let id = config.node;
     let node = registry.node(config).tuning(tuning).platform(platform);
     node.run_until(signals).await.map_err(|error| {
-        let is_removed = is_removal(id, &format!("{error:#}"));
-        let kind = if is_removed { Kind::Removed } else { Kind::Failed };
+        let kind = match format!("{error:#}") {
+            reason if is_removal(id, &reason) => Kind::Removed,
+            reason if is_refusal(&reason) => Kind::Refused(args.refused_exit_code),
+            _ => Kind::Failed,
+        };
         Failure { kind, error }
     })
 }

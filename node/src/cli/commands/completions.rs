@@ -1,0 +1,32 @@
+//! `clinch completions`: prints the script with which a shell completes the commands of this program.
+
+use clap::CommandFactory as _;
+use clap_complete::Shell;
+
+use crate::cli::exit::Outcome;
+use crate::cli::terminal::print;
+use crate::cli::{Cli, program_name};
+
+/// Print the completions of this program for a shell
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  source <(clinch completions bash)\n  \
+                        clinch completions fish > ~/.config/fish/completions/clinch.fish\n\n\
+                        The Debian package installs them for bash, zsh and fish.")]
+pub(crate) struct Args {
+    /// The shell
+    shell: Shell,
+}
+
+pub(crate) fn run(args: &Args) -> Outcome {
+    let name = program_name()?;
+    // With a `-` in the name, clap's script for bash completes no subcommand. So only its last lines get the real name.
+    let inner = match args.shell {
+        Shell::Bash => name.replace('-', "_"),
+        _ => name.clone(),
+    };
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut Cli::command(), &inner, &mut script);
+    let script = String::from_utf8_lossy(&script);
+    let script = script.replace(&format!("-o default {inner}\n"), &format!("-o default {name}\n"));
+    print(script.trim_end())
+}

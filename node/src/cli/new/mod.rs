@@ -1,0 +1,189 @@
+//! `clinch new`: writes a project with one actor and one test.
+//!
+//! Invariants: no existing file is changed, and a failure leaves nothing behind.
+//! Not here: where a Rust project gets Clinch from (`source`). The folders `rust` and `typescript` have the files, with
+//! placeholders such as `__NAME__`.
+
+mod source;
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+
+use self::source::Source;
+use super::exit::{Failure, Outcome, ResultExt as _};
+use super::program_name;
+use super::terminal::print;
+use crate::config::file as config_file;
+
+/// The name also becomes that of a Debian package and of its user, which has at most this many characters.
+const NAME_MAX: usize = 32;
+
+/// Names that Cargo or npm refuse, or that a dependency of the project has.
+const TAKEN: &str = "alloc build clinch core deps examples incremental node_modules proc-macro proc_macro rivetkit self serde std \
+                     test tokio typescript";
+
+const RUST: [(&str, &str); 4] = [
+    ("Cargo.toml", include_str!("rust/Cargo.toml.in")),
+    ("src/main.rs", include_str!("rust/main.rs")),
+    ("README.md", include_str!("rust/README.md")),
+    (".gitignore", "/target\n/dist\n/clinch-*/\n"),
+];
+
+const TYPESCRIPT: [(&str, &str); 7] = [
+    ("package.json", include_str!("typescript/package.json.in")),
+    ("tsconfig.json", include_str!("typescript/tsconfig.json")),
+    ("src/actors.ts", include_str!("typescript/src/actors.ts")),
+    ("src/server.ts", include_str!("typescript/src/server.ts")),
+    (
+        "test/counter.test.ts",
+        include_str!("typescript/test/counter.test.ts"),
+    ),
+    ("README.md", include_str!("typescript/README.md")),
+    (".gitignore", "/node_modules\n/clinch-*/\n"),
+];
+
+/// Write a project with one actor and one test
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  clinch new shop\n  clinch new shop --lang typescript")]
+pub(crate) struct Args {
+    /// Folder to create, which gives the project its name; it may exist if it is empty
+    #[arg(value_name = "NAME", value_parser = config_file::path_argument())]
+    folder: PathBuf,
+    /// Language of the actor
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Language::Rust)]
+    lang: Language,
+    /// Clone of Clinch, or folder with its `.crate` files, for a Rust project; default: those of this program
+    #[arg(long, value_name = "DIR", value_parser = config_file::path_argument())]
+    source: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Language {
+    Rust,
+    #[value(alias = "ts")]
+    Typescript,
+}
+
+pub(crate) fn run(args: &Args) -> Outcome {
+    let folder = std::path::absolute(&args.folder)?;
+    let name = name_of(&folder).usage()?;
+    let exists = exists_empty(&folder).usage()?;
+    let source = match (args.lang, &args.source) {
+        (Language::Rust, given) => Some(Source::find(given.as_deref()).usage()?),
+        (Language::Typescript, None) => None,
+        (Language::Typescript, Some(_)) => {
+            return Err(Failure::usage(
+                "--source is for Rust projects: a TypeScript project gets RivetKit from npm",
+            ));
+        }
+    };
+    let program = program_name()?;
+    if let Err(error) = write(&folder, name, &program, source.as_ref()) {
+        undo(&folder, exists);
+        return Err(error.context(format!("folder {}", folder.display())).into());
+    }
+    let cd = format!("cd {}", for_shell(&args.folder));
+    print(&match source {
+        Some(source) => format!(
+            "{name} is a new Rust project. {}\nNext:\n  {cd}\n  cargo test\n  cargo run -- dev",
+            source.about()
+        ),
+        None => format!(
+            "{name} is a new TypeScript project. It needs Node.js 22.18 or later.\nNext:\n  {}{cd}\n  npm install\n  npm test\n  \
+             npm run dev",
+            path_step(&program)?
+        ),
+    })
+}
+
+/// The last part of the path, if Cargo and npm take it as the name of a package.
+fn name_of(folder: &Path) -> anyhow::Result<&str> {
+    let last = folder.file_name().unwrap_or(folder.as_os_str());
+    let is_part = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '_';
+    let is_name = |name: &&str| {
+        name.len() <= NAME_MAX
+            && name.starts_with(|c: char| c.is_ascii_lowercase())
+            && name.chars().all(is_part)
+    };
+    let Some(name) = last.to_str().filter(is_name) else {
+        bail!(
+            "{last:?} cannot name a project: begin with a letter, and use at most {NAME_MAX} of a-z, 0-9, `-` and `_`, as in `my-shop`"
+        );
+    };
+    ensure!(
+        !TAKEN.split(' ').any(|taken| taken == name) && !source::is_crate(name),
+        "{name:?} cannot name a project, because Cargo, npm or a dependency uses that name: choose another, such as `my-{name}`"
+    );
+    Ok(name)
+}
+
+/// Whether the folder exists. Refuses one that has files.
+fn exists_empty(folder: &Path) -> anyhow::Result<bool> {
+    let shown = folder.display();
+    match fs::read_dir(folder).map(|mut entries| entries.next()) {
+        Ok(None) => Ok(true),
+        Ok(Some(_)) => bail!("{shown} exists and is not empty: choose another name"),
+        Err(error) if error.kind() == ErrorKind::NotFound && !folder.is_symlink() => Ok(false),
+        Err(error) => bail!("{shown} cannot be the folder of a project: {error}. Choose another name"),
+    }
+}
+
+/// Writes a Rust project if there is a source, and otherwise one in TypeScript.
+fn write(folder: &Path, name: &str, program: &str, source: Option<&Source>) -> anyhow::Result<()> {
+    fs::create_dir_all(folder)?;
+    let (files, clinch) = match source {
+        Some(source) => (&RUST[..], source.add_to(folder)?),
+        None => (&TYPESCRIPT[..], String::new()),
+    };
+    let clinch = toml::Value::String(clinch).to_string();
+    for (path, text) in files {
+        let text = text
+            .replace("__NAME__", name)
+            .replace("__PROGRAM__", program)
+            .replace("__CLINCH__", &clinch);
+        let file = folder.join(path);
+        fs::create_dir_all(file.parent().unwrap_or(folder))
+            .and_then(|()| fs::write(&file, text))
+            .context(*path)?;
+    }
+    Ok(())
+}
+
+/// Removes what [`write`] has left. Errors are ignored, because the first one is reported.
+fn undo(folder: &Path, has_existed: bool) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
+    }
+    if !has_existed {
+        let _ = fs::remove_dir(folder);
+    }
+}
+
+/// The line that puts this program on the `PATH`, where the scripts of a TypeScript project look for it. Empty if it is there.
+fn path_step(program: &str) -> std::io::Result<String> {
+    let this = std::env::current_exe()?;
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path).find_map(|folder| folder.join(program).canonicalize().ok());
+    Ok(match this.parent() {
+        Some(folder) if found.as_ref() != Some(&this) => {
+            format!("export PATH={}:\"$PATH\"\n  ", for_shell(folder))
+        }
+        _ => String::new(),
+    })
+}
+
+/// A path as one word of a shell.
+fn for_shell(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    if text
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c))
+    {
+        text.into_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
