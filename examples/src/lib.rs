@@ -68,6 +68,9 @@ mod guides {
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/containers.md")]
     struct Containers;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/inspector.md")]
+    struct Inspector;
     /// Has no Rust code: `node/tests/cli` checks the rules and the dashboard.
     #[doc = include_str!("../../docs/guide/monitoring.md")]
     struct Monitoring;

@@ -65,6 +65,22 @@ impl GatewayCall {
     }
 }
 
+/// A call to a TypeScript actor that has ended. It has passed no shard, so the gateway reports it for the overview.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct HostedCall<'a> {
+    /// The type of its actor.
+    pub name: &'a str,
+    /// Its actor, if that was found.
+    pub actor: Option<ActorId>,
+    /// The name of its action.
+    pub what: &'a str,
+    /// The time until its answer began.
+    pub took: Duration,
+    /// Its error.
+    pub error: Option<&'a ActorError>,
+}
+
 /// A request for a page of actors.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListQuery {
@@ -435,6 +451,14 @@ pub trait Backend: Send + Sync + 'static {
     fn prepare_status(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
     }
+
+    /// The counters of all nodes and the problems of the cluster, for `/cluster/overview`.
+    fn overview(&self) -> BoxFuture<'_, Result<serde_json::Value, ActorError>> {
+        unsupported("the overview is not supported here")
+    }
+
+    /// Counts a call for [`Backend::overview`].
+    fn count_hosted(&self, _call: HostedCall<'_>) {}
 
     /// Changes what the cluster does with one of its nodes. Returns when the cluster has recorded it.
     ///

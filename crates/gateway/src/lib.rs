@@ -38,8 +38,8 @@ mod state;
 pub use self::http::tls::{Tls, TlsError};
 pub use axum::Router;
 pub use backend::{
-    Backend, BoxFuture, CopyChange, DiffActor, DiffPage, DiffQuery, GatewayCall, ListQuery, Listing,
-    NewRegion, Promotion, Scope, StreamBody,
+    Backend, BoxFuture, CopyChange, DiffActor, DiffPage, DiffQuery, GatewayCall, HostedCall, ListQuery,
+    Listing, NewRegion, Promotion, Scope, StreamBody,
 };
 pub use config::{ConfigError, GatewayConfig};
 pub use hosted::ACTION_CODEC;

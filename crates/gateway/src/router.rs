@@ -29,7 +29,7 @@ use crate::http::{cors, drain_body};
 use crate::limits::backlog::Backlogs;
 use crate::limits::per_address::Client;
 use crate::routes::actor::{action, manager, queue, raw, status, stored};
-use crate::routes::admin::{copies, namespaces, nodes, regions, settings, shards};
+use crate::routes::admin::{copies, namespaces, nodes, overview, regions, settings, shards};
 use crate::routes::runners::pools;
 use crate::routes::{inspector, node, runners};
 use crate::state::{ConnectionContext, Gateway};
@@ -229,6 +229,7 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
     }
     Ok(match request.uri().path() {
         namespaces::PATH => Box::pin(namespaces::answer(gateway, request)),
+        overview::PATH => Box::pin(overview::answer(gateway, request)),
         regions::PATH => Box::pin(regions::answer(gateway, request)),
         settings::PATH => Box::pin(settings::answer(gateway, request)),
         stored::PATH => Box::pin(stored::answer(gateway, request)),

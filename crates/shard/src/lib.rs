@@ -17,6 +17,7 @@
 //! | `split` | a shard's part in its split |
 //! | `crashes` | turns that end or block the process |
 //! | `diagnostics` | turn log, warnings, wake failures |
+//! | `overview` | counters of calls and actors, for the inspector |
 //! | `stored` | pages of stored actors, for the check of a new build |
 //! | `store` | record kinds, keys, formats, and the only way to write |
 //!
@@ -32,6 +33,7 @@ mod durable;
 #[doc(hidden)]
 pub mod fuzzing;
 mod metric_names;
+pub mod overview;
 mod regions;
 mod runtime;
 mod seeded_map;

@@ -6,6 +6,7 @@ pub(crate) mod auth;
 pub(crate) mod copies;
 mod inspector_tokens;
 mod listing;
+mod overview;
 mod regions;
 pub(crate) mod starting;
 pub(crate) mod status;
@@ -18,8 +19,8 @@ use std::time::Duration;
 use clinch_actor::{Body, Registry};
 use clinch_client::{Recent, RoutedCall, Router};
 use clinch_gateway::{
-    Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, ListQuery, Listing, NewRegion,
-    Promotion, Scope, StreamBody,
+    Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, HostedCall, ListQuery, Listing,
+    NewRegion, Promotion, Scope, StreamBody,
 };
 use clinch_membership::{ClusterState, Command, NodeChange, NodeState, Setting};
 use clinch_runner::Runners;
@@ -41,6 +42,7 @@ use auth::Tokens;
 use clinch_raft::RaftDispatcher;
 use clinch_seams::NodeRng;
 use clinch_storage::Engine;
+pub(crate) use overview::Overview;
 use status::{Advertised, Others, Traffic};
 
 /// After the store of this node has failed, pending calls may still be answered by other nodes for this time. It is
@@ -79,6 +81,7 @@ pub(crate) struct NodeBackend {
     pub(crate) transport: Transport,
     pub(crate) heartbeat: Duration,
     pub(crate) others: Mutex<Others>,
+    pub(crate) overview: Overview,
     pub(crate) traffic: Traffic,
     pub(crate) advertised: Advertised,
 }
@@ -101,8 +104,9 @@ pub(crate) fn gives_up(reason: &str) -> String {
 }
 
 impl NodeBackend {
-    /// Adds the problem of this node to the error of a call, if there is one that explains it.
+    /// Adds the problem of this node to the error of a call, if there is one that explains it. Counts a call that was not served.
     fn explained(&self, error: CallError) -> CallError {
+        self.overview.dispatcher.calls.record_unserved(&error);
         let failed = self.store_failed.borrow().as_deref().map(gives_up);
         let Some(why) = failed.or_else(|| self.raft.doubts().explanation()) else {
             return error;
@@ -419,6 +423,14 @@ impl Backend for NodeBackend {
         Box::pin(async move {
             tokio::join!(self.learn_owners(), self.control.glance());
         })
+    }
+
+    fn overview(&self) -> BoxFuture<'_, Result<Value, ActorError>> {
+        Box::pin(async move { Ok(self.recent_overview().await) })
+    }
+
+    fn count_hosted(&self, call: HostedCall<'_>) {
+        self.overview.count_hosted(call);
     }
 
     fn change_node(&self, node: NodeId, change: NodeChange) -> BoxFuture<'_, Result<(), ActorError>> {

@@ -6,6 +6,7 @@
 //! Not here: what the owner does with its actors (`clinch-shard`), which shards exist (`control`).
 
 mod batch_delay;
+mod calls;
 mod copy_times;
 pub(crate) mod load;
 mod owners;
@@ -16,6 +17,7 @@ mod task;
 use std::sync::Arc;
 
 use clinch_raft::{respond, respond_to};
+use clinch_shard::overview::ShardReport;
 use clinch_shard::{Changes, CopyPart, DiscardStep, RemoteCaller, ReplyTo};
 use clinch_storage::GroupId;
 use clinch_transport::{Inbound, Responder};
@@ -25,6 +27,7 @@ use clinch_types::{
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+pub(crate) use calls::NodeCalls;
 pub(crate) use copy_times::{CopyTimes, Pair};
 pub(crate) use owners::Owners;
 pub(crate) use suspension::Suspensions;
@@ -54,6 +57,8 @@ pub(crate) enum ShardMsg {
     },
     /// List the shard's actors.
     List { request: ListRequest, reply: ListTo },
+    /// Report for the overview. `reply` is dropped unless this node owns the shard.
+    Report { reply: oneshot::Sender<ShardReport> },
     /// Transfer the leadership to the node `to`, without failing a call. With `leaving`, the current owner is about to
     /// stop, and first puts actors to sleep, as with `Rest`.
     HandOff { to: NodeId, leaving: bool },

@@ -314,6 +314,7 @@ impl Node {
             transport,
             heartbeat,
             others: Mutex::default(),
+            overview: crate::api::Overview::new(dispatcher.clone()),
             traffic: Traffic::default(),
             advertised: Advertised::new(config.advertised()),
         });

@@ -207,6 +207,7 @@ impl LocalReplicas {
             transport: self.parts.transport.clone(),
             suspensions: self.suspensions.clone(),
             copy_times: self.copy_times.clone(),
+            calls: self.dispatcher.calls.clone(),
             router: self.router.clone(),
             fatal: self.fatal.clone(),
             map_version: self.map_version.clone(),

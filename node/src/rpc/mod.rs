@@ -7,6 +7,7 @@
 mod feeds;
 mod leaving;
 pub(crate) mod local;
+pub(crate) mod overview;
 mod raw_http;
 pub(crate) mod regions;
 
@@ -29,7 +30,7 @@ use clinch_types::{
 use tokio::time::Instant;
 
 use crate::control::{Control, Removed};
-use crate::driver::{ListTo, RemoteCall, ShardHandle};
+use crate::driver::{ListTo, NodeCalls, RemoteCall, ShardHandle};
 use clinch_raft::{RaftDispatcher, kinds, respond};
 use clinch_seams::Tasks;
 pub(crate) use leaving::Leaving;
@@ -56,6 +57,7 @@ pub(crate) struct Dispatcher {
     leaving: Arc<Leaving>,
     here: Here,
     removed: Removed,
+    pub(crate) calls: NodeCalls,
     /// Requests read them without a lock.
     parts: ArcSwap<Parts>,
 }
@@ -91,6 +93,7 @@ impl Dispatcher {
             leaving: Arc::default(),
             here,
             removed: Removed::read(&storage),
+            calls: NodeCalls::begin(),
             parts: ArcSwap::from_pointee(Parts {
                 storage: Some(storage),
                 ..Parts::default()
@@ -352,6 +355,7 @@ impl Handler for Dispatcher {
                 (Some(runners), PeerId::Node(from)) => runners.answer_peer(from, inbound),
                 _ => refuse_while_starting(inbound),
             },
+            kinds::OVERVIEW => self.serve_overview(inbound),
             kinds::LEAVING => self.leaving.request(inbound),
             kinds::CAN_GROW | kinds::CAN_SPLIT => respond(inbound, &()),
             kinds::JOIN | kinds::COMMAND | kinds::LOAD | kinds::SIZES => {

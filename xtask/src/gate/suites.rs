@@ -18,7 +18,7 @@ const TESTS_MAX: u64 = 2400;
 const SIM_MAX: u64 = 2400;
 const CHECKS_MAX: u64 = 900;
 const NPM_MAX: u64 = 1500;
-const BROWSER_MAX: u64 = 300;
+const BROWSER_MAX: u64 = 600;
 const OPENAPI_MAX: u64 = 700;
 const DEMO_MAX: u64 = 360;
 const REAL_MAX: u64 = 600;
@@ -119,7 +119,7 @@ pub(super) static SUITES: [Suite; 17] = [
     },
     Suite {
         name: "inspector",
-        about: "the pages of the inspector in Chromium",
+        about: "the pages of the inspector in Chromium, with axe-core, eslint and tsc",
         lane: Lane::Pages,
         uses_build: true,
         run: inspector,
@@ -250,7 +250,14 @@ fn browser(job: &Job<'_>) -> Result<Tally> {
 }
 
 fn inspector(job: &Job<'_>) -> Result<Tally> {
-    let env = [("PROGRAM", program(job, "clinch")), ("PORT", port(job, 60))];
+    let (root, work) = (&job.session.root, &job.session.work);
+    let pages = root.join("crates/gateway/src/routes/inspector/pages");
+    let env = [
+        ("PROGRAM", program(job, "clinch")),
+        ("PORT", port(job, 60)),
+        ("PAGES", pages.display().to_string()),
+        ("SHOTS", work.join("inspector-shots").display().to_string()),
+    ];
     in_chromium(job, "crates/gateway/tests/inspector-pages", "run.mjs", &[], env)
 }
 
@@ -333,7 +340,7 @@ fn in_chromium(
     package: &str,
     script: &str,
     args: &[&str],
-    env: [(&str, String); 2],
+    env: impl IntoIterator<Item = (&'static str, String)>,
 ) -> Result<Tally> {
     let chromium = chromium()?;
     let copy = job.session.work.join(package.replace('/', "-"));

@@ -2,6 +2,7 @@
 //!
 //! Invariant: pure functions. Arbitrary bytes end in a value or an error, in bounded time and memory.
 
+pub(crate) mod answers;
 pub(crate) mod bare;
 pub(crate) mod cbor;
 pub(crate) mod frames;

@@ -1,9 +1,10 @@
 //! Requests to hosted actors, whose code runs in a RivetKit process. That process speaks the protocol of clients itself, so bodies and
-//! frames pass unread.
+//! frames pass unchanged.
 //!
 //! Invariant: a runner sees no token of Clinch, and clients reach only the paths that they have for Rust actors.
 //! Not here: the sockets of clients and of runners (`socket`), finding and starting the actor (`clinch-runner`).
 
+pub(crate) mod counting;
 mod from_rust;
 mod request;
 

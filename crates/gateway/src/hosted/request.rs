@@ -11,7 +11,7 @@ use clinch_types::{ActorError, HttpBody, HttpReply, code, group, limits};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::request::Parts;
 
-use super::{Hosted, headers_of, path_of};
+use super::{Hosted, counting, headers_of, path_of};
 use crate::backend::StreamBody;
 use crate::call;
 use crate::http::address::{Address, shown};
@@ -110,6 +110,13 @@ async fn pass(
     if address.kind() == "action" {
         gateway.metrics.action_seconds.record(began.elapsed());
     }
+    counting::request(
+        gateway,
+        hosted,
+        (address, &parts.headers),
+        began.elapsed(),
+        &answered,
+    );
     respond(&parts, answered?, permit)
 }
 

@@ -27,7 +27,10 @@ pub(crate) const ROUTES: &[(&str, Route)] = &[
     // Browser clients load this script on pages of localhost. An empty one avoids an error in the console.
     ("/devtools/mod.js", |_, _| Ok(respond("text/javascript", ""))),
     ("/inspector/ui", |_, _| Ok(pages::to_page())),
-    ("/inspector/ui/", |_, _| Ok(pages::page())),
+    ("/inspector/ui/", |gateway, request| {
+        Ok(pages::page(gateway, request.headers()))
+    }),
+    ("/inspector/ui/icon.svg", |_, _| Ok(pages::icon())),
     ("/inspector/ui/app.js", |_, _| Ok(pages::script())),
     ("/inspector/ui/style.css", |_, _| Ok(pages::style())),
 ];
@@ -40,7 +43,11 @@ pub(crate) fn is_probe<B>(request: &http::Request<B>) -> bool {
 /// Answers every path that addresses neither an actor nor the manager API.
 pub(crate) fn answer(gateway: &Gateway, request: &Request) -> Result<Response, HttpError> {
     let path = request.uri().path();
-    let Some((_, route)) = ROUTES.iter().find(|(route, _)| *route == path) else {
+    let listed = ROUTES.iter().find(|(route, _)| *route == path);
+    let Some(route) = listed
+        .map(|(_, route)| *route)
+        .or_else(|| pages::has_module(path).then_some(pages::module))
+    else {
         return Err(if path == "/gateway" || path.starts_with("/gateway/") {
             HttpError::guard("no_route", format!("{} leads to no actor", shown(path)))
         } else {

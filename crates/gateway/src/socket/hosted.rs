@@ -1,4 +1,4 @@
-//! The WebSocket of a client to a hosted actor. Its frames pass unread, in both directions.
+//! The WebSocket of a client to a hosted actor. Its frames pass unchanged, in both directions.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use super::client_socket::{ClientSocket, Event};
 use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, pause, refuse};
 use super::keepalive::KeepAlive;
+use crate::hosted::counting::SocketCalls;
 use crate::hosted::{Hosted, headers_of, path_of};
 use crate::state::{ConnectionContext, Gateway};
 
@@ -68,7 +69,9 @@ pub(super) async fn serve(
         .into_iter()
         .for_each(|permit| permit.note_id(actor.actor()));
     let mut client = ClientSocket::new(socket, context.backlogs.enter());
-    let (ending, of_client) = run(&mut client, &mut actor, context).await;
+    let encoding = opening.protocols.encoding.as_deref();
+    let calls = SocketCalls::of(gateway, &hosted, actor.actor(), (&opening.address, encoding));
+    let (ending, of_client) = run(&mut client, &mut actor, calls, context).await;
     let to_client = async {
         if let Some(ending) = ending {
             client.close(ending, &context.stop).await;
@@ -100,6 +103,7 @@ fn ending_of(Close { code, reason }: Close) -> Ending {
 async fn run(
     client: &mut ClientSocket,
     actor: &mut ActorSocket,
+    mut calls: SocketCalls<'_>,
     context: &ConnectionContext,
 ) -> (Option<Ending>, Close) {
     let mut rate = FrameRate::new(context, actor.actor());
@@ -124,11 +128,17 @@ async fn run(
                     Event::Read(None) | Event::Gone => break None,
                 };
                 rate.count();
+                calls.sent(&data);
                 actor.send(Frame { data, is_binary });
             }
             event = actor.next() => match event {
-                SocketEvent::Message(Frame { data, is_binary: true }) => client.send(Message::binary(data)),
-                SocketEvent::Message(Frame { data, .. }) => client.send(Message::text(String::from_utf8_lossy(&data).into_owned())),
+                SocketEvent::Message(Frame { data, is_binary }) => {
+                    calls.received(&data);
+                    client.send(match is_binary {
+                        true => Message::binary(data),
+                        false => Message::text(String::from_utf8_lossy(&data).into_owned()),
+                    });
+                }
                 SocketEvent::Room => {}
                 SocketEvent::Close(close) => break Some(ending_of(close)),
             },

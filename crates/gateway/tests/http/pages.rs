@@ -16,7 +16,8 @@ async fn the_inspector_s_pages_are_for_everybody_and_run_nothing_but_their_own_s
     );
     for (file, content_type, text) in [
         ("", "text/html; charset=utf-8", "src=\"app.js\""),
-        ("app.js", "text/javascript; charset=utf-8", "x-rivet-token"),
+        ("app.js", "text/javascript; charset=utf-8", "./js/gateway.js"),
+        ("js/gateway.js", "text/javascript; charset=utf-8", "x-rivet-token"),
         ("style.css", "text/css; charset=utf-8", "color-scheme"),
     ] {
         let answer = server.get(&format!("/inspector/ui/{file}")).await;
@@ -42,7 +43,7 @@ async fn the_inspector_s_pages_are_for_everybody_and_run_nothing_but_their_own_s
         );
     }
     server
-        .get("/inspector/ui/nothing")
+        .get("/inspector/ui/js/nothing.js")
         .await
         .is_error(404, "api/not_found");
     let posted = server.post("/inspector/ui/", "{}").await;

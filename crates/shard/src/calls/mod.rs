@@ -111,6 +111,7 @@ impl Calls {
                 request: id,
                 reply,
                 result,
+                mark: None,
             };
             return Admission::Known { seq, answer };
         }

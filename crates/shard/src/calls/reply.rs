@@ -7,8 +7,10 @@ use std::sync::Arc;
 use clinch_actor::{Answered, Body, Error, Spawn, Turn};
 use clinch_types::{CallError, CallReply, CallRequest, ConnId, RequestId};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::PendingCall;
+use crate::overview::Mark;
 
 /// A caller that is connected over the network.
 pub trait RemoteCaller: Send {
@@ -94,6 +96,8 @@ pub(crate) enum Release {
         request: RequestId,
         reply: ReplyTo,
         result: Result<CallReply, CallError>,
+        /// With the arrival of the call, if it counts for the overview.
+        mark: Option<(Mark, Instant)>,
     },
     /// The result of a state change, for the interleaved action that made it.
     Update {
@@ -117,6 +121,7 @@ impl Release {
         Self::Call {
             request: call.request,
             reply: call.reply,
+            mark: call.mark.map(|mark| (mark, call.arrived)),
             result,
         }
     }

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::ReplyTo;
 use crate::durable::queues::QueueCounts;
+use crate::overview::Mark;
 use crate::store::states::Patched;
 
 /// A call that has been admitted.
@@ -37,6 +38,8 @@ pub(crate) struct PendingCall {
     pub(crate) created: bool,
     /// The client, if the call comes from outside the cluster and has not passed the connection hooks.
     pub(crate) caller: Option<Box<Caller>>,
+    /// Set if the call counts for the overview.
+    pub(crate) mark: Option<Mark>,
 }
 
 /// A client outside the cluster.
@@ -415,6 +418,16 @@ impl PendingCall {
             .is_some_and(|caller| caller.seat.is_none() && caller.door.conn.is_none())
     }
 
+    /// Notes the name of its action, for the overview.
+    pub(crate) fn of_action(mut self, name: &'static str) -> Self {
+        if let Some(mark) = &mut self.mark
+            && name != clinch_types::hosted::CALL
+        {
+            mark.what = name;
+        }
+        self
+    }
+
     /// Takes the call to keep out of a request. Its target and operation stay there.
     pub(crate) fn of(request: &mut CallRequest, arrived: Instant, deadline: Instant, reply: ReplyTo) -> Self {
         let (door, params) = (request.door.take(), request.params.take());
@@ -436,6 +449,7 @@ impl PendingCall {
             trace: (request.trace != [0; 25]).then(|| Box::new(request.trace)),
             reply,
             created: false,
+            mark: None,
         }
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Actors {
     by_key: SeededMap<KeyHash, ActorId>,
     /// Namespaces and types of actors. Each text is in memory once.
     names: HashMap<String, Arc<str>>,
+    /// The number of awake actors of each type.
+    awake_by_name: BTreeMap<Arc<str>, u64>,
     /// Second of the shard's clock → actors to check for idleness then.
     idle_at: BTreeMap<u32, Vec<ActorId>>,
     /// Actors that have their sealed state in memory, each with the second at which to check whether they still need it.
@@ -64,13 +66,24 @@ impl Actors {
     pub(crate) fn insert(&mut self, id: ActorId, actor: Activation) {
         let key = key_of(&actor);
         self.by_key.insert(key, id);
-        self.awake.insert(id, Box::new(actor));
+        let name = actor.meta.name.clone();
+        if self.awake.insert(id, Box::new(actor)).is_none() {
+            *self.awake_by_name.entry(name).or_default() += 1;
+        }
+    }
+
+    /// The number of awake actors with this stored name.
+    pub(crate) fn awake_of(&self, name: &str) -> u64 {
+        self.awake_by_name.get(name).copied().unwrap_or(0)
     }
 
     /// Removes an actor from memory, and ends its background work.
     pub(crate) fn remove(&mut self, id: ActorId) -> Option<Box<Activation>> {
         let actor = self.awake.remove(&id)?;
         actor.life.end();
+        if let Some(count) = self.awake_by_name.get_mut(&actor.meta.name) {
+            *count -= 1;
+        }
         let key = key_of(&actor);
         if self.by_key.get(&key) == Some(&id) {
             self.by_key.remove(&key);
@@ -79,6 +92,7 @@ impl Actors {
     }
 
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = Box<Activation>> + use<> {
+        self.awake_by_name.clear();
         std::mem::take(&mut self.awake).into_values()
     }
 

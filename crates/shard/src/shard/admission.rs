@@ -12,6 +12,7 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
+use super::counting::mark;
 use super::repair::Repair;
 use super::{Prefetched, Shard};
 use crate::calls::Admission;
@@ -246,6 +247,8 @@ impl Shard {
             let error = self.not_registered(&name);
             return self.answer(call, Err(error.into()));
         };
+        // Also if the creation fails, and leaves no actor.
+        call.mark = mark(&mut self.counts, ActorId::default(), &name, &op);
         if let CallOp::Action { name: action, .. } = &op
             && actor_type.action(action).is_none()
         {
@@ -289,7 +292,7 @@ impl Shard {
     }
 
     /// Queues a call for an actor in memory, and starts it if the actor is free.
-    fn enqueue_call(&mut self, id: ActorId, op: CallOp, call: PendingCall) {
+    fn enqueue_call(&mut self, id: ActorId, op: CallOp, mut call: PendingCall) {
         let is_new = matches!(op, CallOp::Connect { .. });
         let refusal = self
             .refusal_while_moving(id, &call.chain)
@@ -301,8 +304,10 @@ impl Shard {
             // Creating or waking the actor failed at once, before this call was queued.
             let error = self.actors.why_not_awake(self.context.id, id);
             self.actors.take_start_error(id);
+            call.mark = call.mark.or_else(|| self.mark_of_stored(id, &op));
             return self.repair_or_refuse(id, Repair::of_op(op), call, error);
         };
+        call.mark = mark(&mut self.counts, id, &activation.meta.name, &op);
         let limit = activation.actor_type.options().queue_max;
         if activation.busy.as_ref().is_some_and(|b| b.queue.len() >= limit) {
             let what = format!("the queue of actor {id}");
@@ -324,7 +329,7 @@ impl Shard {
             }
             CallOp::Action { name, args } => match activation.actor_type.action(&name) {
                 Some(index) => Work::Action {
-                    call,
+                    call: call.of_action(activation.actor_type.actions()[index].name),
                     index,
                     // The turn clones the arguments. Cloning `Bytes` allocates once, unless they are static.
                     args: if args == NO_ARGS {

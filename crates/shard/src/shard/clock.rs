@@ -15,6 +15,8 @@ pub(crate) struct ShardClock {
     born_wall: WallMs,
     /// When handling of the present message began, or its last turn ended. Reading the clock more often is not needed.
     now: Instant,
+    /// When answers last became free to leave.
+    answered: Instant,
 }
 
 impl ShardClock {
@@ -25,6 +27,7 @@ impl ShardClock {
             born,
             born_wall: wall.wall(),
             now: born,
+            answered: born,
             wall,
         }
     }
@@ -42,6 +45,17 @@ impl ShardClock {
     /// The time of the last [`ShardClock::read`].
     pub(crate) fn now(&self) -> Instant {
         self.now
+    }
+
+    /// Answers are about to leave. Returns the present time, and leaves [`ShardClock::now`] as it is.
+    pub(crate) fn read_for_answers(&mut self) -> Instant {
+        self.answered = Instant::now();
+        self.answered
+    }
+
+    /// The time of the last read of either kind.
+    pub(crate) fn latest(&self) -> Instant {
+        self.now.max(self.answered)
     }
 
     /// Seconds since the take-over, for idleness.

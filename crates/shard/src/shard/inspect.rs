@@ -6,19 +6,24 @@
 
 use bytes::Bytes;
 use ciborium::Value;
-use clinch_actor::{ActionKind, Error, MessageId, Origin, Settle, encode, encode_around};
+use clinch_actor::{ActionKind, Error, MessageId, Origin, Settle, Timing, encode, encode_around};
 use clinch_types::{ActorError, ActorId, ConnKind, codec, group, limits};
 use tokio::time::Instant;
 
 use super::Shard;
 use super::turns::TurnFor;
 use crate::diagnostics::display::{map, value};
+use crate::store::keys;
 use crate::store::kinds::RecordKind;
 use crate::store::records::{self, MessageRecord, Prefix};
 use crate::{PendingCall, Running};
 
 /// Most queue messages that are shown.
 const MESSAGES_MAX: usize = 100;
+/// Most schedules that are shown.
+const SCHEDULES_MAX: usize = 100;
+/// Longest arguments of a schedule that are shown.
+const ARGS_MAX: usize = 1024;
 /// Most connections that are shown.
 const CONNS_MAX: usize = 1000;
 
@@ -48,6 +53,7 @@ impl Shard {
             ("isDatabaseEnabled", has_sql.into()),
             ("connections", self.shown_conns(id)),
             ("queue", self.shown_queue(id)?),
+            ("schedules", self.shown_schedules(id)?),
         ];
         let not_woken = not_woken.map(|why| ("notWoken", why.into()));
         let output = encode_around(&map(parts.into_iter().chain(not_woken)))?;
@@ -172,6 +178,51 @@ impl Shard {
             ])
         });
         Value::Array(shown.collect())
+    }
+
+    /// The schedules that are due first. One that cannot be read is left out.
+    fn shown_schedules(&self, id: ActorId) -> Result<Value, Error> {
+        let range = Prefix::of(keys::schedules_of_actor(id));
+        let rows = self
+            .commit
+            .scan(range.start(), range.end(), limits::SCHEDULES_MAX);
+        let rows = rows.map_err(Error::internal)?;
+        let mut due = Vec::from_iter(
+            rows.iter()
+                .filter_map(|(key, due)| keys::schedule_in_list(key, due)),
+        );
+        due.sort();
+        let mut next = Vec::new();
+        for key in due.iter().take(SCHEDULES_MAX) {
+            let stored = self.commit.get(key).map_err(Error::internal)?;
+            let Some(Ok(entry)) = stored
+                .zip(keys::parse_schedule(key))
+                .map(|(bytes, (due, _, schedule))| records::read_schedule(due, schedule, &bytes))
+            else {
+                continue;
+            };
+            let timing = match entry.timing {
+                Timing::Once => Value::Null,
+                Timing::Every { ms } => map([("everyMs", ms.into())]),
+                Timing::Cron { expression, zone } => {
+                    map([("cron", expression.into()), ("zone", zone.into())])
+                }
+            };
+            let args = Some(&entry.args).filter(|args| args.len() <= ARGS_MAX);
+            next.push(map([
+                ("id", entry.id.to_string().into()),
+                ("name", entry.name.map_or(Value::Null, Value::from)),
+                ("action", entry.action.into()),
+                ("args", args.map_or(Value::Null, |args| value(args))),
+                ("dueMs", entry.due.0.into()),
+                ("repeats", timing),
+                ("runs", entry.runs.into()),
+            ]));
+        }
+        Ok(map([
+            ("size", (due.len() as u64).into()),
+            ("next", Value::Array(next)),
+        ]))
     }
 
     fn message_rows(&self, id: ActorId) -> Result<Vec<(Bytes, Bytes)>, Error> {

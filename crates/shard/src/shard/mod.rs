@@ -12,6 +12,7 @@ mod background;
 mod clock;
 mod connection_hooks;
 mod connection_ops;
+mod counting;
 mod driving;
 mod effects;
 mod features;
@@ -36,7 +37,6 @@ use std::sync::Arc;
 use clinch_actor::{ActorType, Error};
 use clinch_types::{ActorId, CallError, CallMeta, CallReply, Epoch, NodeId, Version, code, fp, group};
 use rustc_hash::FxHashMap;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::driving::{Asked, Finished, Held, Prefetched, WaitingBatch};
@@ -53,6 +53,7 @@ use crate::durable::outbox::Outbox;
 use crate::durable::pages::Pages;
 use crate::durable::queue_waiters::QueueWaiters;
 use crate::durable::schedules::Schedules;
+use crate::overview::CallCounts;
 use crate::regions::copies::CopiesState;
 use crate::regions::moves::Moves;
 use crate::runtime::actors::Actors;
@@ -90,6 +91,7 @@ pub struct Shard {
     purges: Purges,
     pages: Pages,
     diagnostics: Diagnostics,
+    counts: CallCounts,
     /// The last batch that replaces the state of a sleeping actor.
     repaired_seq: u64,
     /// Cancelled when the epoch ends. Running turns see it.
@@ -130,6 +132,7 @@ impl Shard {
             purges: Purges::default(),
             pages: Pages::default(),
             diagnostics: Diagnostics::new(clock.born()),
+            counts: CallCounts::new(clock.born()),
             repaired_seq: 0,
             cancelled: context.tasks.stop().child_token(),
             clock,
@@ -186,9 +189,14 @@ impl Shard {
                 request,
                 reply,
                 result,
-            } => self
-                .connections
-                .send_answer(&mut self.calls, request, reply, result),
+                mark,
+            } => {
+                if let Some((mark, arrived)) = mark {
+                    self.count(mark, arrived, &result);
+                }
+                self.connections
+                    .send_answer(&mut self.calls, request, reply, result);
+            }
             // The interleaved action may have ended. Its write stands.
             Release::Update { done, value } => drop(done.send(Ok(value))),
             Release::Spawn { turn, spawns } => {
@@ -208,7 +216,9 @@ impl Shard {
         let Some(batch) = self.commit.applied() else {
             return 0;
         };
-        self.diagnostics.turns.committed(batch.seq, Instant::now());
+        self.diagnostics
+            .turns
+            .committed(batch.seq, self.clock.read_for_answers());
         for events in batch.events {
             self.context.events.publish(events);
         }
@@ -283,6 +293,7 @@ impl Shard {
                     request,
                     reply,
                     result: Err(error),
+                    mark: None,
                 });
             }
             Release::Update { done, .. } => drop(done.send(Err(Error::from(error)))),

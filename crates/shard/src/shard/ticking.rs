@@ -30,6 +30,7 @@ impl Shard {
         if let Err(error) = self.diagnostics.type_search.step(&self.commit, &self.context) {
             self.commit.unreadable(&error);
         }
+        self.commit.count_actors(false);
         if self.calls.has_much_garbage() {
             self.calls.clear(&mut self.commit, self.context.clock.wall());
         }

@@ -440,6 +440,9 @@ impl Shard {
         let noted = self
             .diagnostics
             .note_exclusive(id, &turn, &running, &outcome, (self.clock.now(), here));
+        if running.call().is_none() && !matches!(running, Running::Update { .. }) {
+            self.note_unasked(&turn, &outcome);
+        }
         let wrote = self.commit.turns();
         self.conclude_exclusive(id, running, &turn, outcome, limit);
         if self.commit.turns() > wrote {

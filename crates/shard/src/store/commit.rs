@@ -20,6 +20,7 @@ use clinch_types::codec::CodecError;
 use clinch_types::{ActorId, CallError, CallReply, limits, planted};
 use tokio::sync::oneshot;
 
+use crate::overview::census::Census;
 use crate::store::changes::Changes;
 use crate::store::kinds::RecordKind;
 use crate::store::records::Prefix;
@@ -100,6 +101,8 @@ pub(crate) struct Commit {
     copy: Option<(oneshot::Sender<Arc<Changes>>, Arc<Changes>)>,
     /// Why the store or the shard's own records cannot be trusted. The ownership must end.
     fault: Option<Fault>,
+    /// Follows the writes of the records of actors.
+    census: Census,
 }
 
 impl Commit {
@@ -115,6 +118,7 @@ impl Commit {
             changes: Weak::new(),
             copy: None,
             fault: None,
+            census: Census::default(),
         }
     }
 
@@ -191,9 +195,23 @@ impl Commit {
 
     /// Shows a write to later turns until it is applied.
     fn show(&mut self, key: &[u8], value: Option<Bytes>) {
+        if let Err(error) = self.census.follow(&self.store, key, value.as_deref()) {
+            self.unreadable(&error);
+        }
         self.pending.replaceable.remove(key);
         self.store.put(key.to_vec(), self.filling, value);
         self.pending.provisional.push(key.to_vec());
+    }
+
+    /// Takes the next step of the census. With `begins`, also the first one.
+    pub(crate) fn count_actors(&mut self, begins: bool) {
+        if let Err(error) = self.census.step(&self.store, begins) {
+            self.unreadable(&error);
+        }
+    }
+
+    pub(crate) fn census(&self) -> &Census {
+        &self.census
     }
 
     /// Notes that the store or the shard's own records cannot be trusted. The ownership ends soon, with the first reason noted.

@@ -3,6 +3,7 @@
 //! Not here: the routes (gateway), calls and listings (`super`).
 
 mod advertised;
+pub(crate) mod notes;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -68,6 +68,23 @@ fn counted(query: &str) -> Result<Response<Bytes>, Error> {
     answer(StatusCode::OK, "application/octet-stream", bytes)
 }
 
+/// Responds with a web page that has a script. A page that `is_isolated` has no link to the windows of other origins.
+fn page(is_isolated: bool) -> Result<Response<Bytes>, Error> {
+    const PAGE: &str = r#"<!doctype html><title>A page of an actor</title><p></p><script type="module">
+localStorage.visits = Number(localStorage.visits ?? 0) + 1;
+const { hits } = await (await fetch("increment", { method: "POST" })).json();
+document.querySelector("p").textContent = `${hits} visits, ${localStorage.visits} of them yours`;
+</script>"#;
+    let mut response = answer(StatusCode::OK, "text/html; charset=utf-8", PAGE)?;
+    if is_isolated {
+        let policy = header::HeaderValue::from_static("same-origin");
+        response
+            .headers_mut()
+            .insert("cross-origin-opener-policy", policy);
+    }
+    Ok(response)
+}
+
 /// Responds with an endless stream of server-sent events, twenty per second.
 fn ticks() -> Result<Response<Body>, Error> {
     let events = futures_util::stream::unfold(0_u64, |number| async move {
@@ -111,6 +128,7 @@ impl RawHttp {
                 self.hits += 1;
                 json_of(&json!({ "hits": self.hits }))
             }
+            "/page" => page(request.uri().query() == Some("isolated")),
             "/bytes" => counted(request.uri().query().unwrap_or_default()),
             path if path.starts_with("/status/") => status_of(&path["/status/".len()..]),
             path if path == "/" || path.starts_with("/echo") => json_of(&echo(c, &request)?),

@@ -18,7 +18,8 @@ pub(crate) mod shard;
 mod split;
 pub(crate) mod start;
 pub(crate) mod status;
-pub(crate) mod status_notes;
 #[cfg(feature = "typescript")]
 pub(crate) mod typescript;
 pub(crate) mod up;
+
+pub(crate) use crate::api::status::notes as status_notes;

@@ -5,6 +5,7 @@ use http::Method;
 use serde_json::Value;
 
 use super::status_notes::{self, counted, silent_regions};
+pub(crate) use super::status_notes::{cell, items};
 use crate::cli::exit::Outcome;
 use crate::cli::remote::Remote;
 use crate::cli::terminal::{print, table};
@@ -55,23 +56,6 @@ pub(crate) async fn shards(args: &ShardsArgs) -> Outcome {
     } else {
         shards_text(&cluster)
     })
-}
-
-/// A value for a table: strings without quotes, lists separated by commas, a dash for a missing value.
-pub(super) fn cell(value: &Value) -> String {
-    match value {
-        Value::Null => "-".into(),
-        Value::String(text) if text.is_empty() => "-".into(),
-        Value::String(text) => visible(text).into_owned(),
-        Value::Array(items) if items.is_empty() => "-".into(),
-        Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(", "),
-        other => other.to_string(),
-    }
-}
-
-/// The items of a list. None if the value is missing.
-pub(crate) fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// The `nodes` or `shards` of a cluster as a table of these fields. With several regions, the last column is the region.

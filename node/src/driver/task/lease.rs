@@ -204,6 +204,7 @@ impl ShardTask {
         let reason = "the owner cannot reach a majority of the shard's replicas";
         let error = self.unavailable(reason);
         if let Role::Owner { owner, .. } = &mut self.role {
+            owner.note_confirmed();
             for release in confirming {
                 if confirmed {
                     owner.release(release)

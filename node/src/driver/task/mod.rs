@@ -34,7 +34,7 @@ pub(crate) use self::split::GiveAway;
 use self::split::Giving;
 use super::CopyTimes;
 use super::batch_delay::BatchDelay;
-use super::{Owners, ShardHandle, ShardMsg, Suspensions};
+use super::{NodeCalls, Owners, ShardHandle, ShardMsg, Suspensions};
 use crate::config::NodeConfig;
 use crate::telemetry::metric_names::OWNER_CHANGES;
 use clinch_raft::Raft;
@@ -52,6 +52,7 @@ pub(crate) struct ShardContext {
     pub(crate) transport: Transport,
     pub(crate) suspensions: Suspensions,
     pub(crate) copy_times: CopyTimes,
+    pub(crate) calls: NodeCalls,
     /// Its routes say which actors belong to this shard.
     pub(crate) router: Router,
     /// Gets the reason when the node must end.
@@ -397,6 +398,7 @@ impl ShardTask {
             fp!("shard.lost");
             tracing::info!(shard = %self.context.shard.id, epoch = %owner.epoch(), "shard no longer owned");
             self.given_up = Some(owner.term());
+            self.context.calls.take_from(&mut owner);
             for release in doubtful {
                 owner.refuse(release, moved.clone());
             }
@@ -512,6 +514,12 @@ impl ShardTask {
                 Role::Recovering { .. } => Err(self.unavailable("the owner is recovering")),
                 Role::Follower => Err(self.moved()),
             }),
+            ShardMsg::Report { reply } => {
+                if let Role::Owner { owner, .. } = &mut self.role {
+                    self.context.calls.take_from(owner);
+                    drop(reply.send(owner.report()));
+                }
+            }
             ShardMsg::HandOff { to, leaving } => self.begin_hand_over(to, leaving),
             ShardMsg::Copy { begun } => self.begin_copy(begun),
             ShardMsg::GiveAway(request) => self.begin_give_away(*request),

@@ -11,7 +11,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use clinch_types::hosted::{is_hosted, shown_name};
+use clinch_types::hosted::{POOLS, is_hosted, shown_name};
 use clinch_types::{ActorId, ActorInfo, ActorStatus, CallError, CallOp, Key, Target, code, group, limits};
 use http::Method;
 use http::header::{HeaderMap, USER_AGENT};
@@ -90,6 +90,8 @@ struct Query {
     ids: Option<String>,
     cursor: Option<String>,
     limit: Option<String>,
+    /// `true` lists the actors of all types.
+    all: Option<String>,
 }
 
 impl Query {
@@ -111,6 +113,7 @@ impl Query {
                 "actor_ids" => &mut all.ids,
                 "cursor" => &mut all.cursor,
                 "limit" => &mut all.limit,
+                "all" => &mut all.all,
                 _ => continue,
             };
             *place = Some(decoded(name, value)?);
@@ -176,6 +179,20 @@ async fn list(gateway: &Gateway, headers: &HeaderMap, query: Query) -> Result<Re
                 Some(hosted::stored_name(gateway, &query.namespace, checked_name(&name)?, false).await?);
         }
         return listing(gateway, query).await;
+    }
+    if query.all.as_deref() == Some("true") && query.name.is_none() && query.key.is_none() {
+        let region = call::region(gateway, query.region.as_deref())?;
+        let _permit = gateway.admit()?;
+        let mut found = gateway
+            .backend
+            .list(ListQuery {
+                region,
+                limit,
+                ..query.listing()
+            })
+            .await?;
+        found.actors.retain(|actor| actor.info.name != POOLS);
+        return Ok(page(gateway, &found));
     }
     let name = query
         .name

@@ -4,6 +4,7 @@ pub(crate) mod copies;
 mod lost;
 pub(crate) mod namespaces;
 pub(crate) mod nodes;
+pub(crate) mod overview;
 pub(crate) mod regions;
 pub(crate) mod settings;
 pub(crate) mod shards;

@@ -324,7 +324,7 @@ impl Inspected<'_> {
             ",\"isWorkflowEnabled\":{has_workflows},\"workflowState\":{state},\"workflowHistory\":{history}"
         );
         out.extend_from_slice(flows.as_bytes());
-        for name in ["isStateEnabled", "state", "connections", "queue"] {
+        for name in ["isStateEnabled", "state", "connections", "queue", "schedules"] {
             member(name, &all, name, &mut out)?;
         }
         member("queueSize", queue, "size", &mut out)?;

@@ -68,6 +68,28 @@ const scenarios = {
 		assert.equal(await gateway.call("counter", key, "increment", 1), 42, "the count");
 	},
 
+	async "the overview counts calls by HTTP and over connections, with their errors"(t) {
+		const [key, { gateway }] = [unique(), t.cluster];
+		const counted = async () => {
+			const { nodes } = await gateway.must("GET", "/cluster/overview");
+			const types = nodes.flatMap((node) => node.types ?? []).filter((type) => type.typescript && type.name === "streams");
+			return ["calls", "errors"].map((what) => types.reduce((sum, type) => sum + type[what], 0));
+		};
+		// A response of the last second may lack the calls of other scenarios.
+		await gateway.call("streams", key, "end");
+		await until("the first call is counted", async () => (await gateway.must("GET", "/cluster/overview")).hottest.some(({ actor }) => actor.key === key));
+		const [calls, errors] = await counted();
+		const connection = (await t.client(gateway)).streams.getOrCreate([key]).connect();
+		await soon("an action over the connection", connection.end());
+		await soon("an error over the connection", connection.overConnection().catch(() => {}));
+		await gateway.request("POST", gateway.path("streams", key, "action/overHttp"), { args: [] });
+		await until("three more calls and two more errors", async () => `${await counted()}` === `${[calls + 3, errors + 2]}`);
+		const { failures, types } = await gateway.must("GET", "/cluster/overview");
+		const failed = failures.filter(({ what }) => what.startsWith("over")).map(({ what, code }) => `${what} ${code}`);
+		assert.equal(failed.sort(), ["overConnection action_not_found", "overHttp action_not_found"], "the failures");
+		assert.ok(types.some((type) => type.typescript && type.name === "streams" && type.actors > 0), "the type has no actors");
+	},
+
 	async "the WebSocket of the inspector shows an actor, but not to a foreign page"(t) {
 		const [key, { gateway }] = [unique(), t.cluster];
 		await gateway.call("counter", key, "increment", 7);

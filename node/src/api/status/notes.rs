@@ -5,35 +5,73 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use clinch_types::text::visible;
 use serde_json::Value;
 
-use super::status::{cell, items};
 use crate::control::{majority_advice, nodes_that};
 
 /// Number of replicas from which a shard survives the loss of one.
 const REPLICAS_SAFE: u64 = 3;
 
+/// How soon an operator must act on a note.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Level {
+    /// Calls fail.
+    Critical,
+    Warning,
+    /// Something is under way, or is so by choice.
+    Notice,
+}
+
 /// A fact about the cluster, and what it means for the operator.
 pub(crate) struct Note {
     pub(crate) found: String,
     pub(crate) advice: String,
+    pub(crate) level: Level,
 }
 
 impl Note {
-    fn new(found: String, advice: impl Into<String>) -> Self {
+    pub(crate) fn new(found: String, advice: impl Into<String>) -> Self {
         let advice = advice.into();
-        Self { found, advice }
+        Self {
+            found,
+            advice,
+            level: Level::Warning,
+        }
+    }
+
+    pub(crate) fn notice(self) -> Self {
+        Self {
+            level: Level::Notice,
+            ..self
+        }
+    }
+
+    fn critical(self) -> Self {
+        Self {
+            level: Level::Critical,
+            ..self
+        }
     }
 }
 
 impl fmt::Display for Note {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.found, self.advice)
+        match self.advice.as_str() {
+            "" => f.write_str(&self.found),
+            advice => write!(f, "{}: {advice}", self.found),
+        }
     }
 }
 
 /// All notes, one for each line.
 pub(crate) fn all(cluster: &Value) -> Vec<String> {
+    listed(cluster).iter().map(ToString::to_string).collect()
+}
+
+/// All notes.
+pub(crate) fn listed(cluster: &Value) -> Vec<Note> {
     let mut notes = Vec::from_iter(no_majority(cluster));
     notes.extend(of_regions(cluster));
     if items(&cluster["regions"]).len() < 2 {
@@ -42,12 +80,13 @@ pub(crate) fn all(cluster: &Value) -> Vec<String> {
     notes.extend(of_nodes(cluster));
     notes.extend(lacking(cluster));
     notes.extend(split(&cluster["split"]));
-    let notes = notes.iter().map(ToString::to_string);
-    let problem = cluster["problem"].as_str().map(str::to_owned);
+    notes.extend(copies(items(&cluster["shards"])).map(|found| Note::new(found, "").notice()));
+    notes.extend(
+        cluster["problem"]
+            .as_str()
+            .map(|found| Note::new(found.to_owned(), "")),
+    );
     notes
-        .chain(copies(items(&cluster["shards"])))
-        .chain(problem)
-        .collect()
 }
 
 /// The notes about the regions of a cluster that has several.
@@ -75,7 +114,11 @@ pub(crate) fn of_regions(cluster: &Value) -> Vec<Note> {
         let shards = items(&region["shards"]);
         no_loss(cluster, &name(region), |id| shards.contains(id))
     });
-    silent.chain(small).chain(votes(cluster)).collect()
+    silent
+        .map(Note::critical)
+        .chain(small)
+        .chain(votes(cluster))
+        .collect()
 }
 
 /// The regions with shards of which no node answers. What happens there is not known here.
@@ -105,6 +148,7 @@ fn no_loss(cluster: &Value, name: &str, has: impl Fn(&Value) -> bool) -> Option<
             format!("{name} tolerates no loss of a node"),
             format!("its shards have {}. {remedy}", counted(fewest, "replica")),
         )
+        .notice()
     })
 }
 
@@ -152,7 +196,7 @@ pub(crate) fn no_majority(cluster: &Value) -> Option<Note> {
     let mut advice = majority_advice(&cluster["node"], items(&cluster["regions"]).len() > 1);
     advice[..1].make_ascii_lowercase();
     let cause = nodes_that(missing, "does not answer", "do not answer");
-    Some(Note::new(format!("{what}, because {cause}"), advice))
+    Some(Note::new(format!("{what}, because {cause}"), advice).critical())
 }
 
 /// Whether too few nodes are up to take the replicas of this one.
@@ -253,6 +297,7 @@ fn split(split: &Value) -> Option<Note> {
             format!("shard {} is being split", cell(&split["from"])),
             format!("half of its slots go to shard {}", cell(&split["to"])),
         )
+        .notice()
     })
 }
 
@@ -267,6 +312,7 @@ fn votes(cluster: &Value) -> Option<Note> {
             ),
             "start a node in a third region, `capacity = 0` is enough",
         )
+        .notice()
     })
 }
 
@@ -287,6 +333,23 @@ fn copies(shards: &[Value]) -> Option<String> {
         if names.len() == 1 { "node" } else { "nodes" },
     );
     (count > 0).then(|| format!("{shards} being copied to {nodes} {}", names.join(", ")))
+}
+
+/// A value for a table: strings without quotes, lists separated by commas, a dash for a missing value.
+pub(crate) fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".into(),
+        Value::String(text) if text.is_empty() => "-".into(),
+        Value::String(text) => visible(text).into_owned(),
+        Value::Array(items) if items.is_empty() => "-".into(),
+        Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(", "),
+        other => other.to_string(),
+    }
+}
+
+/// The items of a list. None if the value is missing.
+pub(crate) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 /// A number with its noun: `1 shard`, `2 shards`.

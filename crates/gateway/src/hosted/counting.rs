@@ -1,0 +1,130 @@
+//! Counts the calls of clients to hosted actors, for the overview. They go to a runner, so no shard sees them.
+//!
+//! Invariant: nothing here changes or holds back a request, a response or a frame.
+//! Not here: the counters (the backend); calls from Rust, which the shard of the storage actor counts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clinch_runner::Response;
+use clinch_types::{ActorError, ActorId};
+use http::HeaderMap;
+use tokio::time::Instant;
+
+use super::Hosted;
+use crate::backend::HostedCall;
+use crate::codec::cbor::Writer;
+use crate::codec::frames::{Dialect, Encoding, Incoming};
+use crate::codec::{answers, percent};
+use crate::http::address::Address;
+use crate::http::error::HttpError;
+use crate::state::Gateway;
+
+/// Unanswered actions of one socket that are remembered. With more, those with the lowest ids are not counted.
+const PENDING_MAX: usize = 1024;
+/// Bytes that are remembered of the name of an action.
+const NAME_MAX: usize = 64;
+
+fn encoding_named(name: Option<&str>) -> Encoding {
+    match name {
+        Some("cbor") => Encoding::Cbor,
+        Some("bare") => Encoding::Bare,
+        _ => Encoding::Json,
+    }
+}
+
+/// Counts an HTTP request, if it is an action, a queue message or a raw request.
+pub(super) fn request(
+    gateway: &Gateway,
+    hosted: &Hosted<'_>,
+    (address, headers): (&Address, &HeaderMap),
+    took: Duration,
+    answered: &Result<Response, HttpError>,
+) {
+    let (what, fails_from) = match address.kind() {
+        "action" => {
+            let name = address.path.strip_prefix("/action/").unwrap_or_default();
+            (percent::path(name).unwrap_or(name.into()), 400)
+        }
+        "queue" => ("queue message".into(), 400),
+        // A status such as 404 is an ordinary answer of a raw handler.
+        "request" => ("raw request".into(), 500),
+        _ => return,
+    };
+    let error = match answered {
+        Ok(response) if response.status < fails_from => None,
+        Ok(Response { status, body, .. }) => {
+            let name = headers
+                .get("x-rivet-encoding")
+                .and_then(|name| name.to_str().ok());
+            let said = answers::of_body(encoding_named(name), body);
+            Some(said.unwrap_or_else(|| ActorError::new("http", status.to_string(), "")))
+        }
+        Err(error) => Some(error.error().clone()),
+    };
+    gateway.backend.count_hosted(HostedCall {
+        name: hosted.actor.name(),
+        actor: answered.as_ref().ok().map(|response| response.actor),
+        what: &what,
+        took,
+        error: error.as_ref(),
+    });
+}
+
+/// Counts the actions on one WebSocket.
+pub(crate) struct SocketCalls<'a> {
+    gateway: &'a Gateway,
+    name: &'a str,
+    actor: ActorId,
+    /// `None` if the socket carries no actions.
+    dialect: Option<Dialect>,
+    pending: BTreeMap<u64, (String, Instant)>,
+}
+
+impl<'a> SocketCalls<'a> {
+    /// For a socket to this address, whose client has named this encoding.
+    pub(crate) fn of(
+        gateway: &'a Gateway,
+        hosted: &'a Hosted<'_>,
+        actor: ActorId,
+        (address, encoding): (&Address, Option<&str>),
+    ) -> Self {
+        let dialect = Dialect::new(encoding_named(encoding), true, Writer::JavaScript);
+        Self {
+            gateway,
+            name: hosted.actor.name(),
+            actor,
+            dialect: (address.kind() == "connect").then_some(dialect),
+            pending: BTreeMap::new(),
+        }
+    }
+
+    /// The client has sent a frame.
+    pub(crate) fn sent(&mut self, frame: &[u8]) {
+        if let Some(Ok(Incoming::Action { id, name, .. })) =
+            self.dialect.as_mut().map(|dialect| dialect.read(frame))
+        {
+            if self.pending.len() == PENDING_MAX {
+                self.pending.pop_first();
+            }
+            let name = name[..name.floor_char_boundary(NAME_MAX)].to_owned();
+            self.pending.insert(id, (name, Instant::now()));
+        }
+    }
+
+    /// The actor has sent a frame.
+    pub(crate) fn received(&mut self, frame: &[u8]) {
+        if let Some(dialect) = self.dialect.filter(|_| !self.pending.is_empty())
+            && let Some((id, error)) = answers::of_frame(dialect.encoding, frame)
+            && let Some((what, began)) = self.pending.remove(&id)
+        {
+            self.gateway.backend.count_hosted(HostedCall {
+                name: self.name,
+                actor: Some(self.actor),
+                what: &what,
+                took: began.elapsed(),
+                error: error.as_ref(),
+            });
+        }
+    }
+}

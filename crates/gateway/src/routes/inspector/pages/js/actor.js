@@ -1,0 +1,84 @@
+// The page of one actor: its facts, and a card for each thing that it has.
+
+import { actionsPart } from "./actions.js";
+import { statusPill } from "./actors.js";
+import { during, outcome, sure } from "./controls.js";
+import { databasePart } from "./database.js";
+import { card, code, el, facts, faint, heading, patch } from "./dom.js";
+import { keyOf, listed, time } from "./format.js";
+import { ask, messageOf, session } from "./gateway.js";
+import { connectionsPart, schedulesPart } from "./holdings.js";
+import { repeat } from "./live.js";
+import { problemList, warningList } from "./problems.js";
+import { queuesPart } from "./queues.js";
+import { statePart } from "./state.js";
+import { turnsPart } from "./turns.js";
+import { workflowsPart } from "./workflows.js";
+
+const EVERY_MS = 2000;
+
+/**
+ * @param {string} path The address of the actor in the manager API.
+ * @param {string} label
+ * @param {() => Promise<void>} reload
+ */
+function endCard(path, label, reload) {
+	const [button, said] = [el("button", { type: "button", class: "danger" }, "Destroy this actor"), outcome()];
+	button.addEventListener("click", () => during(button, said, async () => {
+		if (!(await sure(`Destroy ${label}? Its state, its KV entries, schedules and messages are gone for ever.`, "Destroy"))) return;
+		await ask(path, { method: "DELETE" });
+		await reload();
+	}));
+	return card("End", "This cannot be undone", el("div", { class: "buttons" }, button, said));
+}
+
+/** @param {any} crash Why the actor cannot be woken, or its `run` hook fails. */
+function crashOf(crash) {
+	const next = "the log of its owner has the cause. If its state cannot be read, replace the state, or run the earlier code";
+	return problemList("Crash", crash ? [{ level: "critical", found: `this actor fails to start or to run: \`${JSON.stringify(crash)}\``, next }] : []);
+}
+
+/** @param {import("./types.js").Route} route */
+export async function actorPage({ parts: [id = ""], query, signal, reload }) {
+	const path = `gateway/${encodeURIComponent(id)}/inspector`;
+	const namespace = query.get("namespace") ?? session.namespace;
+	// The inspector token of an actor opens that actor, but not the list.
+	const describe = ask(`actors?${new URLSearchParams({ namespace, actor_ids: id })}`).catch(() => ({}));
+	const [first, found] = await Promise.all([ask(`${path}/summary`), describe]);
+	const [info = {}] = listed(found.actors);
+	const label = info.name ? `${info.name} ${keyOf(info.key)}` : id;
+	// The summary of a TypeScript actor has no status. Its runner has no route for SQL that only reads.
+	const isRust = first.status !== undefined;
+	const [status, notes, trouble] = [el("span"), el("div", { class: "rows" }), el("div")];
+
+	/** @param {any} summary */
+	async function show(summary) {
+		patch(status, statusPill(summary.status ?? info.status));
+		patch(notes, crashOf(summary.crash), warningList(summary.warnings));
+		await Promise.all([...wide, ...narrow].map((part) => part.update(summary)));
+	}
+	const actor = { path, refresh: async () => show(await ask(`${path}/summary`)) };
+	const turns = turnsPart(actor, isRust);
+	const wide = [workflowsPart(actor), statePart(actor), ...(isRust && first.isDatabaseEnabled ? [databasePart(actor)] : []), turns];
+	const narrow = [actionsPart(actor), schedulesPart(), queuesPart(actor), connectionsPart()];
+	await show(first);
+
+	/** @param {() => Promise<unknown>} work */
+	const reporting = (work) => work().then(() => patch(trouble), (error) => patch(trouble, el("p", { role: "alert", class: "refusal" }, `This page is not up to date. ${messageOf(error)}`)));
+	// Reading the turns does not wake a Rust actor, and reading the rest does. So an open page lets the actor sleep.
+	if (isRust) repeat(EVERY_MS, signal, () => reporting(async () => (await turns.read()) && actor.refresh()));
+	const list = `#/actors?${new URLSearchParams({ namespace, name: info.name ?? "" })}`;
+	return [
+		heading(info.name ? [faint(info.name), " ", keyOf(info.key)] : id, status, el("button", { type: "button", class: "end", click: () => reporting(actor.refresh) }, "Refresh")),
+		trouble,
+		el("div", { class: "rows" },
+			notes,
+			el("section", { class: "card", "aria-label": "Facts" }, facts([
+				["Type", info.name && el("a", { href: list }, info.name)], ["Namespace", info.namespace], ["Region", info.datacenter],
+				["Created", info.create_ts && time(info.create_ts)], ["Id", code(id)],
+			])),
+			el("div", { class: "sides top" },
+				el("div", { class: "rows" }, wide.map((part) => part.card)),
+				el("div", { class: "rows" }, narrow.map((part) => part.card), endCard(`actors/${encodeURIComponent(id)}?${new URLSearchParams({ namespace })}`, label, reload)))),
+	];
+}

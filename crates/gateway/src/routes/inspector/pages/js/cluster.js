@@ -1,0 +1,37 @@
+// The page of the cluster: all facts about its regions, nodes and shards, as tables.
+
+import { card, code, el, empty, facts, faint, heading, numbers, optional, pill, table } from "./dom.js";
+import { counted, listed } from "./format.js";
+import { ask } from "./gateway.js";
+import { NODE_TONES, moveOf } from "./map.js";
+
+/** @param {import("./types.js").Route} route */
+export async function clusterPage({ reload }) {
+	/** @type {import("./types.js").Cluster} */
+	const all = await ask("cluster");
+	const regions = listed(all.regions).length > 1 ? all.regions : [];
+	/**
+	 * @param {"nodes" | "shards"} list
+	 * @param {number} id
+	 */
+	const regionOf = (list, id) => regions.find((region) => region[list].includes(id))?.name;
+	const nodes = all.nodes.map((node) => [
+		el("b", {}, node.id), pill(node.state === "draining" ? `draining, replicas left: ${node.replicas}` : node.state, NODE_TONES[node.state]), regionOf("nodes", node.id),
+		code(node.address), node.gateway && code(node.gateway), node.zone, node.owned, node.replicas, node.incarnation, node.codeVersion,
+	]);
+	const shards = all.shards.map((shard) => [
+		el("b", {}, shard.id), regionOf("shards", shard.id), shard.owner ?? pill(shard.available ? "not known" : "none", shard.available ? "" : "critical"), shard.preferred,
+		shard.voters.join(", "), shard.replicas.join(", "), moveOf(shard).to.join(", "), shard.id === all.split?.from ? all.split.to : "", shard.epoch,
+	]);
+	const regionRows = regions.map((region) => [el("b", {}, region.name), region.id, region.nodes.join(", "), region.shards.length]);
+	const nodeHeads = ["Node", "State", "Region", "Address", optional("Gateway"), "Zone", numbers("Owns"), numbers("Replicas"), optional("Starts", "number"), optional("Code version", "number")];
+	const shardHeads = ["Shard", "Region", "Owner", optional("Preferred owner"), "Is on", optional("Should be on"), "Being copied to", "Being split into", numbers("Epoch")];
+	return [
+		heading(["Cluster ", faint(all.name)], el("button", { type: "button", class: "end", click: reload }, "Refresh")),
+		el("div", { class: "rows" },
+			el("section", { class: "card", "aria-label": "Facts" }, facts([["Id", code(all.cluster)], ["As seen by", `node ${all.node}`], ["Version of its state", all.version]])),
+			regions.length > 0 && card("Regions", "", table("Regions", ["Region", "Number", "Nodes", numbers("Shards")], regionRows)),
+			card("Nodes", counted(nodes.length, "node"), table("Nodes", nodeHeads, nodes)),
+			card("Shards", counted(shards.length, "shard"), shards.length ? table("Shards", shardHeads, shards) : empty("No shards yet", "They are placed when enough nodes are up."))),
+	];
+}

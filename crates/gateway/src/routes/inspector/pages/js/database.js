@@ -1,0 +1,40 @@
+// Runs SQL in the database of an actor. A statement can write only if the user allows it.
+
+import { editor, form, outcome } from "./controls.js";
+import { card, code, el, faint, table } from "./dom.js";
+import { counted, listed, plain } from "./format.js";
+import { ask } from "./gateway.js";
+
+/** Rows that are shown. */
+const SHOWN = 1000;
+
+/**
+ * A value of SQL. The gateway writes large integers and bytes as a marker and a text.
+ * @param {unknown} value
+ */
+function cell(value) {
+	if (value === null) return faint(code("NULL"));
+	if (!Array.isArray(value)) return code(plain(value));
+	if (value[0] === "$BigInt") return code(value[1]);
+	return code(`x'${Array.from(atob(value[1]), (byte) => byte.charCodeAt(0).toString(16).padStart(2, "0")).join("")}'`);
+}
+
+/**
+ * @param {import("./types.js").Inspected} actor
+ * @returns {import("./types.js").Part}
+ */
+export function databasePart({ path, refresh }) {
+	const [sql, writes] = [editor("SQL", 3, "SELECT name, sql FROM sqlite_schema"), el("input", { type: "checkbox", name: "writes" })];
+	const [button, said, place] = [el("button", { class: "primary" }, "Run"), outcome(), el("div", { class: "result" })];
+	sql.required = true;
+	async function run() {
+		place.replaceChildren();
+		const result = await ask(`${path}/database/${writes.checked ? "execute" : "query"}`, { method: "POST", body: JSON.stringify({ sql: sql.value }) });
+		const [columns, rows] = [listed(result.columns), listed(result.rows)];
+		if (rows.length) place.append(table("Rows", columns, rows.slice(0, SHOWN).map((row) => columns.map((name) => cell(row[name])))));
+		await refresh();
+		return columns.length ? `${counted(rows.length, "row")}${rows.length > SHOWN ? `, the first ${SHOWN} are shown` : ""}.` : `${counted(result.changes, "row")} changed.`;
+	}
+	const fields = form(button, said, run, sql, el("div", { class: "buttons" }, button, el("label", { class: "check" }, writes, "Allow changes"), said));
+	return { card: card("Database", "One SQL statement", fields, place), update() {} };
+}

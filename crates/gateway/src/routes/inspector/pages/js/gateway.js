@@ -1,0 +1,57 @@
+// Requests to the gateway that serves these pages, and the token for them.
+//
+// The token is only in this module's memory. Pages that actors serve have the same origin, and could read any storage of the browser.
+
+const base = new URL("../../", location.href);
+
+export const session = { token: "", namespace: "default" };
+
+/** A response of the gateway that is an error. */
+export class Refusal extends Error {
+	/**
+	 * @param {number} status
+	 * @param {string} message
+	 */
+	constructor(status, message) {
+		super(message);
+		this.status = status;
+	}
+}
+
+/**
+ * Whether another token may help.
+ * @param {unknown} error
+ * @returns {error is Refusal}
+ */
+export const isAboutToken = (error) => error instanceof Refusal && [401, 403].includes(error.status);
+
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/**
+ * Sends a request, and returns the JSON of its response.
+ * @param {string} path Relative to the gateway, which may be below a path prefix.
+ * @param {{ method?: string, body?: string, signal?: AbortSignal }} [options]
+ * @returns {Promise<any>}
+ */
+export async function ask(path, options = {}) {
+	/** @type {Record<string, string>} */
+	const headers = {};
+	// A login proxy in front of the gateway may need cookies and the header `authorization` for itself.
+	if (session.token) headers["x-rivet-token"] = session.token;
+	if (options.body !== undefined) headers["content-type"] = "application/json";
+	let response, text, value;
+	try {
+		response = await fetch(new URL(path, base), { ...options, headers, cache: "no-store", credentials: "same-origin" });
+		text = await response.text();
+	} catch (error) {
+		throw new Error(`The gateway was not reached: ${messageOf(error)}`);
+	}
+	try {
+		value = JSON.parse(text);
+	} catch {
+		throw new Refusal(response.status, `${response.status}: ${text.slice(0, 200)}`);
+	}
+	if (!response.ok) throw new Refusal(response.status, `${response.status} ${value?.group}.${value?.code}: ${value?.message}`);
+	return value;
+}

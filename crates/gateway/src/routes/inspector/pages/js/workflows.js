@@ -1,0 +1,88 @@
+// The latest run of each workflow of an actor: its timeline, and the commands that fit its status.
+
+import { during, outcome, sure } from "./controls.js";
+import { bar, card, el, empty, facts, faint, numbers, optional, pill, table } from "./dom.js";
+import { duration, listed, plain, time } from "./format.js";
+import { ask } from "./gateway.js";
+
+/** @type {Record<string, string>} */
+const TONES = { done: "good", running: "notice", waiting: "notice", undoing: "warning", failed: "critical", parked: "critical" };
+
+/**
+ * The operations of a run, each with a bar from its beginning to its end.
+ * @param {any} run
+ */
+function timeline(run) {
+	const entries = listed(run.entries);
+	const first = run.omitted ? entries[0]?.beganMs : run.beganMs;
+	const last = run.endedMs ?? Math.max(Date.now(), ...entries.map((entry) => entry.endedMs ?? entry.beganMs));
+	const span = Math.max(last - first, 1);
+	const rows = entries.map((entry) => {
+		const took = (entry.endedMs ?? last) - entry.beganMs;
+		const notes = [
+			entry.kind,
+			entry.attempts > 1 && `${entry.attempts} attempts`,
+			entry.rounds !== null && `${entry.rounds} rounds`,
+			entry.winner !== null && `branch ${entry.winner} won`,
+			entry.timedOut && "timed out",
+			entry.status === "waiting" && entry.untilMs !== null && `until ${time(entry.untilMs)}`,
+			entry.value !== null && JSON.stringify(entry.value),
+			entry.error,
+		];
+		const track = bar([[TONES[entry.status] ?? "waited", (entry.beganMs - first) / span, took / span]]);
+		return [[entry.name, el("p", {}, notes.filter(Boolean).join(" · "))], pill(entry.status, TONES[entry.status]), track, duration(took)];
+	});
+	return rows.length > 0 && table(`Timeline of ${run.name}`, [{ title: "Operation", class: "breaks" }, "Status", optional("Timeline", "track"), numbers("Took")], rows);
+}
+
+/**
+ * @param {import("./types.js").Inspected} actor
+ * @returns {import("./types.js").Part}
+ */
+export function workflowsPart({ path, refresh }) {
+	const [place, said] = [el("div", { class: "rows" }), outcome()];
+	const shown = card("Workflows", "The latest run of each", place, said);
+	/**
+	 * @param {string} name Of the workflow.
+	 * @param {string} command
+	 * @param {string} label
+	 * @param {string} [question]
+	 */
+	function button(name, command, label, question) {
+		const made = el("button", { type: "button", class: question && "danger" }, label);
+		made.addEventListener("click", () => during(made, said, async () => {
+			if (question && !(await sure(question, label))) return "";
+			const { changed } = await ask(`${path}/workflow/${command}`, { method: "POST", body: JSON.stringify({ name }) });
+			await refresh();
+			return changed ? "Accepted." : `There is nothing to ${command}.`;
+		}));
+		return made;
+	}
+	/** @param {any} run */
+	function runOf(run) {
+		/** @param {...string} all */
+		const is = (...all) => all.includes(run.status);
+		const again = is("failed", "cancelled") ? `Start ${run.name} again, with the same arguments? All its steps run again.` : undefined;
+		return el("div", {},
+			facts([
+				["Workflow", [run.name, " ", faint(`version ${run.version}`)]], ["Status", pill(run.status, TONES[run.status])], ["Began", time(run.beganMs)],
+				["Parked", plain(run.parked)], ["Error", plain(run.error)], ["Not shown", run.omitted ? `${run.omitted} earlier operations` : ""],
+			]),
+			timeline(run),
+			el("div", { class: "buttons" },
+				!is("done") && button(run.name, "retry", "Retry", again),
+				is("running", "parked") && button(run.name, "cancel", "Cancel the run", `Cancel ${run.name}, and undo its steps?`),
+				is("parked", "undoing") && button(run.name, "discard", "Discard", `End ${run.name} without undoing its steps?`)));
+	}
+	return {
+		card: shown,
+		update({ isWorkflowEnabled, workflowHistory }) {
+			// The history of a TypeScript actor has another shape.
+			shown.hidden = !isWorkflowEnabled || !Array.isArray(workflowHistory);
+			const focused = place.contains(document.activeElement) && document.activeElement?.textContent;
+			const runs = listed(workflowHistory).map(runOf);
+			place.replaceChildren(...(runs.length ? runs : [empty("None was started")]));
+			[...place.querySelectorAll("button")].find((each) => each.textContent === focused)?.focus();
+		},
+	};
+}

@@ -1,0 +1,238 @@
+// The list of actors, the page of an actor, and that of the cluster: what a user sees and does there is compared with the routes.
+import assert from "node:assert/strict";
+import { open } from "../lib/browser.mjs";
+import { PATIENCE_MS, PUBLISHABLE, ask, gateway, made, port } from "../lib/nodes.mjs";
+
+/** What must never become markup. Runs if it does. */
+const HOSTILE = "<img src=x onerror=window.broken=1><script>window.broken=1</script>";
+
+const state = async (id) => (await ask("GET", `gateway/${id}/inspector/state`)).body.state;
+
+/** Waits until a field shows another text. The page reads the state again after the answer of an action. */
+async function changed(field, before) {
+	const until = Date.now() + PATIENCE_MS;
+	while ((await field.inputValue()) === before) {
+		assert.ok(Date.now() < until, "the field stays as it is");
+		await new Promise((resolve) => setTimeout(resolve, 20));
+	}
+}
+
+async function call(page, action, args) {
+	await page.part("Actions").getByLabel("Action", { exact: true }).selectOption(action);
+	await page.part("Actions").getByLabel("Arguments").fill(args);
+	await page.part("Actions").getByRole("button", { name: "Call" }).click();
+}
+
+export default {
+	async "the timeline of a workflow is shown, and its run is cancelled and retried"(browser) {
+		const id = await made("purchase", "lamp");
+		await ask("POST", `gateway/${id}/action/start`, { args: [3_600_000] });
+		const reaches = async (state, last) => {
+			const until = Date.now() + PATIENCE_MS;
+			for (;;) {
+				const { workflowState, history } = (await ask("GET", `gateway/${id}/inspector/workflow-history`)).body;
+				if (workflowState === state && history[0].entries.at(-1)?.name === last) return;
+				assert.ok(Date.now() < until, JSON.stringify(history));
+				await new Promise((resolve) => setTimeout(resolve, 20));
+			}
+		};
+		await reaches("running", "approval");
+		const page = await open(browser, `#/actor/${id}`);
+		const press = async (label, confirmed) => {
+			await page.part("Workflows").getByRole("button", { name: label }).click();
+			await page.page.getByRole("dialog").getByRole("button", { name: confirmed }).click();
+		};
+		await page.row("approval").filter({ hasText: "waiting" }).waitFor();
+		await press("Cancel the run", "Cancel the run");
+		await reaches("cancelled", "release");
+		await page.page.getByRole("button", { name: "Refresh" }).click();
+		await page.row("release").filter({ hasText: "done" }).waitFor();
+		await page.isSound("workflow");
+		await press("Retry", "Retry");
+		await reaches("running", "approval");
+		await page.close();
+	},
+
+	async "an actor is found in the list, called, changed and destroyed"(browser) {
+		const id = await made("counter", "first");
+		await ask("POST", `gateway/${id}/action/increment`, { args: [3] });
+		const page = await open(browser, "#/actors");
+		await page.page.getByRole("link", { name: "first", exact: true }).click();
+		const text = page.part("State").getByLabel("State");
+		await page.sees("counter first");
+		assert.deepEqual(JSON.parse(await text.inputValue()), await state(id));
+		const before = await text.inputValue();
+
+		await call(page, "increment", "[4]");
+		await page.answered("7");
+		await changed(text, before);
+		assert.deepEqual(JSON.parse(await text.inputValue()), await state(id));
+		await call(page, "increment", '{"by":1}');
+		await page.sees("Arguments are a JSON array.");
+		await call(page, "setCount", '["many"]');
+		await page.part("Actions").getByText("actor.invalid_request").waitFor();
+		assert.equal((await ask("POST", `gateway/${id}/action/getCount`, { args: [] })).body.output, 7);
+
+		await text.fill((await text.inputValue()).replace("7", "40"));
+		await page.part("State").getByRole("button", { name: "Save" }).click();
+		await page.sees("Saved.");
+		assert.equal((await ask("POST", `gateway/${id}/action/increment`, { args: [2] })).body.output, 42);
+		await text.fill('{"count":');
+		await page.part("State").getByRole("button", { name: "Save" }).click();
+		await page.part("State").locator("output.bad").waitFor();
+
+		const destroy = page.part("End").getByRole("button", { name: "Destroy this actor" });
+		await destroy.click();
+		await page.sees("Destroy counter first?");
+		await page.page.getByRole("button", { name: "Cancel" }).click();
+		assert.equal((await ask("GET", `gateway/${id}/metadata`)).status, 200);
+		await destroy.click();
+		await page.page.getByRole("dialog").getByRole("button", { name: "Destroy" }).click();
+		await page.page.getByRole("alert").filter({ hasText: "404 actor.not_found" }).waitFor();
+		assert.equal((await ask("GET", `gateway/${id}/metadata`)).status, 404);
+		await page.page.goto(`${gateway}/inspector/ui/#/actors?name=counter&key=first`);
+		await page.sees("No actor has this key");
+		await page.close();
+	},
+
+	async "a state that has changed meanwhile is replaced only by who insists"(browser) {
+		const id = await made("counter", "meanwhile");
+		const page = await open(browser, `#/actor/${id}`);
+		const text = page.part("State").getByLabel("State");
+		await text.fill((await text.inputValue()).replace("0", "10"));
+		await ask("POST", `gateway/${id}/action/increment`, { args: [5] });
+		const save = page.part("State").getByRole("button", { name: "Save" });
+		await save.click();
+		await page.sees("The state has changed since it was shown here.");
+		await page.page.getByRole("button", { name: "Cancel" }).click();
+		await page.sees("Not saved.");
+		const count = async () => (await ask("POST", `gateway/${id}/action/getCount`, { args: [] })).body.output;
+		assert.equal(await count(), 5);
+		await save.click();
+		await page.page.getByRole("button", { name: "Replace" }).click();
+		await page.sees("Saved.");
+		assert.equal(await count(), 10);
+		await page.close();
+	},
+
+	async "what actors hold is shown and never becomes markup"(browser) {
+		const id = await made("chatRoom", HOSTILE.replaceAll("/", "\\/"));
+		const page = await open(browser, "#/actors?name=chatRoom");
+		const said = await ask("POST", `gateway/${id}/action/sendMessage`, { args: [HOSTILE] });
+		assert.equal(said.status, 200, JSON.stringify(said.body));
+		await page.page.getByRole("link", { name: HOSTILE.replaceAll("/", "\\/") }).click();
+		const text = page.part("State").getByLabel("State");
+		assert.ok((await text.inputValue()).includes(HOSTILE), await text.inputValue());
+		await page.part("Queues").getByText("Add or remove messages").click();
+		await page.part("Queues").getByLabel("Queue", { exact: true }).fill(HOSTILE);
+		await page.part("Queues").getByRole("button", { name: "Add" }).click();
+		await page.part("Queues").getByRole("listitem").filter({ hasText: HOSTILE }).waitFor();
+		const echo = await made("echo", "hostile");
+		await page.page.evaluate((path) => (location.hash = path), `#/actor/${echo}`);
+		await page.sees("echo hostile");
+		await call(page, "echo", JSON.stringify([HOSTILE]));
+		await page.answered(HOSTILE);
+		await page.page.evaluate((path) => (location.hash = path), `#/actor/${encodeURIComponent(HOSTILE)}`);
+		await page.page.getByRole("alert").waitFor();
+		// The error of an unknown action quotes its name.
+		await ask("POST", `gateway/${id}/action/${encodeURIComponent(HOSTILE)}`, { args: [] });
+		await page.page.getByRole("link", { name: "Overview" }).click();
+		await page.part("Recent failures").getByRole("listitem").filter({ hasText: HOSTILE }).getByRole("link", { name: "<img" }).waitFor();
+		assert.equal(await page.page.locator("main img, main script").count(), 0);
+		await page.page.evaluate((path) => (location.hash = path), `#/${HOSTILE}`);
+		await page.sees("There is no page");
+		assert.equal(await page.page.locator("main img, main script").count(), 0);
+		assert.equal((await ask("GET", `gateway/${id}/metadata`)).status, 200);
+		await page.close();
+	},
+
+	async "queues, connections, schedules and new turns of an actor are shown"(browser) {
+		const id = await made("reminder", "busy");
+		const page = await open(browser, `#/actor/${id}`);
+		await page.part("Connections").getByText("No client is connected").waitFor();
+		await page.page.evaluate(([url, token]) => new Promise((resolve, reject) => {
+			window.socket = new WebSocket(url, ["rivet", "rivet_encoding.json", `rivet_token.${token}`]);
+			window.socket.onmessage = resolve;
+			window.socket.onclose = reject;
+		}), [`${gateway.replace("http", "ws")}/gateway/${id}/connect`, PUBLISHABLE]);
+		await page.page.getByRole("button", { name: "Refresh" }).click();
+		await page.part("Connections").getByRole("listitem").filter({ hasText: "events" }).waitFor();
+
+		const queues = page.part("Queues");
+		await queues.getByText("Add or remove messages").click();
+		await queues.getByLabel("Queue", { exact: true }).fill("letters");
+		await queues.getByLabel("Message", { exact: true }).fill('{"to":"all"}');
+		await queues.getByRole("button", { name: "Add" }).click();
+		await queues.getByRole("listitem").filter({ hasText: "letters" }).waitFor();
+		assert.equal((await ask("GET", `gateway/${id}/inspector/queue`)).body.size, 1);
+		// Without a click on Refresh.
+		await ask("POST", `gateway/${id}/action/after`, { args: [7_200_000, "tea"] });
+		await page.part("Schedules").getByRole("listitem").filter({ hasText: 'fire("tea","after")' }).getByText("in 2 h").waitFor();
+		await page.part("Recent turns").getByRole("cell", { name: "after", exact: true }).waitFor();
+		await page.isSound("actor");
+		await queues.getByRole("button", { name: "Empty the queues" }).click();
+		await page.page.getByRole("dialog").getByRole("button", { name: "Empty" }).click();
+		await page.sees("1 removed.");
+		await queues.getByText("0 of at most").waitFor();
+		assert.equal((await ask("GET", `gateway/${id}/inspector/queue`)).body.size, 0);
+		await page.close();
+	},
+
+	async "a long list has pages, and each actor is on one of them"(browser) {
+		const keys = Array.from({ length: 120 }, (_, number) => `page-${number}`);
+		await Promise.all(keys.map((key) => made("kvStore", key)));
+		const page = await open(browser, "#/actors");
+		await page.part("All actors").waitFor();
+		await page.isSound("actors");
+		const seen = [];
+		for (;;) {
+			await page.part("All actors").waitFor();
+			seen.push(...(await page.part("All actors").getByRole("link").filter({ hasText: "page-" }).allTextContents()));
+			const next = page.page.getByRole("link", { name: "Next page" });
+			if (!(await next.count())) break;
+			const first = seen.at(-1);
+			await next.click();
+			await page.page.getByRole("link", { name: first, exact: true }).waitFor({ state: "detached" });
+		}
+		assert.deepEqual(seen.toSorted(), keys.toSorted());
+		await page.part("Find").getByLabel("Type").selectOption("kvStore");
+		await page.part("Find").getByRole("button", { name: "Find" }).click();
+		await page.part("Actors kvStore").getByText("50 actors on this page").waitFor();
+		await page.part("Find").getByLabel("Type").selectOption("");
+		await page.part("Find").getByLabel("Key or id").fill("page-77");
+		await page.page.keyboard.press("Enter");
+		await page.sees("1 actor on this page");
+		await page.close();
+	},
+
+	async "the cluster is shown with its nodes, shards and owners"(browser) {
+		const { body } = await ask("GET", "cluster");
+		const page = await open(browser, "#/cluster");
+		await page.sees("Cluster pages");
+		const nodes = page.part("Nodes").getByRole("row").filter({ hasText: `127.0.0.1:${port + 1000}` });
+		await nodes.getByText("up", { exact: true }).waitFor();
+		assert.equal(await page.part("Shards").getByRole("row").count(), body.shards.length + 1);
+		await page.isSound("cluster");
+		await page.close();
+	},
+
+	async "the query box reads, and writes only if that is allowed"(browser) {
+		const id = await made("tenant", "narrow-" + "x".repeat(80));
+		await ask("POST", `gateway/${id}/action/add`, { args: ["Oslo"] });
+		const page = await open(browser, `#/actor/${id}`);
+		const database = page.part("Database");
+		const run = async (sql) => {
+			await database.getByLabel("SQL").fill(sql);
+			await database.getByRole("button", { name: "Run", disabled: false }).click();
+		};
+		await run("SELECT * FROM invoices");
+		await database.getByRole("cell", { name: "Oslo" }).waitFor();
+		await page.isSound("database");
+		await run("DELETE FROM invoices");
+		await database.locator("output.bad").waitFor();
+		await database.getByLabel("Allow changes").check();
+		await run("DELETE FROM invoices");
+		await page.sees("1 row changed.");
+		await page.close();
+	},
+};

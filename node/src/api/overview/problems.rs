@@ -1,0 +1,122 @@
+//! The problems that the overview lists, each with its next step: those of `clinch status`, and those that only the reports show.
+
+use clinch_runner::RunnerInfo;
+use clinch_types::hosted;
+use serde_json::{Value, json};
+
+use super::totals::Totals;
+use super::{Missing, Reports};
+use crate::api::status::notes::{self, Level, Note, counted, items};
+
+/// The most serious problem is first.
+pub(super) fn all(cluster: &Value, reports: &Reports, totals: &Totals<'_>, runners: &[RunnerInfo]) -> Value {
+    let mut all = notes::listed(cluster);
+    if !all.iter().any(|note| note.level == Level::Critical) {
+        all.extend(ownerless(cluster));
+        all.extend(without_report(cluster, reports));
+    }
+    all.extend(of_restore(cluster).filter(|_| !all.iter().any(|note| note.found.contains("restore"))));
+    all.extend(of_runners(totals, runners));
+    all.sort_by_key(|note| note.level);
+    let shown = all
+        .iter()
+        .map(|note| json!({ "level": note.level, "found": note.found, "next": note.advice }));
+    shown.collect()
+}
+
+fn ownerless(cluster: &Value) -> Option<Note> {
+    let shards = items(&cluster["shards"]).iter();
+    let count = shards.filter(|shard| shard["available"] == false).count();
+    (count > 0).then(|| {
+        Note::new(
+            format!("{} without an owner", counted(count, "shard")),
+            "calls wait for an election, which takes a moment. If this lasts, run `clinch doctor`",
+        )
+    })
+}
+
+/// The nodes without a report, unless the cluster state explains that.
+fn without_report(cluster: &Value, reports: &Reports) -> Vec<Note> {
+    let is_up = |id: u64| {
+        let mut nodes = items(&cluster["nodes"]).iter();
+        nodes.any(|node| node["id"] == id && (node["state"] == "up" || node["state"] == "unreachable"))
+    };
+    let missing = reports.iter().filter(|(node, _)| is_up(node.0));
+    let notes = missing.filter_map(|(node, report)| {
+        Some(match report.as_ref().err()? {
+            Missing::Silent => Note::new(
+                format!("node {node} does not answer"),
+                "check that its process runs and that the other nodes reach it. `clinch doctor` on its machine helps",
+            ),
+            Missing::EarlierRelease => Note::new(
+                format!("node {node} runs another release, so its calls and actors are not counted"),
+                "finish the upgrade",
+            )
+            .notice(),
+        })
+    });
+    notes.collect()
+}
+
+fn of_restore(cluster: &Value) -> Option<Note> {
+    let (found, advice) = match cluster["restore"]["stage"].as_str()? {
+        "waiting" => ("the cluster waits for a restore", "run `clinch restore TARGET`"),
+        "restoring" => (
+            "a restore is under way, and calls are refused",
+            "wait for `clinch restore`. If it has ended, run it again",
+        ),
+        "quiet" => (
+            "the cluster is quiet after a restore, so schedules, one-way sends and `run` hooks wait",
+            "check the data, and run `clinch resume`",
+        ),
+        _ => return None,
+    };
+    Some(Note::new(found.to_owned(), advice))
+}
+
+fn of_runners(totals: &Totals<'_>, runners: &[RunnerInfo]) -> Vec<Note> {
+    let mut notes = Vec::new();
+    let hosted = totals.types.keys().filter(|name| hosted::is_hosted(name));
+    let has_runner = |name: &str| {
+        runners
+            .iter()
+            .any(|runner| runner.names.iter().any(|known| known == name))
+    };
+    let names = hosted.map(|name| hosted::shown_name(name));
+    let without: Vec<&str> = names.filter(|name| !has_runner(name)).collect();
+    if !without.is_empty() {
+        notes.push(Note::new(
+            format!(
+                "no runner is connected for the TypeScript actors {}",
+                without.join(", ")
+            ),
+            "start one with `clinch runner`. A serverless pool starts its own at the next call",
+        ));
+    }
+    let lossy = runners.iter().filter(|runner| !runner.is_durable).count();
+    if lossy > 0 {
+        notes.push(Note::new(
+            format!(
+                "{} may answer before the state is stored",
+                counted(lossy, "runner")
+            ),
+            "start each runner with `clinch runner`, which adds the preload",
+        ));
+    }
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quiet_cluster_is_a_problem_until_it_is_resumed() {
+        let problems = |cluster: Value| all(&cluster, &Reports::new(), &Totals::default(), &[]);
+        let quiet = problems(json!({ "restore": { "stage": "quiet" } }));
+        assert_eq!(items(&quiet).len(), 1, "{quiet}");
+        assert!(quiet[0]["next"].as_str().unwrap().contains("`clinch resume`"));
+        assert_eq!(problems(json!({ "restore": { "stage": "resumed" } })), json!([]));
+        assert_eq!(problems(json!({})), json!([]));
+    }
+}

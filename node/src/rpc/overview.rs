@@ -1,0 +1,75 @@
+//! What one node reports for the overview: its calls, and the shards that it owns.
+//!
+//! Not here: asking all nodes (`api::overview`).
+
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use clinch_raft::respond;
+use clinch_shard::overview::{CallsReport, ShardReport};
+use clinch_transport::{Inbound, PeerId, Refusal, RefusalCode};
+use clinch_types::{Incarnation, codec};
+use tokio::sync::oneshot;
+
+use super::Dispatcher;
+use crate::driver::{ShardHandle, ShardMsg};
+
+/// How long a node waits for the task of a shard. The calls of a shard that is late are in a later report.
+const SHARD_MAX: Duration = Duration::from_millis(400);
+
+/// The requests of the kind `OVERVIEW`. Add cases only at the end.
+#[derive(Encode, Decode)]
+pub(crate) enum OverviewRequest {
+    /// → [`NodeReport`].
+    Report,
+}
+
+/// See the module.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct NodeReport {
+    /// The counts begin anew with each incarnation.
+    pub(crate) incarnation: Incarnation,
+    /// The time in which they were counted.
+    pub(crate) counted: Duration,
+    pub(crate) calls: CallsReport,
+    pub(crate) shards: Vec<ShardReport>,
+}
+
+impl Dispatcher {
+    pub(crate) async fn report(&self) -> NodeReport {
+        let counted = self.calls.began.elapsed();
+        let shards = futures_util::future::join_all(self.shards().into_iter().map(report_of)).await;
+        NodeReport {
+            incarnation: self.incarnation(),
+            counted,
+            calls: self.calls.report(),
+            shards: shards.into_iter().flatten().collect(),
+        }
+    }
+
+    pub(super) fn serve_overview(&self, inbound: Inbound) {
+        if !matches!(inbound.from, PeerId::Node(_)) {
+            return inbound.refuse(Refusal::new(
+                RefusalCode::Forbidden,
+                "only nodes ask for the overview",
+            ));
+        }
+        match (codec::decode(&inbound.body), self.me.upgrade()) {
+            (Ok(OverviewRequest::Report), Some(me)) => self
+                .tasks
+                .spawn_until_stop(async move { respond(inbound, &me.report().await) }),
+            (Err(error), _) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
+            (_, None) => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
+        }
+    }
+}
+
+/// `None` if this node does not own the shard, or its task is late.
+async fn report_of(shard: ShardHandle) -> Option<ShardReport> {
+    let (reply, report) = oneshot::channel();
+    let asked = async {
+        shard.send(ShardMsg::Report { reply }).await.ok()?;
+        report.await.ok()
+    };
+    tokio::time::timeout(SHARD_MAX, asked).await.ok()?
+}
