@@ -409,6 +409,29 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClinchCopyBehind"}', value: 1}
 
+  - name: a certificate has 29 days left
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_certificate_expiry_timestamp_seconds{job="clinch", cluster="shop", instance="a", certificate="node"}', values: 2505600x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="ClinchCertificateExpires", instance="a"}', value: 1}
+
+  - name: a certificate has 31 days left
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x30}
+      - {series: 'clinch_certificate_expiry_timestamp_seconds{job="clinch", cluster="shop", instance="a", certificate="node"}', values: 2678400x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+
   - name: a copy does not become complete
     interval: 1m
     input_series:

@@ -126,6 +126,15 @@ groups:
           summary: '{{ $labels.instance }} refuses {{ $value | printf "%.0f" }} requests and connections a second because of its limits.'
           runbook: docs/guide/runbook.md#clinchrequestsrefused
 
+      - alert: ClinchCertificateExpires
+        expr: clinch_certificate_expiry_timestamp_seconds - time() < 30 * 24 * 3600
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
+          runbook: docs/guide/runbook.md#clinchcertificateexpires
+
       - alert: ClinchCopyBehind
         expr: max by (cluster) (clinch_copy_age_seconds) > 60
         for: 10m

@@ -54,6 +54,9 @@ mod guides {
     #[doc = include_str!("../../docs/guide/settings.md")]
     struct Settings;
     /// Has no Rust code: `node/tests/cli` runs its commands.
+    #[doc = include_str!("../../docs/guide/access.md")]
+    struct Access;
+    /// Has no Rust code: `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/machines.md")]
     struct Machines;
     /// Has no Rust code.

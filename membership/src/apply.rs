@@ -66,6 +66,7 @@ impl ClusterState {
             Command::SetCopy { namespace, region } => next.set_copy(namespace, region)?,
             Command::TakeOver { namespace, from } => next.take_over(namespace, from)?,
             Command::ForgetLost(namespace, from) => next.copies.forget_lost(&namespace, from),
+            Command::Access(command) => next.change_access(command)?,
         }
         next.check_layout()?;
         next.release_given_up();
@@ -266,6 +267,7 @@ impl ClusterState {
 
     pub(crate) fn create_namespace(&mut self, name: String, created: WallMs) -> Result<(), Rejected> {
         check_name("namespace", &name, clinch_types::limits::NAMESPACE_MAX)?;
+        self.check_not_removing(&name)?;
         if self.namespaces.contains_key(&name) {
             return Ok(());
         }
@@ -275,6 +277,7 @@ impl ClusterState {
                 max: limits::NAMESPACES_MAX,
             });
         }
+        self.access.removed.remove(&name);
         self.namespaces.insert(name, NamespaceRecord { created });
         Ok(())
     }
@@ -397,7 +400,7 @@ fn check_leader(shard: ShardId, leader: NodeId, replicas: &[NodeId]) -> Result<(
 }
 
 /// Checks a name that is used in URLs and in settings: letters, digits, `-`, `_`, `.`.
-fn check_name(what: &'static str, name: &str, max: usize) -> Result<(), Rejected> {
+pub(crate) fn check_name(what: &'static str, name: &str, max: usize) -> Result<(), Rejected> {
     if name.len() > max {
         return Err(Rejected::TooLong {
             what,
@@ -416,6 +419,6 @@ fn check_name(what: &'static str, name: &str, max: usize) -> Result<(), Rejected
 }
 
 /// Shortens an external value for an error message.
-fn shortened(value: &str) -> String {
+pub(crate) fn shortened(value: &str) -> String {
     value.chars().take(64).collect()
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bincode::{Decode, Encode};
 use clinch_types::{Incarnation, NodeId, RegionId, ShardId, WallMs};
 
+use crate::access::AccessCommand;
 use crate::node::{NodeRecord, NodeState};
 use crate::shrink::Refused;
 use crate::state::{RUNNERS_NOTE, TokenKind, TokenRecord};
@@ -140,6 +141,8 @@ pub enum Command {
     /// The region that was lost has deleted what it had of the namespace. A control leader of a release that does not know this command
     /// refuses it.
     ForgetLost(String, RegionId),
+    /// Changes tokens, revoked clients or removed namespaces. Needs layout 6.
+    Access(AccessCommand),
 }
 
 impl Command {
@@ -260,6 +263,20 @@ pub enum Rejected {
     UnknownNamespace {
         /// The namespace.
         name: String,
+    },
+    /// The records of the namespace are being deleted.
+    #[error("namespace {name:?} is being removed: `clinch namespaces rm {name}` waits for the end")]
+    BeingRemoved {
+        /// The namespace.
+        name: String,
+    },
+    /// The namespace cannot be removed now.
+    #[error("namespace {name:?} cannot be removed: {reason}")]
+    CannotRemove {
+        /// The namespace.
+        name: String,
+        /// Why not, and what to do.
+        reason: String,
     },
     /// The change of a node's state is not allowed.
     #[error("node {node} is {from} and cannot become {to}")]

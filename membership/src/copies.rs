@@ -65,6 +65,11 @@ impl Copies {
         }
     }
 
+    /// Forgets the regions that a removed namespace has left.
+    pub(crate) fn forget_namespace(&mut self, namespace: &str) {
+        self.lost.retain(|key, _| namespace_in(key) != namespace);
+    }
+
     /// What nodes need to know of the copies.
     pub(crate) fn known(&self) -> CopiesSlot {
         let mut left: BTreeMap<String, BTreeSet<RegionId>> = BTreeMap::new();
@@ -98,6 +103,7 @@ impl ClusterState {
         if !self.has_shards_in(region) {
             return Err(Rejected::UnknownRegion { region });
         }
+        self.check_not_removing(&namespace)?;
         let home = self.home_for_copies(&namespace)?;
         let refused = |reason: String| Rejected::CannotCopy {
             name: namespace.clone(),

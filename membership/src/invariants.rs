@@ -32,7 +32,7 @@ impl ClusterState {
                 ));
             }
         }
-        Ok(())
+        self.check_access()
     }
 
     fn check_nodes(&self) -> Result<(), String> {

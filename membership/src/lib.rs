@@ -34,7 +34,7 @@ mod split;
 mod state;
 mod voters;
 
-pub use access::Access;
+pub use access::{Access, AccessCommand, AccessKind, AccessToken, Removal};
 pub use command::{Command, Desired, Rejected, Setting};
 pub use copies::Copies;
 pub use detector::{Detector, DetectorConfig};

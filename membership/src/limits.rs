@@ -31,3 +31,11 @@ pub const NAMESPACES_MAX: usize = 4_000;
 pub const TOKENS_MAX: usize = 4_000;
 /// Maximum length of a token id, in bytes.
 pub const TOKEN_ID_MAX: usize = 64;
+/// Maximum length of the note of a token, in bytes.
+pub const TOKEN_NOTE_MAX: usize = 200;
+/// Maximum length of the name in a client certificate, in bytes.
+pub const CLIENT_NAME_MAX: usize = 64;
+/// Maximum number of revoked client names.
+pub const REVOKED_CLIENTS_MAX: usize = 1_000;
+/// Number of removed namespaces whose names are refused. Beyond it, the oldest one is forgotten.
+pub const REMOVED_NAMESPACES_MAX: usize = 4_000;

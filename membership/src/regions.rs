@@ -288,6 +288,7 @@ impl ClusterState {
         if !self.has_shards_in(region) {
             return Err(Rejected::UnknownRegion { region });
         }
+        self.check_not_removing(&name)?;
         if !self.has_regions() {
             return self.create_namespace(name, created);
         }

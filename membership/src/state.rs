@@ -52,13 +52,13 @@ pub struct ClusterState {
     pub shards: BTreeMap<ShardId, ShardPlacement>,
     /// The namespaces (tenants).
     pub namespaces: BTreeMap<String, NamespaceRecord>,
-    /// Tokens by the public part of their text.
+    /// Notes that earlier releases keep as tokens, such as the split under way. The tokens of users are in [`ClusterState::access`].
     pub tokens: BTreeMap<String, TokenRecord>,
     /// The other regions with shards. Nodes of regions without shards serve as gateways.
     pub regions: Regions,
     /// Copies of namespaces in other regions.
     pub copies: Copies,
-    /// Who may use the cluster, beyond what [`ClusterState::tokens`] says.
+    /// Who may use the cluster.
     pub access: Access,
     /// How far a restore is. `None` in a cluster that was not restored from a backup.
     pub restore: Option<Restore>,

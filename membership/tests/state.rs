@@ -661,6 +661,7 @@ fn the_largest_state_fits_in_one_frame() {
         };
         state.tokens.insert(name(i), token);
     }
+    state.access = largest_access(name);
     for region in 1..limits::REGIONS_MAX as u16 {
         let slots = vec![ShardId(u32::MAX); usize::from(Slot::COUNT)];
         let record = clinch_membership::RegionRecord {
@@ -688,6 +689,32 @@ fn the_largest_state_fits_in_one_frame() {
             ..
         })
     ));
+}
+
+fn largest_access(name: fn(usize) -> String) -> clinch_membership::Access {
+    let since = WallMs(u64::MAX);
+    let token = clinch_membership::AccessToken {
+        kind: clinch_membership::AccessKind::Secret,
+        namespace: Some(name(0)),
+        hash: [255; 32],
+        created: since,
+        expires: Some(since),
+        note: "n".repeat(limits::TOKEN_NOTE_MAX),
+    };
+    let removal = clinch_membership::Removal {
+        since,
+        is_done: false,
+    };
+    clinch_membership::Access {
+        is_closed: true,
+        tokens: (0..limits::TOKENS_MAX)
+            .map(|i| (name(i), token.clone()))
+            .collect(),
+        revoked_clients: (0..limits::REVOKED_CLIENTS_MAX).map(name).collect(),
+        removed: (0..limits::REMOVED_NAMESPACES_MAX)
+            .map(|i| (name(i), removal))
+            .collect(),
+    }
 }
 
 fn commands() -> impl Strategy<Value = Vec<Command>> {

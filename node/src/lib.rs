@@ -96,7 +96,8 @@ pub use clinch_types::{
     RequestId, SessionId, ShardId, Version, WallMs,
 };
 pub use config::tuning::{
-    ClusterTuning, HttpTuning, MovesTuning, RaftTuning, RunnersTuning, StorageEngine, StorageTuning, Tuning,
+    Auth, ClusterTuning, HttpTuning, MovesTuning, RaftTuning, RunnersTuning, StorageEngine, StorageTuning,
+    Tuning,
 };
 pub use config::{ClusterConfig, ConfigError, NodeConfig, StorageConfig, TokenConfig};
 pub use node::Node;

@@ -77,7 +77,9 @@ pub(crate) fn by_hand_over_socket(gateway: &Gateway, headers: &HeaderMap) -> Res
 /// Refuses pages that are at least so far away, if the gateway has no tokens. With tokens, a page can do only what its token allows.
 fn refuse_pages_from(nearest: Page, gateway: &Gateway, headers: &HeaderMap) -> Result<(), HttpError> {
     let is_open = || gateway.backend.authorize(None, Scope::Admin, None).is_ok();
-    if cors::page(headers, &gateway.config.allowed_origins) < nearest || !is_open() {
+    let reloaded = gateway.backend.allowed_origins();
+    let allowed = reloaded.as_deref().unwrap_or(&gateway.config.allowed_origins);
+    if cors::page(headers, allowed) < nearest || !is_open() {
         return Ok(());
     }
     let message = "this gateway has no tokens, so a page of another origin may not administer it: add the origin of the page to \

@@ -13,6 +13,8 @@ use clinch_types::{
     ShardId, Target,
 };
 
+use crate::access_request::AccessRequest;
+
 /// A streamed body.
 pub use axum::body::Body as StreamBody;
 /// A boxed future; the trait is used as `dyn`.
@@ -408,6 +410,38 @@ pub trait Backend: Send + Sync + 'static {
     /// As [`Backend::authorize`].
     fn authorize_runner(&self, token: Option<&str>, _namespace: &str) -> Result<(), ActorError> {
         self.authorize(token, Scope::Admin, None)
+    }
+
+    /// Waits until this token no longer has the rights that it has now, or this namespace is removed. Gives the error for its holder.
+    fn until_refused(
+        &self,
+        _token: Option<&str>,
+        _namespace: Option<&str>,
+    ) -> BoxFuture<'static, ActorError> {
+        Box::pin(std::future::pending())
+    }
+
+    /// Waits until the inspector tokens that are valid now are revoked.
+    fn until_inspectors_are_refused(&self) -> BoxFuture<'static, ActorError> {
+        Box::pin(std::future::pending())
+    }
+
+    /// Names the holder of a token for the audit log, without any secret.
+    fn identify(&self, _token: Option<&str>) -> String {
+        "unknown".to_owned()
+    }
+
+    /// Carries out a request about access. The answer is the body of the response.
+    ///
+    /// # Errors
+    /// `validation.invalid_input` with the reason and the remedy, `guard.service_unavailable` when the cluster cannot decide.
+    fn administer(&self, _request: AccessRequest) -> BoxFuture<'_, Result<serde_json::Value, ActorError>> {
+        unsupported("this request is not supported here")
+    }
+
+    /// `http.allowed-origins` after [`origins_as_sent`](crate::origins_as_sent), if a reload has changed the setting.
+    fn allowed_origins(&self) -> Option<Arc<Vec<String>>> {
+        None
     }
 
     /// The runners of TypeScript actors, if this backend can have some.

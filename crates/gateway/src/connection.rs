@@ -29,6 +29,7 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::audit;
 use crate::http::drain_body;
 use crate::http::error::HttpError;
 use crate::http::tls::{Accepted, Tls};
@@ -86,6 +87,8 @@ pub(crate) struct Connection {
     pub(crate) tls: Option<Tls>,
     pub(crate) context: ConnectionContext,
     pub(crate) peer: Peer,
+    /// The address of the peer, and the trusted proxies.
+    pub(crate) from: (IpAddr, Arc<[Network]>),
     pub(crate) slot: ConnectionSlot,
     pub(crate) first_request_timeout: Duration,
     pub(crate) max_header_bytes: usize,
@@ -96,6 +99,7 @@ struct Shared {
     routes: Routes,
     context: ConnectionContext,
     peer: Peer,
+    from: (IpAddr, Arc<[Network]>),
     max_header_bytes: usize,
     backlog: Backlog,
     requests: Requests,
@@ -144,6 +148,7 @@ impl Connection {
             stop: self.context.stop.child_token(),
             context: self.context,
             peer: self.peer,
+            from: self.from,
             max_header_bytes: self.max_header_bytes,
             is_stopping: AtomicBool::new(false),
             has_requests: AtomicBool::new(false),
@@ -234,6 +239,14 @@ impl Shared {
         }
         if client.is_limited() {
             request.extensions_mut().insert(client.clone());
+        }
+        if audit::may_apply(&request) {
+            let (peer, trusted) = &self.from;
+            let sender = match proxies::is_trusted(trusted, *peer) {
+                true => proxies::client_of(trusted, *peer, request.headers()),
+                false => *peer,
+            };
+            request.extensions_mut().insert(audit::Sender(sender));
         }
         let request = drain_body::drained(request, &self.context.tracker);
         let pending = self.requests.begin();

@@ -5,11 +5,12 @@
 //! encoding of the request.
 //!
 //! Modules, each importing only those above it:
-//! - `backend`, `config`: the interface to the node, and the settings;
+//! - `backend`, `access_request`, `config`: the interface to the node, and the settings;
 //! - `codec`: the encodings of the protocol, as pure functions;
 //! - `http`: what every request needs (address, body, errors, CORS, TLS);
 //! - `limits`: limits for each connection, client address and actor;
 //! - `state`, `call`, `access`: what all handlers share, how they call the backend, and who may send a request;
+//! - `lapse`, `audit`: the end of what a revoked token has opened, and the log of administrative requests;
 //! - `routes`, `hosted`, `socket`: the handlers, for requests, for those to TypeScript actors, and for WebSockets;
 //! - `router`, `connection`, `server`: from a request to its handler, from a connection to its requests, and from a listener to its
 //!   connections.
@@ -17,6 +18,8 @@
 //! Not here: finding the owner of an actor and retrying while it moves (the backend), running actions (`clinch-shard`).
 
 mod access;
+mod access_request;
+mod audit;
 mod backend;
 mod call;
 mod codec;
@@ -27,6 +30,7 @@ mod connection;
 pub mod fuzzing;
 mod hosted;
 mod http;
+mod lapse;
 mod limits;
 mod metric_names;
 mod router;
@@ -35,7 +39,9 @@ mod server;
 mod socket;
 mod state;
 
+pub use self::http::cors::as_sent as origins_as_sent;
 pub use self::http::tls::{Tls, TlsError};
+pub use access_request::{AccessRequest, NewToken};
 pub use axum::Router;
 pub use backend::{
     Backend, BoxFuture, CopyChange, DiffActor, DiffPage, DiffQuery, GatewayCall, HostedCall, ListQuery,

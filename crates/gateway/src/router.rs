@@ -21,19 +21,20 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access;
+use crate::audit::Act;
 use crate::backend::{Backend, BoxFuture};
 use crate::config::GatewayConfig;
 use crate::http::address::{self, Address, shown};
 use crate::http::error::HttpError;
 use crate::http::{cors, drain_body};
-use crate::limits::backlog::Backlogs;
+use crate::limits::backlog::{Backlogs, Streamed};
 use crate::limits::per_address::Client;
 use crate::routes::actor::{action, manager, queue, raw, status, stored};
-use crate::routes::admin::{copies, namespaces, nodes, overview, regions, settings, shards};
+use crate::routes::admin::{self, copies, namespaces, nodes, overview, regions, settings, shards};
 use crate::routes::runners::pools;
 use crate::routes::{inspector, node, runners};
 use crate::state::{ConnectionContext, Gateway};
-use crate::{hosted, socket};
+use crate::{hosted, lapse, socket};
 
 /// The id that a client gives a request. The response repeats it, so that the request can be found in the logs of both
 /// sides.
@@ -171,7 +172,8 @@ pub fn embedded(
 /// Chooses the handler at once, so that the future holds no copy of the request.
 fn answer(gateway: &Arc<Gateway>, mut request: Request) -> impl Future<Output = Response> {
     add_http1_headers(&mut request);
-    let allowed_origins = &gateway.config.allowed_origins;
+    let reloaded = gateway.backend.allowed_origins();
+    let allowed_origins = reloaded.as_deref().unwrap_or(&gateway.config.allowed_origins);
     let origin = request.headers().get(ORIGIN).cloned();
     let ray = request.headers().get(RAY_ID).cloned();
     let is_preflight = request.method() == Method::OPTIONS;
@@ -195,10 +197,16 @@ fn answer(gateway: &Arc<Gateway>, mut request: Request) -> impl Future<Output = 
     } else if let Some(over) = over_limit {
         at_once(Err(gateway.over_limit(&over)))
     } else {
-        dispatch(gateway, request).unwrap_or_else(|error| at_once(Err(error)))
+        let act = Act::of(gateway, &request);
+        let handled = dispatch(gateway, request).unwrap_or_else(|error| at_once(Err(error)));
+        match act {
+            Some(act) => Box::pin(handled.inspect(move |result| act.end(gateway, result))),
+            None => handled,
+        }
     };
     handled.map(move |handled| {
         let mut response = handled.unwrap_or_else(HttpError::into_response);
+        let allowed_origins = reloaded.as_deref().unwrap_or(&gateway.config.allowed_origins);
         cors::complete(&mut response, origin, allowed_origins);
         if let Some(ray) = ray {
             response.headers_mut().insert(RAY_ID, ray);
@@ -234,6 +242,8 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
         settings::PATH => Box::pin(settings::answer(gateway, request)),
         stored::PATH => Box::pin(stored::answer(gateway, request)),
         path if path.starts_with("/actors") => Box::pin(manager::answer(gateway, request)),
+        path if admin::access::has(path) => Box::pin(admin::access::answer(gateway, request)),
+        path if namespaces::name_in(path).is_some() => Box::pin(namespaces::answer_one(gateway, request)),
         path if path.starts_with(copies::PREFIX) => Box::pin(copies::answer(gateway, request)),
         path if path.starts_with(nodes::PREFIX) => Box::pin(nodes::answer(gateway, request)),
         path if path.starts_with(shards::PREFIX) => Box::pin(shards::answer(gateway, request)),
@@ -274,7 +284,23 @@ fn to_actor(gateway: &Gateway, mut request: Request, address: Address) -> Result
             request.extensions_mut().insert(permit);
         }
     }
-    if is_inspector || !hosted::may_be(gateway, &address.who) {
+    if address.kind() != "request" {
+        return to_any_actor(gateway, request, address);
+    }
+    // Raw requests may stream both bodies for as long as they like.
+    let [upload, download] = [(); 2].map(|()| lapse::of_caller(gateway, request.headers(), &address));
+    let handled = to_any_actor(gateway, request.map(|body| lapse::cut(body, upload)), address)?;
+    Ok(Box::pin(async move {
+        let response = handled.await?;
+        Ok(match response.extensions().get() {
+            Some(Streamed) => response.map(|body| lapse::cut(body, download)),
+            None => response,
+        })
+    }))
+}
+
+fn to_any_actor(gateway: &Gateway, request: Request, address: Address) -> Result<Handled<'_>, HttpError> {
+    if address.kind() == "inspector" || !hosted::may_be(gateway, &address.who) {
         return to_rust_actor(gateway, request, address);
     }
     Ok(Box::pin(async move {

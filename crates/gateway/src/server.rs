@@ -96,7 +96,8 @@ pub async fn serve_one<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let client = Addresses::new(config).connect(IpAddr::from([127, 0, 0, 1]));
+    let from = IpAddr::from([127, 0, 0, 1]);
+    let client = Addresses::new(config).connect(from);
     let (Some(client), Some(slot)) = (client, ConnectionLimit::new(1).admit()) else {
         return;
     };
@@ -106,6 +107,7 @@ pub async fn serve_one<S>(
         tls: None,
         context: ConnectionContext::new(config, stop, tracker, client, Backlogs::new(config)),
         peer: Peer::Client,
+        from: (from, Arc::default()),
         slot,
         first_request_timeout: config.header_read_timeout(),
         max_header_bytes: config.max_header_bytes,
@@ -174,7 +176,7 @@ impl Server {
         let _ = stream.set_nodelay(true);
         let connection = match self.within_limits(from) {
             Ok(connection) => connection,
-            Err(message) => return self.refuse(stream, message),
+            Err(message) => return self.refuse(stream, from, message),
         };
         let open = self.metrics.open.clone();
         self.tracker.spawn(async move {
@@ -200,11 +202,11 @@ impl Server {
                 self.addresses.connect(from).ok_or(TOO_MANY_OF_ADDRESS)?,
             )
         };
-        Ok(self.connection(peer, client, self.limit.admit().ok_or(TOO_MANY)?))
+        Ok(self.connection(peer, from, client, self.limit.admit().ok_or(TOO_MANY)?))
     }
 
     /// Answers one request of a connection beyond a limit, with an error unless it is a probe, and closes the connection.
-    fn refuse(&self, stream: TcpStream, message: &'static str) {
+    fn refuse(&self, stream: TcpStream, from: IpAddr, message: &'static str) {
         self.metrics.refused.increment(1);
         // A client that begins with a TLS handshake could not read the response.
         let is_plain = self.tls.is_none();
@@ -217,7 +219,7 @@ impl Server {
         let Some(slot) = self.spare.admit() else {
             return refuse_unasked(stream);
         };
-        let mut connection = self.connection(Peer::OverLimit(message), Client::unlimited(), slot);
+        let mut connection = self.connection(Peer::OverLimit(message), from, Client::unlimited(), slot);
         connection.builder.http1().keep_alive(false);
         self.tracker.spawn(async move {
             let mut first = [0];
@@ -234,7 +236,7 @@ impl Server {
         });
     }
 
-    fn connection(&self, peer: Peer, client: Client, slot: ConnectionSlot) -> Connection {
+    fn connection(&self, peer: Peer, from: IpAddr, client: Client, slot: ConnectionSlot) -> Connection {
         Connection {
             builder: self.builder.clone(),
             routes: self.routes.clone(),
@@ -247,6 +249,7 @@ impl Server {
                 self.backlogs.clone(),
             ),
             peer,
+            from: (from, self.proxies.clone()),
             slot,
             first_request_timeout: self.config.header_read_timeout(),
             max_header_bytes: self.config.max_header_bytes,

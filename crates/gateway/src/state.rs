@@ -10,6 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::audit::UnknownCallers;
 use crate::backend::Backend;
 use crate::config::GatewayConfig;
 use crate::http::body::Bodies;
@@ -30,6 +31,7 @@ pub(crate) struct Gateway {
     pub(crate) config: GatewayConfig,
     pub(crate) metrics: RequestMetrics,
     pub(crate) bodies: Bodies,
+    pub(crate) unknown_callers: UnknownCallers,
     /// Limits WebSockets and streamed bodies together.
     streams: Arc<Semaphore>,
     in_flight: Semaphore,
@@ -44,6 +46,7 @@ impl Gateway {
         Self {
             metrics: RequestMetrics::new(),
             bodies: Bodies::new(&config),
+            unknown_callers: UnknownCallers::default(),
             streams: Arc::new(Semaphore::new(config.max_sockets)),
             in_flight: Semaphore::new(config.max_in_flight),
             waiting_senders: Semaphore::new(config.max_in_flight),

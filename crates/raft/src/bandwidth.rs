@@ -4,6 +4,7 @@
 //! Not here: how many replicas move at a time (`clinch-membership`).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -21,7 +22,7 @@ pub struct Pace {
 }
 
 struct Limit {
-    bytes_per_second: u64,
+    bytes_per_second: AtomicU64,
     /// When the bytes so far have used up their time.
     paid_until: Mutex<Instant>,
 }
@@ -31,13 +32,22 @@ impl Pace {
     pub fn new(bytes_per_second: u64) -> Self {
         let limit = || {
             Arc::new(Limit {
-                bytes_per_second: bytes_per_second.max(1),
+                bytes_per_second: bytes_per_second.max(1).into(),
                 paid_until: Mutex::new(Instant::now()),
             })
         };
         Self {
             sent: limit(),
             received: limit(),
+        }
+    }
+
+    /// Changes the rate, also for snapshots that are under way.
+    pub fn set(&self, bytes_per_second: u64) {
+        for limit in [&self.sent, &self.received] {
+            limit
+                .bytes_per_second
+                .store(bytes_per_second.max(1), Ordering::Relaxed);
         }
     }
 
@@ -54,7 +64,7 @@ impl Pace {
 
 impl Limit {
     async fn used(&self, bytes: usize) {
-        let nanos = bytes as u128 * 1_000_000_000 / u128::from(self.bytes_per_second);
+        let nanos = bytes as u128 * 1_000_000_000 / u128::from(self.bytes_per_second.load(Ordering::Relaxed));
         let takes = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
         let now = Instant::now();
         let paid_until = {

@@ -14,7 +14,7 @@ use clinch_storage::GroupReader;
 use clinch_types::{Clock, ClusterId, Homes, NodeId, RegionId, ShardId};
 use tokio::sync::mpsc;
 
-use crate::{Asked, CrashNotes, EventHub, Finished, ProposerConfig, ShardThread};
+use crate::{Asked, CrashNotes, EventHub, Finished, ProposerConfig, RemovedNamespaces, ShardThread};
 
 /// Returns what this node knows of the regions.
 pub type KnownRegions = Box<dyn Fn() -> Arc<Homes> + Send + Sync>;
@@ -57,6 +57,8 @@ pub struct Context {
     pub crash_notes: CrashNotes,
     /// Returns what this node knows of the regions.
     pub regions: KnownRegions,
+    /// Returns the removed namespaces, if this node has a newer cluster state than the given version.
+    pub removed_namespaces: Box<dyn Fn(u64) -> Option<RemovedNamespaces> + Send + Sync>,
     /// Returns whether the cluster has layout 6, so that patches of states and pages of SQL databases may be written.
     pub has_layout_6: Box<dyn Fn() -> bool + Send + Sync>,
     /// Returns the replicas of the shard.

@@ -50,8 +50,8 @@ pub use crashes::notes::CrashNotes;
 pub use crashes::signal_handler::listen as listen_for_crashes;
 pub use crashes::watchdog::{ShardThread, Watchdog};
 pub use regions::copies::{
-    CopyFilter, CopyMark, CopyPart, Discard, DiscardStep, LostActor, LostActors, LostQuery, Page, Row, Side,
-    Summary, Wanted, Which,
+    CopyFilter, CopyMark, CopyPart, Discard, DiscardStep, LostActor, LostActors, LostQuery, Page,
+    RemovedNamespaces, Row, Side, Summary, Wanted, Which,
 };
 pub use shard::{Asked, Finished, Held, Prefetched, Shard, WaitingBatch};
 pub use split::slots::{first_record, given_slots, goes_along};

@@ -159,7 +159,14 @@ async fn serve(shared: Arc<Shared>, places: Arc<Semaphore>, half_open: HalfOpen,
     if let PeerId::Node(node) = peer {
         shared.tracker.spawn(doubt_own_link(shared.clone(), node));
     }
-    let error = streams(&shared, &connection, &peer).await;
+    let error = tokio::select! {
+        biased;
+        () = until_revoked(&shared, &peer) => {
+            connection.close(close::WRONG_PEER, revoked(&peer).as_bytes());
+            quinn::ConnectionError::LocallyClosed
+        }
+        error = streams(&shared, &connection, &peer) => error,
+    };
     up.decrement(1);
     if close::is_misfit(&error) {
         tracing::warn!(%peer, %remote, reason = close::describe(&error), "the dialler rejected this node");
@@ -207,7 +214,7 @@ async fn handshake(
     };
     let accepted = match profile::distance_of(&incoming.orig_dst_cid()) {
         Distance::Near => incoming.accept(),
-        Distance::Far => incoming.accept_with(shared.far.server.clone()),
+        Distance::Far => incoming.accept_with(shared.settings.read().far_server.clone()),
     };
     let connection = accepted.map_err(from_error)?.await.map_err(from_error)?;
     let refuse = |reason: String| {
@@ -223,6 +230,9 @@ async fn handshake(
             "{peer} belongs to cluster {cluster}, this is cluster {}",
             shared.cluster
         )));
+    }
+    if matches!(&peer, PeerId::Client(name) if shared.revoked_clients.borrow().contains(name)) {
+        return Err(refuse(revoked(&peer)));
     }
     let Ok(place) = places.try_acquire_owned() else {
         metrics::counter!(ACCEPTS, "result" => "busy").increment(1);
@@ -246,6 +256,25 @@ async fn handshake(
         worth_a_warning: false,
     })?;
     Ok((connection, peer, place))
+}
+
+fn revoked(peer: &PeerId) -> String {
+    format!("the certificate of {peer} is revoked")
+}
+
+/// Waits until the certificate of a peer is revoked.
+async fn until_revoked(shared: &Shared, peer: &PeerId) {
+    let PeerId::Client(name) = peer else {
+        return std::future::pending().await;
+    };
+    // The sender lives as long as `shared`.
+    drop(
+        shared
+            .revoked_clients
+            .subscribe()
+            .wait_for(|names| names.contains(name))
+            .await,
+    );
 }
 
 /// Accepts the streams of a connection until it ends.

@@ -66,17 +66,16 @@ async fn connect(
     address: SocketAddr,
     distance: Distance,
 ) -> Result<Arc<Link>, String> {
-    let connecting = match distance {
-        Distance::Near => shared.endpoint.connect(address, SERVER_NAME),
+    let settings = match distance {
+        Distance::Near => shared.settings.read().near_client.clone(),
         Distance::Far => {
-            let (mut settings, id) = (
-                shared.far.client.clone(),
-                profile::far_id(&mut *shared.rng.lock()),
-            );
+            let mut settings = shared.settings.read().far_client.clone();
+            let id = profile::far_id(&mut *shared.rng.lock());
             settings.initial_dst_cid_provider(Arc::new(move || id));
-            shared.endpoint.connect_with(settings, address, SERVER_NAME)
+            settings
         }
     };
+    let connecting = shared.endpoint.connect_with(settings, address, SERVER_NAME);
     let connection = connecting
         .map_err(|e| e.to_string())?
         .await

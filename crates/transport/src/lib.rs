@@ -42,5 +42,5 @@ pub use lane::Class;
 pub use profile::FAR_STREAM;
 pub use sockets::{Resolving, Sockets, UdpSockets};
 pub use stream::{InStream, OutStream, STREAM_HEADER_MAX};
-pub use tls::check_identity;
+pub use tls::{check_identity, reset_key};
 pub use transport::{Outgoing, Transport};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use clinch_types::NodeId;
 use parking_lot::{Mutex, RwLock};
 use rand::rngs::StdRng;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -14,20 +15,35 @@ use crate::inbound::Handler;
 use crate::link::Link;
 use crate::meters::Meters;
 use crate::peer::Peer;
+use crate::tls::QuicConfigs;
 use crate::{PeerId, Sockets};
 
-/// The settings of both ends of a connection to another region.
-pub(crate) struct FarEnds {
-    pub(crate) server: Arc<quinn::ServerConfig>,
-    pub(crate) client: quinn::ClientConfig,
+/// The settings for new connections that the endpoint does not hold. They change with the certificate.
+pub(crate) struct Settings {
+    pub(crate) near_client: quinn::ClientConfig,
+    pub(crate) far_client: quinn::ClientConfig,
+    pub(crate) far_server: Arc<quinn::ServerConfig>,
+}
+
+impl Settings {
+    pub(crate) fn of(quic: &QuicConfigs) -> Self {
+        Self {
+            near_client: quic.near.client.clone(),
+            far_client: quic.far.client.clone(),
+            far_server: Arc::new(quic.far.server.clone()),
+        }
+    }
 }
 
 /// The parts of a transport that its handle and its tasks use.
 pub(crate) struct Shared {
     pub(crate) config: TransportConfig,
     pub(crate) endpoint: quinn::Endpoint,
-    /// The settings for connections to other regions. The endpoint has those for all others.
-    pub(crate) far: FarEnds,
+    pub(crate) settings: RwLock<Settings>,
+    /// Whether the endpoint accepts peers. It then has the settings for near ones.
+    pub(crate) is_listening: bool,
+    /// The names of the clients that are refused.
+    pub(crate) revoked_clients: watch::Sender<BTreeSet<String>>,
     pub(crate) cluster: String,
     pub(crate) identity: PeerId,
     pub(crate) sockets: Arc<dyn Sockets>,

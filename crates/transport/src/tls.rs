@@ -1,8 +1,8 @@
 //! TLS and QUIC settings for an identity.
 //!
 //! Invariant: on every connection both ends verify the other's certificate against the cluster's authority. There is no
-//! session resumption and no early data, which could be replayed. A restarted process derives the same reset key from
-//! its private key. So it can tell the peers of its previous run at once that their connections are lost.
+//! session resumption and no early data, which could be replayed. A restarted process has the same reset key
+//! ([`reset_key`]). So it can tell the peers of its previous run at once that their connections are lost.
 
 use std::io;
 use std::sync::Arc;
@@ -242,7 +242,7 @@ impl ConnectionIdGenerator for ConnectionIds {
     }
 }
 
-/// Signs reset tokens. Derived from the private key: the same after a restart, secret, and used for nothing else.
+/// Signs reset tokens. It is the same after a restart, secret, and used for nothing else.
 struct ResetKey {
     hkdf: &'static dyn Hkdf,
     key: OkmBlock,
@@ -254,12 +254,29 @@ impl ResetKey {
             .tls13()
             .ok_or_else(|| invalid("no TLS 1.3 cipher suite"))?;
         let hkdf = suite.hkdf_provider;
-        let expander = hkdf.extract_from_secret(Some(b"clinch stateless reset"), identity.key.secret_der());
-        Ok(Self {
-            hkdf,
-            key: expander.expand_block(&[b"reset tokens"]),
-        })
+        let key = match &identity.reset_key {
+            Some(kept) => OkmBlock::new(kept),
+            None => {
+                let expander =
+                    hkdf.extract_from_secret(Some(b"clinch stateless reset"), identity.key.secret_der());
+                expander.expand_block(&[b"reset tokens"])
+            }
+        };
+        Ok(Self { hkdf, key })
     }
+}
+
+/// The secret with which a process resets the connections of its previous run. It comes from the private key, unless
+/// [`CertBundle::with_reset_key`] has set it.
+///
+/// # Errors
+/// When the cryptography lacks SHA-256.
+pub fn reset_key(identity: &CertBundle) -> io::Result<[u8; 32]> {
+    ResetKey::derive(identity)?
+        .key
+        .as_ref()
+        .try_into()
+        .map_err(invalid)
 }
 
 impl HmacKey for ResetKey {
@@ -328,6 +345,15 @@ mod tests {
     use crate::ClusterCa;
 
     const NOW: WallMs = WallMs(1_800_000_000_000);
+
+    #[test]
+    fn reset_key_that_was_kept_outlives_the_private_key() {
+        let ca = ClusterCa::generate("shop", NOW).unwrap();
+        let [old, new] = [(); 2].map(|()| ca.issue_node(NodeId(1), &[]).unwrap());
+        let kept = reset_key(&old).unwrap();
+        assert_ne!(reset_key(&new).unwrap(), kept);
+        assert_eq!(reset_key(&new.with_reset_key(kept)).unwrap(), kept);
+    }
 
     #[test]
     fn an_identity_is_good_until_it_expires_with_its_own_key_and_authority() {

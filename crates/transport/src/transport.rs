@@ -2,6 +2,7 @@
 //!
 //! Not here: connecting (`peer`) and sending (`lane`).
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -23,7 +24,7 @@ use crate::inbound::Trace;
 use crate::link::Link;
 use crate::meters::Meters;
 use crate::peer::Peer;
-use crate::shared::{FarEnds, Shared};
+use crate::shared::{Settings, Shared};
 use crate::{
     CertBundle, Class, Dest, EXCHANGE_HEADER_MAX, Exchange, Handler, InStream, OutStream, PeerId,
     STREAM_HEADER_MAX, Sockets, TransportConfig, TransportError, accept, exchange, tls,
@@ -87,20 +88,19 @@ impl Transport {
             Some(address) => sockets.bind(address)?,
             None => sockets.bind_ephemeral()?,
         };
+        let settings = RwLock::new(Settings::of(&quic));
         let server = bind.map(|_| quic.near.server);
-        let mut endpoint =
+        let endpoint =
             quinn::Endpoint::new_with_abstract_socket(quic.endpoint, server, socket, Arc::new(TokioRuntime))?;
-        endpoint.set_default_client_config(quic.near.client);
         let rng = config
             .rng_seed
             .map_or_else(StdRng::from_os_rng, StdRng::from_seed);
         let shared = Arc::new(Shared {
             config,
             endpoint,
-            far: FarEnds {
-                server: Arc::new(quic.far.server),
-                client: quic.far.client,
-            },
+            settings,
+            is_listening: bind.is_some(),
+            revoked_clients: tokio::sync::watch::Sender::default(),
             cluster: identity.cluster().to_owned(),
             identity: identity.peer().clone(),
             sockets,
@@ -117,6 +117,35 @@ impl Transport {
         });
         shared.tracker.spawn(accept::run(shared.clone()));
         Ok(Self { shared })
+    }
+
+    /// Uses this certificate and these authorities for all new connections. Open connections stay.
+    ///
+    /// # Errors
+    /// `InvalidInput` when the certificate names another peer or cluster, or cannot be used. Nothing has changed then.
+    pub fn replace_identity(&self, identity: &CertBundle) -> io::Result<()> {
+        let shared = &self.shared;
+        if (identity.peer(), identity.cluster()) != (&shared.identity, &shared.cluster) {
+            let text = format!(
+                "the certificate is that of {} in cluster {}, but this is {} in cluster {}",
+                identity.peer(),
+                identity.cluster(),
+                shared.identity,
+                shared.cluster
+            );
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
+        }
+        let quic = tls::configs(&shared.config, identity)?;
+        *shared.settings.write() = Settings::of(&quic);
+        if shared.is_listening {
+            shared.endpoint.set_server_config(Some(quic.near.server));
+        }
+        Ok(())
+    }
+
+    /// Refuses the clients with these names from now on, and no others. Their open connections are closed.
+    pub fn revoke_clients(&self, names: BTreeSet<String>) {
+        self.shared.revoked_clients.send_replace(names);
     }
 
     /// Runs a task for a stream of this transport. The task must end when the stream breaks, which also happens when the transport stops.

@@ -68,11 +68,15 @@ impl NodeBackend {
 
     /// Whether `token` is the token of this actor.
     pub(crate) fn opens(&self, actor: ActorId, token: &[u8; 32]) -> bool {
-        self.inspector_secret()
-            .is_some_and(|secret| is_token(&secret, actor, token))
+        // An older state may have a secret that was revoked.
+        let secret = self
+            .tokens
+            .state()
+            .and_then(|state| state.inspector_secret().copied());
+        secret.is_some_and(|secret| is_token(&secret, actor, token))
     }
 
-    fn inspector_secret(&self) -> Option<[u8; 32]> {
+    pub(super) fn inspector_secret(&self) -> Option<[u8; 32]> {
         self.control.state()?.inspector_secret().copied()
     }
 }

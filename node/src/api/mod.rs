@@ -2,6 +2,7 @@
 //!
 //! Not here: paths, parameters and encodings (`clinch-gateway`).
 
+pub(crate) mod access;
 pub(crate) mod auth;
 pub(crate) mod copies;
 mod inspector_tokens;
@@ -12,6 +13,7 @@ pub(crate) mod starting;
 pub(crate) mod status;
 mod stored;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -19,8 +21,8 @@ use std::time::Duration;
 use clinch_actor::{Body, Registry};
 use clinch_client::{Recent, RoutedCall, Router};
 use clinch_gateway::{
-    Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, HostedCall, ListQuery, Listing,
-    NewRegion, Promotion, Scope, StreamBody,
+    AccessRequest, Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, HostedCall, ListQuery,
+    Listing, NewRegion, Promotion, Scope, StreamBody,
 };
 use clinch_membership::{ClusterState, Command, NodeChange, NodeState, Setting};
 use clinch_runner::Runners;
@@ -37,8 +39,10 @@ pub(crate) use crate::control::CHANGE_MAX;
 use crate::control::{Control, ControlError};
 use crate::driver::Owners;
 use crate::rpc::Leaving;
+use crate::rpc::access::{AccessReport, CertificateEnds};
 use crate::telemetry::scrape::Metrics;
-use auth::Tokens;
+use access::reload::Reload;
+use auth::{Tokens, waiting_for};
 use clinch_raft::RaftDispatcher;
 use clinch_seams::NodeRng;
 use clinch_storage::Engine;
@@ -66,6 +70,10 @@ pub(crate) struct NodeBackend {
     pub(crate) control: Control,
     pub(crate) owners: Owners,
     pub(crate) tokens: Tokens,
+    pub(crate) reload: Reload,
+    pub(crate) access: Arc<AccessReport>,
+    /// What the other nodes have said for the last status.
+    pub(crate) certificate_ends: Mutex<BTreeMap<NodeId, CertificateEnds>>,
     /// The namespaces of actors that were called by id with a token for one namespace. They never change.
     pub(crate) namespaces: Recent<ActorId, Arc<str>>,
     pub(crate) rng: Arc<NodeRng>,
@@ -169,8 +177,10 @@ impl NodeBackend {
 
     /// Checks a call by actor id with a token for one namespace: the actor must be in that namespace.
     async fn check_namespace(&self, call: &GatewayCall) -> Result<(), CallError> {
-        let (Target::Id(id), Some(allowed)) = (&call.target, self.tokens.namespace_of(call.token.as_deref()))
-        else {
+        let (Target::Id(id), Some(token)) = (&call.target, &call.token) else {
+            return Ok(());
+        };
+        let Some(allowed) = self.tokens.namespace_of(token)? else {
             return Ok(());
         };
         // `Look` does not wake the actor: a call without permission must have no effect.
@@ -277,13 +287,17 @@ impl Backend for NodeBackend {
     fn namespace_exists(&self, namespace: &str) -> bool {
         self.control
             .state()
-            .is_some_and(|s| s.namespaces.contains_key(namespace))
+            .is_some_and(|s| s.serves_namespace(namespace))
     }
 
     fn namespaces(&self) -> Vec<String> {
-        self.control
-            .state()
-            .map_or_else(Vec::new, |s| s.namespaces.keys().cloned().collect())
+        self.control.state().map_or_else(Vec::new, |s| {
+            s.namespaces
+                .keys()
+                .filter(|name| s.serves_namespace(name))
+                .cloned()
+                .collect()
+        })
     }
 
     fn create_namespace(&self, name: String) -> BoxFuture<'_, Result<bool, ActorError>> {
@@ -373,19 +387,47 @@ impl Backend for NodeBackend {
         scope: Scope,
         namespace: Option<&str>,
     ) -> Result<(), ActorError> {
-        self.tokens.authorize(token, scope, namespace)
+        let checked = self.tokens.authorize(token, scope, namespace);
+        checked.map_err(|error| waiting_for(error, || self.waits_for()))
     }
 
     fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
-        self.tokens.authorize_runner(token, namespace)
+        let checked = self.tokens.authorize_runner(token, namespace);
+        checked.map_err(|error| waiting_for(error, || self.waits_for()))
     }
 
     fn runners(&self) -> Option<&Arc<Runners>> {
         Some(&self.runners)
     }
 
+    fn identify(&self, token: Option<&str>) -> String {
+        self.tokens.identify(token)
+    }
+
     fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
-        self.tokens.authorize_metrics(token)
+        let checked = self.tokens.authorize_metrics(token);
+        checked.map_err(|error| waiting_for(error, || self.waits_for()))
+    }
+
+    fn until_refused(&self, token: Option<&str>, namespace: Option<&str>) -> BoxFuture<'static, ActorError> {
+        let (token, namespace) = (token.map(str::to_owned), namespace.map(str::to_owned));
+        Box::pin(self.tokens.clone().until_refused(token, namespace))
+    }
+
+    fn until_inspectors_are_refused(&self) -> BoxFuture<'static, ActorError> {
+        Box::pin(
+            self.tokens
+                .clone()
+                .until_inspectors_are_refused(self.inspector_secret()),
+        )
+    }
+
+    fn administer(&self, request: AccessRequest) -> BoxFuture<'_, Result<Value, ActorError>> {
+        Box::pin(self.carry_out(request))
+    }
+
+    fn allowed_origins(&self) -> Option<Arc<Vec<String>>> {
+        self.reload.origins.load_full()
     }
 
     fn inspector_token(&self, actor: ActorId) -> BoxFuture<'_, Result<[u8; 32], ActorError>> {
@@ -414,14 +456,18 @@ impl Backend for NodeBackend {
 
     fn status(&self) -> Value {
         match self.control.state() {
-            Some(state) => self.with_absences(&state, self.seen(&state)),
+            Some(state) => self.with_access(&state, self.with_absences(&state, self.seen(&state))),
             None => json!({ "node": self.node, "formed": false }),
         }
     }
 
     fn prepare_status(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            tokio::join!(self.learn_owners(), self.control.glance());
+            tokio::join!(
+                self.learn_owners(),
+                self.control.glance(),
+                self.learn_certificate_ends()
+            );
         })
     }
 

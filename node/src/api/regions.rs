@@ -23,6 +23,7 @@ impl NodeBackend {
         if self.namespace_exists(&name) {
             return Ok(false);
         }
+        let was_removed = self.was_removed(&name);
         self.change_state(Command::CreateNamespace {
             name: name.clone(),
             created: self.clock.wall(),
@@ -30,7 +31,17 @@ impl NodeBackend {
         .await?;
         self.known("namespace", &name, |state| state.namespaces.contains_key(&name))
             .await?;
+        if was_removed {
+            // Owners refuse the name until they know.
+            self.spread().await;
+        }
         Ok(true)
+    }
+
+    fn was_removed(&self, name: &str) -> bool {
+        self.control
+            .state()
+            .is_some_and(|state| state.access.removed.contains_key(name))
     }
 
     async fn change_state(&self, command: Command) -> Result<(), ActorError> {
@@ -78,7 +89,8 @@ impl NodeBackend {
             )));
         }
         let is_new = !state.namespaces.contains_key(&name);
-        if is_new && home != state.directory() {
+        let was_removed = self.was_removed(&name);
+        if is_new && !was_removed && home != state.directory() {
             self.check_unused(&state, &name).await?;
         }
         let command = Command::CreateNamespaceIn {
@@ -89,6 +101,9 @@ impl NodeBackend {
         self.change_state(command).await?;
         self.known("namespace", &name, |state| state.namespaces.contains_key(&name))
             .await?;
+        if was_removed {
+            self.spread().await;
+        }
         Ok(is_new)
     }
 

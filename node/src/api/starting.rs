@@ -7,7 +7,7 @@ use clinch_gateway::{Backend, BoxFuture, GatewayCall, ListQuery, Listing, Scope,
 use clinch_types::{ActorError, ActorId, CallError, CallReply, code, group};
 use serde_json::{Value, json};
 
-use super::auth::Tokens;
+use super::auth::{Tokens, waiting_for};
 use crate::telemetry::scrape::Metrics;
 use crate::telemetry::start_stage::Stage;
 
@@ -48,15 +48,22 @@ impl Backend for Starting {
         scope: Scope,
         namespace: Option<&str>,
     ) -> Result<(), ActorError> {
-        self.tokens.authorize(token, scope, namespace)
+        let checked = self.tokens.authorize(token, scope, namespace);
+        checked.map_err(|error| waiting_for(error, || self.waits_for()))
     }
 
     fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
-        self.tokens.authorize_runner(token, namespace)
+        let checked = self.tokens.authorize_runner(token, namespace);
+        checked.map_err(|error| waiting_for(error, || self.waits_for()))
+    }
+
+    fn identify(&self, token: Option<&str>) -> String {
+        self.tokens.identify(token)
     }
 
     fn authorize_metrics(&self, token: Option<&str>) -> Result<(), ActorError> {
-        self.tokens.authorize_metrics(token)
+        let checked = self.tokens.authorize_metrics(token);
+        checked.map_err(|error| waiting_for(error, || self.waits_for()))
     }
 
     fn metrics(&self) -> String {

@@ -31,6 +31,7 @@ use commands::{cert, config, dev, namespaces, nodes, regions, runners, set, shar
 use exit::{Outcome, ResultExt as _};
 
 use crate::platform::signals::asked_to_end;
+use crate::telemetry::log_filter;
 
 /// Durable, addressable actors: your binary is the cluster.
 #[derive(Debug, Parser)]
@@ -66,6 +67,7 @@ enum Command {
     Shards(status::ShardsArgs),
     Actors(commands::actors::Args),
     Namespaces(namespaces::Args),
+    Tokens(commands::tokens::Args),
     Runner(runner::Args),
     Runners(runners::RunnersArgs),
     Pools(runners::PoolsArgs),
@@ -74,6 +76,7 @@ enum Command {
     Remove(nodes::RemoveArgs),
     ReplaceDisk(nodes::ReplaceDiskArgs),
     Set(set::Args),
+    Reload(commands::reload::Args),
     Shard(shard::Args),
     Cert(cert::Args),
     Doctor(doctor::Args),
@@ -126,10 +129,8 @@ pub fn main_with(registry: Registry) -> ExitCode {
 
 fn run(command: Command, registry: Registry) -> Outcome {
     let spans = observe::begin(match &command {
-        // openraft warns about every heartbeat that a dead node does not answer, many times a second. Clinch itself
-        // logs the consequences.
-        Command::Start(_) => "info,openraft=error",
-        Command::Dev(args) if args.verbose => "info,openraft=error",
+        Command::Start(_) => log_filter::DEFAULT,
+        Command::Dev(args) if args.verbose => log_filter::DEFAULT,
         _ => "warn,openraft=error",
     })?;
     crate::config::file::warn_of_unread();
@@ -147,6 +148,7 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Shards(args) => status::shards(&args).await,
             Command::Actors(args) => commands::actors::run(&args, &registry).await,
             Command::Namespaces(args) => namespaces::run(&args).await,
+            Command::Tokens(args) => commands::tokens::run(&args).await,
             Command::Runner(args) => runner::run(&args).await,
             Command::Runners(args) => runners::runners(&args).await,
             Command::Pools(args) => runners::pools(&args).await,
@@ -155,8 +157,9 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Remove(args) => nodes::remove(&args).await,
             Command::ReplaceDisk(args) => nodes::replace_disk(&args).await,
             Command::Set(args) => set::run(&args).await,
+            Command::Reload(args) => commands::reload::run(&args).await,
             Command::Shard(args) => shard::run(&args).await,
-            Command::Cert(args) => cert::run(&args),
+            Command::Cert(args) => cert::run(&args).await,
             Command::Doctor(args) => doctor::run(args).await,
             Command::Completions(args) => commands::completions::run(&args),
             #[cfg(feature = "typescript")]

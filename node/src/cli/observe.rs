@@ -11,6 +11,7 @@ use tracing_subscriber::{EnvFilter, Layer as _};
 
 use super::exit::{Outcome, ResultExt as _};
 use super::terminal::say;
+use crate::telemetry::log_filter;
 
 /// The variable with the filter of the log, as in `CLINCH_LOG=debug` or `CLINCH_LOG=info,openraft=debug`.
 const LOG_VARIABLE: &str = "CLINCH_LOG";
@@ -40,7 +41,7 @@ pub(super) fn begin(default: &str) -> Outcome<Spans> {
         .with_ansi(colours)
         // These errors are printed with a macro that panics when the reader of stderr has ended.
         .log_internal_errors(false)
-        .with_filter(filter.and(shows_no_data()));
+        .with_filter(log_filter::replaceable(filter).and(shows_no_data()));
     if let Some(doubt) = doubt {
         say(&doubt);
     }

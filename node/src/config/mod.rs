@@ -190,7 +190,7 @@ pub enum ConfigError {
     },
     /// An open gateway without tokens: every client that reaches the port would have full access.
     #[error(
-        "gateway address {address} is not loopback and there are no tokens: add [[tokens]], use 127.0.0.1, or set insecure = true"
+        "gateway address {address} is not loopback and there are no tokens: add [[tokens]], use 127.0.0.1, or set insecure = true. If the cluster has tokens, set auth = \"tokens\""
     )]
     OpenGateway {
         /// The address.
@@ -260,6 +260,16 @@ impl NodeConfig {
     /// # Errors
     /// Names the setting, its value and the rule that it breaks.
     pub fn validate(self) -> Result<Self, ConfigError> {
+        self.validate_with(&tuning::Tuning::default())
+    }
+
+    /// Whether the gateway requires tokens, whatever the cluster has.
+    pub(crate) fn requires_tokens(&self, tuning: &tuning::Tuning) -> bool {
+        !self.tokens.is_empty() || tuning.auth == tuning::Auth::Tokens
+    }
+
+    /// As [`NodeConfig::validate`], for a node with these further settings.
+    pub(crate) fn validate_with(self, tuning: &tuning::Tuning) -> Result<Self, ConfigError> {
         let RaftConfig {
             heartbeat_ms,
             election_min_ms,
@@ -329,7 +339,7 @@ impl NodeConfig {
         }
         if let Some(&address) = self.gateway.iter().find(|a| !a.ip().is_loopback())
             && !self.insecure
-            && self.tokens.is_empty()
+            && !self.requires_tokens(tuning)
         {
             return Err(ConfigError::OpenGateway { address });
         }

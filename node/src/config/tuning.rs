@@ -19,6 +19,10 @@ pub struct Tuning {
     /// The name of the node's region, instead of its number in `NodeConfig::region`. In the file, both are the setting `region`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
+    /// When the gateway requires tokens. Default: [`Auth::Auto`].
+    pub auth: Auth,
+    /// The filter of the log, as in `info,openraft=debug`. Only the commands use it. Default: empty, which means `info`.
+    pub log: String,
     /// Additional settings of the section `cluster`.
     pub cluster: ClusterTuning,
     /// Additional settings of the section `http`.
@@ -31,6 +35,18 @@ pub struct Tuning {
     pub runners: RunnersTuning,
     /// Additional settings of the section `storage`.
     pub storage: StorageTuning,
+}
+
+/// The values of `auth`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Auth {
+    /// If the configuration has tokens, or the cluster has ever had one.
+    #[default]
+    Auto,
+    /// Always. The gateway may listen on any address, although its configuration has no tokens.
+    Tokens,
 }
 
 /// Additional settings of the section `cluster`.

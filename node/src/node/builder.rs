@@ -11,6 +11,7 @@ use super::listeners::Listeners;
 use super::local::LocalNode;
 use super::region_name::Named;
 use super::shutdown::is_removal;
+use crate::api::access::reload::Source;
 use crate::api::auth::Tokens;
 use crate::api::starting::Starting;
 use crate::config::NodeConfig;
@@ -47,6 +48,7 @@ impl RunNode for Registry {
             config,
             tuning: Tuning::default(),
             platform: Platform::default(),
+            source: None,
         }
     }
 
@@ -65,6 +67,7 @@ pub struct NodeBuilder {
     config: NodeConfig,
     tuning: Tuning,
     platform: Platform,
+    source: Option<Source>,
 }
 
 impl NodeBuilder {
@@ -82,6 +85,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Says where a reload finds the settings. Without this, it reads only the certificates.
+    pub(crate) fn reloading(mut self, source: Source) -> Self {
+        self.source = Some(source);
+        self
+    }
+
     /// Starts the node. Returns when it is a member of its cluster; [`Node::ready`] waits until it can serve. Meanwhile its gateway
     /// answers `/health`, and says what the node waits for. Dropping the future ends the start.
     ///
@@ -90,19 +99,27 @@ impl NodeBuilder {
     /// does not admit the node.
     pub async fn start(mut self) -> anyhow::Result<Node> {
         self.registry.check()?;
-        self.config = self.config.validate()?;
+        self.config = self.config.validate_with(&self.tuning)?;
         self.tuning = self.tuning.validate()?;
         let (stage, door) = (Stage::default(), Tasks::default());
         let closes_gateways = door.stop().clone().drop_guard();
         let starting = Starting {
             stage: stage.clone(),
-            tokens: Tokens::new(self.config.tokens.clone()),
+            tokens: Tokens::new(
+                self.config.tokens.clone(),
+                self.config.requires_tokens(&self.tuning),
+                self.platform.clock.clone(),
+            ),
             registry: self.registry.clone(),
             metrics: Metrics::of_process()?,
         };
         let clock = self.platform.clock.clone();
         let gateways = Listeners::open(&self.config, &self.tuning, starting, clock, door.clone())?;
+        let source = self.source.take();
         let started = stage.follow(Box::pin(self.start_behind(gateways))).await;
+        if let (Ok(node), Some(source)) = (&started, source) {
+            node.parts.backend.reload.read_from(source);
+        }
         match started {
             Ok(_) => drop(closes_gateways.disarm()),
             // The caller may use the ports again at once.
@@ -129,6 +146,7 @@ impl NodeBuilder {
 
     /// Starts the node and runs it until a signal stops the process (SIGINT, SIGTERM, or SIGHUP of a terminal that
     /// closes) or the store fails. After SIGTERM it first waits as [`Node::announce_stop`] does, unless a second signal comes.
+    /// SIGUSR1 makes it read its certificates again.
     ///
     /// # Errors
     /// As [`NodeBuilder::start`], and the fatal error of a running node.
@@ -140,8 +158,9 @@ impl NodeBuilder {
         let Some(node) = signals.unless_stopped(self.start()).await?.transpose()? else {
             return Ok(());
         };
+        let reload = || node.parts.backend.reload.on_signal();
         let (waits, result) = tokio::select! {
-            by = signals.next() => (by == AskedBy::Supervisor, Ok(())),
+            by = signals.next_reloading(&reload) => (by == AskedBy::Supervisor, Ok(())),
             reason = node.failed() => {
                 let error = anyhow::anyhow!("this node ends because of a fatal error: {reason}");
                 (is_removal(node.id(), &reason), Err(error))

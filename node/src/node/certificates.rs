@@ -8,13 +8,17 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clinch_gateway::Tls;
-use clinch_transport::{CertBundle, ClusterCa, PeerId, check_identity};
+use clinch_storage::Storage;
+use clinch_transport::{CertBundle, ClusterCa, PeerId, check_identity, reset_key};
 use clinch_types::{Clock, NodeId};
 
 use crate::{NodeConfig, SystemClock};
 
 /// The name of the client certificate in the folder of a local cluster.
 pub const CLIENT: &str = "local";
+
+/// The key of the reset key in the metadata of the node.
+const RESET_KEY: &str = "reset-key";
 
 /// Maximum time between two checks of the gateway's certificate, because the clock may be changed in between.
 const LOOK_MAX: Duration = Duration::from_secs(3600);
@@ -31,6 +35,26 @@ pub(crate) fn load(config: &NodeConfig, clock: &dyn Clock) -> anyhow::Result<Cer
         tracing::warn!(%error, %folder, "other nodes refuse the certificate of this node");
     }
     Ok(bundle)
+}
+
+/// Gives a certificate the reset key of the first start. With that of a new private key, peers would notice a restart only when their
+/// connections time out.
+///
+/// # Errors
+/// When the disk fails.
+pub(crate) fn with_kept_reset_key(bundle: CertBundle, storage: &Storage) -> anyhow::Result<CertBundle> {
+    let key = match storage
+        .node_meta_get(RESET_KEY)
+        .and_then(|kept| kept.try_into().ok())
+    {
+        Some(kept) => kept,
+        None => {
+            let key = reset_key(&bundle)?;
+            storage.node_meta_put(RESET_KEY, &key)?;
+            key
+        }
+    };
+    Ok(bundle.with_reset_key(key))
 }
 
 /// Logs a warning as soon as clients refuse the gateway's certificate.

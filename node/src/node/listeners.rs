@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use clinch_gateway::Routes;
+use clinch_gateway::{Routes, Tls};
 use clinch_seams::Tasks;
 use clinch_types::Clock;
 use socket2::{Domain, Socket, Type};
@@ -15,6 +15,7 @@ use tokio::sync::SetOnce;
 
 use super::certificates;
 use crate::api::NodeBackend;
+use crate::api::auth::Tokens;
 use crate::api::starting::Starting;
 use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
@@ -28,6 +29,10 @@ pub(crate) struct Listeners {
     tasks: Tasks,
     /// The routes of the running node.
     routes: Arc<SetOnce<Routes>>,
+    /// What the gateways check tokens with, from the start on.
+    pub(crate) tokens: Tokens,
+    /// Their certificate, if they have one.
+    pub(crate) tls: Option<Tls>,
 }
 
 impl Listeners {
@@ -48,10 +53,11 @@ impl Listeners {
             listeners.push(listener);
         }
         let routes = Arc::new(SetOnce::new());
+        let (tokens, mut tls) = (starting.tokens.clone(), None);
         if !listeners.is_empty() {
             let http = config.http.clone();
             crate::platform::open_files::make_room_for((http.max_connections + http.max_sockets) as u64);
-            let tls = clinch_gateway::Tls::load(&http).context("TLS of the gateway")?;
+            tls = Tls::load(&http).context("TLS of the gateway")?;
             if let Some(tls) = tls.clone() {
                 tasks.spawn_until_stop(certificates::watch(tls, clock));
             }
@@ -59,13 +65,21 @@ impl Listeners {
             let proxies = tuning.http.trusted_proxies.clone();
             let (stop, tracker) = (tasks.stop().clone(), tasks.tracker().clone());
             tasks.spawn(clinch_gateway::serve_behind(
-                proxies, listeners, first, http, tls, stop, tracker,
+                proxies,
+                listeners,
+                first,
+                http,
+                tls.clone(),
+                stop,
+                tracker,
             ));
         }
         Ok(Self {
             addresses,
             tasks,
             routes,
+            tokens,
+            tls,
         })
     }
 

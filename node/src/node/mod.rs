@@ -37,7 +37,9 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::opening::open_files;
 use self::opening::open_storage;
-use crate::api::auth::Tokens;
+use crate::api::access::certificates::Certificates;
+use crate::api::access::follow::Follower;
+use crate::api::access::reload::Reload;
 use crate::api::status::{Advertised, Traffic};
 use crate::api::{NAMESPACES_MAX, NodeBackend};
 use crate::config::NodeConfig;
@@ -129,9 +131,13 @@ impl Node {
             identity.outrun(&storage, &*clock)?;
         }
         let doubts = Doubts::open(&storage, config.node, is_copy)?;
-        let certificate = match platform.identity {
-            Some(identity) => identity,
-            None => certificates::load(&config, &*clock)?,
+        let (certificate, from_files) = match platform.identity {
+            Some(identity) => (identity, None),
+            None => {
+                let loaded =
+                    certificates::with_kept_reset_key(certificates::load(&config, &*clock)?, &storage)?;
+                (loaded.clone(), Some(loaded))
+            }
         };
         // Until the cluster has admitted a node with an empty data directory, the node does not count as up.
         let is_admitted = identity.cluster.is_some() || config.cluster.bootstrap;
@@ -157,8 +163,10 @@ impl Node {
         )
         .with_context(|| format!("listening on {} (UDP)", config.listen))?;
         let address = transport.local_addr()?;
+        let tokens = gateways.tokens.clone();
+        let follower = Follower::new(&storage, &transport, &tokens, dispatcher.access());
         let pace = Pace::new(tuning.moves.bandwidth_mib << 20);
-        let raft = RaftDispatcher::new(storage.clone(), work.clone(), doubts, pace);
+        let raft = RaftDispatcher::new(storage.clone(), work.clone(), doubts, pace.clone());
         let given_up = GivenUp::default();
         let parts = GroupParts {
             node: config.node,
@@ -216,6 +224,7 @@ impl Node {
         dispatcher.put_control(control.clone());
         let (disk, start) = (identity.storage_id, identity.incarnation);
         work.spawn_until_stop(end_if_removed(control.clone(), disk, start, refused.clone()));
+        work.spawn_until_stop(follower.follow(&control, config.node, disk));
 
         let local = Arc::new(LocalDispatcher::new(&dispatcher, raft.doubts()));
         let session = SessionId(rng.u128());
@@ -293,7 +302,9 @@ impl Node {
             given_up,
         };
         let checkpoints = crate::replicas::checkpoint::start(purges, driver, every, &work)?;
-        let tokens = Tokens::new(config.tokens.clone());
+        let in_use = (from_files, gateways.tls.clone());
+        let certificates = Certificates::new(&config, in_use, &transport, &clock, dispatcher.access());
+        let reload = Reload::new(&config, tuning, certificates, tokens.clone(), pace);
         let backend = Arc::new(NodeBackend {
             node: config.node,
             router,
@@ -302,6 +313,9 @@ impl Node {
             control: control.clone(),
             owners,
             tokens,
+            reload,
+            access: dispatcher.access().clone(),
+            certificate_ends: Mutex::default(),
             namespaces: Recent::new(NAMESPACES_MAX),
             rng,
             clock,
@@ -324,6 +338,9 @@ impl Node {
             let node = backend.clone();
             work.spawn_until_stop(async move { node.advertised.watch(&node.transport).await });
         }
+        let (renewing, removing) = (backend.clone(), backend.clone());
+        work.spawn_until_stop(async move { renewing.reload.certificates.watch().await });
+        work.spawn_until_stop(async move { removing.remove_namespaces().await });
         let upkeep = backend.clone();
         work.spawn_until_stop(async move { upkeep.keep_metrics().await });
         let watch = backend.clone();

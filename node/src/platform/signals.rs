@@ -1,4 +1,4 @@
-//! The signals that stop the process.
+//! The signals that stop the process, and the one that reloads a node.
 
 use std::io;
 use std::time::Duration;
@@ -24,6 +24,8 @@ pub(crate) struct Signals {
     interrupt: Signal,
     /// `None` if the process was started with `nohup`.
     hang_up: Option<Signal>,
+    /// SIGUSR1. Without a handler, it would end the process.
+    reload: Signal,
 }
 
 impl Signals {
@@ -38,16 +40,29 @@ impl Signals {
                 .transpose()?,
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
+            reload: signal(SignalKind::user_defined1())?,
         })
     }
 
-    /// Waits for the next signal.
+    /// Waits for the next signal to stop.
     pub(crate) async fn next(&mut self) -> AskedBy {
-        let hang_up = async { self.hang_up.as_mut()?.recv().await };
-        tokio::select! {
-            _ = self.terminate.recv() => AskedBy::Supervisor,
-            _ = self.interrupt.recv() => AskedBy::Terminal,
-            Some(()) = hang_up => AskedBy::Terminal,
+        self.wait(None).await
+    }
+
+    /// As [`Signals::next`]. Meanwhile it calls `reload` for each SIGUSR1, also for one that came before.
+    pub(crate) async fn next_reloading(&mut self, reload: &(dyn Fn() + Sync)) -> AskedBy {
+        self.wait(Some(reload)).await
+    }
+
+    async fn wait(&mut self, reload: Option<&(dyn Fn() + Sync)>) -> AskedBy {
+        loop {
+            let hang_up = async { self.hang_up.as_mut()?.recv().await };
+            tokio::select! {
+                _ = self.terminate.recv() => return AskedBy::Supervisor,
+                _ = self.interrupt.recv() => return AskedBy::Terminal,
+                Some(()) = hang_up => return AskedBy::Terminal,
+                Some(()) = self.reload.recv(), if reload.is_some() => reload.iter().for_each(|reload| reload()),
+            }
         }
     }
 

@@ -23,7 +23,7 @@ use clinch_client::Router;
 use clinch_membership::{ClusterState, Command, NodeRecord, NodeState};
 use clinch_raft::{Group, GroupParts, open_group};
 use clinch_seams::{NodeRng, Tasks};
-use clinch_shard::{Context, CrashNotes, EventHub, Replicas, Watchdog};
+use clinch_shard::{Context, CrashNotes, EventHub, RemovedNamespaces, Replicas, Watchdog};
 use clinch_transport::Transport;
 use clinch_types::{Clock, NodeId, ShardId, fp};
 use openraft::async_runtime::WatchReceiver;
@@ -194,6 +194,7 @@ impl LocalReplicas {
             thread: self.threads.enter(crash_notes.clone()),
             crash_notes,
             regions: Box::new(move || regions.maps().1),
+            removed_namespaces: removed_namespaces(&self.control),
             has_layout_6: Box::new(move || {
                 states.borrow().as_deref().is_some_and(ClusterState::has_layout_6)
             }),
@@ -355,6 +356,22 @@ impl LocalReplicas {
             }
         }
     }
+}
+
+/// See [`Context::removed_namespaces`].
+fn removed_namespaces(control: &Control) -> Box<dyn Fn(u64) -> Option<RemovedNamespaces> + Send + Sync> {
+    let states = control.watch();
+    Box::new(move |known| {
+        let state = states
+            .borrow()
+            .as_ref()
+            .filter(|state| state.version > known)?
+            .clone();
+        Some(RemovedNamespaces {
+            version: state.version,
+            names: state.access.removed.keys().cloned().collect(),
+        })
+    })
 }
 
 fn replicas_of(shard: ShardId, me: NodeId, router: &Router, transport: &Transport) -> Replicas {

@@ -4,6 +4,7 @@
 //! Not here: the Raft messages of each group (`clinch-raft`), the tasks of the shards (`driver`), calls of this node's router
 //! (`local`).
 
+pub(crate) mod access;
 mod feeds;
 mod leaving;
 pub(crate) mod local;
@@ -31,6 +32,7 @@ use tokio::time::Instant;
 
 use crate::control::{Control, Removed};
 use crate::driver::{ListTo, NodeCalls, RemoteCall, ShardHandle};
+use access::AccessReport;
 use clinch_raft::{RaftDispatcher, kinds, respond};
 use clinch_seams::Tasks;
 pub(crate) use leaving::Leaving;
@@ -55,6 +57,7 @@ pub(crate) struct Dispatcher {
     node: NodeId,
     incarnation: AtomicU64,
     leaving: Arc<Leaving>,
+    access: Arc<AccessReport>,
     here: Here,
     removed: Removed,
     pub(crate) calls: NodeCalls,
@@ -91,6 +94,7 @@ impl Dispatcher {
             node: here.node,
             incarnation: AtomicU64::new(incarnation.unwrap_or_default().0),
             leaving: Arc::default(),
+            access: Arc::default(),
             here,
             removed: Removed::read(&storage),
             calls: NodeCalls::begin(),
@@ -114,6 +118,11 @@ impl Dispatcher {
     /// The nodes that are about to stop.
     pub(crate) fn leaving(&self) -> &Arc<Leaving> {
         &self.leaving
+    }
+
+    /// What this node tells others about its tokens and certificates.
+    pub(crate) fn access(&self) -> &Arc<AccessReport> {
+        &self.access
     }
 
     /// Replaces the incarnation, after `Identity::outrun`.
@@ -357,6 +366,7 @@ impl Handler for Dispatcher {
             },
             kinds::OVERVIEW => self.serve_overview(inbound),
             kinds::LEAVING => self.leaving.request(inbound),
+            kinds::ACCESS => self.tasks.spawn_until_stop(self.access.clone().answer(inbound)),
             kinds::CAN_GROW | kinds::CAN_SPLIT => respond(inbound, &()),
             kinds::JOIN | kinds::COMMAND | kinds::LOAD | kinds::SIZES => {
                 match self.parts.load().control.as_ref() {

@@ -173,6 +173,10 @@ fn home(control: &Control, target: &Target) -> Home {
     if control.region() != Some(state.directory()) {
         return Home::Here;
     }
+    if state.access.removed.contains_key(namespace) {
+        // The shard refuses the call. Recording the name would create the namespace again.
+        return Home::Here;
+    }
     if !state.namespaces.contains_key(namespace) {
         return Home::Unknown(namespace.clone());
     }

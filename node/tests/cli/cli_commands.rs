@@ -26,6 +26,12 @@ fn every_command_has_help_with_an_example() {
         &["actors", "destroy"],
         &["cert", "init"],
         &["cert", "issue"],
+        &["cert", "revoke"],
+        &["tokens", "create"],
+        &["tokens", "ls"],
+        &["tokens", "revoke"],
+        &["namespaces", "rm"],
+        &["reload"],
         &["doctor"],
         &["completions"],
     ];

@@ -45,7 +45,7 @@ const VARY_ORIGIN: HeaderValue = HeaderValue::from_static("Origin");
 
 /// Normalises the origins of the settings to the form that browsers send: lower case, without a slash at the end and
 /// without the default port. `*` allows all origins, as an empty list does.
-pub(crate) fn as_sent(typed: &[String]) -> Vec<String> {
+pub fn as_sent(typed: &[String]) -> Vec<String> {
     let origins = typed.iter().map(|typed| {
         let origin = text::setting(typed).trim_end_matches('/').to_ascii_lowercase();
         let port = if origin.starts_with("https:") {

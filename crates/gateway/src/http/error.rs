@@ -95,6 +95,10 @@ impl HttpError {
         self
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        self.status
+    }
+
     /// The error without its HTTP status.
     pub(crate) fn error(&self) -> &ActorError {
         &self.error

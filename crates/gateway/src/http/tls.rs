@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_types::{WallMs, pem};
+use parking_lot::RwLock;
 use rustls_pki_types::CertificateDer;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -47,10 +48,14 @@ pub enum TlsError {
     },
 }
 
-/// TLS for [`serve`](crate::serve), ready to accept.
+/// TLS for [`serve`](crate::serve), ready to accept. Its clones share the certificate.
 #[derive(Clone)]
-pub struct Tls {
+pub struct Tls(Arc<RwLock<Arc<Loaded>>>);
+
+/// What the files had when they were read.
+struct Loaded {
     acceptor: TlsAcceptor,
+    chain: Vec<CertificateDer<'static>>,
     /// File of the certificates.
     cert: PathBuf,
     /// Start and end of the time in which all of them are valid.
@@ -86,15 +91,38 @@ impl Tls {
             .with_safe_default_protocol_versions()
             .map_err(refused)?
             .with_no_client_auth()
-            .with_single_cert(chain, secret)
+            .with_single_cert(chain.clone(), secret)
             .map_err(refused)?;
         // Browsers open WebSockets over HTTP/1.1 on a second connection, so both protocols are always offered.
         server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        Ok(Some(Self {
+        let loaded = Loaded {
             acceptor: TlsAcceptor::from(Arc::new(server)),
+            chain,
             cert: cert.clone(),
             validity,
-        }))
+        };
+        Ok(Some(Self(Arc::new(RwLock::new(Arc::new(loaded))))))
+    }
+
+    fn loaded(&self) -> Arc<Loaded> {
+        self.0.read().clone()
+    }
+
+    /// Whether both have the same certificates.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.loaded().chain == other.loaded().chain
+    }
+
+    /// Presents the certificate of `new` to all new connections. Open connections stay.
+    pub fn replace(&self, new: &Self) {
+        let new = new.loaded();
+        *self.0.write() = new;
+    }
+
+    /// When the first of the certificates expires.
+    pub fn end(&self) -> WallMs {
+        let seconds = u64::try_from(self.loaded().validity.1.timestamp()).unwrap_or(0);
+        WallMs(seconds.saturating_mul(1000))
     }
 
     /// How long the certificates stay valid from this time on.
@@ -102,18 +130,19 @@ impl Tls {
     /// # Errors
     /// When one has expired, or is not valid yet.
     pub fn valid_for(&self, now: WallMs) -> Result<Duration, TlsError> {
-        let (from, until) = &self.validity;
+        let loaded = self.loaded();
+        let (from, until) = &loaded.validity;
         let now = i64::try_from(now.0 / 1000).unwrap_or(i64::MAX);
         if now < from.timestamp() {
             return Err(unusable(
-                &self.cert,
+                &loaded.cert,
                 &format!("the certificate is not valid yet: it begins at {from}"),
             ));
         }
         let left = u64::try_from(until.timestamp() - now);
         let expired = |_| {
             unusable(
-                &self.cert,
+                &loaded.cert,
                 &format!("the certificate has expired at {until}: clients refuse it"),
             )
         };
@@ -128,7 +157,7 @@ impl Tls {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if first[0] == HANDSHAKE {
-            let stream = self.acceptor.accept(stream).await?;
+            let stream = self.loaded().acceptor.accept(stream).await?;
             return Ok(Accepted::Tls(Box::new(stream)));
         }
         // On an IPv6 listener, a client on this machine may have the address ::ffff:127.0.0.1.

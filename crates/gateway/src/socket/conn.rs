@@ -28,6 +28,7 @@ use super::wait;
 use crate::call;
 use crate::codec::frames::{Dialect, Encoding, Incoming, Outgoing};
 use crate::http::error::is_refused_token;
+use crate::lapse::{self, Lapse};
 use crate::state::{ConnectionContext, Gateway};
 
 /// Largest frame of a client, in bytes: the limit of the reference servers, which clients know.
@@ -62,6 +63,7 @@ pub(super) async fn serve(
     };
     let modern = call::undoes_markers(&opening.address.who, headers);
     let dialect = Dialect::new(encoding, modern, opening.protocols.writer());
+    let lapse = lapse::of_caller(gateway, headers, &opening.address);
     let actor = match ActorLink::open(gateway, headers, opening, ConnKind::Events).await {
         Ok(actor) => actor,
         Err(error) if is_transient(&error) => {
@@ -104,7 +106,7 @@ pub(super) async fn serve(
         has_ended: false,
         end: None,
     };
-    let ending = session.run(context).await;
+    let ending = session.run(lapse, context).await;
     session.end(ending, &context.stop).await;
 }
 
@@ -143,7 +145,7 @@ struct Session {
 
 impl Session {
     /// Runs until one side ends the connection. `None` when the client cannot receive a close frame any more.
-    async fn run(&mut self, context: &ConnectionContext) -> Option<Ending> {
+    async fn run(&mut self, mut lapse: Lapse, context: &ConnectionContext) -> Option<Ending> {
         let mut rate = FrameRate::new(context, self.actor.actor);
         let mut keepalive = KeepAlive::new(context);
         loop {
@@ -161,6 +163,7 @@ impl Session {
             let reads = rate.is_open() && has_room && end_at.is_none();
             let step = tokio::select! {
                 biased;
+                error = &mut lapse => return Some(Ending::of(&error)),
                 () = context.stop.cancelled(), if end_at.is_none() => {
                     self.end = Some((Ending::draining(), Instant::now() + context.drain));
                     Step::Continue

@@ -14,8 +14,12 @@ use super::client_socket::{ClientSocket, Event};
 use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, pause, refuse};
 use super::keepalive::KeepAlive;
+use crate::call::bearer;
 use crate::hosted::counting::SocketCalls;
 use crate::hosted::{Hosted, headers_of, path_of};
+use crate::http::address::Who;
+use crate::lapse::{self, Lapse};
+use crate::routes::inspector::is_own_token;
 use crate::state::{ConnectionContext, Gateway};
 
 /// How long the actor may take to accept a client, with its start and the wait for a runner.
@@ -31,6 +35,7 @@ pub(super) async fn serve(
     hosted: Hosted<'_>,
     context: &ConnectionContext,
 ) {
+    let lapse = lapse_of(gateway, headers, &opening);
     let Some(socket) = open(upgrade, limits::RAW_MESSAGE_MAX).await else {
         return;
     };
@@ -71,7 +76,7 @@ pub(super) async fn serve(
     let mut client = ClientSocket::new(socket, context.backlogs.enter());
     let encoding = opening.protocols.encoding.as_deref();
     let calls = SocketCalls::of(gateway, &hosted, actor.actor(), (&opening.address, encoding));
-    let (ending, of_client) = run(&mut client, &mut actor, calls, context).await;
+    let (ending, of_client) = run(&mut client, &mut actor, calls, lapse, context).await;
     let to_client = async {
         if let Some(ending) = ending {
             client.close(ending, &context.stop).await;
@@ -81,6 +86,22 @@ pub(super) async fn serve(
         to_client,
         context.stop.run_until_cancelled(actor.close(of_client))
     );
+}
+
+/// The inspector has tokens of its own, and takes them from other places.
+fn lapse_of(gateway: &Gateway, headers: &HeaderMap, opening: &Opening) -> Lapse {
+    if opening.address.path != INSPECTOR {
+        return lapse::of_caller(gateway, headers, &opening.address);
+    }
+    let token = opening
+        .protocols
+        .inspector_token
+        .as_deref()
+        .or_else(|| bearer(headers));
+    match opening.address.who {
+        Who::Id(id) if is_own_token(gateway, id, token) => gateway.backend.until_inspectors_are_refused(),
+        Who::Id(_) | Who::Key { .. } => gateway.backend.until_refused(token, None),
+    }
 }
 
 fn is_unavailable(error: &clinch_types::CallError) -> bool {
@@ -104,6 +125,7 @@ async fn run(
     client: &mut ClientSocket,
     actor: &mut ActorSocket,
     mut calls: SocketCalls<'_>,
+    mut lapse: Lapse,
     context: &ConnectionContext,
 ) -> (Option<Ending>, Close) {
     let mut rate = FrameRate::new(context, actor.actor());
@@ -113,6 +135,7 @@ async fn run(
         let reads = actor.has_room() && rate.is_open();
         tokio::select! {
             biased;
+            error = &mut lapse => break Some(Ending::of(&error)),
             () = context.stop.cancelled() => break Some(Ending::draining()),
             () = rate.wait() => {}
             event = client.next(reads) => {

@@ -17,6 +17,7 @@ use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, refuse};
 use super::keepalive::KeepAlive;
 use super::wait;
+use crate::lapse::{self, Lapse};
 use crate::state::{ConnectionContext, Gateway};
 
 /// Serves one socket to its end.
@@ -30,13 +31,14 @@ pub(super) async fn serve(
     let Some(socket) = open(upgrade, limits::RAW_MESSAGE_MAX).await else {
         return;
     };
+    let lapse = lapse::of_caller(gateway, headers, &opening.address);
     let mut actor = match ActorLink::open(gateway, headers, opening, ConnKind::Raw).await {
         Ok(actor) => actor,
         Err(error) if is_transient(&error) => return close(socket, Ending::unavailable()).await,
         Err(error) => return refuse(socket, &error.into_actor_error(), &context.stop).await,
     };
     let mut client = ClientSocket::new(socket, context.backlogs.enter());
-    match run(&mut client, &mut actor, context).await {
+    match run(&mut client, &mut actor, lapse, context).await {
         Some(ending) => tokio::join!(client.close(ending, &context.stop), actor.leave()).0,
         None => {
             drop(client);
@@ -49,6 +51,7 @@ pub(super) async fn serve(
 async fn run(
     client: &mut ClientSocket,
     actor: &mut ActorLink,
+    mut lapse: Lapse,
     context: &ConnectionContext,
 ) -> Option<Ending> {
     let mut rate = FrameRate::new(context, actor.actor);
@@ -66,6 +69,7 @@ async fn run(
         let reads = sending.is_none() && rate.is_open() && !has_ended;
         tokio::select! {
             biased;
+            error = &mut lapse => return Some(Ending::of(&error)),
             () = context.stop.cancelled() => return Some(Ending::draining()),
             () = rate.wait() => {}
             () = wait::until(poll_at) => {}

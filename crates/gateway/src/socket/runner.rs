@@ -41,13 +41,14 @@ pub(super) async fn serve(
         let runners = access::runners(gateway).map_err(|error| error.error().clone())?;
         let (sink, stream) = (&mut socket).split();
         let mut sink = sink.with(|bytes: Bytes| ready(Ok::<_, SocketError>(Message::Binary(bytes))));
-        runners
-            .serve(
-                connecting,
-                &mut stream.filter_map(|read| ready(message_of(read))),
-                &mut sink,
-            )
-            .await
+        let token = token.or_else(|| call::bearer(&request.headers));
+        let lapse = gateway.backend.until_refused(token, Some(&connecting.namespace));
+        // After the lapse, the runner counts as disconnected.
+        let mut stream = stream
+            .filter_map(|read| ready(message_of(read)))
+            .take_until(lapse);
+        let served = runners.serve(connecting, &mut stream, &mut sink).await;
+        stream.take_result().map_or(served, Err)
     };
     let ending = match context.stop.run_until_cancelled(Box::pin(served)).await {
         Some(Ok(Close { code, reason })) => Ending::new(code, reason),

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::PendingCall;
 use crate::calls::epochs::Epochs;
 use crate::store::commit::Commit;
-use crate::store::keys::{self, DedupRecord, KeyHash};
+use crate::store::keys::{self, ActorRecord, DedupRecord, KeyHash};
 use crate::store::kinds::{OnMove, RecordKind};
 use crate::store::records::Prefix;
 
@@ -54,6 +54,12 @@ pub(crate) struct MovedRecords {
 impl MovedRecords {
     pub(crate) fn key(&self) -> KeyHash {
         KeyHash(self.hash)
+    }
+
+    /// The namespace of the actor.
+    pub(crate) fn namespace(&self) -> Option<String> {
+        let (_, record) = self.rows.iter().find(|(key, _)| *key == keys::record(self.id))?;
+        Some(codec::decode::<ActorRecord>(record).ok()?.namespace)
     }
 }
 

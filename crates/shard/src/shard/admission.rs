@@ -80,6 +80,10 @@ impl Shard {
             homing: HomingSlot(homing),
             ..
         } = *request;
+        if matches!(&target, Target::Key { namespace, .. } if self.copies.removed.has(namespace)) {
+            // It may have been created again since the last tick.
+            self.copies().follow_removed();
+        }
         if let Some(error) = self.refusal_of_namespace(&target, homing)? {
             self.answer_after(self.commit.horizon(), call, Err(error));
             return Ok(());

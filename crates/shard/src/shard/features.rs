@@ -59,7 +59,7 @@ impl Shard {
         }
     }
 
-    /// Only a promotion needs the moves, so they are no part of [`Copies`].
+    /// Only a promotion and a deletion need the moves, so they are no part of [`Copies`].
     pub(super) fn tick_copies(&mut self) {
         let mut copies = Copies {
             state: &mut self.copies,
@@ -76,7 +76,12 @@ impl Shard {
 
     /// Deletes the next records. `done` gets the new [`DiscardStep`] after the commit. It is dropped if nothing can be deleted now.
     pub fn discard(&mut self, step: DiscardStep, done: oneshot::Sender<Result<Box<dyn Any + Send>, Error>>) {
-        self.copies().discard(step, done);
+        let mut copies = Copies {
+            state: &mut self.copies,
+            commit: &mut self.commit,
+            context: &self.context,
+        };
+        copies.discard(step, &mut self.moves, done);
     }
 
     /// Whether the ownership must end now, and begin again.
@@ -111,7 +116,7 @@ impl Shard {
                 commit,
                 context,
             }
-            .is_promoted_elsewhere(id)
+            .is_left_over(id)
         })
     }
 }

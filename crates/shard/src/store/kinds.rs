@@ -102,7 +102,7 @@ record_kinds! {
     CopyMark = b'y',
     /// id: what the copy had of the actor when it was promoted.
     Promoted = b'b',
-    /// Namespace: a mark that the records which a lost region has of it are being deleted.
+    /// Namespace: a mark that its records are being deleted. With a suffix: the mark of a removed namespace.
     DiscardMark = b'x',
     /// Nothing: the slots that splits have given to other shards.
     GivenSlots = b'G',

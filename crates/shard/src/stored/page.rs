@@ -102,6 +102,7 @@ impl PageReader<'_> {
             match self.serving.not_served(&record.namespace) {
                 // Another region has taken these actors over, and lists them.
                 Some(error) if Grant::of(&error).is_some() => continue,
+                Some(error) if crate::regions::copies::is_removal(&error) => continue,
                 Some(error) => return Ok(Err(error)),
                 None => {}
             }

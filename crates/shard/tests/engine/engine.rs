@@ -61,6 +61,8 @@ struct Inner {
     /// What the shard knows of the regions.
     homes: Mutex<Arc<Homes>>,
     has_layout_6: AtomicBool,
+    /// What the shard knows of removed namespaces.
+    removed: Mutex<clinch_shard::RemovedNamespaces>,
     /// The shard that gets the moves to another region, if the test has one.
     peer: Mutex<Option<Engine>>,
     /// The committed batches, if the test wants them.
@@ -141,11 +143,18 @@ impl Engine {
             region,
             homes: Mutex::default(),
             has_layout_6: AtomicBool::new(true),
+            removed: Mutex::default(),
             peer: Mutex::new(None),
             log: Mutex::new(None),
         }));
         engine.begin(registry);
         engine
+    }
+
+    /// Sets the version of the cluster state that the node of the shard has, and its removed namespaces.
+    pub fn know_removed(&self, version: u64, names: &[&str]) {
+        let names = names.iter().map(|name| (*name).to_owned()).collect();
+        *self.0.removed.lock() = clinch_shard::RemovedNamespaces { version, names };
     }
 
     /// Stops the shard as a node does that ends in order: its actors fall asleep first.
@@ -167,7 +176,7 @@ impl Engine {
         let (ended, ended_rx) = mpsc::channel(1024);
         let (asked, asked_rx) = mpsc::channel(1024);
         let notes = CrashNotes::new(|_, _| Box::pin(std::future::ready(false)));
-        let (engine, layout) = (self.clone(), self.clone());
+        let (engine, layout, removed) = (self.clone(), self.clone(), self.clone());
         let context = Context {
             id: SHARD,
             cluster: ClusterId::default(),
@@ -187,6 +196,9 @@ impl Engine {
             thread: Watchdog::default().enter(notes.clone()),
             crash_notes: notes,
             regions: Box::new(move || engine.0.homes.lock().clone()),
+            removed_namespaces: Box::new(move |known| {
+                Some(removed.0.removed.lock().clone()).filter(|now| now.version > known)
+            }),
             has_layout_6: Box::new(move || layout.0.has_layout_6.load(Ordering::Relaxed)),
             replicas: Box::new(|| Replicas {
                 up: vec![(NodeId(1), Duration::MAX)],

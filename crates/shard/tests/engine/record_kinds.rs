@@ -384,21 +384,121 @@ impl Scene {
     /// Deletes what the lost region has.
     async fn discard(&self) {
         self.home.take_over_again();
-        for part in [Discard::Answers, Discard::Actors, Discard::Mark] {
-            let mut step = DiscardStep {
-                namespace: NAMESPACE.into(),
-                part,
-                after: Vec::new(),
-                is_done: false,
-            };
-            while !step.is_done {
-                let (done, next) = oneshot::channel();
-                self.home.with_shard(|shard| shard.discard(step, done)).await;
-                step = *next.await.unwrap().unwrap().downcast().unwrap();
-            }
-        }
+        discard(&self.home, &[Discard::Answers, Discard::Actors, Discard::Mark])
+            .await
+            .unwrap();
         assert_eq!(self.kinds_in(&self.home), [].into(), "left by the discarding");
     }
+}
+
+/// Walks over a shard as the driver of a deletion does.
+async fn discard(engine: &Engine, parts: &[Discard]) -> Result<()> {
+    for &part in parts {
+        let mut step = DiscardStep {
+            namespace: NAMESPACE.into(),
+            part,
+            after: Vec::new(),
+            is_done: false,
+        };
+        while !step.is_done {
+            let (done, next) = oneshot::channel();
+            engine.with_shard(|shard| shard.discard(step, done)).await;
+            step = *next.await.unwrap()?.downcast().unwrap();
+        }
+    }
+    Ok(())
+}
+
+const REMOVAL: [Discard; 4] = [
+    Discard::Arrivals,
+    Discard::Answers,
+    Discard::Actors,
+    Discard::Mark,
+];
+
+/// Lets a shard have a new owner, whose cluster state has this version and these removed namespaces.
+async fn change_owner(engine: &Engine, version: u64, removed: &[&str]) {
+    engine.know_removed(version, removed);
+    engine.take_over_again();
+    engine.with_shard(|_| ()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_namespace_leaves_no_record_whatever_the_next_owners_know() {
+    let Scene { home, id, .. } = &Scene::new("removal").await;
+    let count = || {
+        let all = home
+            .reader()
+            .scan(Bound::Unbounded, Bound::Unbounded, usize::MAX, false);
+        let has_id = |bytes: &[u8]| bytes.windows(16).any(|part| part == id.as_bytes());
+        all.unwrap()
+            .iter()
+            .filter(|(key, value)| has_id(key) || has_id(value))
+            .count()
+    };
+    assert!(
+        discard(home, &REMOVAL).await.is_err(),
+        "the owner does not know the removal"
+    );
+    home.know_removed(5, &[NAMESPACE]);
+    eventually("no actor stays awake", || {
+        home.with_shard(|shard| shard.must_begin_again())
+    })
+    .await;
+    change_owner(home, 5, &[NAMESPACE]).await;
+    discard(home, &REMOVAL[..1]).await.unwrap();
+
+    change_owner(home, 4, &[]).await;
+    for refused in [
+        home.get::<Full>("new").tick().await,
+        home.get_by_id::<Full>(*id).tick().await,
+    ] {
+        assert!(refused.unwrap_err().is("namespace", "not_found"));
+    }
+    assert!(count() > 40);
+    discard(home, &REMOVAL).await.unwrap();
+    gate("record-kinds-removal").add_permits(1);
+    tokio::time::sleep(SETTLE * 10).await;
+    assert_eq!(count(), 0);
+
+    home.know_removed(7, &[]);
+    let new = home.get::<Full>("a").resolve().await.unwrap();
+    change_owner(home, 5, &[NAMESPACE]).await;
+    assert!(
+        discard(home, &REMOVAL).await.is_err(),
+        "the namespace was created again"
+    );
+    assert_eq!(home.get::<Full>("a").resolve().await.unwrap(), new);
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_namespace_takes_no_actor_of_another_region() {
+    let [old, home] = [OLD, HOME].map(|region| Engine::start_in(registry(), region));
+    old.send_moves_to(&home);
+    home.send_moves_to(&old);
+    let leave = async |key| {
+        let id = old.get::<Full>(key).resolve().await.unwrap();
+        old.call(outgoing(Target::Id(id), CallOp::Move { region: HOME }))
+            .await
+    };
+    let kinds = || {
+        let all = home
+            .reader()
+            .scan(Bound::Unbounded, Bound::Unbounded, usize::MAX, false);
+        kinds_of(&all.unwrap().into_iter().collect())
+    };
+    leave("waits").await.unwrap();
+    assert!(kinds().contains(&RecordKind::MoveIn));
+    change_owner(&home, 5, &[NAMESPACE]).await;
+    discard(&home, &REMOVAL).await.unwrap();
+    assert!(
+        leave("late")
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("was removed")
+    );
+    assert_eq!(kinds(), [RecordKind::DiscardMark].into());
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,11 +5,12 @@
 use std::fmt;
 use std::path::Path;
 
+use clinch_types::WallMs;
 use clinch_types::pem::{self, PemError};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::files::{self, names};
-use super::name::name_in;
+use super::name::{end_of, name_in};
 use super::{IdentityError, PeerId};
 
 /// A certificate with its key and the authorities to trust. Its `Debug` form does not show the key.
@@ -18,6 +19,7 @@ pub struct CertBundle {
     pub(crate) roots: Vec<CertificateDer<'static>>,
     pub(crate) certificate: CertificateDer<'static>,
     pub(crate) key: PrivateKeyDer<'static>,
+    pub(crate) reset_key: Option<[u8; 32]>,
     cluster: String,
     peer: PeerId,
 }
@@ -49,6 +51,7 @@ impl CertBundle {
             roots,
             certificate,
             key,
+            reset_key: None,
             cluster,
             peer,
         })
@@ -79,19 +82,14 @@ impl CertBundle {
     }
 
     /// Writes `ca.pem`, `<peer>.pem` and `<peer>.key` (mode 0600) to a directory. Creates the directory if it is
-    /// missing.
+    /// missing. Authorities that are in `ca.pem` stay there.
     ///
     /// # Errors
     /// When a file cannot be written.
     pub fn save(&self, dir: &Path) -> Result<(), IdentityError> {
         let (certificate, key) = names(&self.peer);
         files::make_dir(dir)?;
-        let roots: String = self
-            .roots
-            .iter()
-            .map(|root| files::to_pem("CERTIFICATE", root))
-            .collect();
-        files::write(&dir.join(files::CA), &roots, files::PUBLIC)?;
+        files::add_authorities(dir, &self.roots)?;
         files::write(
             &dir.join(key),
             &files::to_pem(key_label(&self.key), self.key.secret_der()),
@@ -102,6 +100,26 @@ impl CertBundle {
             &files::to_pem("CERTIFICATE", &self.certificate),
             files::PUBLIC,
         )
+    }
+
+    /// Sets the [`reset_key`](crate::reset_key) of earlier runs, which may have had another private key.
+    #[must_use]
+    pub fn with_reset_key(self, key: [u8; 32]) -> Self {
+        Self {
+            reset_key: Some(key),
+            ..self
+        }
+    }
+
+    /// When the certificate expires.
+    pub fn end(&self) -> WallMs {
+        // The certificate was parsed before.
+        WallMs(end_of(&self.certificate).unwrap_or(0).saturating_mul(1000))
+    }
+
+    /// Whether both have the same certificate and the same authorities.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.certificate == other.certificate && self.roots == other.roots
     }
 
     /// The peer that the certificate names.
@@ -135,6 +153,7 @@ impl Clone for CertBundle {
             roots: self.roots.clone(),
             certificate: self.certificate.clone(),
             key: self.key.clone_key(),
+            reset_key: self.reset_key,
             cluster: self.cluster.clone(),
             peer: self.peer.clone(),
         }

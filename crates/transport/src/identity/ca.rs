@@ -1,8 +1,7 @@
 //! The cluster's certificate authority.
 //!
 //! Invariant: the authority's key never leaves the directory it is saved in. Every certificate it issues contains one
-//! name, in the authority's own cluster. Certificates are valid as long as the authority: membership decides which
-//! nodes take part, not expiry.
+//! name, in the authority's own cluster. No certificate is valid for longer than the authority.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -28,7 +27,8 @@ const SUBJECT_PREFIX: &str = "clinch authority of ";
 /// A certificate authority for one cluster. Its `Debug` form does not show the key.
 pub struct ClusterCa {
     cluster: String,
-    certificate: CertificateDer<'static>,
+    /// All authorities of its `ca.pem`. Its certificates trust them, too.
+    trusted: Vec<CertificateDer<'static>>,
     issuer: Issuer<'static, KeyPair>,
     /// Start and end of the validity of its certificates, in seconds since 1970.
     validity: (i64, i64),
@@ -84,20 +84,40 @@ impl ClusterCa {
         let issuer = Issuer::from_ca_cert_der(&certificate, key)?;
         Ok(Self {
             cluster,
-            certificate,
+            trusted: vec![certificate],
             issuer,
             validity,
         })
     }
 
-    /// Reads `ca.pem` and `ca.key` from a directory.
+    /// Reads `ca.pem` and `ca.key` from a directory. Of several authorities, it takes the one with this key.
     ///
     /// # Errors
     /// When a file is missing or invalid.
     pub fn load(dir: &Path) -> Result<Self, IdentityError> {
-        let certificate = files::certificates(&dir.join(files::CA))?.swap_remove(0);
+        let trusted = files::certificates(&dir.join(files::CA))?;
         let key = KeyPair::try_from(&files::private_key(&dir.join(files::CA_KEY))?)?;
-        Self::new(certificate, key)
+        let fits = |certificate: &&CertificateDer<'static>| {
+            let parsed = x509_parser::parse_x509_certificate(certificate);
+            parsed.is_ok_and(|(_, parsed)| {
+                parsed.public_key().subject_public_key.data.as_ref() == key.public_key_raw()
+            })
+        };
+        let own = trusted.iter().find(fits).unwrap_or(&trusted[0]).clone();
+        Ok(Self {
+            trusted,
+            ..Self::new(own, key)?
+        })
+    }
+
+    /// The same authority, whose certificates expire at this time, or with the authority if that is earlier.
+    #[must_use]
+    pub fn until(mut self, end: WallMs) -> Self {
+        self.validity.1 = self
+            .validity
+            .1
+            .min(i64::try_from(end.0 / 1000).unwrap_or(i64::MAX));
+        self
     }
 
     /// Writes `ca.pem` and `ca.key` (mode 0600) to a directory. Creates the directory if it is missing.
@@ -121,11 +141,7 @@ impl ClusterCa {
             }
         }
         files::write(&key, &self.issuer.key().serialize_pem(), files::SECRET)?;
-        files::write(
-            &dir.join(files::CA),
-            &files::to_pem("CERTIFICATE", &self.certificate),
-            files::PUBLIC,
-        )
+        files::add_authorities(dir, &self.trusted)
     }
 
     /// The cluster it belongs to.
@@ -174,7 +190,7 @@ impl ClusterCa {
         let key = KeyPair::generate()?;
         let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        CertBundle::new(vec![self.certificate.clone()], certificate, key)
+        CertBundle::new(self.trusted.clone(), certificate, key)
     }
 }
 
@@ -269,7 +285,7 @@ mod tests {
                 .save(dir.path())
                 .is_err()
         );
-        assert_eq!(ClusterCa::load(dir.path()).unwrap().certificate, ca.certificate);
+        assert_eq!(ClusterCa::load(dir.path()).unwrap().trusted, ca.trusted);
     }
 
     #[test]

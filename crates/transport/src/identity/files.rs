@@ -48,6 +48,26 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     pem::certificates(&fs::read(path).map_err(failed(path))?).map_err(unusable(path))
 }
 
+/// Adds authorities to `ca.pem` of a directory. While an authority is being replaced, the file has two.
+pub(super) fn add_authorities(dir: &Path, new: &[CertificateDer<'static>]) -> Result<(), IdentityError> {
+    let path = dir.join(CA);
+    let mut all = if path.exists() {
+        certificates(&path)?
+    } else {
+        Vec::new()
+    };
+    for authority in new {
+        if !all.contains(authority) {
+            all.push(authority.clone());
+        }
+    }
+    let text: String = all
+        .iter()
+        .map(|authority| to_pem("CERTIFICATE", authority))
+        .collect();
+    write(&path, &text, PUBLIC)
+}
+
 /// Reads the private key in a file.
 pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, IdentityError> {
     pem::private_key(&fs::read(path).map_err(failed(path))?).map_err(unusable(path))

@@ -144,7 +144,7 @@ impl NodeBackend {
     }
 
     /// The shards of all regions that this node cannot serve.
-    fn ownerless(&self, state: &ClusterState) -> BTreeSet<ShardId> {
+    pub(super) fn ownerless(&self, state: &ClusterState) -> BTreeSet<ShardId> {
         let (silent, owners) = (self.silent(), self.owners.all());
         let shards = state.shards.iter().filter(|(shard, at)| {
             let is_unknown = at.votes_on(self.node) && !owners.contains_key(shard);
@@ -160,6 +160,13 @@ impl NodeBackend {
         let (runners, hosted) = self.runners.load();
         text += &scrape::gauge(scrape::RUNNERS, runners);
         text += &scrape::gauge(scrape::HOSTED_ACTORS, hosted);
+        let ends = self
+            .access
+            .ends
+            .lock()
+            .each()
+            .map(|(name, end)| (name, end.0 / 1000));
+        text += &scrape::gauges(scrape::CERTIFICATE_END, "certificate", ends);
         if let Some(state) = self.control.state() {
             let nodes = state.nodes.values().filter(|node| !node.state.is_gone());
             text += &scrape::gauge(scrape::NODES, nodes.clone().count());
@@ -298,7 +305,8 @@ impl NodeBackend {
         if self.leaving.is_me() || self.traffic.is_stopping() {
             return Err(STOPPING.into());
         }
-        self.control.state().ok_or_else(|| self.lacks_state())
+        // With an older state, the gateway refuses requests.
+        self.tokens.state().ok_or_else(|| self.lacks_state())
     }
 
     /// Lets a call wait for a new cluster, but not for its whole timeout.

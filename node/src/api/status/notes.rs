@@ -8,6 +8,7 @@ use std::fmt;
 use clinch_types::text::visible;
 use serde_json::Value;
 
+use crate::api::access::certificates::WARNING_DAYS;
 use crate::control::{majority_advice, nodes_that};
 
 /// Number of replicas from which a shard survives the loss of one.
@@ -80,6 +81,14 @@ pub(crate) fn listed(cluster: &Value) -> Vec<Note> {
     notes.extend(of_nodes(cluster));
     notes.extend(lacking(cluster));
     notes.extend(split(&cluster["split"]));
+    notes.extend(of_certificates(cluster));
+    notes.extend(items(&cluster["removing"]).iter().map(|name| {
+        Note::new(
+            format!("namespace {} is being removed", cell(name)),
+            "that ends when every shard has an owner and has deleted its part",
+        )
+        .notice()
+    }));
     notes.extend(copies(items(&cluster["shards"])).map(|found| Note::new(found, "").notice()));
     notes.extend(
         cluster["problem"]
@@ -87,6 +96,31 @@ pub(crate) fn listed(cluster: &Value) -> Vec<Note> {
             .map(|found| Note::new(found.to_owned(), "")),
     );
     notes
+}
+
+/// The notes about certificates that expire soon.
+pub(crate) fn of_certificates(cluster: &Value) -> Vec<Note> {
+    let notes = items(&cluster["certificates"]).iter().filter_map(|one| {
+        let when = match one["daysLeft"].as_i64().filter(|days| *days < WARNING_DAYS)? {
+            ..0 => "has expired".to_owned(),
+            0 => "expires within a day".to_owned(),
+            days => format!("expires in {}", counted(days as usize, "day")),
+        };
+        let node = cell(&one["node"]);
+        Some(match one["certificate"] == "node" {
+            true => Note::new(
+                format!("the certificate of node {node} {when}"),
+                format!(
+                    "install a new one from `clinch cert issue --node {node}`, and run `clinch reload` there"
+                ),
+            ),
+            false => Note::new(
+                format!("the certificate of the gateway of node {node} {when}"),
+                "replace the files of `http.cert` and `http.key`, and run `clinch reload` there",
+            ),
+        })
+    });
+    notes.collect()
 }
 
 /// The notes about the regions of a cluster that has several.

@@ -1,18 +1,23 @@
-//! `clinch cert`: creates the certificate authority of a cluster, and the certificates of its nodes and clients.
+//! `clinch cert`: creates the certificate authority of a cluster, and the certificates of its nodes and clients. It revokes those of clients.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand};
+use clinch_client::percent_encode;
 use clinch_transport::ClusterCa;
 use clinch_types::{Clock as _, NodeId};
+use http::Method;
 use serde_json::json;
 
+use super::tokens::{date, say_unreached};
 use crate::SystemClock;
 use crate::cli::exit::{Failure, Outcome, ResultExt as _};
-use crate::cli::terminal::print;
+use crate::cli::remote::Common;
+use crate::cli::terminal::{print, say};
 use crate::config::file as config_file;
 
-/// Create the certificates of a cluster
+/// Create and revoke the certificates of a cluster
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -54,6 +59,9 @@ enum CertCommand {
         /// Host name or address of the node, for information only; may be repeated
         #[arg(long, value_name = "HOST", requires = "node")]
         host: Vec<String>,
+        /// Days for which it is valid; default: as long as the authority
+        #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(1..=3650))]
+        days: Option<u64>,
         /// Folder to write the certificate to; default: the folder of --dir
         #[arg(long, value_name = "DIR", value_parser = config_file::path_argument())]
         out: Option<PathBuf>,
@@ -61,9 +69,24 @@ enum CertCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Make all nodes refuse the certificates of a client, and close its connections
+    #[command(
+        after_help = "It refuses every certificate with this name, so give the next one another name. `clinch remove` does the same \
+                            for a node.\n\nExample:\n  clinch cert revoke --client web"
+    )]
+    Revoke {
+        /// Name of the client
+        #[arg(long, value_name = "NAME")]
+        client: String,
+        /// Accept its certificates again
+        #[arg(long)]
+        undo: bool,
+        #[command(flatten)]
+        common: Common,
+    },
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) async fn run(args: &Args) -> Outcome {
     match &args.command {
         CertCommand::Init { dir, cluster, json } => {
             if dir.join("ca.key").exists() {
@@ -83,16 +106,30 @@ pub(crate) fn run(args: &Args) -> Outcome {
             node,
             client,
             host,
+            days,
             out,
             json,
         } => {
-            let ca = ClusterCa::load(dir).map_err(anyhow::Error::new)?;
+            let (mut ca, now) = (
+                ClusterCa::load(dir).map_err(anyhow::Error::new)?,
+                SystemClock.wall(),
+            );
+            let wanted = days.map(|days| now.after(Duration::from_secs(days * 24 * 3600)));
+            if let Some(end) = wanted {
+                ca = ca.until(end);
+            }
             let (bundle, stem) = match (node, client) {
                 (Some(node), _) => (ca.issue_node(NodeId(*node), host), format!("node-{node}")),
                 (None, Some(name)) => (ca.issue_client(name), format!("client-{name}")),
                 (None, None) => return Err(Failure::usage("give either --node ID or --client NAME")),
             };
             let bundle = bundle.map_err(anyhow::Error::new)?;
+            if bundle.end().after(Duration::from_secs(1)) < wanted.unwrap_or(now) {
+                let end = date(Some(bundle.end().0)).unwrap_or_default();
+                say(&format!(
+                    "note: the certificate expires with its authority, at {end}: replace the authority"
+                ));
+            }
             let out = out.as_ref().unwrap_or(dir);
             bundle.save(out).map_err(anyhow::Error::new)?;
             let files = ["pem", "key"].map(|end| out.join(format!("{stem}.{end}")).display().to_string());
@@ -102,7 +139,25 @@ pub(crate) fn run(args: &Args) -> Outcome {
                 &files,
             )
         }
+        CertCommand::Revoke { client, undo, common } => revoke(client, *undo, common).await,
     }
+}
+
+async fn revoke(name: &str, undo: bool, common: &Common) -> Outcome {
+    let (method, now, meanwhile) = match undo {
+        true => (Method::DELETE, "accepted", "may refuse the client"),
+        false => (Method::PUT, "revoked", "may accept the client"),
+    };
+    let path = format!("/cluster/revoked-clients/{}", percent_encode(name));
+    let done = common.remote.client()?.request(method, &path, None).await?;
+    let name = clinch_types::text::visible(name);
+    print(&if common.json {
+        done.to_string()
+    } else {
+        format!("the certificates of client {name} are {now}")
+    })?;
+    say_unreached(&done, meanwhile);
+    Ok(())
 }
 
 fn made(as_json: bool, what: &str, files: &[String]) -> Outcome {

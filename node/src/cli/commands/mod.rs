@@ -10,14 +10,17 @@ pub(crate) mod config_check;
 pub(crate) mod dev;
 mod lost;
 pub(crate) mod namespaces;
+mod namespaces_rm;
 pub(crate) mod nodes;
 pub(crate) mod regions;
+pub(crate) mod reload;
 pub(crate) mod runners;
 pub(crate) mod set;
 pub(crate) mod shard;
 mod split;
 pub(crate) mod start;
 pub(crate) mod status;
+pub(crate) mod tokens;
 #[cfg(feature = "typescript")]
 pub(crate) mod typescript;
 pub(crate) mod up;

@@ -15,7 +15,7 @@ use crate::cli::exit::Outcome;
 use crate::cli::remote::Common;
 use crate::cli::terminal::print;
 
-/// List, create and copy namespaces
+/// List, create, copy and remove namespaces
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -43,6 +43,7 @@ enum NamespacesCommand {
         #[command(flatten)]
         common: Common,
     },
+    Rm(super::namespaces_rm::Args),
     /// Keep a copy of a namespace in another region
     #[command(
         after_help = "The copy is always a little behind. `clinch namespaces copy shop` says how much, and `clinch regions promote` lets it take over. If the actors of the namespace may live in both regions of the cluster, each region keeps a copy of what is in the other one. With more regions, only a namespace with a region of its own can have a copy. Earlier releases cannot open the data directories afterwards.\n\nExamples:\n  clinch namespaces set shop --copy us\n  clinch namespaces set shop --no-copy"
@@ -179,6 +180,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 names.join("\n")
             })
         }
+        NamespacesCommand::Rm(args) => super::namespaces_rm::run(args).await,
         NamespacesCommand::Set {
             name,
             copy,

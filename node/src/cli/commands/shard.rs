@@ -66,7 +66,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 async fn recover(args: &RecoverArgs) -> Outcome {
     let Settings { node: config, tuning } = config_file::load_all(&args.config).usage()?;
     let config = config
-        .validate()
+        .validate_with(&tuning)
         .with_context(|| args.config.display().to_string())
         .usage()?;
     let tuning = tuning
@@ -180,7 +180,7 @@ fn with_doubts(table: String, doubted: &[ShardId]) -> String {
 }
 
 /// Asks the operator to type a text, unless it was given as an argument.
-fn ask(what: &str, given: &Option<String>, expected: &str) -> Outcome {
+pub(super) fn ask(what: &str, given: &Option<String>, expected: &str) -> Outcome {
     let answer = match given {
         Some(answer) => answer.clone(),
         None => {

@@ -18,6 +18,7 @@ use crate::config::file::{self as config_file, Settings};
 use crate::node::shutdown::{is_refusal, is_removal};
 use crate::platform::Platform;
 use crate::platform::signals::Signals;
+use crate::telemetry::log_filter;
 
 /// The flag for nodes of `clinch demo`: the demo calls an example actor, not the actors of the program.
 pub(crate) const EXAMPLE_ACTORS: &str = "--example-actors";
@@ -60,31 +61,22 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
     let mut signals = Signals::listen()?;
-    let Some(loaded) = signals
-        .unless_stopped(async { config_file::load_all(&args.config) })
-        .await?
-    else {
+    let (file, join) = (args.config, args.join);
+    let read = move || {
+        let mut settings = config_file::load_all(&file)?;
+        if !join.is_empty() {
+            settings.node.cluster.join = join
+                .iter()
+                .map(|address| text::setting(address).to_owned())
+                .collect();
+        }
+        settings.validate().with_context(|| file.display().to_string())
+    };
+    let Some(loaded) = signals.unless_stopped(async { read() }).await? else {
         return Ok(());
     };
-    let Settings {
-        node: mut config,
-        tuning,
-    } = loaded.usage()?;
-    if !args.join.is_empty() {
-        config.cluster.join = args
-            .join
-            .iter()
-            .map(|address| text::setting(address).to_owned())
-            .collect();
-    }
-    let config = config
-        .validate()
-        .with_context(|| args.config.display().to_string())
-        .usage()?;
-    let tuning = tuning
-        .validate()
-        .with_context(|| args.config.display().to_string())
-        .usage()?;
+    let Settings { node: config, tuning } = loaded.usage()?;
+    log_filter::replace(log_filter::parse(&tuning.log).usage()?);
     for doubt in config_check::doubts(&config) {
         tracing::warn!("{doubt}");
     }
@@ -106,7 +98,11 @@ pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
         ));
     }
     let id = config.node;
-    let node = registry.node(config).tuning(tuning).platform(platform);
+    let node = registry
+        .node(config)
+        .tuning(tuning)
+        .platform(platform)
+        .reloading(Box::new(read));
     node.run_until(signals).await.map_err(|error| {
         let kind = match format!("{error:#}") {
             reason if is_removal(id, &reason) => Kind::Removed,

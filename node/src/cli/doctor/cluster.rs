@@ -88,6 +88,8 @@ pub(super) async fn examine(
             findings.push(shards(&answer.body));
             let notes = status_notes::of_regions(&answer.body).into_iter();
             findings.extend(notes.map(|note| Finding::warn("regions", note.found, note.advice)));
+            let notes = status_notes::of_certificates(&answer.body).into_iter();
+            findings.extend(notes.map(|note| Finding::warn("certificates", note.found, note.advice)));
             findings.extend(clocks(gateway, &answer.body, reach).await);
             findings.extend(super::runners::examine(gateway, token, reach).await);
             findings.extend(super::types::examine(gateway, token, reach).await);

@@ -23,6 +23,7 @@ use super::ask::Reach;
 use super::exit::{Failure, Kind, Outcome};
 use super::remote;
 use super::terminal::print;
+use crate::api::access::certificates::WARNING_DAYS;
 use crate::cli::commands::config_check;
 use crate::config::file as config_file;
 use crate::config::file::Settings;
@@ -263,16 +264,16 @@ fn examine_gateway_certificate(config: &NodeConfig) -> Option<Finding> {
             return Some(Finding::bad(
                 ABOUT,
                 error.to_string(),
-                "install a new certificate, and restart the node",
+                "install a new certificate, and run `clinch reload`",
             ));
         }
     };
     let found = format!("its certificate is valid for {days} more days");
-    Some(if days < 14 {
+    Some(if days < WARNING_DAYS.unsigned_abs() {
         Finding::warn(
             ABOUT,
             found,
-            "renew the certificate in time, and restart the node",
+            "renew the certificate in time, and run `clinch reload`",
         )
     } else {
         Finding::ok(ABOUT, found)
@@ -293,11 +294,11 @@ fn examine_certificates(config: &NodeConfig) -> Finding {
         }
     };
     let found = format!("{dir} has the certificates of node {node}, valid for {days} more days");
-    if days < 30 {
+    if days < WARNING_DAYS.unsigned_abs() {
         Finding::warn(
             ABOUT,
             found,
-            "create a new authority and new certificates in time",
+            "issue a new certificate in time, and run `clinch reload`. If the authority ends too, replace that first",
         )
     } else {
         Finding::ok(ABOUT, found)

@@ -13,6 +13,7 @@ use anyhow::Context;
 use clinch_types::text;
 use toml::{Table, Value};
 
+use crate::telemetry::log_filter;
 use crate::{NodeConfig, Tuning};
 use errors::convert;
 pub(crate) use errors::{ParseError, parse};
@@ -79,8 +80,11 @@ impl Settings {
 
     /// Checks every value, and the rules between settings.
     pub(crate) fn validate(self) -> anyhow::Result<Self> {
+        if !self.tuning.log.is_empty() {
+            log_filter::parse(&self.tuning.log).context("log")?;
+        }
         Ok(Self {
-            node: self.node.validate()?,
+            node: self.node.validate_with(&self.tuning)?,
             tuning: self.tuning.validate()?,
         })
     }
@@ -276,6 +280,7 @@ mod tests {
                 ("gateway", _) => ("127.0.0.1:8, 127.0.0.1:9", "127.0.0.1:9"),
                 ("http.trusted-proxies", _) => ("::1, 10.0.0.0/8", "10.0.0.0/8"),
                 ("storage.engine", _) => ("Redb", "redb"),
+                ("auth", _) => ("Tokens", "tokens"),
                 (_, Kind::Flag) => ("false", "false"),
                 (_, Kind::Number) => ("77", "77"),
                 _ => ("some", "some"),

@@ -38,6 +38,8 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("capacity", Kind::Number),
     ("code-version", Kind::Number),
     ("insecure", Kind::Flag),
+    ("auth", Kind::Word),
+    ("log", Kind::Word),
     ("expose-errors", Kind::Flag),
     ("cluster.bootstrap", Kind::Flag),
     ("cluster.name", Kind::Text),
@@ -87,9 +89,8 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
 ];
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 8] = [
+const OTHERS: [&str; 7] = [
     "CLINCH_CA_CERT",
-    "CLINCH_LOG",
     "CLINCH_ENDPOINT",
     "CLINCH_TOKEN",
     "CLINCH_CLIENT_SEEDS",

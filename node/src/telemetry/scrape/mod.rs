@@ -13,10 +13,10 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use parking_lot::Mutex;
 
 use self::histograms::{Both, Histograms};
-use self::names::{Computed, Twin, twin_of};
 pub(crate) use self::names::{
-    HOSTED_ACTORS, NODES, NODES_DOWN, READY, RUNNERS, SHARDS, SHARDS_WITHOUT_OWNER,
+    CERTIFICATE_END, HOSTED_ACTORS, NODES, NODES_DOWN, READY, RUNNERS, SHARDS, SHARDS_WITHOUT_OWNER,
 };
+use self::names::{Computed, Twin, twin_of};
 
 /// The metrics of the process. Several nodes in one process (in tests) share them.
 #[derive(Clone)]
@@ -78,6 +78,19 @@ impl Metrics {
 /// A gauge in the text format.
 pub(crate) fn gauge((name, help): Computed, value: usize) -> String {
     format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n\n")
+}
+
+/// A gauge with one label in the text format.
+pub(crate) fn gauges(
+    (name, help): Computed,
+    label: &str,
+    values: impl Iterator<Item = (&'static str, u64)>,
+) -> String {
+    let lines = values.map(|(of, value)| format!("{name}{{{label}=\"{of}\"}} {value}\n"));
+    format!(
+        "# HELP {name} {help}\n# TYPE {name} gauge\n{}\n",
+        lines.collect::<Vec<_>>().concat()
+    )
 }
 
 /// Adds the twins of counters and gauges to a text.

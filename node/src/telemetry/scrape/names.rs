@@ -81,6 +81,10 @@ const TWINS: &[Twin] = &[
 pub(crate) type Computed = (&'static str, &'static str);
 
 pub(crate) const READY: Computed = ("clinch_ready", "1 if /ready answers 200, otherwise 0.");
+pub(crate) const CERTIFICATE_END: Computed = (
+    "clinch_certificate_expiry_timestamp_seconds",
+    "When a certificate that this node uses expires, in seconds since 1970.",
+);
 pub(crate) const NODES: Computed = ("clinch_nodes", "Members of the cluster.");
 pub(crate) const NODES_DOWN: Computed = ("clinch_nodes_down", "Members of the cluster that do not answer.");
 pub(crate) const RUNNERS: Computed = (

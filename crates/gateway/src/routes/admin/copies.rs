@@ -7,6 +7,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::lost;
+use crate::audit;
 use crate::backend::{CopyChange, Promotion};
 use crate::codec::cbor::from_json;
 use crate::http::address::{decoded, shown};
@@ -74,7 +75,12 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
         Method::PUT => {
             let body = gateway.bodies.read(request.into_body(), MANAGER_MAX).await?;
             let To { region } = from_json::read(&body.bytes).map_err(|e| invalid(&e))?;
+            let details = format!("region={region}");
             backend.change_copy(name, CopyChange::To(region)).await?;
+            return Ok(audit::with_details(
+                json_of(&json!({ "namespace": namespace })),
+                details,
+            ));
         }
         Method::DELETE if query.flag("force")? => backend.force_no_copy(name).await?,
         Method::DELETE => backend.change_copy(name, CopyChange::None).await?,

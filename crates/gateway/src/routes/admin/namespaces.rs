@@ -1,4 +1,4 @@
-//! `/namespaces`: lists and creates namespaces. Actors of different namespaces are separate, even with the same name
+//! `/namespaces`: lists, creates and removes namespaces. Actors of different namespaces are separate, even with the same name
 //! and key.
 
 use axum::extract::Request;
@@ -7,7 +7,10 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::access_request::AccessRequest;
+use crate::audit;
 use crate::codec::cbor::from_json;
+use crate::http::address::decoded;
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
@@ -54,8 +57,27 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
             if let Some(region) = backend.home_of(&name) {
                 namespace["region"] = region.into();
             }
-            Ok(json_of(&json!({ "namespace": namespace, "created": created })))
+            let response = json_of(&json!({ "namespace": namespace, "created": created }));
+            Ok(audit::with_details(response, format!("namespace={name}")))
         }
         _ => Err(HttpError::method("api", "GET, HEAD, PUT, POST")),
     }
+}
+
+/// The name in a path `/namespaces/{namespace}`.
+pub(crate) fn name_in(path: &str) -> Option<&str> {
+    let name = path.strip_prefix(PATH)?.strip_prefix('/')?;
+    (!name.is_empty() && !name.contains('/')).then_some(name)
+}
+
+/// Shows or removes one namespace.
+pub(crate) async fn answer_one(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
+    let name = decoded(name_in(request.uri().path()).unwrap_or_default(), "namespace")?.into_owned();
+    let asked = match *request.method() {
+        Method::GET | Method::HEAD => AccessRequest::ShowNamespace(name),
+        Method::DELETE => AccessRequest::RemoveNamespace(name),
+        _ => return Err(HttpError::method("api", "GET, HEAD, DELETE")),
+    };
+    let _permit = gateway.admit()?;
+    Ok(json_of(&gateway.backend.administer(asked).await?))
 }

@@ -26,7 +26,8 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
     let _permit = gateway.admit()?;
     let name = region.name.clone();
     let id = gateway.backend.add_region(region).await?;
-    Ok(json_of(&json!({ "region": { "id": id, "name": name } })))
+    let response = json_of(&json!({ "region": { "id": id, "name": name } }));
+    Ok(crate::audit::with_details(response, format!("name={name}")))
 }
 
 async fn remove(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {

@@ -8,6 +8,7 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::audit;
 use crate::codec::cbor::from_json;
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
@@ -49,7 +50,10 @@ async fn set_layout(gateway: &Gateway, layout: i64) -> Result<Response, HttpErro
     }
     let _permit = gateway.admit()?;
     gateway.backend.raise_layout().await?;
-    Ok(json_of(&json!({ "layout": layout })))
+    Ok(audit::with_details(
+        json_of(&json!({ "layout": layout })),
+        format!("layout={layout}"),
+    ))
 }
 
 async fn set_replicas(gateway: &Gateway, replicas: i64) -> Result<Response, HttpError> {
@@ -59,5 +63,8 @@ async fn set_replicas(gateway: &Gateway, replicas: i64) -> Result<Response, Http
     };
     let _permit = gateway.admit()?;
     gateway.backend.set_replicas(number).await?;
-    Ok(json_of(&json!({ "replicas": number })))
+    Ok(audit::with_details(
+        json_of(&json!({ "replicas": number })),
+        format!("replicas={number}"),
+    ))
 }

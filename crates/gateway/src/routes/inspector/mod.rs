@@ -138,8 +138,8 @@ fn admit(
     token: Option<&str>,
     address: Address,
 ) -> Result<(Target, Option<String>), HttpError> {
-    if let (Who::Id(id), Some(own)) = (&address.who, token.and_then(own_token))
-        && gateway.backend.opens_inspector(*id, &own)
+    if let Who::Id(id) = &address.who
+        && is_own_token(gateway, *id, token)
     {
         // The token has no meaning to the backend, so it is not passed on.
         return Ok((Target::Id(*id), None));
@@ -151,15 +151,19 @@ fn admit(
     gateway
         .backend
         .authorize(token, Scope::Secret, namespace)
-        .map_err(|error| HttpError::new("inspector", "unauthorized", error.message))?;
+        .map_err(|error| match error.group == group::GUARD {
+            true => error.into(),
+            false => HttpError::new("inspector", "unauthorized", error.message),
+        })?;
     access::started(gateway)?;
     // With the token that was checked here, not with that of the address.
     call::admit(gateway, headers, address.who, token.map(str::to_owned))
 }
 
-/// Reads the inspector token of an actor.
-fn own_token(text: &str) -> Option<[u8; 32]> {
-    URL_SAFE_NO_PAD.decode(text).ok()?.try_into().ok()
+/// Whether a text is the inspector token of this actor.
+pub(crate) fn is_own_token(gateway: &Gateway, actor: clinch_types::ActorId, text: Option<&str>) -> bool {
+    let token: Option<[u8; 32]> = text.and_then(|text| URL_SAFE_NO_PAD.decode(text).ok()?.try_into().ok());
+    token.is_some_and(|token| gateway.backend.opens_inspector(actor, &token))
 }
 
 /// Answers `/actors/ID/kv/keys/KEY`, which has the key of the inspector token only. The caller must have been checked.

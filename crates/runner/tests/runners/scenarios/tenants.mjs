@@ -164,6 +164,48 @@ const scenarios = {
 		assert.equal(body.pool.serverless?.url, serverless.url, "the URL of the pool");
 		assert.ok(!text.includes("not-to-be-shown"), `a tenant sees the headers of the pool: ${text}`);
 	},
+
+	async "a revoked token loses its sockets and its runner, and a removed namespace its actors"(t) {
+		const { cluster } = t;
+		const admin = cluster.node(1).gateway.with({ namespace: "green", token: "admin" });
+		const create = async () => {
+			await admin.must("POST", "/namespaces", { name: "green" });
+			const made = await admin.must("POST", "/cluster/tokens", { kind: "runner", namespace: "green" });
+			await cluster.startRunner(cluster.node(1), { namespace: "green", token: made.token });
+			return made;
+		};
+		const open = async (gateway, path, options) => {
+			const socket = await Socket.open(gateway, path, options);
+			t.defer(() => socket.ws.terminate());
+			await socket.next();
+			return socket;
+		};
+		const [key, runner] = [unique(), await create()];
+		assert.equal(await admin.call("counter", key, "increment", 7), 7, "the count");
+		const id = await admin.idOf("counter", key);
+		const client = await admin.must("POST", "/cluster/tokens", { kind: "publishable" });
+		const own = atob((await admin.must("GET", `/actors/${id}/kv/keys/Aw==?namespace=green`)).value);
+		const connect = (gateway) => open(gateway, `/gateway/${id}/connect`, { protocols: ["rivet_encoding.json"] });
+		for (const [revoked, socket] of [
+			[client.id, await connect(admin.with({ token: client.token }))],
+			["inspectors", await open(admin, `/gateway/${id}/inspector/connect`, { protocols: [`rivet_inspector_token.${own}`] })],
+		]) {
+			assert.ok(!socket.closed, `the socket of ${revoked} is closed early`);
+			await admin.must("DELETE", `/cluster/tokens/${revoked}`);
+			assert.equal(await socket.untilClosed(), { code: 1008, reason: "auth.invalid_token" }, `the close for ${revoked}`);
+		}
+		await admin.must("DELETE", `/cluster/tokens/${runner.id}`);
+		await until("the end of the runner", async () => (await admin.runners()).length === 0);
+
+		await create();
+		assert.equal(await until("an answer", () => admin.call("counter", key, "increment", 0)), 7, "the count at the next runner");
+		const socket = await connect(admin);
+		await until("the removal", async () => (await admin.must("DELETE", "/namespaces/green")).state === "removed");
+		await socket.untilClosed();
+		await create();
+		assert.match((await admin.request("POST", `/gateway/${id}/action/increment`, { args: [1] })).outcome, /not_found/, "the old actor");
+		assert.equal(await admin.call("counter", key, "increment", 1), 1, "the count in the new namespace");
+	},
 };
 
 export default { name: "tenants", start, scenarios };

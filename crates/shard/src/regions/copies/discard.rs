@@ -1,7 +1,7 @@
-//! Deletes what this region has of a namespace whose copy another region has promoted.
+//! Deletes what this region has of a namespace whose copy another region has promoted, or that is removed.
 //!
 //! The records of an actor are deleted before the one that names it. So a new owner, or a repeated command, finds what is left.
-//! Invariant: nothing is deleted in the region in which the namespace lives, nor in one that has a copy of it.
+//! Invariant: unless the namespace is removed, nothing is deleted in the region in which it lives, nor in one that has a copy of it.
 //! Not here: asking all shards (`clinch`).
 
 use std::io;
@@ -15,6 +15,7 @@ use tokio::sync::oneshot;
 use super::PromotedActor;
 use super::state::Copies;
 use crate::Release;
+use crate::regions::moves::Moves;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::{OnDiscard, RecordKind};
 use crate::store::owners::answered_by;
@@ -37,6 +38,8 @@ pub enum Discard {
     Taken,
     /// The mark that a deletion is under way.
     Mark,
+    /// The first part for a removed namespace: its mark, and the actors that were on their way from another region.
+    Arrivals,
 }
 
 /// How far a deletion is in one shard.
@@ -57,8 +60,10 @@ impl Copies<'_> {
     pub(crate) fn discard(
         &mut self,
         mut step: DiscardStep,
+        moves: &mut Moves,
         done: oneshot::Sender<Result<Box<dyn std::any::Any + Send>, Error>>,
     ) {
+        self.follow_removed();
         if self.commit.full() || !self.serving().knows_its_actors() {
             // Soon there is room, or this node has heard from the cluster.
             return;
@@ -67,7 +72,7 @@ impl Copies<'_> {
             // The caller may have stopped waiting.
             return drop(done.send(Err(Error::new("validation", "invalid_input", reason))));
         }
-        match self.discard_some(&mut step) {
+        match self.discard_some(&mut step, moves) {
             Ok(()) => {
                 let release = Release::Update {
                     done,
@@ -89,6 +94,21 @@ impl Copies<'_> {
             return None;
         }
         let (homes, me, name) = ((self.context.regions)(), self.context.region, &step.namespace);
+        if self.state.removed.has(name) {
+            // A namespace that is created again under the name would take the copy over.
+            let has_copy = self.state.has_copies_of(name);
+            return has_copy.then(|| {
+                format!(
+                    "region {} is still dropping its copy of {name}",
+                    homes.name_of(me)
+                )
+            });
+        }
+        if step.part == Discard::Arrivals {
+            return Some(format!(
+                "its owner does not know that namespace {name} is removed"
+            ));
+        }
         let is_elsewhere = homes.pinned.get(name).is_some_and(|home| *home != me);
         if is_elsewhere && homes.copies.to.get(name) != Some(&me) {
             return None;
@@ -99,11 +119,15 @@ impl Copies<'_> {
         ))
     }
 
-    fn discard_some(&mut self, step: &mut DiscardStep) -> io::Result<()> {
+    fn discard_some(&mut self, step: &mut DiscardStep, moves: &mut Moves) -> io::Result<()> {
         let kind = match step.part {
             Discard::Answers => RecordKind::Answer,
             Discard::Actors => RecordKind::Actor,
             Discard::Taken => RecordKind::Promoted,
+            Discard::Arrivals => {
+                step.is_done = self.close_namespace(&step.namespace, moves)?;
+                return Ok(());
+            }
             Discard::Mark => {
                 self.commit.delete(keys::discarded(&step.namespace));
                 step.is_done = true;

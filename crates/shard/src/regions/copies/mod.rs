@@ -16,6 +16,7 @@ mod lost;
 mod lost_tests;
 mod moving_in;
 mod promote;
+mod removed;
 mod serving;
 mod state;
 mod store;
@@ -41,6 +42,8 @@ use crate::store::slot_set::SlotSet;
 
 pub use self::discard::{Discard, DiscardStep};
 pub use self::lost::{LostActor, LostActors, LostQuery, Side, Which};
+pub use self::removed::RemovedNamespaces;
+pub(crate) use self::removed::is_removal;
 pub(crate) use self::serving::Serving;
 pub(crate) use self::state::{Copies, CopiesState};
 use self::store::{missing_key, store_part};

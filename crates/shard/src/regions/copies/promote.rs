@@ -45,6 +45,7 @@ pub(super) struct Promotion {
 impl Copies<'_> {
     pub(crate) fn load(&mut self) -> io::Result<()> {
         self.state.homes = (self.context.regions)();
+        self.load_removed()?;
         self.load_marks()
     }
 
@@ -102,6 +103,7 @@ impl Copies<'_> {
 
     /// Continues to promote copies whose namespaces live here now, and notices when another region has promoted one.
     pub(crate) fn tick(&mut self, moves: &mut Moves) {
+        self.follow_removed();
         let (homes, me) = ((self.context.regions)(), self.context.region);
         if !Arc::ptr_eq(&homes, &self.state.homes) {
             let before = std::mem::replace(&mut self.state.homes, homes.clone());
@@ -270,7 +272,7 @@ impl Copies<'_> {
         self.state.upkeep.step(&self.context.reader, self.commit, now)
     }
 
-    fn begin_again(&mut self) {
+    pub(super) fn begin_again(&mut self) {
         self.state.must_begin_again.get_or_insert_with(Instant::now);
     }
 

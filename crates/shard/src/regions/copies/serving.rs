@@ -10,6 +10,7 @@ use std::sync::Arc;
 use clinch_types::{ActorId, CallError, Grant, Homes, Homing, RegionId, codec};
 
 use super::promote::JUMP;
+use super::removed::is_removal;
 use super::state::CopiesState;
 use crate::Context;
 use crate::store::commit::Commit;
@@ -29,8 +30,11 @@ pub(crate) struct Serving<'a> {
 }
 
 impl Serving<'_> {
-    /// Why this region does not serve the actors of a namespace. They may be here from before another region promoted its copy.
+    /// Why this region does not serve the actors of a namespace. It may be removed, or another region has promoted its copy.
     pub(crate) fn not_served(&self, namespace: &str) -> Option<CallError> {
+        if let Some(error) = self.state.removed.refusal(namespace) {
+            return Some(error);
+        }
         let (known, me) = (&self.state.homes, self.context.region);
         // A copy may be promoted at any moment.
         if serves(known, me, namespace) && !self.state.has_copies_of(namespace) {
@@ -105,17 +109,17 @@ impl Serving<'_> {
         Ok(self.refusal_of(id)?.is_some())
     }
 
-    /// Whether another region has promoted the copy of an actor, whose old records are here.
-    pub(crate) fn is_promoted_elsewhere(&self, id: ActorId) -> io::Result<bool> {
+    /// Whether the records of an actor are old: another region has promoted its copy, or its namespace is removed.
+    pub(crate) fn is_left_over(&self, id: ActorId) -> io::Result<bool> {
         Ok(self
             .refusal_of(id)?
-            .is_some_and(|error| Grant::of(&error).is_some()))
+            .is_some_and(|error| Grant::of(&error).is_some() || is_removal(&error)))
     }
 
     /// Why this region does not serve an actor whose records are here.
     pub(crate) fn refusal_of(&self, id: ActorId) -> io::Result<Option<CallError>> {
         let homes = &self.state.homes;
-        if homes.pinned.is_empty() && homes.copies.to.is_empty() {
+        if homes.pinned.is_empty() && homes.copies.to.is_empty() && self.state.removed.is_empty() {
             return Ok(None);
         }
         let Some(record) = self.commit.get(&keys::record(id))? else {

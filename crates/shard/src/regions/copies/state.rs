@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::CopyMark;
 use super::promote::Promotion;
+use super::removed::Removed;
 use super::serving::Serving;
 use super::upkeep::Upkeep;
 use crate::Context;
@@ -28,6 +29,7 @@ pub(crate) struct CopiesState {
     /// The copies that are being promoted.
     pub(super) promotion: Option<Promotion>,
     pub(super) upkeep: Upkeep,
+    pub(crate) removed: Removed,
     /// Since when the ownership must begin again, because the actors of the shard have changed.
     pub(super) must_begin_again: Option<Instant>,
 }

@@ -31,6 +31,13 @@ impl Shard {
                 return Ok(());
             }
         };
+        if let Some(error) = moved
+            .namespace()
+            .and_then(|name| self.copies.removed.refusal(&name))
+        {
+            self.answer(call, Err(error));
+            return Ok(());
+        }
         let id = moved.id;
         let known = self.grant_of(moved.slot, moved.key())?;
         let incoming = self.moves.incoming.get(&id).map(|incoming| incoming.generation);

@@ -109,6 +109,9 @@ impl Shard {
             return self.end_move_call(id, call, refused(format!("actor {id} moves already")));
         }
         let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
+        if let Some(error) = self.copies.removed.refusal(&record.namespace) {
+            return self.end_move_call(id, call, Err(error));
+        }
         let regions = (self.context.regions)();
         if !regions.has_shards_in(to) || regions.is_given_up(to) {
             return self.end_move_call(id, call, refused(format!("region {to} has no shards")));

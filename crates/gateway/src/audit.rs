@@ -1,0 +1,191 @@
+//! The audit log: one line for each administrative request that may change something.
+//!
+//! Invariant: a line has no token, no query, no body and no message of an error. A request gets its line also when it is refused, and
+//! when its client disconnects.
+//! Not here: the format of the log (the program).
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use axum::extract::Request;
+use axum::response::Response;
+use http::{Method, StatusCode};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::access_request::NewToken;
+use crate::call::bearer;
+use crate::http::address::{self, Who};
+use crate::http::error::HttpError;
+use crate::routes::parameters::Parameters;
+use crate::state::Gateway;
+
+/// The paths that only carry data. Their requests get a line only if their token is refused.
+const EXEMPT: [&str; 2] = ["/cluster/backup/feed", "/cluster/restore/fill"];
+/// The first segments of the administrative paths.
+const ADMINISTRATIVE: [&str; 6] = [
+    "cluster",
+    "namespaces",
+    "runners",
+    "envoys",
+    "pools",
+    "runner-configs",
+];
+/// The parameters that say what a request changes.
+const PARAMETERS: [&str; 4] = ["namespace", "name", "force", "dry-run"];
+/// Characters of a path, and of the details.
+const TEXT_MAX: usize = 300;
+/// Lines in a second for requests without a valid token. Anybody can send these.
+const UNKNOWN_MAX: u32 = 10;
+
+/// The address of the client, as an extension of a request for which [`may_apply`] is true.
+#[derive(Clone, Copy)]
+pub(crate) struct Sender(pub(crate) IpAddr);
+
+/// What a handler adds to its line, as an extension of its response.
+#[derive(Clone)]
+struct Details(String);
+
+/// Adds to the line of a request what its path does not say.
+pub(crate) fn with_details(mut response: Response, details: String) -> Response {
+    response.extensions_mut().insert(Details(details));
+    response
+}
+
+/// Whether a request may be administrative. Calls of actors are told apart quickly.
+pub(crate) fn may_apply<B>(request: &http::Request<B>) -> bool {
+    let path = request.uri().path();
+    !request.method().is_safe() && (is_administrative(path) || path.contains("/inspector/"))
+}
+
+fn is_administrative(path: &str) -> bool {
+    match path.split('/').nth(1).unwrap_or_default() {
+        "actors" => path.ends_with("/move"),
+        first => ADMINISTRATIVE.contains(&first),
+    }
+}
+
+/// Counts the lines for requests without a valid token: when the present second began, and how many it has.
+#[derive(Default)]
+pub(crate) struct UnknownCallers(Mutex<Option<(Instant, u32)>>);
+
+impl UnknownCallers {
+    fn has_room(&self) -> bool {
+        let mut second = self.0.lock();
+        second.take_if(|(begun, _)| begun.elapsed() >= Duration::from_secs(1));
+        let (_, lines) = second.get_or_insert_with(|| (Instant::now(), 0));
+        *lines = lines.saturating_add(1);
+        *lines <= UNKNOWN_MAX
+    }
+}
+
+/// A request under way. Its line is written when it is dropped.
+pub(crate) struct Act {
+    who: String,
+    from: Option<IpAddr>,
+    method: Method,
+    path: String,
+    details: String,
+    outcome: String,
+    is_logged: bool,
+}
+
+impl Act {
+    /// `None` for a request that is not administrative.
+    pub(crate) fn of(gateway: &Gateway, request: &Request) -> Option<Box<Self>> {
+        if !may_apply(request) {
+            return None;
+        }
+        let (uri, token) = (request.uri(), bearer(request.headers()));
+        let mut who = gateway.backend.identify(token);
+        let (path, details) = match address::parse(uri, request.headers()).ok()? {
+            Some(address) if address.kind() == "inspector" => match address.who {
+                Who::Id(id) => {
+                    if crate::routes::inspector::is_own_token(gateway, id, token) {
+                        who = "inspector token".to_owned();
+                    }
+                    (address.path, format!("actor={id}"))
+                }
+                Who::Key {
+                    namespace, name, key, ..
+                } => (
+                    address.path,
+                    format!("namespace={namespace} name={name} key={key}"),
+                ),
+            },
+            None if is_administrative(uri.path()) => {
+                let query = Parameters::read(uri).ok();
+                let given = PARAMETERS
+                    .iter()
+                    .filter_map(|name| Some(format!("{name}={}", query.as_ref()?.text(name)?)));
+                (without_token(uri.path()), given.collect::<Vec<_>>().join(" "))
+            }
+            Some(_) | None => return None,
+        };
+        Some(Box::new(Self {
+            who,
+            from: request
+                .extensions()
+                .get()
+                .map(|Sender(address)| address.to_canonical()),
+            method: request.method().clone(),
+            is_logged: !EXEMPT.contains(&path.as_str()),
+            path,
+            details,
+            outcome: "unknown: the client has disconnected".to_owned(),
+        }))
+    }
+
+    /// Writes the line with the outcome.
+    pub(crate) fn end(mut self, gateway: &Gateway, result: &Result<Response, HttpError>) {
+        let status = match result {
+            Ok(response) => {
+                if let Some(Details(more)) = response.extensions().get() {
+                    self.details = format!("{} {more}", self.details).trim_start().to_owned();
+                }
+                let status = response.status();
+                self.outcome = if status.is_success() {
+                    "ok".to_owned()
+                } else {
+                    status.as_u16().to_string()
+                };
+                status
+            }
+            Err(error) => {
+                self.outcome = format!("{}.{}", error.error().group, error.error().code);
+                error.status()
+            }
+        };
+        match status {
+            StatusCode::UNAUTHORIZED => self.is_logged = gateway.unknown_callers.has_room(),
+            StatusCode::FORBIDDEN => self.is_logged = true,
+            _ => {}
+        }
+    }
+}
+
+impl Drop for Act {
+    fn drop(&mut self) {
+        if !self.is_logged {
+            return;
+        }
+        let short = |text: &str| text.chars().take(TEXT_MAX).collect::<String>();
+        tracing::info!(
+            target: "clinch::audit",
+            who = ?self.who,
+            from = %self.from.map_or_else(|| "unknown".to_owned(), |address| address.to_string()),
+            what = ?format!("{} {}", self.method, short(&self.path)),
+            details = ?short(&self.details),
+            outcome = ?short(&self.outcome),
+            "audit"
+        );
+    }
+}
+
+/// A client may put a whole token where its id belongs.
+fn without_token(path: &str) -> String {
+    match path.strip_prefix("/cluster/tokens/") {
+        None | Some("inspectors") => path.to_owned(),
+        Some(given) => format!("/cluster/tokens/{}", NewToken::id_in(given).unwrap_or("(no id)")),
+    }
+}

@@ -1,0 +1,96 @@
+//! Creates, lists and revokes the tokens of the cluster.
+//!
+//! Invariant: the secret of a token is in the answer to its creation, and nowhere else.
+//! Not here: checking a token (`crate::api::auth`), inspector tokens (`crate::api::inspector_tokens`).
+
+use clinch_gateway::NewToken;
+use clinch_membership::{AccessCommand, AccessToken, ClusterState, Command};
+use clinch_types::{ActorError, WallMs, code};
+use serde_json::{Value, json};
+
+use crate::api::auth::{PREFIX, hash_of};
+use crate::api::{NodeBackend, invalid};
+
+/// Random bytes in the id of a token.
+const ID_BYTES: usize = 8;
+
+fn hex(bytes: &[u8]) -> String {
+    bytes
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect::<Vec<_>>()
+        .concat()
+}
+
+fn shown(id: &str, token: &AccessToken, now: WallMs) -> Value {
+    json!({
+        "id": id, "kind": token.kind.name(), "namespace": token.namespace, "note": token.note,
+        "created": token.created.0, "expires": token.expires.map(|end| end.0), "expired": token.has_expired(now),
+    })
+}
+
+impl NodeBackend {
+    pub(super) fn list_tokens(&self) -> Result<Value, ActorError> {
+        let (state, now) = (self.recent_state()?, self.clock.wall());
+        let mut tokens: Vec<_> = state.access.tokens.iter().collect();
+        tokens.sort_by_key(|(_, token)| token.created);
+        let tokens: Vec<Value> = tokens
+            .into_iter()
+            .map(|(id, token)| shown(id, token, now))
+            .collect();
+        Ok(json!({ "tokens": tokens, "closed": state.access.is_closed }))
+    }
+
+    pub(super) async fn create_token(&self, new: NewToken) -> Result<Value, ActorError> {
+        let (state, now) = (self.recent_state()?, self.clock.wall());
+        let id = hex(&self.rng.seed()[..ID_BYTES]);
+        let text = format!("{PREFIX}{id}_{}", hex(&self.rng.seed()));
+        let token = AccessToken {
+            kind: new.kind,
+            namespace: new.namespace,
+            hash: hash_of(&text),
+            created: now,
+            expires: new.lifetime.map(|lifetime| now.after(lifetime)),
+            note: new.note,
+        };
+        let is_first = !state.access.is_closed;
+        if is_first && !token.administers() && !self.tokens.file_has_admin() && !new.is_forced {
+            return Err(invalid(
+                "the first token closes all gateways for good, and this one could not administer the cluster afterwards. First create \
+                 one of kind admin without a namespace: `clinch tokens create --kind admin`. To go on without one, add --force"
+                    .to_owned(),
+            ));
+        }
+        let mut answer = shown(&id, &token, now);
+        let command = Command::Access(AccessCommand::CreateToken(id.clone(), token));
+        let unreached = self
+            .enforce(command, |state| state.access.tokens.contains_key(&id))
+            .await?;
+        (answer["token"], answer["first"], answer["unreached"]) =
+            (text.into(), is_first.into(), json!(unreached));
+        Ok(answer)
+    }
+
+    pub(super) async fn revoke_token(&self, id: String) -> Result<Value, ActorError> {
+        let (state, now) = (self.recent_state()?, self.clock.wall());
+        let is_admin = |token: &AccessToken| token.administers() && !token.has_expired(now);
+        let Some(token) = state.access.tokens.get(&id) else {
+            let text =
+                format!("this node knows no token with the id {id}: `clinch tokens ls` lists the tokens");
+            return Err(ActorError::new("api", code::NOT_FOUND, text));
+        };
+        let was_last = is_admin(token)
+            && state
+                .access
+                .tokens
+                .values()
+                .filter(|token| is_admin(token))
+                .count()
+                == 1;
+        let is_gone = |state: &ClusterState| !state.access.tokens.contains_key(&id);
+        let unreached = self
+            .enforce(Command::Access(AccessCommand::RevokeToken(id.clone())), is_gone)
+            .await?;
+        Ok(json!({ "revoked": id, "lastAdmin": was_last, "unreached": unreached }))
+    }
+}

@@ -1,0 +1,123 @@
+//! `clinch namespaces rm`: shows what a namespace has, asks for its name, and waits until the cluster has deleted it.
+
+use std::time::Duration;
+
+use clinch_client::{HttpClient, percent_encode};
+use clinch_types::text::visible;
+use clinch_types::{code, group};
+use http::Method;
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::shard::ask;
+use super::status::{cell, items};
+use crate::api::status::notes::counted;
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::remote::Common;
+use crate::cli::terminal::{Progress, grouped, print, say};
+
+/// Time between two questions about the progress.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How long the command waits for a gateway that does not answer, or for shards without an owner.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Remove a namespace with all its actors and tokens
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "It shows what the namespace has, and asks for its name. The actors are deleted without on_destroy. The cluster \
+                        goes on if the command is interrupted; the same command waits again.\n\nExample:\n  clinch namespaces rm shop"
+)]
+pub(crate) struct Args {
+    /// Name of the namespace
+    name: String,
+    /// Do not ask
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(super) async fn run(Args { name, yes, common }: &Args) -> Outcome {
+    let (client, path) = (
+        common.remote.client()?,
+        format!("/namespaces/{}", percent_encode(name)),
+    );
+    let (mut seen, shown) = (client.request(Method::GET, &path, None).await?, visible(name));
+    if seen["state"] == "active" {
+        if let Some(reason) = seen["cannotRemove"].as_str() {
+            return Err(Failure::failed(format!(
+                "namespace {shown} cannot be removed: {}",
+                visible(reason)
+            )));
+        }
+        say(&format!(
+            "Namespace {shown} has {}. They are deleted for good, without on_destroy.",
+            contents(&seen)
+        ));
+        if !yes {
+            ask("the name of the namespace", &None, name)?;
+        }
+    }
+    seen = client.request(Method::DELETE, &path, None).await?;
+    let seen = wait(&client, &path, seen).await.map_err(|why| {
+        Failure::failed(format!(
+            "{shown} is not removed yet: {why}. The cluster goes on, and the same command waits again"
+        ))
+    })?;
+    print(&if common.json {
+        seen.to_string()
+    } else {
+        format!("{shown} removed")
+    })
+}
+
+fn contents(seen: &Value) -> String {
+    let types = || seen["actors"].as_object().into_iter().flatten();
+    let count = |count: &Value| count.as_u64().unwrap_or_default();
+    let each: Vec<String> = types()
+        .map(|(name, actors)| format!("{} {}", grouped(count(actors)), visible(name)))
+        .collect();
+    let each = if each.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", each.join(", "))
+    };
+    let actors = counted(types().map(|(_, actors)| count(actors) as usize).sum(), "actor");
+    let least = if seen["countedAll"] == true {
+        ""
+    } else {
+        "at least "
+    };
+    format!(
+        "{least}{actors}{each} and {}",
+        counted(count(&seen["tokens"]) as usize, "token")
+    )
+}
+
+/// Waits for the end of a removal. The error says what has stopped it for too long.
+async fn wait(client: &HttpClient, path: &str, mut seen: Value) -> Result<Value, String> {
+    let (mut progress, begun, mut moved) = (Progress::new(), Instant::now(), Instant::now());
+    while seen["state"] == "removing" {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let problem = match client.request(Method::GET, path, None).await {
+            Ok(answer) => {
+                seen = answer;
+                let shards = &seen["waitsFor"];
+                (!items(shards).is_empty()).then(|| format!("shards {} have no owner", cell(shards)))
+            }
+            Err(error) if error.is(group::GUARD, code::REQUEST_TIMEOUT) => {
+                Some(visible(&error.message).into_owned())
+            }
+            Err(error) => return Err(visible(&error.message).into_owned()),
+        };
+        match problem {
+            Some(problem) if moved.elapsed() >= PATIENCE => return Err(problem),
+            Some(problem) => progress.update(&format!("waiting: {problem}")),
+            None => {
+                moved = Instant::now();
+                progress.update(&format!("deleting for {} s", begun.elapsed().as_secs()));
+            }
+        }
+    }
+    Ok(seen)
+}

@@ -1,0 +1,219 @@
+//! `clinch tokens`: creates, lists and revokes the tokens of a cluster.
+//!
+//! Invariant: stdout of `create` has the token and nothing else, so that a script can keep it.
+
+use clap::{ArgGroup, Subcommand};
+use clinch_gateway::NewToken;
+use clinch_membership::AccessKind;
+use clinch_types::text;
+use http::Method;
+use serde_json::{Value, json};
+
+use super::status::{cell, items};
+use crate::cli::exit::{Failure, Outcome};
+use crate::cli::remote::Common;
+use crate::cli::terminal::{print, say, table};
+
+const PATH: &str = "/cluster/tokens";
+
+/// The way back after the last admin token is lost.
+const WAY_BACK: &str =
+    "Without an admin token, add one to the configuration file of a node, and send that node SIGUSR1";
+
+/// Create, list and revoke the tokens of a cluster
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: TokensCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum TokensCommand {
+    /// Create a token, and print it once
+    #[command(
+        after_help = "The first token closes all gateways of the cluster for good, so make it an admin token.\n\nExamples:\n  \
+                            clinch tokens create --kind admin\n  \
+                            clinch tokens create --kind secret --namespace shop --expires 90d --note \"web servers\""
+    )]
+    Create {
+        /// What it allows: publishable, secret, runner, admin or metrics
+        #[arg(long, value_name = "KIND", value_parser = NewToken::kind_named)]
+        kind: AccessKind,
+        /// The only namespace that it is valid for; default: all
+        #[arg(long, value_name = "NAME")]
+        namespace: Option<String>,
+        /// How long it is valid, as in 30m, 12h, 90d, 4w or 1y; default: until it is revoked
+        #[arg(long, value_name = "TIME", value_parser = NewToken::lifetime_in)]
+        expires: Option<std::time::Duration>,
+        /// What it is for
+        #[arg(long, value_name = "TEXT")]
+        note: Option<String>,
+        /// Create the first token although it cannot administer the cluster
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// List the tokens, without their secrets
+    #[command(after_help = "Example:\n  clinch tokens ls --json")]
+    Ls {
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Revoke a token, and close its sockets
+    #[command(
+        group = ArgGroup::new("which").required(true).args(["id", "inspectors"]),
+        after_help = "Examples:\n  clinch tokens revoke 3f9c2a7e5b1d4c60\n  clinch tokens revoke --inspectors"
+    )]
+    Revoke {
+        /// Id of the token, or the whole token
+        id: Option<String>,
+        /// Revoke the inspector tokens of all actors
+        #[arg(long)]
+        inspectors: bool,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    match &args.command {
+        TokensCommand::Create {
+            kind,
+            namespace,
+            expires,
+            note,
+            force,
+            common,
+        } => {
+            let expires = expires.map(|lifetime| format!("{}s", lifetime.as_secs()));
+            let body = json!({ "kind": kind.name(), "namespace": namespace, "expires": expires, "note": note, "force": force });
+            create(&body, common).await
+        }
+        TokensCommand::Ls { common } => {
+            let answer = common.remote.client()?.request(Method::GET, PATH, None).await?;
+            print(&if common.json {
+                answer.to_string()
+            } else {
+                list(&answer)
+            })
+        }
+        TokensCommand::Revoke { id, common, .. } => revoke(id.as_deref(), common).await,
+    }
+}
+
+async fn create(body: &Value, common: &Common) -> Outcome {
+    let made = common
+        .remote
+        .client()?
+        .request(Method::POST, PATH, Some(body))
+        .await?;
+    print(&if common.json {
+        made.to_string()
+    } else {
+        cell(&made["token"])
+    })?;
+    say(&format!(
+        "token {} created. Keep it now: it cannot be shown again",
+        cell(&made["id"])
+    ));
+    if made["first"] == true {
+        say(&format!(
+            "This is the first token, so all gateways of the cluster are closed for good: every request needs a token, also after this one \
+             has expired or was revoked. Commands take it from --token or CLINCH_TOKEN. {WAY_BACK}"
+        ));
+    }
+    let meanwhile = if made["first"] == true {
+        "may stay open"
+    } else {
+        "may refuse the token"
+    };
+    say_unreached(&made, meanwhile);
+    Ok(())
+}
+
+async fn revoke(given: Option<&str>, common: &Common) -> Outcome {
+    // The text is not shown: it may be a token of a file.
+    let no_id = || {
+        Failure::usage(
+            "the id of a token has 16 hexadecimal digits: `clinch tokens ls` lists the ids. To revoke a token of a configuration file, \
+             delete it there and run `clinch reload`",
+        )
+    };
+    let id = given
+        .map(|given| NewToken::id_in(text::setting(given)).ok_or_else(no_id))
+        .transpose()?;
+    let path = format!("{PATH}/{}", id.unwrap_or("inspectors"));
+    let done = common
+        .remote
+        .client()?
+        .request(Method::DELETE, &path, None)
+        .await?;
+    print(&match id {
+        _ if common.json => done.to_string(),
+        Some(id) => format!("token {id} revoked"),
+        None => "the inspector tokens of all actors are revoked".to_owned(),
+    })?;
+    if done["lastAdmin"] == true {
+        say(&format!(
+            "It was the last admin token of the cluster, and the gateways stay closed. {WAY_BACK}"
+        ));
+    }
+    say_unreached(&done, "may still accept it");
+    Ok(())
+}
+
+/// Names the nodes that have not confirmed a change.
+pub(super) fn say_unreached(answer: &Value, meanwhile: &str) {
+    for node in items(&answer["unreached"]) {
+        say(&format!(
+            "node {} has not confirmed the change: it {meanwhile} until it hears from the cluster",
+            cell(node)
+        ));
+    }
+}
+
+/// A time in ms as UTC, to the second.
+pub(super) fn date(ms: Option<u64>) -> Option<String> {
+    /// The first moment of the year 10,000, which the library refuses.
+    const END_MS: u64 = 253_402_300_800_000;
+    let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms.filter(|ms| *ms < END_MS)?);
+    let text = httpdate::fmt_http_date(time);
+    let [_, day, month, year, clock, _] = text.split(' ').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let month = "JanFebMarAprMayJunJulAugSepOctNovDec".find(month)? / 3 + 1;
+    Some(format!("{year}-{month:02}-{day}T{clock}Z"))
+}
+
+fn list(answer: &Value) -> String {
+    let tokens = items(&answer["tokens"]);
+    if tokens.is_empty() {
+        return match answer["closed"] == true {
+            true => {
+                "the cluster has no tokens. It had one, so its gateways accept only the tokens of their files"
+            }
+            false => "the cluster has no tokens. Those of configuration files are not listed",
+        }
+        .to_owned();
+    }
+    let row = |token: &Value| {
+        let expires = date(token["expires"].as_u64()).unwrap_or_else(|| "never".to_owned());
+        vec![
+            cell(&token["id"]),
+            cell(&token["kind"]),
+            token["namespace"]
+                .as_str()
+                .map_or_else(|| "(all)".to_owned(), |_| cell(&token["namespace"])),
+            date(token["created"].as_u64()).unwrap_or_default(),
+            if token["expired"] == true {
+                format!("{expires} (expired)")
+            } else {
+                expires
+            },
+            cell(&token["note"]),
+        ]
+    };
+    let rows: Vec<_> = tokens.iter().map(row).collect();
+    table(&["ID", "KIND", "NAMESPACE", "CREATED", "EXPIRES", "NOTE"], &rows)
+}

@@ -1,0 +1,53 @@
+//! The filter of the log of a node, which a reload replaces.
+//!
+//! Invariant: audit lines pass every filter that does not name them.
+//! Not here: the log itself (`cli::observe`). A program with a log of its own keeps its filter.
+
+use std::sync::OnceLock;
+
+use clinch_types::text;
+use tracing_subscriber::{EnvFilter, Registry, reload};
+
+/// The filter of a node without one. openraft warns about every heartbeat that a dead node does not answer, many times a second. Clinch
+/// itself logs the consequences.
+pub(crate) const DEFAULT: &str = "info,openraft=error";
+/// The target of audit lines.
+const AUDIT: &str = "clinch::audit";
+
+/// Replaces the filter of this process, if a command has set up the log.
+static HANDLE: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+
+/// Reads the filter of a node.
+///
+/// # Errors
+/// Shows the text, and the form that it must have.
+pub(crate) fn parse(typed: &str) -> anyhow::Result<EnvFilter> {
+    let bare = Some(text::setting(typed))
+        .filter(|bare| !bare.is_empty())
+        .unwrap_or(DEFAULT);
+    let whole = if bare.contains(AUDIT) {
+        bare.to_owned()
+    } else {
+        format!("{bare},{AUDIT}=info")
+    };
+    EnvFilter::try_new(whole).map_err(|_| {
+        anyhow::anyhow!(
+            "{bare:?} is no filter: use a level (error, warn, info, debug, trace, off), or add levels of parts, as in info,openraft=debug"
+        )
+    })
+}
+
+/// Makes a filter the one that [`replace`] replaces.
+pub(crate) fn replaceable(filter: EnvFilter) -> reload::Layer<EnvFilter, Registry> {
+    let (layer, handle) = reload::Layer::new(filter);
+    // A process has one log.
+    let _first = HANDLE.set(handle);
+    layer
+}
+
+/// Uses this filter from now on.
+pub(crate) fn replace(filter: EnvFilter) {
+    if let Some(Err(error)) = HANDLE.get().map(|handle| handle.reload(filter)) {
+        tracing::warn!(%error, "the filter of the log cannot be replaced");
+    }
+}

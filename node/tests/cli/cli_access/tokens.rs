@@ -1,0 +1,231 @@
+//! The tokens of a cluster, and the audit log.
+
+use std::io::Read as _;
+use std::process::{Command, Stdio};
+
+use base64::Engine as _;
+use serde_json::json;
+
+use super::{THREE, User, file_token, path, start};
+use crate::cli_support::nodes::Nodes;
+use crate::cli_support::{Running, clinch, wait_until};
+
+const REFUSED: &str = "1008 auth.invalid_token";
+
+#[test]
+fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() {
+    let nodes = Nodes::new();
+    let mut running = start(&nodes, 3, THREE);
+    let at = |node, token: &str| User::new(nodes.gateway(node), token);
+    let mut open_socket = at(3, "").socket("default", "rawSocket/websocket/");
+    assert!(
+        at(1, "")
+            .fails("tokens create --kind secret", 1)
+            .contains("--kind admin")
+    );
+    let admin = at(1, &at(1, "").run("tokens create --kind admin"));
+    assert_eq!(open_socket.next(), Err(REFUSED.into()));
+    assert!((1..=3).all(|node| at(node, "").increment("default").0 == 401));
+
+    // A program sets up a tenant.
+    assert_eq!(admin.request("PUT", "/namespaces", r#"{"name":"shop"}"#).0, 200);
+    let new = json!({ "kind": "secret", "namespace": "shop", "expires": "90d", "note": "web\u{1b}servers" });
+    let (_, made) = admin.request("POST", "/cluster/tokens", &new.to_string());
+    let (id, shop) = (
+        made["id"].as_str().unwrap(),
+        at(2, made["token"].as_str().unwrap()),
+    );
+    assert_eq!(shop.increment("shop").0, 200);
+    assert_eq!(shop.increment("default").0, 403);
+    assert!(shop.fails("tokens create --kind admin", 1).contains("forbidden"));
+    assert_eq!(
+        at(2, &format!("clinch_{id}_{}", "0".repeat(64)))
+            .increment("shop")
+            .0,
+        401
+    );
+    let listed = admin.run("tokens ls");
+    assert!(
+        listed.lines().count() == 3 && listed.contains(id) && !listed.contains('\u{1b}'),
+        "{listed}"
+    );
+
+    let mut sockets = ["counter/connect", "rawSocket/websocket/"].map(|below| shop.socket("shop", below));
+    let mut other = at(2, &admin.token).socket("shop", "rawSocket/websocket/");
+    let url = format!(
+        "{}{}&rvt-token={}",
+        shop.gateway,
+        path("shop", "rawHttp/request/ticks", "a"),
+        shop.token
+    );
+    let mut events = Command::new("curl");
+    let mut events = events
+        .args(["-sN", "--noproxy", "*", &url])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    events.stdout.as_mut().unwrap().read_exact(&mut [0; 7]).unwrap();
+    drop(running.pop());
+    let revoked = admin.json(&format!("tokens revoke {}", shop.token));
+    assert_eq!(
+        (&revoked["revoked"], &revoked["unreached"]),
+        (&json!(id), &json!([3]))
+    );
+    assert_eq!(shop.increment("shop").0, 401);
+    sockets
+        .iter_mut()
+        .for_each(|socket| assert_eq!(socket.next(), Err(REFUSED.into())));
+    let ended = wait_until("the events end", || events.try_wait().unwrap());
+    assert!(!ended.success(), "the stream looks complete");
+    other.ping();
+
+    let log = running[0].stderr() + &running[1].stderr();
+    let by_admin = format!("who=\"token {}\" from=127.0.0.1", &admin.token[7..23]);
+    for line in [
+        format!("{by_admin} what=\"PUT /namespaces\" details=\"namespace=shop\" outcome=\"ok\""),
+        format!(
+            "{by_admin} what=\"POST /cluster/tokens\" details=\"id={id} kind=secret namespace=shop\" outcome=\"ok\""
+        ),
+        format!("{by_admin} what=\"DELETE /cluster/tokens/{id}\""),
+        format!(
+            "who=\"token {id}\" from=127.0.0.1 what=\"POST /cluster/tokens\" details=\"\" outcome=\"api.forbidden\""
+        ),
+    ] {
+        assert!(log.contains(&line), "{line} is not in\n{log}");
+    }
+    assert_eq!(
+        admin
+            .request("DELETE", &format!("/cluster/tokens/{}", shop.token), "")
+            .0,
+        404
+    );
+    let log = running[0].stderr() + &listed;
+    assert!(
+        [&admin, &shop]
+            .iter()
+            .all(|user| !log.contains(&user.token[24..])),
+        "{log}"
+    );
+
+    // Node 2 restarts without a majority, and its checkpoint may be from before all tokens.
+    running.clear();
+    let _alone = nodes.start(2, THREE);
+    wait_until("node 2 has started", || {
+        let statuses = [shop.increment("shop").0, at(2, "").increment("default").0];
+        assert!(
+            statuses.iter().all(|status| matches!(status, 0 | 401 | 503)),
+            "{statuses:?}"
+        );
+        assert_ne!(nodes.get(2, "/metrics").0, 200);
+        (statuses[0] != 0).then_some(())
+    });
+    let _first = nodes.start(1, THREE);
+    wait_until("the cluster serves", || {
+        (at(2, &admin.token).increment("shop").0 == 200).then_some(())
+    });
+    assert_eq!(shop.increment("shop").0, 401);
+}
+
+/// The status of a call without a token, after the only token has expired.
+fn status_after_the_last_token(bug: &str) -> (Nodes, Running, u16) {
+    let nodes = Nodes::new();
+    let mut command = clinch(&["start", "--config", nodes.configure(1, "").to_str().unwrap()]);
+    command.env("PLANTED_BUG", bug);
+    let node = Running::start_command(command, nodes.dir.path().join("1.log"));
+    nodes.wait_for(1, "/ready", 200, "ready");
+    let nobody = User::new(nodes.gateway(1), "");
+    let made = nobody.json("tokens create --kind admin --expires 1s");
+    let end = clinch::WallMs(made["expires"].as_u64().unwrap());
+    wait_until("the token has expired", || {
+        (clinch_types::Clock::wall(&clinch::SystemClock) > end).then_some(())
+    });
+    let status = nobody.increment("default").0;
+    (nodes, node, status)
+}
+
+#[test]
+fn gateway_stays_closed_after_the_last_token_and_a_token_of_the_file_leads_back_in() {
+    let (nodes, node, status) = status_after_the_last_token("");
+    assert_eq!(status, 401);
+    nodes.configure(1, &file_token("admin", "way-back"));
+    node.signal(libc::SIGUSR1);
+    let admin = User::new(nodes.gateway(1), "way-back");
+    wait_until("the node has reloaded", || {
+        (admin.increment("default").0 == 200).then_some(())
+    });
+    let listed = admin.json("tokens ls");
+    assert_eq!(listed["tokens"][0]["expired"], true);
+    admin.run(&format!(
+        "tokens revoke {}",
+        listed["tokens"][0]["id"].as_str().unwrap()
+    ));
+    assert!(node.stderr().contains("who=\"token 1 of the file\"") && node.stderr().contains("SIGUSR1"));
+
+    let short = User::new(
+        nodes.gateway(1),
+        &admin.run("tokens create --kind publishable --expires 5s"),
+    );
+    assert_eq!(
+        short.socket("default", "counter/connect").next(),
+        Err(REFUSED.into())
+    );
+    assert_eq!(short.increment("default").1["message"], "the token has expired");
+
+    drop(node);
+    let _node = start(&nodes, 1, "");
+    assert_eq!(User::new(nodes.gateway(1), "").increment("default").0, 401);
+}
+
+#[cfg(all(feature = "planted", debug_assertions))]
+#[test]
+fn token_bug_last_token_opens_is_caught() {
+    assert_eq!(status_after_the_last_token("last-token-opens").2, 200);
+}
+
+#[test]
+fn inspector_tokens_are_revoked_together_and_are_not_listed() {
+    let nodes = Nodes::new();
+    let node = start(&nodes, 1, &file_token("admin", "sesame"));
+    let admin = User::new(nodes.gateway(1), "sesame");
+    admin.increment("default");
+    let (_, found) = admin.request("GET", "/actors?namespace=default&name=counter", "");
+    let id = found["actors"][0]["actor_id"].as_str().unwrap();
+    let inspector = || {
+        let (_, token) = admin.request("GET", &format!("/actors/{id}/kv/keys/Aw==?namespace=default"), "");
+        let token = base64::prelude::BASE64_STANDARD.decode(token["value"].as_str().unwrap());
+        User::new(nodes.gateway(1), &String::from_utf8(token.unwrap()).unwrap())
+    };
+    let act = |user: &User| {
+        user.request(
+            "POST",
+            &format!("/gateway/{id}/inspector/action/increment"),
+            r#"{"args":[1]}"#,
+        )
+        .0
+    };
+    let old = inspector();
+    assert_eq!(act(&old), 200);
+    assert!(node[0].stderr().contains("who=\"inspector token\""));
+    assert_eq!(admin.json("tokens ls"), json!({ "tokens": [], "closed": false }));
+    assert!(
+        admin
+            .fails("tokens revoke inspector-secret", 2)
+            .contains("16 hexadecimal digits")
+    );
+    admin.run("tokens revoke --inspectors");
+    assert_eq!((act(&old), act(&inspector())), (401, 200));
+}
+
+#[test]
+fn auth_tokens_closes_a_gateway_of_a_cluster_that_never_had_a_token() {
+    let nodes = Nodes::new();
+    let public = format!("gateway = [\"0.0.0.0:{}\"]\nauth = \"tokens\"", nodes.port(1));
+    crate::cli_support::stdout_of(&["config", "check", nodes.configure(1, &public).to_str().unwrap()]);
+    let _node = start(&nodes, 1, "auth = \"tokens\"");
+    assert_eq!(nodes.increment(1, "a").0, 401);
+    assert!(
+        User::new(nodes.gateway(1), "")
+            .fails("tokens create --kind admin", 1)
+            .contains("unauthorized")
+    );
+}
