@@ -454,3 +454,31 @@ tests:
       - expr: *fired
         eval_time: 30m
         exp_samples: []
+
+  - name: the backups of a cluster stop, and another cluster never had one
+    interval: 5m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x330}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x330}
+      - {series: 'clinch_last_backup_timestamp_seconds{job="clinch", cluster="shop", instance="a"}', values: 60x330}
+      - {series: 'clinch_last_backup_timestamp_seconds{job="clinch", cluster="test", instance="b"}', values: 0x330}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 25h
+        exp_samples: []
+      - expr: *fired
+        eval_time: 27h
+        exp_samples:
+          - {labels: '{alertname="ClinchBackupOld"}', value: 1}
+
+  - name: a restored cluster is not resumed
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x40}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x40}
+      - {series: 'clinch_quiet{job="clinch", cluster="shop", instance="a"}', values: 1x40}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="ClinchQuiet"}', value: 1}

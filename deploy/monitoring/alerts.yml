@@ -143,3 +143,21 @@ groups:
         annotations:
           summary: A copy in another region is more than a minute old, or not complete.
           runbook: docs/guide/runbook.md#clinchcopybehind
+
+      - alert: ClinchBackupOld
+        expr: time() - max by (cluster) (clinch_last_backup_timestamp_seconds > 0) > 26 * 3600
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The newest backup is {{ $value | humanizeDuration }} old.
+          runbook: docs/guide/runbook.md#clinchbackupold
+
+      - alert: ClinchQuiet
+        expr: max by (cluster) (clinch_quiet) == 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The cluster is being restored, or is restored and not resumed. Its schedules and workflows wait.
+          runbook: docs/guide/runbook.md#clinchquiet

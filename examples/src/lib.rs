@@ -59,6 +59,9 @@ mod guides {
     /// Has no Rust code: `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/machines.md")]
     struct Machines;
+    /// Has no Rust code: `node/tests/cli` runs its commands.
+    #[doc = include_str!("../../docs/guide/backups.md")]
+    struct Backups;
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/storage.md")]
     struct Storage;

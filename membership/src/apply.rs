@@ -28,6 +28,7 @@ impl ClusterState {
     /// The reason for refusing the command. This state stays valid.
     pub fn apply(&self, command: Command) -> Result<Self, Rejected> {
         self.check_not_given_up(&command)?;
+        self.check_not_restoring(&command)?;
         let mut next = self.clone();
         match command {
             Command::Join { record } => next.join(record)?,
@@ -67,6 +68,7 @@ impl ClusterState {
             Command::TakeOver { namespace, from } => next.take_over(namespace, from)?,
             Command::ForgetLost(namespace, from) => next.copies.forget_lost(&namespace, from),
             Command::Access(command) => next.change_access(command)?,
+            Command::Restore(command) => next.change_restore(command)?,
         }
         next.check_layout()?;
         next.release_given_up();

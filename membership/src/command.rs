@@ -7,6 +7,7 @@ use clinch_types::{Incarnation, NodeId, RegionId, ShardId, WallMs};
 
 use crate::access::AccessCommand;
 use crate::node::{NodeRecord, NodeState};
+use crate::restore::RestoreCommand;
 use crate::shrink::Refused;
 use crate::state::{RUNNERS_NOTE, TokenKind, TokenRecord};
 
@@ -143,6 +144,8 @@ pub enum Command {
     ForgetLost(String, RegionId),
     /// Changes tokens, revoked clients or removed namespaces. Needs layout 6.
     Access(AccessCommand),
+    /// A step of a restore. A control leader of a release that does not know this command refuses it.
+    Restore(RestoreCommand),
 }
 
 impl Command {
@@ -228,6 +231,19 @@ pub enum Rejected {
         "the cluster has the data layout of an earlier release: upgrade all nodes, and run `clinch set layout 6`"
     )]
     NeedsLayout6,
+    /// The command does not fit the stage of a restore, or the cluster does not fit the backup.
+    #[error("{0}")]
+    Restore(String),
+    /// A restore needs a node in each region of its backup.
+    #[error(
+        "the backup has shards of region {name}, and no node with `region = {region}` is up that can have shards: start at least one"
+    )]
+    NoNodeIn {
+        /// The number of the region.
+        region: RegionId,
+        /// Its name.
+        name: String,
+    },
     /// The node has left or was replaced.
     #[error("node {node} is {state}: its id is never used again, join under a new one")]
     Gone {

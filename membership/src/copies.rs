@@ -157,7 +157,7 @@ impl ClusterState {
     }
 
     /// The region with the copy of what a region has of a copied namespace.
-    pub(crate) fn successor(&self, namespace: &str, from: RegionId) -> RegionId {
+    pub fn successor(&self, namespace: &str, from: RegionId) -> RegionId {
         let copy = self
             .pinned_to(namespace)
             .and(self.copies.to.get(namespace).copied());

@@ -7,6 +7,7 @@
 mod access;
 mod apply;
 mod augment;
+mod backup;
 mod command;
 mod copies;
 pub mod detector;
@@ -43,7 +44,7 @@ pub use layout::{KNOWS_LAYOUT_6, LAYOUT_NEWEST};
 pub use node::{NodeRecord, NodeState};
 pub use placement::{Placement, PlacementInput, PlacementNode, place};
 pub use regions::{RegionRecord, RegionView, Regions};
-pub use restore::Restore;
+pub use restore::{Restore, RestoreCommand, RestoreStage};
 pub use shrink::{NodeChange, Refused};
 pub use split::Split;
 pub use state::{

@@ -54,6 +54,9 @@ impl ClusterState {
         }
         self.release_given_up();
         self.cluster = cluster;
+        self.restore
+            .iter_mut()
+            .for_each(|restore| restore.origin = cluster);
         self.version += 1;
         Ok(self)
     }

@@ -50,13 +50,15 @@ impl ClusterState {
                     .any(|region| !is_initial(region.settings.shards, &region.slots)))
     }
 
+    /// The slots of a shard, in their order.
+    pub fn slots_in(&self, shard: ShardId) -> impl Iterator<Item = Slot> {
+        let slots = (0..Slot::COUNT).map(Slot).zip(self.table(shard).1);
+        slots.filter(move |(_, at)| **at == shard).map(|(slot, _)| slot)
+    }
+
     /// The slots that leave a shard when it is split: the upper half of its slots.
     pub fn leaving_slots(&self, shard: ShardId) -> Vec<Slot> {
-        let slots = (0..Slot::COUNT).map(Slot).zip(self.table(shard).1);
-        let slots: Vec<Slot> = slots
-            .filter(|(_, at)| **at == shard)
-            .map(|(slot, _)| slot)
-            .collect();
+        let slots: Vec<Slot> = self.slots_in(shard).collect();
         slots[slots.len().div_ceil(2)..].to_vec()
     }
 

@@ -144,17 +144,54 @@ impl HttpClient {
         })
     }
 
+    /// Posts bytes that may be repeated without harm. Returns the bytes of a 2xx response.
+    ///
+    /// # Errors
+    /// The gateway's error. Without an answer, `guard.service_unavailable`.
+    pub async fn post_bytes(&self, path: &str, body: Bytes) -> Result<Bytes, ActorError> {
+        let content = ("application/octet-stream", body);
+        match self.transfer(Method::POST, path, content, false).await? {
+            (status, body) if status.is_success() => Ok(body),
+            (status, body) => {
+                let error = parse(status, &body).err().flatten();
+                Err(error.unwrap_or_else(|| self.unanswered(false, &format!("{status} without JSON"))))
+            }
+        }
+    }
+
     async fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Value, ActorError> {
         let changes = !method.is_safe();
-        let unanswered = |may_have_arrived: bool, reason: String| {
-            let message = format!("no answer from {}: {reason}", self.base);
-            if changes && may_have_arrived {
-                let message =
-                    format!("perhaps done: {message}. Look at the state before you repeat the request");
-                return ActorError::new(group::GUARD, code::REQUEST_TIMEOUT, message);
-            }
-            ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message)
+        let (status, body) = self
+            .transfer(method, path, ("application/json", body), changes)
+            .await?;
+        // A proxy may answer so after it has passed the request on.
+        let not_ours = || {
+            self.unanswered(
+                changes && !status.is_client_error(),
+                &format!("{status} without JSON"),
+            )
         };
+        parse(status, &body).map_err(|error| error.unwrap_or_else(not_ours))
+    }
+
+    /// The error of a request without an answer.
+    fn unanswered(&self, may_have_changed: bool, reason: &str) -> ActorError {
+        let message = format!("no answer from {}: {reason}", self.base);
+        if may_have_changed {
+            let message = format!("perhaps done: {message}. Look at the state before you repeat the request");
+            return ActorError::new(group::GUARD, code::REQUEST_TIMEOUT, message);
+        }
+        ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message)
+    }
+
+    /// Sends a body of this content type, and reads the whole response.
+    async fn transfer(
+        &self,
+        method: Method,
+        path: &str,
+        (content_type, body): (&str, Bytes),
+        changes: bool,
+    ) -> Result<(StatusCode, Bytes), ActorError> {
         let mut request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.base));
@@ -164,9 +201,9 @@ impl HttpClient {
                 .header("x-rivet-token", token.as_bytes());
         }
         let mut request = request
-            .header("content-type", "application/json")
+            .header("content-type", content_type)
             .body(Full::new(body))
-            .map_err(|error| unanswered(false, error.to_string()))?;
+            .map_err(|error| self.unanswered(false, &error.to_string()))?;
         let connection = capture_connection(&mut request);
         let exchange = async {
             let response = self
@@ -179,12 +216,9 @@ impl HttpClient {
             Ok((status, body.map_err(|error| with_cause(&*error))?.to_bytes()))
         };
         let answer = tokio::time::timeout(self.timeout, exchange).await;
-        let (status, body) = answer
+        answer
             .unwrap_or_else(|_| Err(format!("timeout after {:?}", self.timeout)))
-            .map_err(|reason| unanswered(connection.connection_metadata().is_some(), reason))?;
-        // A proxy may answer so after it has passed the request on.
-        let not_ours = || unanswered(!status.is_client_error(), format!("{status} without JSON"));
-        parse(status, &body).map_err(|error| error.unwrap_or_else(not_ours))
+            .map_err(|reason| self.unanswered(changes && connection.connection_metadata().is_some(), &reason))
     }
 
     /// Calls an action of an actor by name and key. Creates the actor if it does not exist.

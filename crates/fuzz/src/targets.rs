@@ -46,6 +46,7 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("conn-reply", |bytes| message::<ConnReply>(bytes)),
     ("segments", clinch_storage::fuzzing::segments),
     ("notes", clinch_storage::fuzzing::notes),
+    ("backup", clinch_backup::fuzz),
     ("rows", clinch_shard::fuzzing::rows),
 ];
 

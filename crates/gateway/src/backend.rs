@@ -530,6 +530,26 @@ pub trait Backend: Send + Sync + 'static {
         unsupported("setting the layout is not supported here")
     }
 
+    /// Answers a message of the commands for backups, which has arrived at this path.
+    ///
+    /// # Errors
+    /// When the message cannot be read, or belongs to another path.
+    fn backup(
+        &self,
+        _path: String,
+        _message: bytes::Bytes,
+    ) -> BoxFuture<'_, Result<bytes::Bytes, ActorError>> {
+        unsupported("backups are not supported here")
+    }
+
+    /// Lets a restored cluster run what is due. Returns whether it was quiet.
+    ///
+    /// # Errors
+    /// When the cluster was not restored, its restore is incomplete, or it cannot decide.
+    fn resume(&self) -> BoxFuture<'_, Result<bool, ActorError>> {
+        unsupported("restores are not supported here")
+    }
+
     /// All metrics of this node in the Prometheus text format.
     fn metrics(&self) -> String;
 

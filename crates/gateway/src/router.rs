@@ -30,7 +30,7 @@ use crate::http::{cors, drain_body};
 use crate::limits::backlog::{Backlogs, Streamed};
 use crate::limits::per_address::Client;
 use crate::routes::actor::{action, manager, queue, raw, status, stored};
-use crate::routes::admin::{self, copies, namespaces, nodes, overview, regions, settings, shards};
+use crate::routes::admin::{self, backups, copies, namespaces, nodes, overview, regions, settings, shards};
 use crate::routes::runners::pools;
 use crate::routes::{inspector, node, runners};
 use crate::state::{ConnectionContext, Gateway};
@@ -241,6 +241,7 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
         regions::PATH => Box::pin(regions::answer(gateway, request)),
         settings::PATH => Box::pin(settings::answer(gateway, request)),
         stored::PATH => Box::pin(stored::answer(gateway, request)),
+        path if backups::PATHS.contains(&path) => Box::pin(backups::answer(gateway, request)),
         path if path.starts_with("/actors") => Box::pin(manager::answer(gateway, request)),
         path if admin::access::has(path) => Box::pin(admin::access::answer(gateway, request)),
         path if namespaces::name_in(path).is_some() => Box::pin(namespaces::answer_one(gateway, request)),

@@ -70,7 +70,7 @@ pub const CLAIM: u8 = 70;
 /// Ask whether the node knows layout 6. If it does, it first keeps earlier releases away from its data directory. Earlier releases refuse
 /// this kind.
 pub const CAN_LAYOUT_6: u8 = 71;
-/// An exchange for a backup or a restore. Earlier releases drop it.
+/// A request or an exchange for a backup or a restore. Earlier releases refuse this kind.
 pub const BACKUP: u8 = 72;
 /// Ask about tokens, certificates and the removal of namespaces. Earlier releases refuse this kind.
 pub const ACCESS: u8 = 73;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use clinch_actor::{Caller, Registry};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_storage::GroupReader;
-use clinch_types::{Clock, ClusterId, Homes, NodeId, RegionId, ShardId};
+use clinch_types::{Clock, ClusterId, Homes, NodeId, RegionId, ShardId, WallMs};
 use tokio::sync::mpsc;
 
 use crate::{Asked, CrashNotes, EventHub, Finished, ProposerConfig, RemovedNamespaces, ShardThread};
@@ -23,7 +23,7 @@ pub type KnownRegions = Box<dyn Fn() -> Arc<Homes> + Send + Sync>;
 pub struct Context {
     /// The id of the shard.
     pub id: ShardId,
-    /// The cluster.
+    /// The cluster whose grants count: this one, or the one whose backup it has restored.
     pub cluster: ClusterId,
     /// This node.
     pub node: NodeId,
@@ -61,6 +61,8 @@ pub struct Context {
     pub removed_namespaces: Box<dyn Fn(u64) -> Option<RemovedNamespaces> + Send + Sync>,
     /// Returns whether the cluster has layout 6, so that patches of states and pages of SQL databases may be written.
     pub has_layout_6: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Returns since when the cluster runs what is due: 0 unless it was restored. `None` while it is quiet after a restore.
+    pub resumed: Box<dyn Fn() -> Option<WallMs> + Send + Sync>,
     /// Returns the replicas of the shard.
     pub replicas: Box<dyn Fn() -> Replicas + Send + Sync>,
     /// Makes a span part of the trace that the headers of a request name.

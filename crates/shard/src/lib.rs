@@ -15,6 +15,7 @@
 //! | `connections` | connections, subscriptions, delivery |
 //! | `regions` | homes, moves and copies |
 //! | `split` | a shard's part in its split |
+//! | `backup` | which records a backup has, and how a restored shard waits |
 //! | `crashes` | turns that end or block the process |
 //! | `diagnostics` | turn log, warnings, wake failures |
 //! | `overview` | counters of calls and actors, for the inspector |
@@ -23,6 +24,7 @@
 //!
 //! Not here: the choice of a shard's owner, its Raft log and its lease (crate `clinch`), and the network.
 
+pub mod backup;
 mod calls;
 mod connections;
 mod context;

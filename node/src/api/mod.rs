@@ -4,6 +4,7 @@
 
 pub(crate) mod access;
 pub(crate) mod auth;
+mod backup;
 pub(crate) mod copies;
 mod inspector_tokens;
 mod listing;
@@ -18,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clinch_actor::{Body, Registry};
 use clinch_client::{Recent, RoutedCall, Router};
 use clinch_gateway::{
@@ -38,6 +40,7 @@ use tokio::sync::watch;
 pub(crate) use crate::control::CHANGE_MAX;
 use crate::control::{Control, ControlError};
 use crate::driver::Owners;
+use crate::replicas::backup::Backups;
 use crate::rpc::Leaving;
 use crate::rpc::access::{AccessReport, CertificateEnds};
 use crate::telemetry::scrape::Metrics;
@@ -92,6 +95,7 @@ pub(crate) struct NodeBackend {
     pub(crate) overview: Overview,
     pub(crate) traffic: Traffic,
     pub(crate) advertised: Advertised,
+    pub(crate) backups: Arc<Backups>,
 }
 
 /// The error for a caller whose change of the cluster state was not made, or perhaps not.
@@ -160,7 +164,7 @@ impl NodeBackend {
     fn with_absences(&self, state: &ClusterState, mut cluster: Value) -> Value {
         let lacking = self.raft.doubts().nodes();
         let shown = cluster["nodes"].as_array_mut().into_iter().flatten();
-        for (shown, node) in shown.zip(state.nodes.values()) {
+        for (shown, node) in shown.zip(state.real_nodes()) {
             if matches!(node.state, NodeState::Draining | NodeState::Joining) {
                 shown["answers"] = json!(!self.control.is_absent(node.id));
             } else if shown["state"] == "up" && self.control.is_absent(node.id) && lacking.contains(&node.id)
@@ -500,6 +504,14 @@ impl Backend for NodeBackend {
                 .await
                 .map_err(refused)
         })
+    }
+
+    fn backup(&self, path: String, message: Bytes) -> BoxFuture<'_, Result<Bytes, ActorError>> {
+        Box::pin(backup::answer(self, path, message))
+    }
+
+    fn resume(&self) -> BoxFuture<'_, Result<bool, ActorError>> {
+        Box::pin(backup::resume(self))
     }
 
     fn metrics(&self) -> String {

@@ -9,6 +9,7 @@
 
 pub mod actors;
 mod ask;
+mod backup;
 mod check;
 mod commands;
 mod demo;
@@ -78,6 +79,9 @@ enum Command {
     Set(set::Args),
     Reload(commands::reload::Args),
     Shard(shard::Args),
+    Backup(backup::Args),
+    Restore(backup::restore::RestoreArgs),
+    Resume(backup::restore::ResumeArgs),
     Cert(cert::Args),
     Doctor(doctor::Args),
     Completions(commands::completions::Args),
@@ -159,6 +163,9 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Set(args) => set::run(&args).await,
             Command::Reload(args) => commands::reload::run(&args).await,
             Command::Shard(args) => shard::run(&args).await,
+            Command::Backup(args) => backup::run(&args).await,
+            Command::Restore(args) => backup::restore::restore(&args).await,
+            Command::Resume(args) => backup::restore::resume(&args).await,
             Command::Cert(args) => cert::run(&args).await,
             Command::Doctor(args) => doctor::run(args).await,
             Command::Completions(args) => commands::completions::run(&args),

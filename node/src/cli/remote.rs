@@ -72,9 +72,14 @@ pub(crate) struct Common {
 }
 
 impl Remote {
+    /// How long the command waits for a response.
+    pub(crate) fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout)
+    }
+
     pub(crate) fn client(&self) -> Outcome<HttpClient> {
         let (base, token) = (base(&self.gateway)?, token(self.token.as_deref())?);
-        let (trust, timeout) = (self.authority.trust()?, Duration::from_secs(self.timeout));
+        let (trust, timeout) = (self.authority.trust()?, self.timeout());
         let new = || HttpClient::trusting(&trust, &base, token, timeout).for_one_operation();
         Ok(HttpClient::clone(self.client.get_or_init(|| Box::new(new()))))
     }

@@ -59,6 +59,8 @@ pub struct ClusterTuning {
     pub replace_after_s: u64,
     /// MiB of data above which a shard is split, if the data are spread over many actors. Default: 4,096.
     pub split_above_mib: u64,
+    /// Whether the cluster that this node creates places no shards, and waits for `clinch restore`. Default: false.
+    pub await_restore: bool,
     /// Time over which the loads of shards are averaged, before their leaderships follow them. Their sizes are asked for six times in this
     /// time. Not a setting: tests shorten it.
     #[doc(hidden)]
@@ -147,6 +149,7 @@ impl Default for ClusterTuning {
         Self {
             replace_after_s: 300,
             split_above_mib: 4096,
+            await_restore: false,
             load_average: Duration::from_secs(60),
         }
     }

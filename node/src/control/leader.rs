@@ -113,7 +113,10 @@ impl Control {
                 // Usually the leadership is just moving to another node; otherwise the next round tries again.
                 tracing::debug!(%error, "the control group could not be changed");
             }
-            if !state.is_placed() && state.placeable().count() >= state.settings.expect_nodes as usize {
+            if !state.is_placed()
+                && state.restore.is_none()
+                && state.placeable().count() >= state.settings.expect_nodes as usize
+            {
                 match self.judge(Command::PlaceInitial).await {
                     Ok(()) => tracing::info!(shards = state.settings.shards, "the shards are placed"),
                     Err(error) => tracing::warn!(%error, "the shards could not be placed"),

@@ -307,7 +307,15 @@ impl Control {
         }
     }
 
-    fn leader(&self) -> Option<NodeId> {
+    /// The state with every change that was committed before this call. Only the leader can say it.
+    pub(crate) async fn latest(&self) -> anyhow::Result<Option<ClusterState>> {
+        let raft = self.group().raft;
+        raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex).await?;
+        self.read()
+    }
+
+    /// The leader of the control group, as far as this node knows.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         let metrics = self.group().raft.server_metrics();
         let leader = metrics.borrow_watched().current_leader;
         leader.map(NodeId)

@@ -22,7 +22,7 @@ use clinch_shard::{Changes, CopyPart, DiscardStep, RemoteCaller, ReplyTo};
 use clinch_storage::GroupId;
 use clinch_transport::{Inbound, Responder};
 use clinch_types::{
-    CallError, CallReply, CallRequest, ListReply, ListRequest, NodeId, ShardId, Target, ViewReply,
+    CallError, CallReply, CallRequest, Epoch, ListReply, ListRequest, NodeId, ShardId, Target, ViewReply,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -31,7 +31,7 @@ pub(crate) use calls::NodeCalls;
 pub(crate) use copy_times::{CopyTimes, Pair};
 pub(crate) use owners::Owners;
 pub(crate) use suspension::Suspensions;
-pub(crate) use task::{GiveAway, ShardContext, ShardEnds, ShardTask};
+pub(crate) use task::{GiveAway, Pause, ShardContext, ShardEnds, ShardTask};
 
 /// The Raft group of a shard.
 pub(crate) fn group_of(shard: ShardId) -> GroupId {
@@ -66,7 +66,11 @@ pub(crate) enum ShardMsg {
     Copy { begun: oneshot::Sender<Arc<Changes>> },
     /// Give slots to another shard.
     GiveAway(Box<GiveAway>),
-    /// The new shard of a split has its slots.
+    /// Propose nothing for a moment, for the cut of a backup.
+    Pause(Pause),
+    /// End the pause with this id. `held` gets the term of the owner if it has paused all the time.
+    Continue { id: u128, held: oneshot::Sender<Epoch> },
+    /// The shard has its records: it is the new one of a split and has its slots, or its restore is complete.
     Filled,
     /// Store the next records of a copy of another region. `done` is dropped if that is not possible now.
     StoreCopy { part: Box<CopyPart>, done: Stored },

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_actor::Registry;
-use clinch_membership::{ClusterState, Command, NodeRecord, NodeState, Settings};
+use clinch_membership::{ClusterState, Command, NodeRecord, NodeState, RestoreCommand, Settings};
 use clinch_raft::{
     GroupParts, RaftDispatcher, Span, keep_addresses, known_addresses, open_group, rebuild, stored_state,
 };
@@ -110,7 +110,10 @@ pub(crate) async fn join_cluster(
     work.spawn_until_stop(rivals.clone().keep_claiming(heartbeat));
     work.spawn_until_stop(rivals.clone().end_if_claimed(is_founder, clock.clone()));
     if config.cluster.bootstrap && control.state().is_none() {
-        let state = first_state(config, cluster, record.clone(), clock.wall())?;
+        let mut state = first_state(config, cluster, record.clone(), clock.wall())?;
+        if tuning.cluster.await_restore {
+            state = state.apply(Command::Restore(RestoreCommand::Await))?;
+        }
         control.bootstrap(state).await?;
     }
     let presence = Presence {

@@ -49,6 +49,7 @@ use crate::driver::CopyTimes;
 use crate::driver::{Owners, Suspensions};
 use crate::platform::Platform;
 use crate::replicas::LocalReplicas;
+use crate::replicas::backup::Backups;
 use crate::replicas::checkpoint::Checkpoints;
 use crate::replicas::purge::Purges;
 use crate::replicas::unopened::Unopened;
@@ -280,6 +281,7 @@ impl Node {
             threads: threads.clone(),
             copy_times: CopyTimes::default(),
         };
+        let backups = Backups::start(&shards);
         shards.start();
         threads.watch(driver, &work)?;
         if driver == Driver::Thread {
@@ -330,6 +332,7 @@ impl Node {
             others: Mutex::default(),
             overview: crate::api::Overview::new(dispatcher.clone()),
             traffic: Traffic::default(),
+            backups,
             advertised: Advertised::new(config.advertised()),
         });
         let (gateways, door) = gateways.serve(&config, &backend);

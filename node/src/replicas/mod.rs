@@ -4,6 +4,7 @@
 //! Not here: the task of one shard (`driver`), the placement of shards (`membership`), the hand-over at a stop
 //! (`node::shutdown`).
 
+pub(crate) mod backup;
 pub(crate) mod checkpoint;
 pub(crate) mod copies;
 mod members;
@@ -25,7 +26,7 @@ use clinch_raft::{Group, GroupParts, open_group};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_shard::{Context, CrashNotes, EventHub, RemovedNamespaces, Replicas, Watchdog};
 use clinch_transport::Transport;
-use clinch_types::{Clock, NodeId, ShardId, fp};
+use clinch_types::{Clock, NodeId, ShardId, fp, planted};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -122,7 +123,7 @@ impl LocalReplicas {
                     if let Err(error) = self.open(id, &state).await {
                         tracing::error!(shard = %id, %error, "a replica cannot be opened");
                         are_open = false;
-                    } else if !state.has_slots(id) {
+                    } else if !state.has_records(id) {
                         empty.insert(id);
                     }
                 }
@@ -136,7 +137,7 @@ impl LocalReplicas {
                 let me = state.nodes.get(&self.config.node);
                 homes.copies.may_be_old = me.is_none_or(|me| me.incarnation != self.dispatcher.incarnation());
                 self.router.set_maps(state.route_map(&self.owners.all()), homes);
-                for id in empty.extract_if(.., |id| state.has_slots(*id)) {
+                for id in empty.extract_if(.., |id| state.has_records(*id)) {
                     if let Some(shard) = self.dispatcher.shard(id) {
                         // An error means that the replica is being closed.
                         let _closed = shard.tx.send(ShardMsg::Filled).await;
@@ -174,10 +175,14 @@ impl LocalReplicas {
         });
         let (router, transport) = (self.router.clone(), self.parts.transport.clone());
         let (regions, states) = (self.router.clone(), self.control.watch());
-        let node = self.config.node;
+        let (node, restore) = (self.config.node, self.control.watch());
         let shard = Context {
             id,
-            cluster: state.cluster,
+            cluster: if planted!("restore-old-grants") {
+                state.cluster
+            } else {
+                state.origin()
+            },
             node,
             region: self.config.region,
             proposer: self.config.proposer.clone(),
@@ -198,6 +203,7 @@ impl LocalReplicas {
             has_layout_6: Box::new(move || {
                 states.borrow().as_deref().is_some_and(ClusterState::has_layout_6)
             }),
+            resumed: Box::new(move || restore.borrow().as_deref().and_then(ClusterState::resumed)),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             continue_trace,
             turns: AtomicU64::new(1),
@@ -214,7 +220,7 @@ impl LocalReplicas {
             map_version: self.map_version.clone(),
         };
         let ends = ShardEnds { ended, asked };
-        let is_empty = !state.has_slots(id);
+        let is_empty = !state.has_records(id);
         let (task, handle) = ShardTask::new(context, ends, group.raft.clone(), self.owners.clone(), is_empty);
         let (parts, owners, unopened) = (self.parts.clone(), self.owners.clone(), self.unopened.clone());
         let (tasks, meters) = (self.tasks.clone(), self.control.meters().clone());

@@ -42,11 +42,11 @@ pub(crate) use regions::Here;
 /// Timeout of a call from the network whose caller sets no deadline.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(70);
 
-/// Answers other nodes about the copies of namespaces.
-pub(crate) trait CopyService: Send + Sync {
-    /// Answers a node that keeps a copy, asks for the ages of the copies here, or deletes what a lost region has.
+/// Answers other nodes about the copies of namespaces, or for backups.
+pub(crate) trait Service: Send + Sync {
+    /// Answers a small request.
     fn request(&self, inbound: Inbound);
-    /// Answers a node that asks for records.
+    /// Answers a node that asks for records, or sends some.
     fn exchange(&self, inbound: InboundExchange);
 }
 
@@ -74,7 +74,8 @@ struct Parts {
     router: Option<Router>,
     runners: Option<Arc<Runners>>,
     storage: Option<Storage>,
-    copies: Option<Weak<dyn CopyService>>,
+    copies: Option<Weak<dyn Service>>,
+    backups: Option<Weak<dyn Service>>,
     /// Whether the node has stopped.
     is_closed: bool,
 }
@@ -143,8 +144,12 @@ impl Dispatcher {
         });
     }
 
-    pub(crate) fn put_copies(&self, copies: Weak<dyn CopyService>) {
+    pub(crate) fn put_copies(&self, copies: Weak<dyn Service>) {
         self.change(|parts| parts.copies = Some(copies.clone()));
+    }
+
+    pub(crate) fn put_backups(&self, backups: Weak<dyn Service>) {
+        self.change(|parts| parts.backups = Some(backups.clone()));
     }
 
     pub(crate) fn put_raft(&self, raft: RaftDispatcher) {
@@ -247,6 +252,16 @@ impl Dispatcher {
         }));
     }
 
+    fn service(&self, kind: u8) -> Option<Arc<dyn Service>> {
+        let parts = self.parts.load();
+        let service = if kind == kinds::BACKUP {
+            &parts.backups
+        } else {
+            &parts.copies
+        };
+        service.as_ref()?.upgrade()
+    }
+
     fn control(&self) -> Option<Control> {
         self.parts.load().control.clone()
     }
@@ -336,10 +351,9 @@ impl Handler for Dispatcher {
                 None => refuse_while_starting(inbound),
             },
             kind::HOME => regions::share_home(self.parts.load().router.as_ref(), inbound),
-            kinds::COPY | kinds::COPY_AGES | kinds::LOST | kinds::DISCARD => {
-                let copies = self.parts.load().copies.as_ref().and_then(Weak::upgrade);
-                match copies {
-                    Some(copies) => copies.request(inbound),
+            kinds::COPY | kinds::COPY_AGES | kinds::LOST | kinds::DISCARD | kinds::BACKUP => {
+                match self.service(inbound.kind) {
+                    Some(service) => service.request(inbound),
                     None => refuse_while_starting(inbound),
                 }
             }
@@ -400,10 +414,10 @@ impl Handler for Dispatcher {
                     self.serve(from, runners.serve_link(gateway, inbound));
                 }
             }
-            (kinds::COPY | kinds::LOST, _) => {
+            (kinds::COPY | kinds::LOST | kinds::BACKUP, _) => {
                 // A node that is starting drops the exchange.
-                if let Some(copies) = self.parts.load().copies.as_ref().and_then(Weak::upgrade) {
-                    copies.exchange(inbound);
+                if let Some(service) = self.service(inbound.kind) {
+                    service.exchange(inbound);
                 }
             }
             (kind, _) => {

@@ -83,6 +83,7 @@ mod tests {
             ]
             .map(str::to_owned),
         );
+        expected.extend(crate::routes::admin::backups::PATHS.map(str::to_owned));
         let inside = arms(include_str!("../router.rs"), "match address.kind() {");
         assert!(
             inside.contains("request") && inside.contains("metadata"),

@@ -193,6 +193,7 @@ impl Connections<'_> {
                     self.answer_polled(actor, call, Vec::new());
                 }
                 (None, Phase::Gone) => self.settle_conn(conn),
+                (None, _) if self.table.put_off.contains(&conn) => {}
                 (None, Phase::Open | Phase::Closing(..)) => {
                     tracing::info!(%conn, %actor, "the gateway of a connection is silent; the connection is ended");
                     self.table.closing.push(conn);

@@ -59,9 +59,16 @@ pub(crate) struct ConnectionTable {
     pub(super) due: BTreeSet<(Instant, ConnId)>,
     /// Connections whose end still needs its turn.
     pub(super) closing: Vec<ConnId>,
+    /// Connections whose end is left to a later ownership.
+    pub(super) put_off: BTreeSet<ConnId>,
 }
 
 impl ConnectionTable {
+    /// Leaves the end of all present connections to a later ownership, unless their clients close them.
+    pub(crate) fn put_off_ends(&mut self) {
+        self.put_off = self.subscribers.keys().copied().collect();
+    }
+
     /// Adds a connection, or replaces the one with its id. `due` keeps one entry for it: a second one would stay due for ever, and a
     /// tick would never end.
     pub(super) fn insert(&mut self, conn: ConnId, subscriber: Subscriber) {
@@ -122,6 +129,7 @@ impl ConnectionTable {
     /// Takes the connections whose end still needs its turn. Those of actors that move stay until the move has ended.
     pub(crate) fn take_closing(&mut self, is_moving: impl Fn(ActorId) -> bool) -> Vec<ConnId> {
         let all = std::mem::take(&mut self.closing).into_iter();
+        let all = all.filter(|conn| !self.put_off.contains(conn));
         let (later, now) = all.partition(|conn| self.actor_of(*conn).is_some_and(&is_moving));
         self.closing = later;
         now

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::{
-    ActorId, Consistency, Reaction, RequestId, SessionId, Target, Version, code, codec, group, hash_128,
-    limit, limits, planted,
+    ActorId, Consistency, Reaction, RequestId, SessionId, Target, Version, WallMs, code, codec, group,
+    hash_128, limit, limits, planted,
 };
 use tokio::time::Instant;
 
@@ -58,6 +58,8 @@ pub(crate) struct Outbox {
     /// Queues that pause after a failed attempt.
     paused: BTreeMap<(Instant, ActorId, u128), ()>,
     in_flight: usize,
+    /// Since when sends may leave. `None` while the cluster is quiet after a restore.
+    resumed: Option<WallMs>,
 }
 
 /// The end of an attempt to deliver a send.
@@ -69,7 +71,7 @@ pub(crate) struct Attempt {
 }
 
 impl Outbox {
-    pub(crate) fn new(context: Arc<Context>, ownership: Ownership) -> Self {
+    pub(crate) fn new(context: Arc<Context>, ownership: Ownership, resumed: Option<WallMs>) -> Self {
         Self {
             context,
             ownership,
@@ -78,6 +80,7 @@ impl Outbox {
             ready: VecDeque::new(),
             paused: BTreeMap::new(),
             in_flight: 0,
+            resumed,
         }
     }
 
@@ -169,6 +172,9 @@ impl Outbox {
 
     /// Starts as many sends as allowed. Called after each change, and with every tick.
     pub(crate) fn pump(&mut self, commit: &mut Commit) {
+        if self.resumed.is_none() {
+            return;
+        }
         let now = Instant::now();
         while let Some((&(until, source, target), ())) = self.paused.first_key_value()
             && until <= now
@@ -192,7 +198,9 @@ impl Outbox {
 
     fn launch(&mut self, commit: &mut Commit, queue: QueueId, number: u64, record: SendRecord) {
         let (source, target) = queue;
-        if record.at.after(EXPIRE) <= self.context.clock.wall() {
+        // A restored send has not been tried since its backup.
+        let resumed = self.resumed.filter(|_| !planted!("restore-old-sends"));
+        if record.at.max(resumed.unwrap_or_default()).after(EXPIRE) <= self.context.clock.wall() {
             tracing::error!(%source, target = ?record.target, "a send has not arrived within 23 h; it is given up");
             return self.arrived(commit, queue, number);
         }

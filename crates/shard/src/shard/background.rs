@@ -132,6 +132,10 @@ impl Shard {
 
     /// Starts spawned work, unless it is a workflow whose code has ended other nodes.
     pub(super) fn spawn(&self, parent: &Turn, mut spawn: Spawn) {
+        if spawn.workflow.is_some() && self.quiet.is_on() {
+            // Its actor is marked, so the run continues after the resume.
+            return;
+        }
         if let Some(name) = spawn.workflow
             && let Some(error) = self
                 .crashed_turns
@@ -158,6 +162,9 @@ impl Shard {
         let (life, actor_type) = (activation.life.clone(), activation.actor_type.clone());
         if !actor_type.has_run() || life.is_running() || life.stop().is_cancelled() {
             return;
+        }
+        if self.quiet.is_on() {
+            return self.mark(id);
         }
         let turn = beside_turn(BESIDE, activation.meta.clone(), life.clone(), self.host.clone());
         let Some(run) = actor_type.run(turn.clone()) else {
@@ -221,7 +228,7 @@ impl Shard {
     /// Schedules another attempt to wake an actor that could not be woken. Only for marked actors: possibly no call ever wakes
     /// them.
     pub(super) fn wake_again(&mut self, id: ActorId) {
-        if self.is_marked(id) {
+        if !self.quiet.is_on() && self.is_marked(id) {
             self.background.restarts.insert((Instant::now() + WAKE_PAUSE, id));
         }
     }
@@ -323,14 +330,14 @@ impl Shard {
 
     /// An actor falls asleep. Its mark is removed, because now only a call, a schedule or a message needs to wake it. If the
     /// node stops, the mark stays, and the next owner wakes the actor. It also stays with a parked run: the next owner may have
-    /// code that continues it.
+    /// code that continues it. And it stays in a quiet cluster, where nothing has run.
     pub(super) fn asleep(&mut self, id: ActorId) {
         let runs = self
             .actors
             .get(&id)
             .filter(|activation| !activation.life.has_parked_run())
             .is_some_and(|activation| activation.actor_type.has_run() || activation.has_workflows());
-        if runs && self.background.resting.is_none() && !self.moves.is_under_way(id) {
+        if runs && self.background.resting.is_none() && !self.quiet.is_on() && !self.moves.is_under_way(id) {
             self.unmark(id);
         }
     }

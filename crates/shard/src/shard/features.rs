@@ -86,7 +86,7 @@ impl Shard {
 
     /// Whether the ownership must end now, and begin again.
     pub fn must_begin_again(&self) -> bool {
-        self.copies.must_begin_again(&self.commit)
+        self.copies.must_begin_again(&self.commit) || self.quiet.must_begin_again(&self.commit)
     }
 
     pub(super) fn connections(&mut self) -> Connections<'_> {

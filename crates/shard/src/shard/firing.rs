@@ -58,6 +58,9 @@ impl Shard {
 
     /// When a schedule next needs [`Shard::tick`].
     pub fn next_due(&self) -> WallMs {
+        if self.quiet.is_on() {
+            return WallMs(u64::MAX);
+        }
         self.schedules.next()
     }
 

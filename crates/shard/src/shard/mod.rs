@@ -44,6 +44,7 @@ pub use self::driving::{Asked, Finished, Held, Prefetched, WaitingBatch};
 use self::background::Background;
 use self::clock::ShardClock;
 use self::turns::Reading;
+use crate::backup::Quiet;
 use crate::calls::Calls;
 use crate::connections::subscribers::ConnectionTable;
 use crate::context::Ownership;
@@ -88,6 +89,7 @@ pub struct Shard {
     connections: ConnectionTable,
     background: Background,
     split: SplitState,
+    quiet: Quiet,
     purges: Purges,
     pages: Pages,
     diagnostics: Diagnostics,
@@ -110,6 +112,7 @@ impl Shard {
         let store = Arc::new(Provisional::hiding(context.reader.clone(), given.hidden()));
         let clock = ShardClock::start(context.clock.clone());
         let ownership = context.next_ownership();
+        let quiet = Quiet::of(&context);
         let mut shard = Self {
             ownership,
             term,
@@ -123,12 +126,13 @@ impl Shard {
             long_actions: LongActions::default(),
             schedules: Schedules::default(),
             queue_waiters: QueueWaiters::default(),
-            outbox: Outbox::new(context.clone(), ownership),
+            outbox: Outbox::new(context.clone(), ownership, quiet.resumed()),
             moves: Moves::default(),
             copies: CopiesState::default(),
             connections: ConnectionTable::default(),
             background: Background::default(),
             split,
+            quiet,
             purges: Purges::default(),
             pages: Pages::default(),
             diagnostics: Diagnostics::new(clock.born()),
@@ -150,7 +154,11 @@ impl Shard {
         self.load_sends()?;
         self.load_conns(None)?;
         self.load_moves()?;
-        self.background.load(&self.commit)?;
+        if self.quiet.is_on() {
+            self.connections.put_off_ends();
+        } else {
+            self.background.load(&self.commit)?;
+        }
         tracing::info!(shard = %self.context.id, epoch = %self.epoch, dedup_records = records, "shard taken over");
         Ok(())
     }
@@ -159,7 +167,7 @@ impl Shard {
     fn load_sends(&mut self) -> std::io::Result<()> {
         let mut outbox = std::mem::replace(
             &mut self.outbox,
-            Outbox::new(self.context.clone(), self.ownership),
+            Outbox::new(self.context.clone(), self.ownership, self.quiet.resumed()),
         );
         outbox.load(&self.commit, |id| Ok(!self.serving().is_elsewhere(id)?))?;
         self.outbox = outbox;

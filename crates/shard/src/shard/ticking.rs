@@ -16,14 +16,20 @@ impl Shard {
         } else {
             now
         };
-        self.fire_due(due_by);
+        self.quiet.tick(&self.context);
+        if !self.quiet.is_on() || planted!("quiet-fires") {
+            self.fire_due(due_by);
+        }
         self.tick_beside();
         self.connections().tick_conns();
         self.tick_moves();
         self.tick_copies();
         self.sleep_idle();
         self.actors.forget_sealed(self.clock.seconds());
-        self.calls.expire(&mut self.commit, self.clock.steady());
+        if !self.quiet.is_on() {
+            // A send that waits may have taken effect before the cut.
+            self.calls.expire(&mut self.commit, self.clock.steady());
+        }
         self.purge();
         self.tidy_pages();
         self.splitter().clear_given();

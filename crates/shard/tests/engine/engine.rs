@@ -199,6 +199,7 @@ impl Engine {
             removed_namespaces: Box::new(move |known| {
                 Some(removed.0.removed.lock().clone()).filter(|now| now.version > known)
             }),
+            resumed: Box::new(|| Some(clinch_types::WallMs(0))),
             has_layout_6: Box::new(move || layout.0.has_layout_6.load(Ordering::Relaxed)),
             replicas: Box::new(|| Replicas {
                 up: vec![(NodeId(1), Duration::MAX)],

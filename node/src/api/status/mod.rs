@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 pub(crate) use self::advertised::Advertised;
 pub(crate) use self::traffic::Traffic;
-use super::{NodeBackend, gives_up};
+use super::{NodeBackend, backup, gives_up};
 use crate::driver::group_of;
 use crate::telemetry::scrape;
 
@@ -177,6 +177,9 @@ impl NodeBackend {
                 .filter(|shard| !state.is_shard_given_up(**shard));
             text += &scrape::gauge(scrape::SHARDS, shards.count());
             text += &scrape::gauge(scrape::SHARDS_WITHOUT_OWNER, self.ownerless(&state).len());
+            text += &scrape::gauge(scrape::QUIET, state.resumed().is_none().into());
+            let seconds = state.last_backup().map_or(0, |at| at.0 / 1000);
+            text += &scrape::gauge(scrape::LAST_BACKUP, seconds as usize);
         }
         text
     }
@@ -244,8 +247,7 @@ impl NodeBackend {
             }
         };
         let nodes: Vec<Value> = state
-            .nodes
-            .values()
+            .real_nodes()
             .map(|n| {
                 json!({
                     "id": n.id, "state": shown(n), "incarnation": n.incarnation, "address": n.address,
@@ -274,6 +276,7 @@ impl NodeBackend {
             "split": state.split().map(|split| json!({ "from": split.from, "to": split.to })),
             "version": state.version, "nodes": nodes, "shards": shards, "problem": self.raft.doubts().explanation(),
             "regions": self.regions_seen(state), "control": self.votes_seen(state), "replicas": state.settings.replicas,
+            "backup": state.last_backup().map(|at| json!({ "at": at })), "restore": backup::restore_seen(state),
             "layout": if state.has_layout_6() { 6 } else { 5 },
             "engine": self.engine.map(|engine| engine.to_string()),
         })
@@ -315,16 +318,16 @@ impl NodeBackend {
             return Ok(());
         }
         let mut states = self.control.watch();
-        let placed = states.wait_for(|state| state.as_ref().is_some_and(|state| state.is_placed()));
+        let is_decided = |state: &Arc<ClusterState>| state.is_placed() || state.restore.is_some();
+        let placed = states.wait_for(|state| state.as_ref().is_some_and(is_decided));
         // Boxed, or the future of every call would have room for it.
-        if Box::pin(tokio::time::timeout(timeout.min(FORMING_MAX), placed))
-            .await
-            .is_ok()
-        {
-            self.is_formed.store(true, Ordering::Relaxed);
-            return Ok(());
-        }
+        drop(Box::pin(tokio::time::timeout(timeout.min(FORMING_MAX), placed)).await);
         let reason = match self.control.state() {
+            Some(state) if let Some(progress) = state.restore_progress() => progress,
+            Some(state) if state.is_placed() => {
+                self.is_formed.store(true, Ordering::Relaxed);
+                return Ok(());
+            }
             Some(state) => format!(
                 "{}. Start the other nodes (`cluster.expect-nodes`)",
                 not_placed(&state)
@@ -338,6 +341,9 @@ impl NodeBackend {
     /// The reason why this node cannot serve every shard, as the error.
     pub(crate) fn check_ready(&self) -> Result<(), String> {
         let state = self.check_running()?;
+        if let Some(progress) = state.restore_progress() {
+            return Err(progress);
+        }
         if !state.is_placed() {
             return Err(not_placed(&state));
         }

@@ -74,6 +74,7 @@ pub(crate) fn all(cluster: &Value) -> Vec<String> {
 /// All notes.
 pub(crate) fn listed(cluster: &Value) -> Vec<Note> {
     let mut notes = Vec::from_iter(no_majority(cluster));
+    notes.extend(of_restore(cluster));
     notes.extend(of_regions(cluster));
     if items(&cluster["regions"]).len() < 2 {
         notes.extend(no_loss(cluster, "the cluster", |_| true));
@@ -121,6 +122,23 @@ pub(crate) fn of_certificates(cluster: &Value) -> Vec<Note> {
         })
     });
     notes.collect()
+}
+
+/// The note about a cluster that waits for a restore, is being filled, or is quiet.
+pub(crate) fn of_restore(cluster: &Value) -> Option<Note> {
+    let restore = &cluster["restore"];
+    if let Some((found, advice)) = restore["progress"]
+        .as_str()
+        .and_then(|text| text.split_once(": "))
+    {
+        return Some(Note::new(found.to_owned(), advice).critical());
+    }
+    (restore["stage"] == "quiet").then(|| {
+        Note::new(
+            "the cluster is restored from a backup, and quiet".to_owned(),
+            "schedules, one-way sends, `run` hooks and workflows wait until `clinch resume`",
+        )
+    })
 }
 
 /// The notes about the regions of a cluster that has several.

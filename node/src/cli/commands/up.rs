@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clinch_types::NodeId;
+use clinch_types::{NodeId, RegionId, WallMs};
 use futures_util::future::select_all;
 use serde_json::json;
 
 use super::start::WITH_RUNNERS;
+use crate::cli::backup::restore::Source;
 use crate::cli::exit::{Failure, Outcome, ResultExt as _};
 use crate::cli::local::{LocalCluster, LocalOptions, NODES_MAX, Ports, Regions, round_trip};
 use crate::cli::runner::{Program, Supervisor};
@@ -17,7 +18,8 @@ use crate::config::file as config_file;
 /// Run a local cluster of several processes
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  clinch up --nodes 3\n  clinch up --nodes 3 -- node server.mjs\n  clinch up --regions eu:3,us:3 --delay 80ms\n\n\
+    after_help = "Examples:\n  clinch up --nodes 3\n  clinch up --nodes 3 -- node server.mjs\n  clinch up --regions eu:3,us:3 --delay 80ms\n  \
+                        clinch up --restore /var/backups/shop --dir ./trial\n\n\
                         Prints a line that begins with `ready` when every node is ready. A cluster that is started \
                         again in the same folder continues with its data. Ctrl-C stops all nodes."
 )]
@@ -46,6 +48,12 @@ pub(crate) struct Args {
     /// Setting for the configuration of all nodes, as in raft.heartbeat-ms=100; may be repeated
     #[arg(long = "set", value_name = "SETTING=VALUE", value_parser = config_file::setting)]
     settings: Vec<toml::Table>,
+    /// Fill the new cluster from a backup, without its tokens; it stays quiet until `clinch resume`
+    #[arg(long, value_name = "TARGET", conflicts_with = "shards")]
+    restore: Option<String>,
+    /// Restore the last cut at or before this time; default: the newest cut
+    #[arg(long, value_name = "TIME", requires = "restore", value_parser = clinch_backup::time::parse)]
+    at: Option<WallMs>,
     /// Print events as lines of JSON
     #[arg(long)]
     json: bool,
@@ -57,6 +65,14 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args) -> Outcome {
+    let source = match &args.restore {
+        Some(target) => Some(Source::find(target, args.at).await?),
+        None => None,
+    };
+    let mut settings = args.settings.clone();
+    if source.is_some() {
+        settings.push(config_file::setting("cluster.await-restore=true").map_err(Failure::usage)?);
+    }
     let options = LocalOptions {
         nodes: args.nodes,
         ports: Ports::Base(args.base_port),
@@ -67,10 +83,10 @@ pub(crate) async fn run(args: Args) -> Outcome {
             .then(|| WITH_RUNNERS.to_owned())
             .into_iter()
             .collect(),
-        settings: config_file::settings(&args.settings),
+        settings: config_file::settings(&settings),
         ..LocalOptions::new(&args.dir, std::env::current_exe()?)
     };
-    let regions = regions_of(&args)?;
+    let regions = regions_of(&args, source.as_ref())?;
     let cluster = match &regions {
         Some(regions) => LocalCluster::start_regions(options, regions).await?,
         None => LocalCluster::start(options).await?,
@@ -82,7 +98,7 @@ pub(crate) async fn run(args: Args) -> Outcome {
         cluster.gateways().into_iter().collect(),
     );
     let outcome = tokio::select! {
-        served = serve(&cluster, regions.as_ref(), &runners, &args) => served,
+        served = serve(&cluster, regions.as_ref(), source.as_ref(), &runners, &args) => served,
         asked = crate::cli::asked_to_end() => Ok(asked?),
     };
     if !args.json {
@@ -97,8 +113,21 @@ pub(crate) async fn run(args: Args) -> Outcome {
 }
 
 /// The regions with their delay, if there are any.
-fn regions_of(args: &Args) -> Outcome<Option<Regions>> {
-    let Some(regions) = args.regions.clone() else {
+fn regions_of(args: &Args, source: Option<&Source>) -> Outcome<Option<Regions>> {
+    let saved = source
+        .iter()
+        .flat_map(|source| &source.cut.regions)
+        .filter(|region| !region.is_left_out);
+    let saved: Vec<_> = saved
+        .map(|region| (region.name.as_str(), RegionId(region.number)))
+        .collect();
+    let regions = match (&saved[..], &args.regions) {
+        ([], _) | ([(_, RegionId(0))], None) => args.regions.clone(),
+        (saved, given) => {
+            Some(Regions::of_backup(saved, given.as_ref(), args.nodes).map_err(Failure::usage)?)
+        }
+    };
+    let Some(regions) = regions else {
         return Ok(None);
     };
     if args.settings.iter().any(|table| table.contains_key("region")) {
@@ -118,12 +147,16 @@ fn regions_of(args: &Args) -> Outcome<Option<Regions>> {
 async fn serve(
     cluster: &LocalCluster,
     regions: Option<&Regions>,
+    source: Option<&Source>,
     runners: &Supervisor,
     args: &Args,
 ) -> Outcome {
     let patience = Duration::from_secs(args.ready_timeout);
+    if let Some(source) = source {
+        restore(cluster, source, patience).await?;
+    }
     cluster.wait_ready(patience).await.unavailable()?;
-    if let Some(regions) = regions {
+    if let Some(regions) = regions.filter(|_| source.is_none()) {
         cluster.add_regions(regions).await?;
         cluster.wait_ready(patience).await.unavailable()?;
     }
@@ -137,6 +170,28 @@ async fn serve(
         failed = runners.watch() => failed,
         failed = report_ends(cluster, args) => failed,
     }
+}
+
+/// Fills the cluster when all its nodes have joined, unless it has this cut already.
+async fn restore(cluster: &LocalCluster, source: &Source, patience: Duration) -> Outcome {
+    let status = cluster.wait_joined(patience).await.unavailable()?;
+    match (
+        status["restore"]["stage"].as_str(),
+        status["restore"]["at"] == source.cut.at.0,
+    ) {
+        (Some("waiting"), _) | (Some("restoring"), true) => {
+            let waiting = source.restore(cluster.http(NodeId(1))?, false, patience).await?;
+            say(&source.summary(waiting));
+        }
+        (Some(_), true) => say("the cluster has restored this cut before, and continues with its data"),
+        _ => {
+            return Err(Failure::usage(format!(
+                "the cluster in {} has other data: give a new folder with --dir, or leave out --restore",
+                cluster.dir().display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 async fn report_ends(cluster: &LocalCluster, args: &Args) -> Outcome {

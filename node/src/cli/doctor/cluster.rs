@@ -89,6 +89,7 @@ pub(super) async fn examine(
             let notes = status_notes::of_regions(&answer.body).into_iter();
             findings.extend(notes.map(|note| Finding::warn("regions", note.found, note.advice)));
             let notes = status_notes::of_certificates(&answer.body).into_iter();
+            let notes = notes.chain(status_notes::of_restore(&answer.body));
             findings.extend(notes.map(|note| Finding::warn("certificates", note.found, note.advice)));
             findings.extend(clocks(gateway, &answer.body, reach).await);
             findings.extend(super::runners::examine(gateway, token, reach).await);

@@ -26,14 +26,7 @@ pub(super) async fn wait(cluster: &LocalCluster, nodes: &[NodeId], timeout: Dura
         nodes.iter().map(|n| (*n, "not checked yet".into())).collect();
     loop {
         for node in missing.keys().copied().collect::<Vec<_>>() {
-            if !cluster.pids().contains_key(&node) {
-                let log = cluster.log(node);
-                anyhow::bail!(
-                    "node {node} has ended; the last lines of {}:\n{}",
-                    log.display(),
-                    tail(&log)
-                );
-            }
+            ensure_running(cluster, node)?;
             match ask(cluster.node(node)?.gateway).await {
                 Ok(()) => drop(missing.remove(&node)),
                 Err(reason) => drop(missing.insert(node, reason)),
@@ -55,6 +48,46 @@ pub(super) async fn wait(cluster: &LocalCluster, nodes: &[NodeId], timeout: Dura
         }
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+impl LocalCluster {
+    /// Waits until the first node knows that all nodes are up. Returns its answer to `GET /cluster`.
+    pub(crate) async fn wait_joined(&self, timeout: Duration) -> anyhow::Result<serde_json::Value> {
+        let (deadline, nodes) = (Instant::now() + timeout, self.nodes());
+        loop {
+            nodes.iter().try_for_each(|node| ensure_running(self, *node))?;
+            let status = self
+                .http(NodeId(1))?
+                .request(http::Method::GET, "/cluster", None)
+                .await;
+            let up = |status: &serde_json::Value| {
+                let known = status["nodes"].as_array().into_iter().flatten();
+                known.filter(|node| node["state"] == "up").count()
+            };
+            match status {
+                Ok(status) if up(&status) >= nodes.len() => return Ok(status),
+                _ if Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
+                Ok(status) => anyhow::bail!(
+                    "only {} of {} nodes have joined after {timeout:?}",
+                    up(&status),
+                    nodes.len()
+                ),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}
+
+fn ensure_running(cluster: &LocalCluster, node: NodeId) -> anyhow::Result<()> {
+    let log = cluster.log(node);
+    let runs = cluster.pids().contains_key(&node);
+    anyhow::ensure!(
+        runs,
+        "node {node} has ended; the last lines of {}:\n{}",
+        log.display(),
+        tail(&log)
+    );
+    Ok(())
 }
 
 /// Asks one gateway whether it can serve all shards. The error is the reason that the gateway gives.

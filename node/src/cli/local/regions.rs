@@ -1,6 +1,6 @@
 //! The regions of a local cluster: their names, their nodes, and the delay between them.
 //!
-//! The nodes know only the numbers of regions: the first one is 0. Their ids follow the same order.
+//! The nodes know only the numbers of regions: the first one is 0, unless a backup says otherwise. Their ids follow the same order.
 //! Not here: how packets are delayed (`clinch_transport::DelayedSockets`).
 
 use std::collections::BTreeMap;
@@ -27,6 +27,8 @@ const ROUND_TRIP_MAX: u64 = 500;
 pub struct Regions {
     /// The name of each region and its number of nodes.
     all: Vec<(String, u32)>,
+    /// The number of each one.
+    numbers: Vec<RegionId>,
     round_trip: Duration,
 }
 
@@ -36,6 +38,36 @@ impl Regions {
     pub fn with_round_trip(mut self, round_trip: Duration) -> Self {
         self.round_trip = round_trip;
         self
+    }
+
+    /// The regions of a backup. Each gets as many nodes as `given` says for its name, or else `nodes`.
+    pub(crate) fn of_backup(
+        backup: &[(&str, RegionId)],
+        given: Option<&Self>,
+        nodes: u32,
+    ) -> Result<Self, String> {
+        let names: Vec<&str> = backup.iter().map(|(name, _)| *name).collect();
+        let given = given.map_or(&[][..], |given| &given.all);
+        if let Some((name, _)) = given.iter().find(|(name, _)| !names.contains(&name.as_str())) {
+            return Err(format!(
+                "--regions names {name}, and the backup has {}",
+                names.join(", ")
+            ));
+        }
+        let nodes_in = |name: &str| {
+            given
+                .iter()
+                .find(|(other, _)| other == name)
+                .map_or(nodes, |(_, nodes)| *nodes)
+        };
+        Ok(Self {
+            all: names
+                .iter()
+                .map(|name| ((*name).to_owned(), nodes_in(name)))
+                .collect(),
+            numbers: backup.iter().map(|(_, number)| *number).collect(),
+            round_trip: Duration::ZERO,
+        })
     }
 
     /// The round trip between two regions.
@@ -59,11 +91,9 @@ impl Regions {
 
     /// The region of a node.
     pub(super) fn region_of(&self, node: NodeId) -> RegionId {
-        let regions = self.nodes().into_iter().zip(0..);
+        let regions = self.nodes().into_iter().zip(&self.numbers);
         let mut found = regions.filter(|((_, nodes), _)| nodes.contains(&node));
-        found
-            .next()
-            .map_or_else(RegionId::default, |(_, number)| RegionId(number))
+        found.next().map_or_else(RegionId::default, |(_, number)| *number)
     }
 
     /// The arguments with which a node delays its packets to other regions.
@@ -148,6 +178,7 @@ impl FromStr for Regions {
             ));
         }
         let regions = Self {
+            numbers: (0..).map(RegionId).take(all.len()).collect(),
             all,
             round_trip: Duration::ZERO,
         };

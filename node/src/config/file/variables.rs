@@ -62,6 +62,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("storage.engine", Kind::Word),
     ("cluster.replace-after-s", Kind::Number),
     ("cluster.split-above-mib", Kind::Number),
+    ("cluster.await-restore", Kind::Flag),
     ("moves.bandwidth-mib", Kind::Number),
     ("http.client-endpoint", Kind::Address),
     ("http.allowed-origins", Kind::List),

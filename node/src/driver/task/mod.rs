@@ -6,6 +6,7 @@
 
 mod hand_over;
 mod lease;
+mod pause;
 mod proposing;
 mod regions;
 mod split;
@@ -29,6 +30,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use self::hand_over::{Again, HandOver};
+pub(crate) use self::pause::Pause;
+use self::pause::Pauses;
 use self::proposing::{Receipt, committed};
 pub(crate) use self::split::GiveAway;
 use self::split::Giving;
@@ -89,7 +92,8 @@ pub(crate) struct ShardTask {
     given: SlotSet,
     /// What the epochs of the shard are ahead of the terms of its group.
     ahead: u64,
-    /// Whether the shard is the new one of a split, and has no slots yet. Nothing is served before it has.
+    pauses: Pauses,
+    /// Whether the shard still gets its records, from a split or a restore. Nothing is served before it has them.
     is_empty: bool,
     /// When the next hand-over may be tried.
     again: Again,
@@ -135,8 +139,8 @@ pub(crate) struct ShardEnds {
 }
 
 impl ShardTask {
-    /// Creates the task and its handle. The task records the owner of the shard in `owners`. With `is_empty`, the shard has no
-    /// slots yet, and serves nothing before [`ShardMsg::Filled`].
+    /// Creates the task and its handle. The task records the owner of the shard in `owners`. With `is_empty`, the shard still
+    /// gets its records, and serves nothing before [`ShardMsg::Filled`].
     pub(crate) fn new(
         context: ShardContext,
         ends: ShardEnds,
@@ -169,6 +173,7 @@ impl ShardTask {
             copied: None,
             given: SlotSet::default(),
             ahead: 0,
+            pauses: Pauses::default(),
             is_empty,
             again: Again::default(),
             lease_void: None,
@@ -388,6 +393,7 @@ impl ShardTask {
     /// may have run.
     fn lose(&mut self, next: Option<NodeId>) {
         self.receipt = None;
+        self.pauses.end();
         // If this node still leads, the next tick notices it.
         self.confirm = None;
         (self.hand_over, self.giving, self.copied) = (None, None, None);
@@ -523,6 +529,12 @@ impl ShardTask {
             ShardMsg::HandOff { to, leaving } => self.begin_hand_over(to, leaving),
             ShardMsg::Copy { begun } => self.begin_copy(begun),
             ShardMsg::GiveAway(request) => self.begin_give_away(*request),
+            ShardMsg::Pause(pause) => {
+                if matches!(self.role, Role::Owner { .. }) {
+                    self.pauses.begin(pause);
+                }
+            }
+            ShardMsg::Continue { id, held } => self.pauses.finish(id, held),
             ShardMsg::Filled => {
                 self.is_empty = false;
                 self.recovered();

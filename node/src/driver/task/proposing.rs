@@ -45,13 +45,19 @@ impl ShardTask {
         }
     }
 
-    /// Proposes the batch being filled, unless another one is in flight. Returns until when it waits for further turns. `Err` if this
+    /// Proposes the batch being filled, unless another one is in flight. Returns until when it waits for further turns, or pauses. `Err` if this
     /// node is not the owner any more.
     pub(super) async fn propose(&mut self) -> Result<Option<Instant>, ()> {
         let is_frozen = self.is_frozen();
         let Role::Owner { owner, leader } = &mut self.role else {
             return Err(());
         };
+        if let Some(until) = self
+            .pauses
+            .holds(owner, &self.context.shard.reader, self.receipt.is_some())
+        {
+            return Ok(Some(until));
+        }
         let Some(waiting) = owner.waiting_batch() else {
             return Ok(None);
         };

@@ -28,7 +28,7 @@ use self::ages::AgeGauges;
 use self::source::{Answer, Ask, Source};
 use super::LocalReplicas;
 use crate::driver::{Pair, ShardMsg};
-use crate::rpc::CopyService;
+use crate::rpc::Service;
 
 /// Interval at which a node looks for copies that it has to keep.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -287,7 +287,7 @@ impl LocalReplicas {
     }
 }
 
-impl CopyService for LocalReplicas {
+impl Service for LocalReplicas {
     fn request(&self, inbound: Inbound) {
         if inbound.from.node().is_none() {
             let text = format!("{} is not a node", inbound.from);

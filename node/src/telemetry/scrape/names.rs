@@ -85,6 +85,14 @@ pub(crate) const CERTIFICATE_END: Computed = (
     "clinch_certificate_expiry_timestamp_seconds",
     "When a certificate that this node uses expires, in seconds since 1970.",
 );
+pub(crate) const LAST_BACKUP: Computed = (
+    "clinch_last_backup_timestamp_seconds",
+    "Time of the newest cut that a backup has stored, in seconds since 1970. 0 if there is none.",
+);
+pub(crate) const QUIET: Computed = (
+    "clinch_quiet",
+    "1 from the start of a cluster that is to be restored until `clinch resume`, otherwise 0.",
+);
 pub(crate) const NODES: Computed = ("clinch_nodes", "Members of the cluster.");
 pub(crate) const NODES_DOWN: Computed = ("clinch_nodes_down", "Members of the cluster that do not answer.");
 pub(crate) const RUNNERS: Computed = (

@@ -1,6 +1,7 @@
 //! The routes of operators: nodes, shards, regions, namespaces with their copies, and settings of the cluster.
 
 pub(crate) mod access;
+pub(crate) mod backups;
 pub(crate) mod copies;
 mod lost;
 pub(crate) mod namespaces;

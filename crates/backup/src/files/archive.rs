@@ -1,0 +1,292 @@
+//! The backup in a target: finds its cuts, and reads and checks their files.
+//!
+//! Not here: adding a cut, and deleting old ones (`take`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use bytes::Bytes;
+use clinch_types::WallMs;
+use futures_util::{Stream, StreamExt as _, stream};
+
+use super::data;
+use super::manifest::Manifest;
+use crate::target::{Listed, Target};
+use crate::{Error, Event, Report, time};
+
+/// Files that are read at the same time.
+const READS_MAX: usize = 4;
+
+/// The backup in a target.
+#[derive(Clone, Copy)]
+pub struct Archive<'a>(&'a dyn Target);
+
+/// What a check of all files has found.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Verified {
+    /// The number of cuts.
+    pub cuts: usize,
+    /// The number of files that are as they were written, without the manifests.
+    pub files: usize,
+    /// Their bytes.
+    pub bytes: u64,
+    /// The other files.
+    pub damaged: Vec<Error>,
+    /// The numbers of the cuts that need one of these.
+    pub lost: BTreeSet<u64>,
+    /// The newest cut that can be restored.
+    pub newest: Option<Manifest>,
+}
+
+impl<'a> Archive<'a> {
+    /// Reads nothing yet.
+    pub fn new(target: &'a dyn Target) -> Self {
+        Self(target)
+    }
+
+    /// The whole name of a file, for people.
+    pub(crate) fn path(self, name: &str) -> String {
+        format!("{}/{name}", self.0.to_string().trim_end_matches('/'))
+    }
+
+    fn damaged(self, name: &str, problem: impl Into<String>) -> Error {
+        let (file, problem) = (self.path(name), problem.into());
+        Error::Damaged { file, problem }
+    }
+
+    fn failed(self, what: &str, name: &str, error: &io::Error) -> Error {
+        Error::Target(format!("{} cannot be {what}: {error}", self.path(name)))
+    }
+
+    async fn get(self, name: &str) -> Result<Bytes, Error> {
+        self.0.get(name).await.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => self.damaged(name, "is missing"),
+            io::ErrorKind::FileTooLarge => self.damaged(name, "is longer than any file of a backup"),
+            _ => self.failed("read", name, &error),
+        })
+    }
+
+    pub(crate) async fn list(self, folder: &str) -> Result<Vec<Listed>, Error> {
+        let listed = self.0.list(folder).await;
+        listed.map_err(|error| self.failed("listed", folder, &error))
+    }
+
+    /// Stores a file. Returns `false` if another file has its name.
+    pub(crate) async fn create(self, name: &str, bytes: Bytes) -> Result<bool, Error> {
+        match self.0.create(name, bytes.clone()).await {
+            Ok(()) => Ok(true),
+            // A target may have repeated a request whose answer was lost.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(self.get(name).await? == bytes),
+            Err(error) => Err(self.failed("written", name, &error)),
+        }
+    }
+
+    pub(crate) async fn delete(self, name: &str) -> Result<(), Error> {
+        let deleted = self.0.delete(name).await;
+        deleted.map_err(|error| self.failed("deleted", name, &error))
+    }
+
+    /// The numbers of all cuts, the oldest first.
+    pub(crate) async fn numbers(self) -> Result<Vec<u64>, Error> {
+        let number_of = |file: Listed| {
+            let number = file
+                .name
+                .strip_prefix("cuts/")?
+                .strip_suffix(".json")?
+                .parse()
+                .ok()?;
+            (file.name == Manifest::file(number)).then_some(number)
+        };
+        let mut numbers: Vec<u64> = self
+            .list("cuts")
+            .await?
+            .into_iter()
+            .filter_map(number_of)
+            .collect();
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    /// The numbers of all cuts, the oldest first. There is at least one.
+    ///
+    /// # Errors
+    /// When the target cannot be read, or has no cut.
+    pub async fn cuts(self) -> Result<Vec<u64>, Error> {
+        let numbers = self.numbers().await?;
+        if !numbers.is_empty() {
+            return Ok(numbers);
+        }
+        Err(Error::Refused(if self.list("shards").await?.is_empty() {
+            let (target, first) = (self.0, Manifest::file(1));
+            format!(
+                "{target} has no backup: it has no file such as {first}. Give what `clinch backup --to` was given"
+            )
+        } else {
+            let (target, first) = (self.0, self.path(&Manifest::file(1)));
+            format!(
+                "{target} has no complete backup: a file such as {first} is missing. `clinch backup` was interrupted, or the copy is incomplete"
+            )
+        }))
+    }
+
+    /// The manifest of a cut.
+    ///
+    /// # Errors
+    /// When it cannot be read, or is damaged.
+    pub async fn manifest(self, number: u64) -> Result<Manifest, Error> {
+        let name = Manifest::file(number);
+        match Manifest::decode(&self.get(&name).await?) {
+            Ok(manifest) if manifest.number == number => Ok(manifest),
+            Ok(other) => Err(self.damaged(&name, format!("was written as {}", Manifest::file(other.number)))),
+            Err(problem) => Err(self.damaged(&name, problem)),
+        }
+    }
+
+    /// The last cut that is not later than `at`. Without a time, the newest one.
+    ///
+    /// # Errors
+    /// When there is none, or when a damaged manifest may be that one.
+    pub async fn find(self, at: Option<WallMs>) -> Result<Manifest, Error> {
+        let numbers = self.cuts().await?;
+        let Some(at) = at else {
+            return self.manifest(numbers[numbers.len() - 1]).await;
+        };
+        // The cuts before `low` are not later, and those from `high` on are.
+        let (mut low, mut high, mut found, mut first) = (0, numbers.len(), None, None);
+        while low < high {
+            match self.readable(&numbers, low..high).await {
+                Ok((index, manifest)) if manifest.at <= at => (low, found) = (index + 1, Some(manifest)),
+                Ok((index, manifest)) => (high, first) = (index, Some(manifest.at)),
+                // Times grow, so no later cut has this time, too.
+                Err(_) if found.as_ref().is_some_and(|found| found.at == at) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        found.ok_or_else(|| {
+            let (target, at, first) = (self.0, time::show(at), time::show(first.unwrap_or_default()));
+            Error::Refused(format!(
+                "{target} has no cut at or before {at}: its oldest cut is of {first}. `clinch backup ls` lists them"
+            ))
+        })
+    }
+
+    /// The first manifest that is not damaged, from the middle of a range on. The range must not be empty.
+    async fn readable(
+        self,
+        numbers: &[u64],
+        range: std::ops::Range<usize>,
+    ) -> Result<(usize, Manifest), Error> {
+        let middle = range.start.midpoint(range.end);
+        let mut read = self
+            .manifest(numbers[middle])
+            .await
+            .map(|manifest| (middle, manifest));
+        for index in (middle + 1..range.end).chain((range.start..middle).rev()) {
+            if !matches!(read, Err(Error::Damaged { .. })) {
+                break;
+            }
+            read = self
+                .manifest(numbers[index])
+                .await
+                .map(|manifest| (index, manifest));
+        }
+        read
+    }
+
+    /// The writes of these files, in their order, each with the name and the length of its file.
+    pub(crate) fn read(
+        self,
+        cluster: &'a str,
+        names: impl Iterator<Item = String> + 'a,
+        at_once: usize,
+    ) -> impl Stream<Item = (String, Result<(Vec<u8>, u64), Error>)> + 'a {
+        let read = move |name: String| async move {
+            let rows = self.get(&name).await.and_then(|file| {
+                let rows =
+                    data::decode(cluster, &name, &file).map_err(|problem| self.damaged(&name, problem))?;
+                Ok((rows, file.len() as u64))
+            });
+            (name, rows)
+        };
+        stream::iter(names).map(read).buffered(at_once)
+    }
+
+    /// Reads all files of one cut.
+    ///
+    /// # Errors
+    /// The first file that is damaged, or cannot be read.
+    pub async fn check(self, cut: &Manifest, report: Report<'_>) -> Result<(), Error> {
+        let mut done = 0;
+        for shard in &cut.shards {
+            let names: Vec<String> = shard.names().collect();
+            let mut files = Archive(self.0).read(&cut.cluster, names.into_iter(), READS_MAX);
+            while let Some((_, file)) = files.next().await {
+                done += file?.1;
+                report(Event::Checking(done, cut.bytes()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads all files of all cuts, each once.
+    ///
+    /// # Errors
+    /// When the target cannot be read, or has no cut. Damaged files are no error.
+    pub async fn verify(self, report: Report<'_>) -> Result<Verified, Error> {
+        let numbers = self.cuts().await?;
+        let all = self.list("shards").await?.iter().map(|file| file.bytes).sum();
+        let mut verified = Verified {
+            cuts: numbers.len(),
+            ..Verified::default()
+        };
+        // For each run of the cut before: how many files were read, and whether one of them is damaged. Runs only grow.
+        let mut known: BTreeMap<String, (u32, bool)> = BTreeMap::new();
+        for number in numbers {
+            let cut = match self.manifest(number).await {
+                Ok(cut) => cut,
+                Err(error) => {
+                    verified.note(error)?;
+                    verified.lost.insert(number);
+                    continue;
+                }
+            };
+            let mut runs = BTreeMap::new();
+            for (shard, run) in cut.runs() {
+                let (read, mut is_damaged) = known.remove(&run.prefix(shard)).unwrap_or_default();
+                let names: Vec<String> = (read + 1..=run.files).map(|file| run.name(shard, file)).collect();
+                let mut files = Archive(self.0).read(&cut.cluster, names.into_iter(), READS_MAX);
+                while let Some((_, file)) = files.next().await {
+                    match file {
+                        Ok((_, bytes)) => {
+                            (verified.files, verified.bytes) = (verified.files + 1, verified.bytes + bytes)
+                        }
+                        Err(error) => {
+                            verified.note(error)?;
+                            is_damaged = true;
+                        }
+                    }
+                    report(Event::Checking(verified.bytes, all));
+                }
+                runs.insert(run.prefix(shard), (run.files, is_damaged));
+            }
+            if runs.values().any(|(_, is_damaged)| *is_damaged) {
+                verified.lost.insert(number);
+            } else {
+                verified.newest = Some(cut);
+            }
+            known = runs;
+        }
+        Ok(verified)
+    }
+}
+
+impl Verified {
+    /// Records a damaged file. Returns every other error.
+    fn note(&mut self, error: Error) -> Result<(), Error> {
+        if !matches!(error, Error::Damaged { .. }) {
+            return Err(error);
+        }
+        self.damaged.push(error);
+        Ok(())
+    }
+}

@@ -1,0 +1,109 @@
+//! Deletes old cuts, and the files that no cut needs.
+//!
+//! Invariant: a manifest is deleted before its files, and the newest one never. A run that has left the manifests never returns.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::BackupOptions;
+use crate::{Archive, Error, Event, Manifest, Report};
+
+/// A file that no cut has named is spared for this time before the oldest cut: another command may still need it.
+const SPARED: Duration = Duration::from_secs(24 * 3600);
+/// How often all files are listed, to find such files.
+const SWEEP_EVERY: Duration = Duration::from_secs(3600);
+
+/// What `--keep` does.
+pub(super) struct Keep<'a> {
+    archive: Archive<'a>,
+    options: &'a BackupOptions<'a>,
+    report: Report<'a>,
+    swept: Option<Instant>,
+}
+
+impl<'a> Keep<'a> {
+    pub(super) fn new(archive: Archive<'a>, options: &'a BackupOptions<'a>, report: Report<'a>) -> Self {
+        Self {
+            archive,
+            options,
+            report,
+            swept: None,
+        }
+    }
+
+    /// Deletes the cuts that are too old, and takes their numbers from the list.
+    pub(super) async fn delete_old(
+        &mut self,
+        numbers: &mut VecDeque<u64>,
+        newest: &Manifest,
+    ) -> Result<(), Error> {
+        let Some(keep) = self.options.keep else {
+            return Ok(());
+        };
+        let oldest_kept = newest.at.min(self.options.clock.wall()).before(keep);
+        let (mut oldest, mut deleted) = (self.oldest(numbers, newest).await?, 0);
+        while oldest.number != newest.number && oldest.at < oldest_kept {
+            numbers.pop_front();
+            let next = self.oldest(numbers, newest).await?;
+            self.archive.delete(&Manifest::file(oldest.number)).await?;
+            let needed = prefixes(&next);
+            for (shard, run) in oldest.runs() {
+                if !needed.contains(&run.prefix(shard)) {
+                    for file in 1..=run.files {
+                        self.archive.delete(&run.name(shard, file)).await?;
+                    }
+                }
+            }
+            (oldest, deleted) = (next, deleted + 1);
+        }
+        if deleted > 0 {
+            (self.report)(Event::Deleted(deleted));
+        }
+        if self.swept.is_none_or(|at| at.elapsed() >= SWEEP_EVERY) {
+            self.swept = Some(Instant::now());
+            self.sweep(&oldest, newest).await?;
+        }
+        Ok(())
+    }
+
+    /// The oldest cut of the list. Damaged ones are taken from the list, and stay in the target.
+    async fn oldest(&self, numbers: &mut VecDeque<u64>, newest: &Manifest) -> Result<Manifest, Error> {
+        while let Some(&number) = numbers.front().filter(|number| **number != newest.number) {
+            match self.archive.manifest(number).await {
+                Err(error @ Error::Damaged { .. }) => {
+                    (self.report)(Event::Note(format!("an old cut is not deleted: {error}")));
+                }
+                other => return other,
+            }
+            numbers.pop_front();
+        }
+        Ok(newest.clone())
+    }
+
+    /// Deletes what interrupted commands have left. The files of later cuts are not much older than the oldest cut.
+    async fn sweep(&self, oldest: &Manifest, newest: &Manifest) -> Result<(), Error> {
+        let needed = &prefixes(oldest) | &prefixes(newest);
+        let own = format!("/{:016x}", self.options.random);
+        let before = oldest.at.min(self.options.clock.wall()).before(SPARED);
+        for file in self.archive.list("shards").await? {
+            let run = file
+                .name
+                .strip_suffix(".bin")
+                .and_then(|name| name.rsplit_once('-'));
+            let is_left = match run {
+                Some((prefix, _)) => !needed.contains(prefix) && !prefix.contains(&own),
+                None => file.name.contains("/.tmp"),
+            };
+            if is_left && file.written < before {
+                self.archive.delete(&file.name).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn prefixes(cut: &Manifest) -> BTreeSet<String> {
+    cut.runs().map(|(shard, run)| run.prefix(shard)).collect()
+}

@@ -1,0 +1,141 @@
+//! Takes a backup: reads the shards, asks for cuts, and stores them.
+//!
+//! Reading (`reader`) and storing (`store`) run side by side, with a bounded queue between them. Nodes keep their logs only for a
+//! moment, so a slow target delays the walks, and not the reading of the logs.
+
+mod keep;
+mod reader;
+mod store;
+mod stream;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clinch_types::Clock;
+use tokio::sync::mpsc;
+
+use self::reader::Reader;
+use self::store::Store;
+use crate::files::manifest::ShardFiles;
+use crate::gateway::{Patience, ask};
+use crate::protocol::{Plan, Request};
+use crate::target::Target;
+use crate::{Archive, Error, Event, Gateway, Manifest, Report};
+
+/// Bytes of writes with which a file is full.
+const FILE_BYTES: usize = 8 << 20;
+/// Files that may wait for the target.
+const QUEUE_MAX: usize = 16;
+
+/// How a backup is taken.
+#[derive(Clone)]
+pub struct BackupOptions<'a> {
+    /// Whether further cuts follow the first one, without end.
+    pub follows: bool,
+    /// The time between them. `None` for 10 s, and a minute with several regions.
+    pub every: Option<Duration>,
+    /// The age at which cuts are deleted.
+    pub keep: Option<Duration>,
+    /// Whether all shards are walked again, so that the cut needs no earlier file.
+    pub is_full: bool,
+    /// The regions to leave out.
+    pub without: Vec<String>,
+    /// Bytes that the walks read in a second.
+    pub bytes_per_second: u64,
+    /// How long a single backup waits for a cluster that cannot answer.
+    pub patience: Duration,
+    /// A random number for the names of files.
+    pub random: u64,
+    /// The clock of the command. A cut is deleted only if it is old by this clock, too.
+    pub clock: &'a dyn Clock,
+}
+
+/// Adds a cut of a cluster to the backup in a target, or one cut after the other.
+///
+/// # Errors
+/// When the cluster or the target fails. The earlier cuts are unchanged.
+pub async fn back_up(
+    gateway: &dyn Gateway,
+    target: &dyn Target,
+    options: &BackupOptions<'_>,
+    report: Report<'_>,
+) -> Result<(), Error> {
+    let request = Request::Plan {
+        without: options.without.clone(),
+        is_first: true,
+    };
+    let plan: Plan = match options.follows {
+        true => {
+            Patience::new(Some(options.patience), report)
+                .ask(gateway, &request, &[])
+                .await?
+        }
+        false => ask(gateway, &request, &[]).await?.0,
+    };
+    let archive = Archive::new(target);
+    let numbers = archive.numbers().await?;
+    let last = match numbers.last() {
+        Some(number) => Some(last_cut(archive, *number, &plan).await?),
+        None => None,
+    };
+    let earlier = match last.as_ref().filter(|_| !options.is_full) {
+        Some(last) => complete_shards(archive, last, report).await?,
+        None => Vec::new(),
+    };
+    let (uploads, queue) = mpsc::channel(QUEUE_MAX);
+    let reader = Reader::new(gateway, options, report, uploads, plan.cluster);
+    let store = Store::new(
+        gateway,
+        archive,
+        options,
+        report,
+        numbers,
+        last.map(|last| last.at),
+    );
+    tokio::try_join!(reader.run(plan, earlier), store.run(queue)).map(drop)
+}
+
+/// The newest cut, if the backup may be continued from it.
+async fn last_cut(archive: Archive<'_>, number: u64, plan: &Plan) -> Result<Manifest, Error> {
+    let last = archive.manifest(number).await.map_err(|error| match error {
+        Error::Damaged { file, problem } => {
+            let problem =
+                format!("{problem}. Delete it to continue from the cut before, or give another target");
+            Error::Damaged { file, problem }
+        }
+        other => other,
+    })?;
+    if last.cluster == plan.cluster.to_string() {
+        return Ok(last);
+    }
+    Err(Error::Refused(format!(
+        "{} belongs to another cluster: {:?} with the id {}, and this one has the id {}. Give each cluster a target of its own, also \
+         after a restore or `clinch shard recover`",
+        archive.path(&Manifest::file(number)),
+        last.name,
+        last.cluster,
+        plan.cluster
+    )))
+}
+
+/// The shards of a cut whose files are all there, with the lengths that they had.
+async fn complete_shards(
+    archive: Archive<'_>,
+    cut: &Manifest,
+    report: Report<'_>,
+) -> Result<Vec<ShardFiles>, Error> {
+    let listed = archive.list("shards").await?.into_iter();
+    let lengths: BTreeMap<String, u64> = listed.map(|file| (file.name, file.bytes)).collect();
+    let is_complete = |files: &&ShardFiles| {
+        let found: Option<u64> = files.names().map(|name| lengths.get(&name)).sum();
+        let is_complete = found == Some(files.runs.iter().map(|run| run.bytes).sum());
+        if !is_complete {
+            report(Event::Note(format!(
+                "shard {} is read again: one of its files is missing or has another length. `clinch backup verify` names the file",
+                files.shard
+            )));
+        }
+        is_complete
+    };
+    Ok(cut.shards.iter().filter(is_complete).cloned().collect())
+}

@@ -1,0 +1,274 @@
+//! `clinch backup`: takes backups, lists their cuts, and checks their files.
+//!
+//! Not here: how that is done (`clinch-backup`).
+
+pub(crate) mod restore;
+mod shown;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Subcommand;
+use clinch_backup::target::{self, Target};
+use clinch_backup::{Archive, BackupOptions, Error, Gateway, Manifest, time};
+use clinch_client::HttpClient;
+use clinch_gateway::BoxFuture;
+use clinch_types::{code, text};
+use ring::rand::SystemRandom;
+use serde_json::{Value, json};
+
+use self::shown::{Shown, cut_json, size};
+use super::commands::status_notes::counted;
+use super::exit::{Failure, Kind, Outcome};
+use super::remote::Common;
+use super::terminal::{print, say, table};
+use crate::SystemClock;
+
+/// The newest cuts that `ls` shows, unless all are asked for.
+const LISTED_MAX: usize = 50;
+/// The damaged files that `verify` names in its text.
+const NAMED_MAX: usize = 20;
+
+/// Back up a running cluster, or look at a backup
+#[derive(Debug, clap::Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    subcommand_negates_reqs = true,
+    after_help = "A backup has cuts: each is one moment of all shards. The command adds what is new to a backup that is there. It needs an \
+                  admin token if the gateway has tokens.\n\nExamples:\n  clinch backup --to /var/backups/shop\n  \
+                  clinch backup --to s3://bucket/shop --follow --keep 4w\n  clinch backup verify /var/backups/shop"
+)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Option<Look>,
+    /// Folder, or s3://bucket/prefix
+    #[arg(long, value_name = "TARGET", required = true)]
+    to: Option<String>,
+    /// Keep running, and store one cut after the other
+    #[arg(long)]
+    follow: bool,
+    /// Time between two cuts; default: 10s, and 1m with several regions
+    #[arg(long, value_name = "TIME", requires = "follow", value_parser = duration)]
+    every: Option<Duration>,
+    /// Delete cuts that are older than this, as in 4w, 30d or 12h; the newest one stays
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    keep: Option<Duration>,
+    /// Read all shards again, so that the cut needs no earlier file
+    #[arg(long)]
+    full: bool,
+    /// Leave out a region that is lost; may be repeated
+    #[arg(long, value_name = "NAME")]
+    without_region: Vec<String>,
+    /// MiB per second at which the shards are read
+    #[arg(long, value_name = "MIB", default_value_t = 32, value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    bandwidth_mib: u64,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Subcommand)]
+enum Look {
+    /// List the cuts of a backup
+    #[command(after_help = "Example:\n  clinch backup ls /var/backups/shop")]
+    Ls {
+        /// Folder, or s3://bucket/prefix
+        target: String,
+        /// List all cuts, not only the oldest one and the 50 newest
+        #[arg(long)]
+        all: bool,
+        /// Print all cuts as JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Read all files of a backup, and name those that are damaged
+    #[command(after_help = "Example:\n  clinch backup verify s3://bucket/shop")]
+    Verify {
+        /// Folder, or s3://bucket/prefix
+        target: String,
+        /// Print as JSON
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    match &args.command {
+        None => Box::pin(take(args)).await,
+        Some(Look::Ls { target, all, json }) => list(&*open(target)?, *all || *json, *json).await,
+        Some(Look::Verify { target, json }) => verify(&*open(target)?, *json).await,
+    }
+}
+
+fn duration(given: &str) -> Result<Duration, String> {
+    let units = [
+        ('s', 1),
+        ('m', 60),
+        ('h', 3600),
+        ('d', 86_400),
+        ('w', 7 * 86_400),
+        ('y', 365 * 86_400),
+    ];
+    let seconds = units.into_iter().find_map(|(unit, seconds)| {
+        let number: u32 = text::setting(given).strip_suffix(unit)?.parse().ok()?;
+        Some(u64::from(number) * seconds)
+    });
+    seconds
+        .map(Duration::from_secs)
+        .ok_or_else(|| "write a whole number with s, m, h, d, w or y, as in 30d".to_owned())
+}
+
+fn open(name: &str) -> Outcome<Box<dyn Target>> {
+    target::open(name).map_err(Failure::usage)
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let is_unavailable = matches!(error, Error::Unavailable(_));
+        let mut failure = Self::failed(text::visible(&error.to_string()));
+        if is_unavailable {
+            failure.kind = Kind::Unavailable;
+        }
+        failure
+    }
+}
+
+/// A gateway that is reached over HTTP.
+struct Http(HttpClient);
+
+impl Gateway for Http {
+    fn post(&self, path: &'static str, message: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
+        Box::pin(async move {
+            self.0.post_bytes(path, message).await.map_err(|error| match &*error.code {
+                code::SERVICE_UNAVAILABLE if error.message.contains("413") => Error::Refused(format!(
+                    "{}. Let the proxy pass requests of 16 MiB, or give the address of a node",
+                    error.message
+                )),
+                code::SERVICE_UNAVAILABLE | code::REQUEST_TIMEOUT | code::OVERLOADED | "rate_limit" | "incoming_timed_out" => {
+                    Error::Unavailable(error.message)
+                }
+                code::NOT_FOUND => Error::Refused(format!(
+                    "{error}. The node of this gateway runs an earlier release, which has no backups: upgrade all nodes"
+                )),
+                _ => Error::Refused(error.to_string()),
+            })
+        })
+    }
+}
+
+async fn take(args: &Args) -> Outcome {
+    let target = open(args.to.as_deref().unwrap_or_default())?;
+    let gateway = Http(args.common.remote.client()?);
+    let random = ring::rand::generate(&SystemRandom::new())
+        .map_err(|_| Failure::failed("the system has no random numbers"))?;
+    let options = BackupOptions {
+        follows: args.follow,
+        every: args.every.map(|every| every.max(Duration::from_millis(100))),
+        keep: args.keep,
+        is_full: args.full,
+        without: args.without_region.clone(),
+        bytes_per_second: args.bandwidth_mib << 20,
+        patience: args.common.remote.timeout(),
+        random: u64::from_le_bytes(random.expose()),
+        clock: &SystemClock,
+    };
+    let shown = Shown::new(args.common.json);
+    let report = |event: clinch_backup::Event<'_>| shown.event(event);
+    tokio::select! {
+        taken = Box::pin(clinch_backup::back_up(&gateway, &*target, &options, &report)) => Ok(taken?),
+        asked = super::asked_to_end() => match args.follow {
+            true => Ok(asked?),
+            false => Err(Failure::failed("the backup was interrupted: the earlier cuts are unchanged")),
+        },
+    }
+}
+
+async fn list(target: &dyn Target, is_all: bool, json: bool) -> Outcome {
+    let archive = Archive::new(target);
+    let mut numbers = archive.cuts().await?;
+    let hidden = if is_all {
+        0
+    } else {
+        numbers.len().saturating_sub(LISTED_MAX + 1)
+    };
+    numbers.drain(1..=hidden);
+    let (mut cuts, mut rows, mut damaged) = (Vec::new(), Vec::new(), Vec::new());
+    for number in numbers {
+        match archive.manifest(number).await {
+            Ok(cut) if json => cuts.push(cut_json(&cut)),
+            Ok(cut) => rows.push(row(&cut)),
+            Err(error @ Error::Damaged { .. }) => {
+                damaged.push(text::visible(&error.to_string()).into_owned())
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    print(&match json {
+        true => Value::from(cuts).to_string(),
+        false => table(&["CUT", "TIME", "CLUSTER", "SHARDS", "SIZE", "LEFT OUT"], &rows),
+    })?;
+    if hidden > 0 {
+        say(&format!(
+            "{} after the oldest one are not shown: --all lists them",
+            counted(hidden, "cut")
+        ));
+    }
+    match damaged.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::failed(damaged.join("\n"))),
+    }
+}
+
+fn row(cut: &Manifest) -> Vec<String> {
+    let left_out = Some(shown::left_out(cut).join(", ")).filter(|names| !names.is_empty());
+    vec![
+        cut.number.to_string(),
+        time::show(cut.at),
+        cut.name.clone(),
+        cut.shard_count().to_string(),
+        size(cut.bytes()),
+        left_out.unwrap_or_else(|| "-".to_owned()),
+    ]
+}
+
+async fn verify(target: &dyn Target, json: bool) -> Outcome {
+    let shown = Shown::new(json);
+    let verified = Archive::new(target).verify(&|event| shown.event(event)).await?;
+    drop(shown);
+    let damaged = verified
+        .damaged
+        .iter()
+        .map(|error| text::visible(&error.to_string()).into_owned());
+    let damaged: Vec<String> = damaged.collect();
+    let (cuts, newest) = (counted(verified.cuts, "cut"), verified.newest.as_ref());
+    if json {
+        let (files, bytes, lost) = (verified.files, verified.bytes, &verified.lost);
+        let newest = newest.map(cut_json);
+        print(&json!({ "cuts": verified.cuts, "files": files, "bytes": bytes, "damaged": damaged, "lostCuts": lost, "newest": newest }).to_string())?;
+    } else if let Some(newest) = newest.filter(|_| damaged.is_empty()) {
+        let (files, bytes, at) = (
+            counted(verified.files, "file"),
+            size(verified.bytes),
+            time::show(newest.at),
+        );
+        print(&format!(
+            "{target} is intact: {cuts}, {files}, {bytes}. Its newest cut is that of {at}"
+        ))?;
+    }
+    if damaged.is_empty() {
+        return Ok(());
+    }
+    let left = newest.map_or_else(
+        || "No cut can be restored".to_owned(),
+        |cut| format!("The newest cut that can is that of {}", time::show(cut.at)),
+    );
+    let more = match damaged.len().saturating_sub(NAMED_MAX) {
+        0 => String::new(),
+        more => format!("\nand {more} more, which --json lists"),
+    };
+    Err(anyhow::anyhow!(
+        "{}{more}\n{} of {cuts} cannot be restored. {left}. `clinch backup --full` stores a cut that needs no earlier file",
+        damaged[..damaged.len().min(NAMED_MAX)].join("\n"),
+        verified.lost.len()
+    )
+    .into())
+}

@@ -1,0 +1,138 @@
+//! `clinch restore` and `clinch resume`, and the part of `clinch up --restore` that they share.
+
+use std::time::Duration;
+
+use clinch_backup::protocol::Waiting;
+use clinch_backup::target::Target;
+use clinch_backup::{Archive, Manifest, RestoreOptions, time};
+use clinch_client::HttpClient;
+use clinch_types::WallMs;
+use http::Method;
+use serde_json::json;
+
+use super::shown::{Shown, cut_json, left_out};
+use super::{Http, open};
+use crate::cli::commands::status_notes::counted;
+use crate::cli::exit::Outcome;
+use crate::cli::remote::Common;
+use crate::cli::terminal::{grouped, print};
+
+/// Fill a new cluster from a backup
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Start the nodes with empty data directories, the first one with `cluster.await-restore = true`. All files are checked \
+                  before the cluster changes. If the command is interrupted, run it again. Afterwards the cluster serves calls, and is quiet \
+                  until `clinch resume`.\n\nExamples:\n  clinch restore /var/backups/shop\n  \
+                  clinch restore s3://bucket/shop --at 2026-03-01T12:00Z"
+)]
+pub(crate) struct RestoreArgs {
+    /// Folder, or s3://bucket/prefix
+    target: String,
+    /// Restore the last cut at or before this time, which is in UTC unless it has an offset; default: the newest cut
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    at: Option<WallMs>,
+    /// Leave out the tokens that `clinch tokens create` has made
+    #[arg(long)]
+    without_tokens: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Let a restored cluster run its schedules, sends and workflows
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Stop the old cluster first: otherwise both do what is due.\n\nExample:\n  clinch resume"
+)]
+pub(crate) struct ResumeArgs {
+    #[command(flatten)]
+    common: Common,
+}
+
+/// A cut of a backup.
+pub(crate) struct Source {
+    target: Box<dyn Target>,
+    pub(crate) cut: Manifest,
+}
+
+impl Source {
+    /// The last cut at or before a time. Without one, the newest cut.
+    pub(crate) async fn find(target: &str, at: Option<WallMs>) -> Outcome<Self> {
+        let target = open(target)?;
+        let cut = Archive::new(&*target).find(at).await?;
+        Ok(Self { target, cut })
+    }
+
+    /// Restores the cut, and shows the progress.
+    pub(crate) async fn restore(
+        &self,
+        client: HttpClient,
+        with_tokens: bool,
+        patience: Duration,
+    ) -> Outcome<Waiting> {
+        let (gateway, shown) = (Http(client), Shown::new(false));
+        let (options, report) = (
+            RestoreOptions {
+                with_tokens,
+                patience,
+            },
+            |event: clinch_backup::Event<'_>| shown.event(event),
+        );
+        Ok(Box::pin(clinch_backup::restore(
+            &gateway,
+            &*self.target,
+            &self.cut,
+            options,
+            &report,
+        ))
+        .await?)
+    }
+
+    /// What was restored, and what waits.
+    pub(crate) fn summary(&self, waiting: Waiting) -> String {
+        let cut = &self.cut;
+        let lacking = left_out(cut)
+            .into_iter()
+            .map(|name| format!("region {name} is not in the backup, and is given up\n"));
+        format!(
+            "restored cut {} of {}: {} {} in {}\n{}the cluster serves calls, and is quiet: `clinch resume` starts what waits\n  \
+             schedules that are due     {}\n  one-way sends              {}\n  run hooks and workflows    {}\n  \
+             connections to be ended    {}",
+            cut.number,
+            time::show(cut.at),
+            grouped(waiting.actors),
+            if waiting.actors == 1 { "actor" } else { "actors" },
+            counted(cut.shard_count(), "shard"),
+            lacking.collect::<String>(),
+            grouped(waiting.schedules),
+            grouped(waiting.sends),
+            grouped(waiting.running),
+            grouped(waiting.connections),
+        )
+    }
+}
+
+pub(crate) async fn restore(args: &RestoreArgs) -> Outcome {
+    let remote = &args.common.remote;
+    let (client, source) = (remote.client()?, Source::find(&args.target, args.at).await?);
+    // Later requests wait for a cluster that does not answer. A wrong address is reported at once.
+    client.request(Method::GET, "/health", None).await?;
+    let waiting = source
+        .restore(client, !args.without_tokens, remote.timeout())
+        .await?;
+    print(&match args.common.json {
+        true => json!({ "restored": cut_json(&source.cut), "waiting": waiting }).to_string(),
+        false => source.summary(waiting),
+    })
+}
+
+pub(crate) async fn resume(args: &ResumeArgs) -> Outcome {
+    let client = args.common.remote.client()?;
+    let answer = client.request(Method::POST, "/cluster/resume", None).await?;
+    print(&match answer["resumed"] == true {
+        _ if args.common.json => answer.to_string(),
+        true => {
+            "the cluster is resumed: schedules, one-way sends, `run` hooks and workflows go on".to_owned()
+        }
+        false => "the cluster was resumed before".to_owned(),
+    })
+}
