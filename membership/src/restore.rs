@@ -155,7 +155,9 @@ impl ClusterState {
             }
             (RestoreCommand::Finish { saved }, Some(Restoring(left))) if left.is_empty() => {
                 if let Some(saved) = saved {
-                    self.access.is_closed |= decode(&saved)?.access.is_closed;
+                    let access = decode(&saved)?.access;
+                    self.access.is_closed |= access.is_closed;
+                    self.access.tokens.extend(access.tokens);
                 }
                 Quiet
             }
@@ -221,6 +223,8 @@ impl ClusterState {
         });
         (self.namespaces, self.copies) = (saved.namespaces, saved.copies);
         self.tokens.extend(saved.tokens);
+        self.access.revoked_clients.extend(saved.access.revoked_clients);
+        self.access.removed = saved.access.removed;
         self.release_given_up();
         let checked = self.check_invariants();
         checked

@@ -126,7 +126,8 @@ fn add_commands(path: &[&str], lines: &mut BTreeSet<String>) {
         longer.push(line.split(' ').next().unwrap());
         add_commands(&longer, lines);
     }
-    if !below.is_empty() {
+    // A command with subcommands may also do something itself.
+    if !below.is_empty() && !help.contains(&format!("{} [OPTIONS] --", path.join(" "))) {
         return;
     }
     let command = path.join(" ");

@@ -12,7 +12,7 @@ use clap::Subcommand;
 use clinch_backup::target::{self, Target};
 use clinch_backup::{Archive, BackupOptions, Error, Gateway, Manifest, time};
 use clinch_client::HttpClient;
-use clinch_gateway::BoxFuture;
+use clinch_gateway::{BoxFuture, NewToken};
 use clinch_types::{code, text};
 use ring::rand::SystemRandom;
 use serde_json::{Value, json};
@@ -48,10 +48,10 @@ pub(crate) struct Args {
     #[arg(long)]
     follow: bool,
     /// Time between two cuts; default: 10s, and 1m with several regions
-    #[arg(long, value_name = "TIME", requires = "follow", value_parser = duration)]
+    #[arg(long, value_name = "TIME", requires = "follow", value_parser = NewToken::lifetime_in)]
     every: Option<Duration>,
     /// Delete cuts that are older than this, as in 4w, 30d or 12h; the newest one stays
-    #[arg(long, value_name = "TIME", value_parser = duration)]
+    #[arg(long, value_name = "TIME", value_parser = NewToken::lifetime_in)]
     keep: Option<Duration>,
     /// Read all shards again, so that the cut needs no earlier file
     #[arg(long)]
@@ -99,24 +99,6 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     }
 }
 
-fn duration(given: &str) -> Result<Duration, String> {
-    let units = [
-        ('s', 1),
-        ('m', 60),
-        ('h', 3600),
-        ('d', 86_400),
-        ('w', 7 * 86_400),
-        ('y', 365 * 86_400),
-    ];
-    let seconds = units.into_iter().find_map(|(unit, seconds)| {
-        let number: u32 = text::setting(given).strip_suffix(unit)?.parse().ok()?;
-        Some(u64::from(number) * seconds)
-    });
-    seconds
-        .map(Duration::from_secs)
-        .ok_or_else(|| "write a whole number with s, m, h, d, w or y, as in 30d".to_owned())
-}
-
 fn open(name: &str) -> Outcome<Box<dyn Target>> {
     target::open(name).map_err(Failure::usage)
 }
@@ -162,7 +144,7 @@ async fn take(args: &Args) -> Outcome {
         .map_err(|_| Failure::failed("the system has no random numbers"))?;
     let options = BackupOptions {
         follows: args.follow,
-        every: args.every.map(|every| every.max(Duration::from_millis(100))),
+        every: args.every,
         keep: args.keep,
         is_full: args.full,
         without: args.without_region.clone(),
