@@ -23,7 +23,7 @@ Usage: cargo xtask <command>
 
   check [--only STEP]... [--skip STEP]...   run the checks that need only Rust, and print the time of each step
   gate [--only SUITE]... [--skip SUITE]...  run all that a change must pass, and print the totals; also needs Node.js, Python,
-       [--spent SECONDS]                    Chromium, nginx, haproxy and promtool. --spent shortens the budget of time
+       [--spent SECONDS]                    Chromium, and what .ci/run installs. --spent shortens the budget of time
   fix                                       format the code and apply clippy's automatic fixes
   tidy                                      check only the repository rules: crate dependencies, file lengths, words
   fuzz [PART] [--seconds N] [--keep]        fuzz each decoder whose name contains PART for N seconds (default 10); failing

@@ -21,14 +21,24 @@ enum Probe {
 
 pub(crate) const BALANCERS: &str = "needs nginx and haproxy";
 pub(crate) const PROMTOOL: &str = "needs promtool";
+pub(crate) const SEAWEED: &str = "needs SeaweedFS";
+
+/// The line for the shell that tries to connect network namespaces.
+macro_rules! hosts {
+    () => {
+        "links='ip link add switch type bridge && ip link add port type veth peer name eth0'
+         command -v nsenter && { unshare --net sh -c \"$links\" || unshare --user --map-root-user --net sh -c \"$links\"; }"
+    };
+}
 
 /// The text of `#[ignore]` → its probe.
-const NEEDS: [(&str, Probe); 8] = [
+const NEEDS: [(&str, Probe); 10] = [
     (
         BALANCERS,
         Probe::Shell("PATH=$PATH:/usr/sbin; command -v nginx && command -v haproxy"),
     ),
     (PROMTOOL, Probe::Shell("command -v promtool")),
+    (SEAWEED, Probe::Shell("command -v weed")),
     ("needs IPv6", Probe::Listen("[::1]:0")),
     (
         "needs the target folder on ext4 or XFS",
@@ -36,7 +46,9 @@ const NEEDS: [(&str, Probe); 8] = [
     ),
     (
         "needs permission to create a PID namespace",
-        Probe::Shell("test -e /proc/$$/task/$$/children && unshare --map-root-user --pid --fork --kill-child true"),
+        Probe::Shell(
+            "test -e /proc/$$/task/$$/children && unshare --map-root-user --pid --fork --kill-child true",
+        ),
     ),
     (
         "needs permission to mount a hosts file of its own",
@@ -53,10 +65,14 @@ const NEEDS: [(&str, Probe); 8] = [
     ),
     (
         "needs `ip` and permission to create network namespaces",
-        Probe::Shell(
-            "links='ip link add switch type bridge && ip link add port type veth peer name eth0'
-             command -v nsenter && { unshare --net sh -c \"$links\" || unshare --user --map-root-user --net sh -c \"$links\"; }",
-        ),
+        Probe::Shell(hosts!()),
+    ),
+    (
+        "needs dpkg-dev, fakeroot, `ip` and permission to create network namespaces",
+        Probe::Shell(concat!(
+            "command -v dpkg-shlibdeps && command -v fakeroot || exit\n",
+            hosts!()
+        )),
     ),
 ];
 

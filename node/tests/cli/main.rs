@@ -28,6 +28,8 @@ mod cli_reference;
 mod cli_refusals;
 mod cli_released;
 mod cli_rolling;
+#[cfg(feature = "s3")]
+mod cli_s3;
 #[cfg(feature = "sql")]
 mod cli_sql;
 mod cli_storage;

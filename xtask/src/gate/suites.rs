@@ -60,7 +60,7 @@ pub(super) struct Suite {
 
 pub(super) const BUILD: &str = "build";
 
-pub(super) static SUITES: [Suite; 17] = [
+pub(super) static SUITES: [Suite; 18] = [
     Suite {
         name: "balancers",
         about: "nginx and haproxy are installed, so that their test is not skipped",
@@ -81,6 +81,13 @@ pub(super) static SUITES: [Suite; 17] = [
         lane: Lane::First,
         uses_build: false,
         run: promtool,
+    },
+    Suite {
+        name: "seaweedfs",
+        about: "SeaweedFS is installed, so that the tests of backups in S3 are not skipped",
+        lane: Lane::First,
+        uses_build: false,
+        run: seaweedfs,
     },
     Suite {
         name: "lints",
@@ -192,6 +199,12 @@ fn balancers(job: &Job<'_>) -> Result<Tally> {
 fn promtool(job: &Job<'_>) -> Result<Tally> {
     let is_met = needs::is_met(&job.session.root, needs::PROMTOOL);
     ensure!(is_met, "promtool is not installed");
+    Ok(Tally::passed(1))
+}
+
+fn seaweedfs(job: &Job<'_>) -> Result<Tally> {
+    let is_met = needs::is_met(&job.session.root, needs::SEAWEED);
+    ensure!(is_met, "SeaweedFS (`weed`) is not installed");
     Ok(Tally::passed(1))
 }
 

@@ -3,6 +3,8 @@
 //! Invariant: a file is there as a whole or not at all, and never changes.
 
 mod folder;
+#[cfg(feature = "s3")]
+mod s3;
 
 use std::io;
 
@@ -11,6 +13,8 @@ use clinch_types::{WallMs, text};
 use futures_util::future::BoxFuture;
 
 pub use self::folder::Folder;
+#[cfg(feature = "s3")]
+pub use self::s3::Bucket;
 
 /// No file of a backup is longer.
 pub const FILE_MAX: u64 = 64 << 20;
@@ -54,6 +58,13 @@ pub fn open(name: &str) -> Result<Box<dyn Target>, String> {
             name.as_ref(),
             std::env::home_dir(),
         )))),
+        #[cfg(feature = "s3")]
+        Some((scheme, place)) if scheme.eq_ignore_ascii_case("s3") => {
+            let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+            let variables = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
+            Ok(Box::new(Bucket::new(place, variables)?))
+        }
+        #[cfg(not(feature = "s3"))]
         Some((scheme, _)) if scheme.eq_ignore_ascii_case("s3") => {
             Err("this program cannot use S3: build it with the feature `s3` of the crate clinch".to_owned())
         }

@@ -90,10 +90,11 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
 ];
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 7] = [
+const OTHERS: [&str; 8] = [
     "CLINCH_CA_CERT",
     "CLINCH_ENDPOINT",
     "CLINCH_TOKEN",
+    "CLINCH_S3_USE_ROLE",
     "CLINCH_CLIENT_SEEDS",
     "CLINCH_CLIENT_CERT_DIR",
     "CLINCH_CLIENT_NAME",

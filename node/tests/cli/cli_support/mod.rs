@@ -3,6 +3,8 @@
 pub(crate) mod hosts;
 pub(crate) mod machines;
 pub(crate) mod nodes;
+#[cfg(feature = "s3")]
+pub(crate) mod seaweed;
 
 use std::io::{BufRead as _, BufReader};
 use std::net::{TcpListener, UdpSocket};

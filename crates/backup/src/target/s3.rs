@@ -1,0 +1,177 @@
+//! A backup in a bucket of S3, or of a store that speaks its protocol.
+//!
+//! Each file is one conditional `PUT`, so no unfinished upload stays behind, and no file is replaced. Until the bucket has answered
+//! once, a failure is reported at once: the settings are probably wrong. Afterwards a request is repeated for [`OUTAGE_MAX`].
+//! Not here: the variables (`settings`), and the words of an error (`failure`).
+
+mod failure;
+mod settings;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{fmt, io};
+
+use bytes::Bytes;
+use clinch_types::WallMs;
+use futures_util::TryStreamExt as _;
+use futures_util::future::BoxFuture;
+use object_store::aws::AmazonS3;
+use object_store::path::Path;
+use object_store::{ObjectStore as _, ObjectStoreExt as _, PutMode};
+use tokio::time::Instant;
+
+use self::failure::Failure;
+use self::settings::Settings;
+use super::{FILE_MAX, Listed, Target};
+
+/// How long the store may send nothing.
+const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// The slowest upload that is waited for, in bytes a second. The progress of an upload is not known, so its length decides its timeout.
+const UPLOAD_RATE_MIN: u64 = 32 << 10;
+/// How long a request is repeated after its first failure.
+const OUTAGE_MAX: Duration = Duration::from_secs(180);
+/// The same, before the first answer.
+const FIRST_OUTAGE_MAX: Duration = Duration::from_secs(1);
+/// The pause between two attempts doubles up to this.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+/// The files below a prefix in a bucket.
+pub struct Bucket {
+    store: AmazonS3,
+    settings: Settings,
+    has_answered: AtomicBool,
+}
+
+impl Bucket {
+    /// `place` is what follows `s3://`. Endpoint and keys come from `variables`. Nothing is sent yet.
+    ///
+    /// # Errors
+    /// When the place or a variable is wrong, or the keys are missing. The text has the remedy, and no secret.
+    pub fn new(place: &str, variables: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
+        let settings = Settings::new(place, variables)?;
+        // reqwest takes the provider of the process. An error means that the program has chosen one.
+        #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
+        let _is_chosen = rustls::crypto::ring::default_provider().install_default();
+        let store = settings.builder().build().map_err(|error| {
+            let cause = settings.shown(&failure::first_cause(&error));
+            format!("S3 cannot be used: {cause}. Check the AWS_* variables, and the package ca-certificates or SSL_CERT_FILE")
+        })?;
+        Ok(Self {
+            store,
+            settings,
+            has_answered: AtomicBool::new(false),
+        })
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.settings
+            .prefix
+            .parts()
+            .chain(Path::from(name).parts())
+            .collect()
+    }
+
+    /// Makes attempts until one succeeds, fails for good, or the time is over.
+    async fn repeat<T, F>(&self, attempt: impl Fn() -> F) -> io::Result<T>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let (mut first_failed, mut pause) = (None, Duration::from_millis(100));
+        loop {
+            let failure = match attempt().await {
+                Ok(answer) => {
+                    self.has_answered.store(true, Ordering::Relaxed);
+                    return Ok(answer);
+                }
+                Err(failure) => failure,
+            };
+            let patience = match failure {
+                _ if self.has_answered.load(Ordering::Relaxed) => OUTAGE_MAX,
+                Failure::Silent(_) => Duration::ZERO,
+                _ => FIRST_OUTAGE_MAX,
+            };
+            if !failure.may_pass() || first_failed.get_or_insert_with(Instant::now).elapsed() >= patience {
+                return Err(failure.explain(&self.settings));
+            }
+            tokio::time::sleep(pause).await;
+            pause = PAUSE_MAX.min(pause * 2);
+        }
+    }
+}
+
+impl fmt::Display for Bucket {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = format!("s3://{}/{}", self.settings.bucket, self.settings.prefix);
+        name.trim_end_matches('/').fmt(f)
+    }
+}
+
+async fn within<T>(
+    time: Duration,
+    step: impl Future<Output = object_store::Result<T>>,
+) -> Result<T, Failure> {
+    let answer = tokio::time::timeout(time, step).await;
+    answer.map_err(|_| Failure::Silent(time))?.map_err(Failure::from)
+}
+
+impl Target for Bucket {
+    fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, io::Result<()>> {
+        let time = SILENCE_MAX + Duration::from_secs(bytes.len() as u64 / UPLOAD_RATE_MIN);
+        Box::pin(async move {
+            let path = self.path(name);
+            let put = || {
+                within(
+                    time,
+                    self.store
+                        .put_opts(&path, bytes.clone().into(), PutMode::Create.into()),
+                )
+            };
+            self.repeat(put).await.map(drop)
+        })
+    }
+
+    fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Bytes>> {
+        Box::pin(self.repeat(move || async move {
+            let found = within(SILENCE_MAX, self.store.get(&self.path(name))).await?;
+            if found.meta.size > FILE_MAX {
+                return Err(Failure::TooLarge);
+            }
+            let mut bytes = Vec::with_capacity(usize::try_from(found.meta.size).unwrap_or_default());
+            let mut parts = found.into_stream();
+            while let Some(part) = within(SILENCE_MAX, parts.try_next()).await? {
+                bytes.extend_from_slice(&part);
+            }
+            Ok(bytes.into())
+        }))
+    }
+
+    fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, io::Result<Vec<Listed>>> {
+        Box::pin(self.repeat(move || async move {
+            let (mut objects, mut files) = (self.store.list(Some(&self.path(folder))), Vec::new());
+            while let Some(object) = within(SILENCE_MAX, objects.try_next()).await? {
+                let Some(name) = object.location.prefix_match(&self.settings.prefix) else {
+                    continue;
+                };
+                files.push(Listed {
+                    name: name.collect::<Path>().into(),
+                    bytes: object.size,
+                    written: WallMs(object.last_modified.timestamp_millis().try_into().unwrap_or(0)),
+                });
+            }
+            Ok(files)
+        }))
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            let path = self.path(name);
+            match self
+                .repeat(|| within(SILENCE_MAX, self.store.delete(&path)))
+                .await
+            {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                other => other,
+            }
+        })
+    }
+}

@@ -1,0 +1,202 @@
+//! The bucket, the endpoint and the keys of S3, from the name of a target and the `AWS_*` variables.
+//!
+//! Invariants: no metadata service is asked for keys, unless [`USE_ROLE`] says so. `object_store` gets no value on which it would panic.
+
+use std::collections::BTreeMap;
+
+use clinch_types::text;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::path::Path;
+use object_store::{ClientOptions, RetryConfig};
+use reqwest::Url;
+
+const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
+const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+const ALLOW_HTTP: &str = "AWS_ALLOW_HTTP";
+const USE_ROLE: &str = "CLINCH_S3_USE_ROLE";
+/// The first one that is set counts.
+const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
+const REGIONS: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
+const SECRETS: [&str; 4] = [
+    SECRET_KEY,
+    "AWS_SESSION_TOKEN",
+    "AWS_TOKEN",
+    "AWS_SSE_CUSTOMER_KEY_BASE64",
+];
+
+/// Has secrets, and so no `Debug`.
+pub(super) struct Settings {
+    pub(super) bucket: String,
+    pub(super) prefix: Path,
+    /// `None` for Amazon's.
+    endpoint: Option<Url>,
+    variables: BTreeMap<String, String>,
+}
+
+impl Settings {
+    pub(super) fn new(
+        place: &str,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, String> {
+        let (bucket, prefix) = bucket_and_prefix(place)?;
+        let variables = variables.into_iter().filter_map(|(name, value)| {
+            let value = text::setting(&value).to_owned();
+            ((name.starts_with("AWS_") || name == USE_ROLE) && !value.is_empty()).then_some((name, value))
+        });
+        let mut settings = Self {
+            bucket,
+            prefix,
+            endpoint: None,
+            variables: variables.collect(),
+        };
+        settings.check_keys()?;
+        settings.endpoint = settings.read_endpoint()?;
+        if let Some((name, region)) = settings.first_of(&REGIONS)
+            && !region
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+        {
+            return Err(format!(
+                "{name} is {region:?}, which is no region: write one like eu-west-1"
+            ));
+        }
+        Ok(settings)
+    }
+
+    fn first_of<'a>(&self, names: &[&'a str]) -> Option<(&'a str, &str)> {
+        names
+            .iter()
+            .find_map(|name| Some((*name, self.variables.get(*name)?.as_str())))
+    }
+
+    fn is_on(&self, name: &str) -> Result<bool, String> {
+        match self
+            .variables
+            .get(name)
+            .map(|value| value.to_lowercase())
+            .as_deref()
+        {
+            Some("true" | "1" | "yes" | "on") => Ok(true),
+            None | Some("false" | "0" | "no" | "off") => Ok(false),
+            Some(other) => Err(format!("{name} is {other:?}: it must be true or false")),
+        }
+    }
+
+    fn check_keys(&self) -> Result<(), String> {
+        for name in SECRETS.into_iter().chain([KEY_ID]) {
+            let value = self.variables.get(name);
+            if value.is_some_and(|value| !value.chars().all(|c| c.is_ascii_graphic() || c == ' ')) {
+                return Err(format!(
+                    "{name} has a line break, or another character that no key has: set it again"
+                ));
+            }
+        }
+        match [KEY_ID, SECRET_KEY].map(|name| self.variables.contains_key(name)) {
+            [true, true] => Ok(()),
+            [true, false] => Err(format!("{KEY_ID} is set, but {SECRET_KEY} is not: set both")),
+            [false, true] => Err(format!("{SECRET_KEY} is set, but {KEY_ID} is not: set both")),
+            [false, false] if self.is_on(USE_ROLE)? => Ok(()),
+            [false, false] => Err(format!(
+                "S3 needs keys: set {KEY_ID} and {SECRET_KEY}. Profiles in ~/.aws are not read. For the role of this machine or \
+                 container, set {USE_ROLE}=true"
+            )),
+        }
+    }
+
+    fn read_endpoint(&self) -> Result<Option<Url>, String> {
+        let allows_http = self.is_on(ALLOW_HTTP)?;
+        let Some((name, value)) = self.first_of(&ENDPOINTS) else {
+            return Ok(None);
+        };
+        if value.contains('@') {
+            return Err(format!(
+                "{name} must have no user and no password: put the keys into {KEY_ID} and {SECRET_KEY}"
+            ));
+        }
+        let is_plain = |url: &Url| {
+            url.as_str()
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || ":/.-_[]".contains(c))
+        };
+        match Url::parse(value).ok().filter(is_plain) {
+            Some(url) if url.scheme() == "http" && !allows_http => Err(format!(
+                "{name} is {url}, where the backup would travel without encryption: use https, or set {ALLOW_HTTP}=true"
+            )),
+            Some(url) if matches!(url.scheme(), "http" | "https") => Ok(Some(url)),
+            _ => {
+                let value = value.split('?').next().unwrap_or_default();
+                Err(format!(
+                    "{name} is {value:?}: write an address like https://s3.example:9000"
+                ))
+            }
+        }
+    }
+
+    /// The store, for people.
+    pub(super) fn server(&self) -> String {
+        match (&self.endpoint, self.first_of(&REGIONS)) {
+            (Some(url), _) => url.as_str().trim_end_matches('/').to_owned(),
+            (None, region) => format!(
+                "Amazon S3 in {}",
+                region.map_or("us-east-1", |(_, region)| region)
+            ),
+        }
+    }
+
+    /// A text of the store or of the library, without secrets and control characters.
+    pub(super) fn shown(&self, said: &str) -> String {
+        let secrets = SECRETS.iter().filter_map(|name| self.variables.get(*name));
+        let said = secrets.fold(said.to_owned(), |said, secret| said.replace(secret, "…"));
+        text::visible(&said).chars().take(400).collect()
+    }
+
+    /// A client without retries and timeouts: those of the library are too long at first, and too short for a large file.
+    pub(super) fn builder(&self) -> AmazonS3Builder {
+        let is_http = self.endpoint.as_ref().is_some_and(|url| url.scheme() == "http");
+        // A machine may have no certificates. Without keys, the service that grants a role may need them.
+        let client =
+            ClientOptions::new().with_no_system_certificates(is_http && self.variables.contains_key(KEY_ID));
+        let mut builder = AmazonS3Builder::new().with_client_options(client.with_timeout_disabled());
+        for (name, value) in &self.variables {
+            if let Ok(key) = name.to_lowercase().parse() {
+                builder = builder.with_config(key, value);
+            }
+        }
+        if let Some((_, region)) = self.first_of(&REGIONS) {
+            builder = builder.with_region(region);
+        }
+        if self.endpoint.is_some() {
+            builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, self.server());
+        }
+        let retry = RetryConfig {
+            max_retries: 0,
+            ..RetryConfig::default()
+        };
+        builder
+            .with_bucket_name(&self.bucket)
+            .with_allow_http(is_http)
+            .with_retry(retry)
+    }
+}
+
+fn bucket_and_prefix(place: &str) -> Result<(String, Path), String> {
+    // A secret key may have a `/`, so the whole place is searched.
+    if place.split_once('@').is_some_and(|(user, _)| user.contains(':')) {
+        return Err(format!(
+            "the target must have no keys: put them into {KEY_ID} and {SECRET_KEY}"
+        ));
+    }
+    let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+    if !bucket.starts_with(|c: char| c.is_ascii_alphanumeric())
+        || !bucket
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c))
+    {
+        return Err(format!(
+            "{bucket:?} is not the name of a bucket: write s3://bucket/prefix, and put the address of the store into AWS_ENDPOINT_URL"
+        ));
+    }
+    let prefix = Path::parse(prefix)
+        .map_err(|_| format!("the prefix {prefix:?} has an empty part, `.`, `..` or a control character: write s3://bucket/prefix"))?;
+    Ok((bucket.to_owned(), prefix))
+}
