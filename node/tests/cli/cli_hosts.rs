@@ -1,7 +1,9 @@
 //! The commands of `docs/guide/machines.md` as they are written there, on hosts with the addresses of that page.
 
+mod restore;
+
 use std::path::{Path, PathBuf};
-use std::process::Output;
+use std::process::{Command, Output};
 
 use serde_json::Value;
 
@@ -46,11 +48,17 @@ impl Reader {
             .replace("/var/lib/clinch", &format!("{folder}/data"))
     }
 
+    /// A line for the shell of a host. It uses the program of the package, if the host has installed one.
+    fn command(&self, host: usize, line: &str) -> Command {
+        let line = format!("PATH=$PWD/{host}/root/usr/bin:$PATH\n{}", self.here(host, line));
+        let mut command = self.hosts.command(host, &self.dir, &line);
+        command.env("CLINCH_TOKEN", &self.token);
+        command
+    }
+
     /// Runs a command on a host.
     fn output(&self, host: usize, line: &str) -> Output {
-        let mut command = self.hosts.command(host, &self.dir, &self.here(host, line));
-        command.env("CLINCH_TOKEN", &self.token);
-        run_command(command, PATIENCE)
+        run_command(self.command(host, line), PATIENCE)
     }
 
     /// Runs a command that must succeed.
@@ -99,8 +107,7 @@ impl Reader {
     fn start(&self, host: usize) -> Running {
         let unit = UNIT.replace("@PREFIX@/bin/", "").replace("@NAME@", "clinch");
         let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart="));
-        let line = format!("exec {}", self.here(host, start.unwrap()));
-        let command = self.hosts.command(host, &self.dir, &line);
+        let command = self.command(host, &format!("exec {}", start.unwrap()));
         Running::start_command(command, self.folder(host).join("log"))
     }
 
