@@ -20,8 +20,12 @@ use crate::http::error::HttpError;
 use crate::routes::parameters::Parameters;
 use crate::state::Gateway;
 
-/// The paths that only carry data. Their requests get a line only if their token is refused.
-const EXEMPT: [&str; 2] = ["/cluster/backup/feed", "/cluster/restore/fill"];
+/// The paths that only read or carry data. Their requests get a line only if their token is refused.
+const EXEMPT: &[&str] = &[
+    "/cluster/backup/feed",
+    "/cluster/restore/fill",
+    "/inspector/database/query",
+];
 /// The first segments of the administrative paths.
 const ADMINISTRATIVE: [&str; 6] = [
     "cluster",

@@ -29,7 +29,7 @@ impl NodeBackend {
             created: self.clock.wall(),
         })
         .await?;
-        self.known("namespace", &name, |state| state.namespaces.contains_key(&name))
+        self.known("namespace", &name, |state| state.serves_namespace(&name))
             .await?;
         if was_removed {
             // Owners refuse the name until they know.
@@ -99,7 +99,7 @@ impl NodeBackend {
             created: self.clock.wall(),
         };
         self.change_state(command).await?;
-        self.known("namespace", &name, |state| state.namespaces.contains_key(&name))
+        self.known("namespace", &name, |state| state.serves_namespace(&name))
             .await?;
         if was_removed {
             self.spread().await;

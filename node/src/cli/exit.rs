@@ -83,9 +83,13 @@ impl From<ActorError> for Failure {
             Kind::Failed
         };
         // The message may contain text of an actor or a client: line breaks in it are escaped.
+        let mut said = text::visible(&error.to_string()).into_owned();
+        if error.is("api", "unauthorized") {
+            said += ". Commands take it from --token or CLINCH_TOKEN";
+        }
         Self {
             kind,
-            error: anyhow::Error::msg(text::visible(&error.to_string()).into_owned()),
+            error: anyhow::Error::msg(said),
         }
     }
 }

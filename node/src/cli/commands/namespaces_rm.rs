@@ -57,8 +57,8 @@ pub(super) async fn run(Args { name, yes, common }: &Args) -> Outcome {
         if !yes {
             ask("the name of the namespace", &None, name)?;
         }
+        seen = client.request(Method::DELETE, &path, None).await?;
     }
-    seen = client.request(Method::DELETE, &path, None).await?;
     let seen = wait(&client, &path, seen).await.map_err(|why| {
         Failure::failed(format!(
             "{shown} is not removed yet: {why}. The cluster goes on, and the same command waits again"

@@ -79,6 +79,31 @@ fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() 
     assert!(!ended.success(), "the stream looks complete");
     other.ping();
 
+    assert_audited(&running, &admin, &shop);
+    assert!(!listed.contains(&shop.token[24..]), "{listed}");
+
+    // Node 2 restarts without a majority, and its checkpoint may be from before all tokens.
+    running.clear();
+    let _alone = nodes.start(2, THREE);
+    wait_until("node 2 has started", || {
+        let statuses = [shop.increment("shop").0, at(2, "").increment("default").0];
+        assert!(
+            statuses.iter().all(|status| matches!(status, 0 | 401 | 503)),
+            "{statuses:?}"
+        );
+        assert_ne!(nodes.get(2, "/metrics").0, 200);
+        (statuses[0] != 0).then_some(())
+    });
+    let _first = nodes.start(1, THREE);
+    wait_until("the cluster serves", || {
+        (at(2, &admin.token).increment("shop").0 == 200).then_some(())
+    });
+    assert_eq!(shop.increment("shop").0, 401);
+}
+
+/// Checks the audit lines about a token that `admin` has created and revoked.
+fn assert_audited(running: &[Running], admin: &User, shop: &User) {
+    let id = &shop.token[7..23];
     let log = running[0].stderr() + &running[1].stderr();
     let by_admin = format!("who=\"token {}\" from=127.0.0.1", &admin.token[7..23]);
     for line in [
@@ -99,31 +124,11 @@ fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() 
             .0,
         404
     );
-    let log = running[0].stderr() + &listed;
+    let log = running[0].stderr();
     assert!(
-        [&admin, &shop]
-            .iter()
-            .all(|user| !log.contains(&user.token[24..])),
+        [admin, shop].iter().all(|user| !log.contains(&user.token[24..])),
         "{log}"
     );
-
-    // Node 2 restarts without a majority, and its checkpoint may be from before all tokens.
-    running.clear();
-    let _alone = nodes.start(2, THREE);
-    wait_until("node 2 has started", || {
-        let statuses = [shop.increment("shop").0, at(2, "").increment("default").0];
-        assert!(
-            statuses.iter().all(|status| matches!(status, 0 | 401 | 503)),
-            "{statuses:?}"
-        );
-        assert_ne!(nodes.get(2, "/metrics").0, 200);
-        (statuses[0] != 0).then_some(())
-    });
-    let _first = nodes.start(1, THREE);
-    wait_until("the cluster serves", || {
-        (at(2, &admin.token).increment("shop").0 == 200).then_some(())
-    });
-    assert_eq!(shop.increment("shop").0, 401);
 }
 
 /// The status of a call without a token, after the only token has expired.
