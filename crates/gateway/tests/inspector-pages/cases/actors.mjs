@@ -81,7 +81,7 @@ export default {
 		await page.part("State").getByRole("button", { name: "Save" }).click();
 		await page.part("State").locator("output.bad").waitFor();
 
-		const destroy = page.part("End").getByRole("button", { name: "Destroy this actor" });
+		const destroy = page.part("Destroy").getByRole("button", { name: "Destroy this actor" });
 		await destroy.click();
 		await page.sees("Destroy counter first?");
 		await page.page.getByRole("button", { name: "Cancel" }).click();
@@ -213,6 +213,19 @@ export default {
 		await nodes.getByText("up", { exact: true }).waitFor();
 		assert.equal(await page.part("Shards").getByRole("row").count(), body.shards.length + 1);
 		await page.isSound("cluster");
+		await page.close();
+	},
+
+	async "an open page lets its actor fall asleep"(browser) {
+		const id = await made("sleeper", "tired");
+		const page = await open(browser, `#/actor/${id}`);
+		await page.part("State").waitFor();
+		const [traces, summaries] = [() => page.page.waitForResponse(/traces$/), []];
+		await page.page.getByText("sleeping", { exact: true }).waitFor();
+		page.page.on("request", (request) => request.url().endsWith("/summary") && summaries.push(request));
+		await traces();
+		await traces();
+		assert.deepEqual(summaries, []);
 		await page.close();
 	},
 

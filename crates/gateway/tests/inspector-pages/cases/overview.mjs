@@ -42,6 +42,7 @@ export default {
 				await total(page, "Nodes").getByText("2 of 3").waitFor();
 				await page.part("Nodes and shards").getByText(/owns [4-9] shards/).first().waitFor();
 				await total(page, "Actors").getByText("373", { exact: true }).waitFor();
+				await page.sees(/Shard \d has a new owner: node 3 → [12]/);
 				await page.isSound("missing-node");
 
 				await page.page.context().setOffline(true);
@@ -64,6 +65,8 @@ export default {
 			const page = await open(browser, "", { token: "", at });
 			await page.part("Nodes and shards").getByRole("heading", { name: "us 1 node" }).waitFor();
 			await total(page, "Actors").getByText("1", { exact: true }).waitFor();
+			assert.ok((await fetch(`${first}/cluster/shards/0/split`, { method: "POST" })).ok);
+			await page.sees(/Shard \d+ is new/);
 			await page.page.getByRole("link", { name: "Cluster" }).click();
 			const us = (part) => page.part(part).getByText("us", { exact: true }).first().waitFor();
 			await Promise.all(["Regions", "Nodes", "Shards"].map(us));
@@ -93,6 +96,8 @@ export default {
 		await page.sees("Shard 1 splits: half → shard 2");
 		await page.page.getByRole("img", { name: "Shard 0: being copied to this node" }).waitFor();
 		await total(page, "Last backup").getByText("3 h ago").waitFor();
+		await page.page.getByRole("button", { name: "Pause" }).click();
+		await page.isSound("moves");
 		await page.page.unrouteAll({ behavior: "ignoreErrors" });
 		await page.close();
 	},

@@ -103,6 +103,9 @@ export default {
 			await site.goto(`${at}/inspector/ui/`);
 			await signIn(site, ADMIN);
 			await site.getByRole("region", { name: "Nodes and shards" }).waitFor();
+			await site.evaluate((id) => (location.hash = `#/actor/${id}`), id);
+			await site.getByRole("button", { name: "Call" }).click();
+			await site.getByLabel("Answer").filter({ hasText: "2" }).waitFor();
 			assert.match(await child.evaluate(spy), /^(closed|SecurityError)$/, `the opener, at ${at}${query}`);
 			assert.deepEqual(await child.evaluate(() => [Object.keys(localStorage), sessionStorage.length, document.cookie]), [["visits"], 0, ""]);
 			await context.close();

@@ -5,7 +5,7 @@ import { statusPill } from "./actors.js";
 import { during, outcome, sure } from "./controls.js";
 import { databasePart } from "./database.js";
 import { card, code, el, facts, faint, heading, patch } from "./dom.js";
-import { keyOf, listed, time } from "./format.js";
+import { counted, keyOf, listed, regionOf, time } from "./format.js";
 import { ask, messageOf, session } from "./gateway.js";
 import { connectionsPart, schedulesPart } from "./holdings.js";
 import { repeat } from "./live.js";
@@ -29,13 +29,15 @@ function endCard(path, label, reload) {
 		await ask(path, { method: "DELETE" });
 		await reload();
 	}));
-	return card("End", "This cannot be undone", el("div", { class: "buttons" }, button, said));
+	return card("Destroy", "This cannot be undone", el("div", { class: "buttons" }, button, said));
 }
 
 /** @param {any} crash Why the actor cannot be woken, or its `run` hook fails. */
 function crashOf(crash) {
+	if (!crash) return false;
+	const found = `this actor has failed to start or to run ${counted(crash.failures, "time")}, last with \`${crash.group}.${crash.code}\``;
 	const next = "the log of its owner has the cause. If its state cannot be read, replace the state, or run the earlier code";
-	return problemList("Crash", crash ? [{ level: "critical", found: `this actor fails to start or to run: \`${JSON.stringify(crash)}\``, next }] : []);
+	return problemList("Crash", [{ level: "critical", found, next }]);
 }
 
 /** @param {import("./types.js").Route} route */
@@ -43,16 +45,17 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	const path = `gateway/${encodeURIComponent(id)}/inspector`;
 	const namespace = query.get("namespace") ?? session.namespace;
 	// The inspector token of an actor opens that actor, but not the list.
-	const describe = ask(`actors?${new URLSearchParams({ namespace, actor_ids: id })}`).catch(() => ({}));
-	const [first, found] = await Promise.all([ask(`${path}/summary`), describe]);
-	const [info = {}] = listed(found.actors);
+	const describe = () => ask(`actors?${new URLSearchParams({ namespace, actor_ids: id })}`).then((found) => listed(found.actors)[0], () => undefined);
+	const [first, info = {}] = await Promise.all([ask(`${path}/summary`), describe()]);
 	const label = info.name ? `${info.name} ${keyOf(info.key)}` : id;
 	// The summary of a TypeScript actor has no status. Its runner has no route for SQL that only reads.
 	const isRust = first.status !== undefined;
+	let last = first;
 	const [status, notes, trouble] = [el("span"), el("div", { class: "rows" }), el("div")];
 
 	/** @param {any} summary */
 	async function show(summary) {
+		last = summary;
 		patch(status, statusPill(summary.status ?? info.status));
 		patch(notes, crashOf(summary.crash), warningList(summary.warnings));
 		await Promise.all([...wide, ...narrow].map((part) => part.update(summary)));
@@ -60,13 +63,20 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	const actor = { path, refresh: async () => show(await ask(`${path}/summary`)) };
 	const turns = turnsPart(actor, isRust);
 	const wide = [workflowsPart(actor), statePart(actor), ...(isRust && first.isDatabaseEnabled ? [databasePart(actor)] : []), turns];
-	const narrow = [actionsPart(actor), schedulesPart(), queuesPart(actor), connectionsPart()];
+	const timed = [schedulesPart(), queuesPart(actor)];
+	const narrow = [actionsPart(actor), ...timed, connectionsPart()];
 	await show(first);
 
 	/** @param {() => Promise<unknown>} work */
 	const reporting = (work) => work().then(() => patch(trouble), (error) => patch(trouble, el("p", { role: "alert", class: "refusal" }, `This page is not up to date. ${messageOf(error)}`)));
-	// Reading the turns does not wake a Rust actor, and reading the rest does. So an open page lets the actor sleep.
-	if (isRust) repeat(EVERY_MS, signal, () => reporting(async () => (await turns.read()) && actor.refresh()));
+	// Reading its turns and its status does not wake a Rust actor, and reading the rest does. So an open page lets the actor sleep.
+	async function follow() {
+		if (await turns.read()) return actor.refresh();
+		for (const part of timed) part.update(last);
+		const now = info.name && (await describe());
+		if (now) patch(status, statusPill(now.status));
+	}
+	if (isRust) repeat(EVERY_MS, signal, () => reporting(follow));
 	const list = `#/actors?${new URLSearchParams({ namespace, name: info.name ?? "" })}`;
 	return [
 		heading(info.name ? [faint(info.name), " ", keyOf(info.key)] : id, status, el("button", { type: "button", class: "end", click: () => reporting(actor.refresh) }, "Refresh")),
@@ -74,7 +84,7 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 		el("div", { class: "rows" },
 			notes,
 			el("section", { class: "card", "aria-label": "Facts" }, facts([
-				["Type", info.name && el("a", { href: list }, info.name)], ["Namespace", info.namespace], ["Region", info.datacenter],
+				["Type", info.name && el("a", { href: list }, info.name)], ["Namespace", info.namespace], ["Region", regionOf(info.datacenter)],
 				["Created", info.create_ts && time(info.create_ts)], ["Id", code(id)],
 			])),
 			el("div", { class: "sides top" },

@@ -1,7 +1,7 @@
 // The list of actors, page by page. Its filters and its position are in the URL, so that bookmarks and the back button work.
 
 import { card, code, el, empty, faint, heading, optional, pill, table } from "./dom.js";
-import { counted, keyOf, listed, time } from "./format.js";
+import { counted, keyOf, listed, regionOf, time } from "./format.js";
 import { ask, session } from "./gateway.js";
 import { warningList } from "./problems.js";
 
@@ -61,11 +61,10 @@ export async function actorsPage({ query, reload }) {
 	const names = Object.keys(types.names ?? {});
 	const page = await find({ namespace, name, key, cursor }, names);
 	session.namespace = namespace;
-	const actors = listed(page.actors);
-	const hasRegions = actors.some((actor) => !["default", "0"].includes(actor.datacenter));
+	const actors = listed(page.actors).sort((a, b) => a.name.localeCompare(b.name) || a.key.localeCompare(b.key, "en", { numeric: true }));
 	const rows = actors.map((actor) => [
 		el("a", { href: `#/actor/${actor.actor_id}?${queryOf({ namespace })}` }, keyOf(actor.key)), actor.name, statusPill(actor.status),
-		hasRegions ? actor.datacenter : "", faint(time(actor.create_ts)), faint(code(actor.actor_id)),
+		regionOf(actor.datacenter), faint(time(actor.create_ts)), faint(code(actor.actor_id)),
 	]);
 	/** @param {string} cursor */
 	const at = (cursor) => `#/actors?${queryOf({ namespace, name, cursor })}`;

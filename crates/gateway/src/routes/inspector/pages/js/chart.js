@@ -84,8 +84,11 @@ export function chartCard({ title, lines, least, label, figures }) {
 		const distance = (point) => Math.abs(x(point.at) - WIDTH * (pointer ?? 0));
 		const pointed = pointer === undefined ? undefined : points.toSorted((a, b) => distance(a) - distance(b))[0];
 		const missing = (pointed ?? latest.at(-1))?.missing ?? [];
-		const partial = points.map((point, at) => (point.missing.length ? `M${x(Math.max(points[at - 1]?.at ?? 0, point.at - GAP_MS))},0H${x(point.at)}V${HEIGHT}H${x(Math.max(points[at - 1]?.at ?? 0, point.at - GAP_MS))}Z` : ""));
-		patch(hint, pointed && `${ago(now - pointed.at)} `, missing.length > 0 && el("span", { class: "partly" }, `without node ${missing.join(", ")}`));
+		const partial = points.map((point, at) => {
+			const from = x(Math.max(points[at - 1]?.at ?? point.at, point.at - GAP_MS));
+			return point.missing.length ? `M${from},0H${x(point.at)}V${HEIGHT}H${from}Z` : "";
+		});
+		patch(hint, pointed && `${ago(now - pointed.at)} `, missing.length > 0 && el("span", { class: "partly" }, `without ${missing.length > 1 ? "nodes" : "node"} ${missing.join(", ")}`));
 		patch(values, figures(pointed ? [pointed] : latest));
 		patch(plot,
 			el("div", { class: "axis", "aria-hidden": "true" }, [label(top), label(top / 2), "0"].map((text) => el("span", {}, text))),

@@ -25,7 +25,7 @@ export async function clusterPage({ reload }) {
 	]);
 	const regionRows = regions.map((region) => [el("b", {}, region.name), region.id, region.nodes.join(", "), region.shards.length]);
 	const nodeHeads = ["Node", "State", "Region", "Address", optional("Gateway"), "Zone", numbers("Owns"), numbers("Replicas"), optional("Starts", "number"), optional("Code version", "number")];
-	const shardHeads = ["Shard", "Region", "Owner", optional("Preferred owner"), "Is on", optional("Should be on"), "Being copied to", "Being split into", numbers("Epoch")];
+	const shardHeads = ["Shard", "Region", "Owner", optional("Preferred owner"), "On nodes", optional("Should be on"), "Being copied to", "Being split into", numbers("Epoch")];
 	return [
 		heading(["Cluster ", faint(all.name)], el("button", { type: "button", class: "end", click: reload }, "Refresh")),
 		el("div", { class: "rows" },

@@ -58,5 +58,8 @@ export const plain = (value) => (value === null || value === undefined ? "" : ty
  */
 export const listed = (values) => (Array.isArray(values) ? values : []);
 
+/** @param {string | undefined} name The name of a region. Empty in a cluster without regions. */
+export const regionOf = (name) => (name === "0" ? "" : name);
+
 /** @param {string | undefined} key The key of an actor. A single slash is the empty key. */
 export const keyOf = (key) => (!key || key === "/" ? "(no key)" : key);

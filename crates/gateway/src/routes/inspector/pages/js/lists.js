@@ -12,6 +12,9 @@ const [AVERAGE_MS, LINE_MS] = [10_000, 60_000];
 /** Hot actors that are shown. */
 const HOTTEST = 6;
 
+/** @type {Record<string, string>} */
+const RUNNER_TONES = { ready: "good", draining: "notice", silent: "critical" };
+
 /** @param {import("./types.js").ActorRef} actor */
 const hrefOf = ({ id, namespace }) => `#/actor/${id}${namespace ? `?${new URLSearchParams({ namespace })}` : ""}`;
 
@@ -38,10 +41,11 @@ export function typeList({ types, nodes, bucketEndsUs }, series, isExact) {
 		const { actors = 0, awake = 0, namespace = "default" } = stored.get(id) ?? {};
 		const rates = average(recent.map((point) => point.types.get(id)));
 		const errors = rates?.errors ? el("span", { class: "bad" }, rate(rates.errors)) : faint(rate(rates?.errors));
+		const isKnown = name !== "" && (isExact || actors > 0);
 		return [
 			name ? [el("a", { href: `#/actors?${new URLSearchParams({ name, namespace })}` }, name), typescript && [" ", pill("TypeScript")]] : faint("other, or not served"),
-			name ? `${isExact ? "" : "≥ "}${whole(actors)}` : UNKNOWN,
-			faint(name ? whole(awake) : UNKNOWN),
+			isKnown ? `${isExact ? "" : "≥ "}${whole(actors)}` : UNKNOWN,
+			faint(isKnown ? whole(awake) : UNKNOWN),
 			sparkline(line, (point) => point.types.get(id)?.calls ?? 0),
 			rate(rates?.calls),
 			duration(quantile(rates, 0.99, bucketEndsUs)),
@@ -80,7 +84,7 @@ export function failureList({ failures, at }) {
 export function runnerList({ runners }) {
 	if (!runners.length) return empty("No runners", "Only TypeScript actors need one: ", code("clinch runner -- node server.mjs"));
 	const rows = runners.map((runner) => [
-		code(runner.key), [pill(runner.status, runner.status === "draining" ? "notice" : "good"), !runner.durable && [" ", pill("not durable", "warning")]],
+		code(runner.key), [pill(runner.status, RUNNER_TONES[runner.status]), !runner.durable && [" ", pill("not durable", "warning")]],
 		runner.namespace, runner.pool, runner.version, runner.node, whole(runner.actors),
 	]);
 	return table("Runners", ["Runner", "Status", optional("Namespace"), "Pool", optional("Version", "number"), optional("Node", "number"), numbers("Actors")], rows);

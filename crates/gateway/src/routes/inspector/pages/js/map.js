@@ -7,8 +7,8 @@ import { UNKNOWN, counted, rate } from "./format.js";
 /** @typedef {import("./types.js").ClusterNode} ClusterNode */
 /** @typedef {import("./types.js").ClusterShard} ClusterShard */
 
-/** Moves that are named. */
-const MOVES_MAX = 8;
+/** Moves and changes that are named. */
+const MOVES_MAX = 6;
 /** A shard has the darkest colour only from this number of calls a second. */
 const BUSY_MIN = 20;
 
@@ -26,20 +26,22 @@ export function moveOf({ replicas, voters }) {
 /**
  * @param {Overview} overview
  * @param {Map<number, number> | undefined} rates The calls a second of each node.
+ * @param {string[]} changes What has happened lately.
  */
-export function clusterMap(overview, rates) {
+export function clusterMap(overview, rates, changes) {
 	const { regions, nodes, shards } = overview.cluster;
 	const shown = regions.map((region) => ({ ...region, members: nodes.filter((node) => region.nodes.includes(node.id) && overview.nodes.some(({ id }) => id === node.id)) }));
 	const areas = shown.filter(({ members }) => members.length).map((region, _, all) =>
-		el("div", { class: all.length > 1 ? "region named" : "region" },
+		el("div", { class: all.length > 1 ? `region named of-${Math.min(region.members.length, 3)}` : "region" },
 			all.length > 1 && el("h3", {}, region.name, " ", faint(`${counted(region.members.length, "node")} · ${counted(region.shards.length, "shard")}`)),
 			el("ul", { class: "nodes" }, region.members.map((node) => nodeCard(overview, node, rates?.get(node.id))))));
+	const moves = [...underWay(overview).map((text) => pill(text, "notice")), ...changes.map((text) => pill(text))];
 	const legend = [["owned heat-1", "owner"], ["owned heat-4", "busy owner"], ["", "replica"], ["arriving", "being copied"], ["lost", "no owner"]];
 	return [
 		el("div", { class: "regions" }, areas),
 		shards.length === 0 && empty("No shards yet", "They are placed when enough nodes are up."),
 		el("div", { class: "under" },
-			el("ul", { class: "moves", "aria-label": "Under way" }, underWay(overview).map((text) => el("li", {}, pill(text, "notice")))),
+			el("ul", { class: "moves", "aria-label": "Moves" }, moves.slice(0, MOVES_MAX).map((move) => el("li", {}, move)), moves.length > MOVES_MAX && el("li", {}, faint(`and ${moves.length - MOVES_MAX} more`))),
 			el("ul", { class: "legend", "aria-label": "Legend" }, legend.map(([kind, text]) => el("li", {}, el("span", { class: `shard ${kind}` }), text)))),
 	];
 }
@@ -97,6 +99,5 @@ function underWay({ cluster: { shards, split } }) {
 		if (!to.length) return [];
 		return from.length ? `Shard ${shard.id} moves: node ${from.join(", ")} → ${to.join(", ")}` : `Shard ${shard.id} is copied to node ${to.join(", ")}`;
 	});
-	const more = moves.length > MOVES_MAX ? [`${moves.length - MOVES_MAX} more`] : [];
-	return [...(split ? [`Shard ${split.from} splits: half → shard ${split.to}`] : []), ...moves.slice(0, MOVES_MAX), ...more];
+	return [...(split ? [`Shard ${split.from} splits: half → shard ${split.to}`] : []), ...moves];
 }

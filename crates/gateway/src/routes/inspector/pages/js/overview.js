@@ -1,5 +1,6 @@
 // The first page: the cluster at a glance, anew each second.
 
+import { Changes } from "./changes.js";
 import { chartCard } from "./chart.js";
 import { card, code, el, faint, heading, patch, pill } from "./dom.js";
 import { UNKNOWN, ago, counted, duration, rate, time, whole } from "./format.js";
@@ -96,6 +97,7 @@ function totals(overview) {
 /** @param {import("./types.js").Route} route */
 export async function overviewPage({ signal, reload }) {
 	let overview = await read();
+	const changes = new Changes();
 	const place = () => el("div");
 	const [problems, map, types, hottest, failures, slowest, runners] = Array.from({ length: 7 }, place);
 	const [health, trouble, sums] = [el("span", { role: "status" }), place(), el("dl")];
@@ -106,7 +108,7 @@ export async function overviewPage({ signal, reload }) {
 		el("div", { class: "thirds" }, charts.map((chart) => chart.card)),
 		card("Nodes and shards", "Each square is a replica of a shard", map),
 		el("div", { class: "sides" }, card("Actors by type", "Rates of the last 10 s", types), card("Hottest actors", "Calls a second", hottest)),
-		el("div", { class: "sides" }, el("div", { class: "rows" }, card("Recent failures", "The last hour", failures), card("Runners", "", runners)), card("Slowest calls", "The last minute", slowest)));
+		el("div", { class: "sides top" }, el("div", { class: "rows" }, card("Recent failures", "The last hour", failures), card("Runners", "", runners)), card("Slowest calls", "The last minute", slowest)));
 
 	function draw() {
 		series.add(overview);
@@ -115,7 +117,7 @@ export async function overviewPage({ signal, reload }) {
 		patch(health, verdict(overview.problems));
 		patch(problems, problemList("Problems", overview.problems));
 		patch(sums, totals(overview));
-		patch(map, clusterMap(overview, latest.at(-1)?.nodes));
+		patch(map, clusterMap(overview, latest.at(-1)?.nodes, changes.after(overview)));
 		patch(types, typeList(overview, series, uncounted(overview) === 0));
 		patch(hottest, hottestList(overview));
 		patch(failures, failureList(overview));

@@ -76,10 +76,12 @@ export function turnsPart({ path }, isRust) {
 	const [hint, place] = [el("span"), el("div")];
 	/** @type {Map<string, Turn>} */
 	let known = new Map();
+	// Otherwise the page would wake an actor because it has fallen asleep.
+	const newest = () => [...known].findLast(([, turn]) => !["on_sleep", "on_wake"].includes(turn.name))?.[0];
 
-	/** Reads the turns again. Returns whether there is a new one. */
+	/** Reads the turns again. Returns whether there is a new one, other than those of waking and falling asleep. */
 	async function read() {
-		const newest = [...known.keys()].at(-1);
+		const before = newest();
 		for (const span of spansIn((await ask(`${path}/traces`)).otlp)) if (span.name !== OWN) known.set(`${span.spanId} ${span.startTimeUnixNano}`, turnOf(span));
 		known = new Map([...known].sort(([, a], [, b]) => a.began - b.began).slice(-KEPT));
 		const turns = [...known.values()];
@@ -87,7 +89,7 @@ export function turnsPart({ path }, isRust) {
 		const why = isRust ? "An owner remembers the latest turns of its shard. New ones appear here." : "The runner of this actor reports none.";
 		patch(hint, turns.length > 0 && counted(turns.length, "turn"));
 		patch(place, turns.length ? [strip(turns), rows(turns.slice(-ROWS).reverse()), legend] : empty("No recent turns", why));
-		return [...known.keys()].at(-1) !== newest;
+		return newest() !== before;
 	}
 
 	return {
