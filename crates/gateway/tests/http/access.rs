@@ -6,7 +6,7 @@ use crate::client::Server;
 use crate::support::memory::{Memory, TOKEN, lock};
 
 /// The routes that need no token.
-const PUBLIC: [&str; 10] = [
+const PUBLIC: [&str; 12] = [
     "/",
     "/health",
     "/ready",
@@ -16,6 +16,8 @@ const PUBLIC: [&str; 10] = [
     "/inspector/ui",
     "/inspector/ui/",
     "/inspector/ui/app.js",
+    "/inspector/ui/icon.svg",
+    "/inspector/ui/js/{module}",
     "/inspector/ui/style.css",
 ];
 const ID: &str = "000003ff0123456789abcdef00112233";

@@ -15,7 +15,6 @@ pub(super) fn all(cluster: &Value, reports: &Reports, totals: &Totals<'_>, runne
         all.extend(ownerless(cluster));
         all.extend(without_report(cluster, reports));
     }
-    all.extend(of_restore(cluster).filter(|_| !all.iter().any(|note| note.found.contains("restore"))));
     all.extend(of_runners(totals, runners));
     all.sort_by_key(|note| note.level);
     let shown = all
@@ -58,22 +57,6 @@ fn without_report(cluster: &Value, reports: &Reports) -> Vec<Note> {
     notes.collect()
 }
 
-fn of_restore(cluster: &Value) -> Option<Note> {
-    let (found, advice) = match cluster["restore"]["stage"].as_str()? {
-        "waiting" => ("the cluster waits for a restore", "run `clinch restore TARGET`"),
-        "restoring" => (
-            "a restore is under way, and calls are refused",
-            "wait for `clinch restore`. If it has ended, run it again",
-        ),
-        "quiet" => (
-            "the cluster is quiet after a restore, so schedules, one-way sends and `run` hooks wait",
-            "check the data, and run `clinch resume`",
-        ),
-        _ => return None,
-    };
-    Some(Note::new(found.to_owned(), advice))
-}
-
 fn of_runners(totals: &Totals<'_>, runners: &[RunnerInfo]) -> Vec<Note> {
     let mut notes = Vec::new();
     let hosted = totals.types.keys().filter(|name| hosted::is_hosted(name));
@@ -104,19 +87,4 @@ fn of_runners(totals: &Totals<'_>, runners: &[RunnerInfo]) -> Vec<Note> {
         ));
     }
     notes
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_quiet_cluster_is_a_problem_until_it_is_resumed() {
-        let problems = |cluster: Value| all(&cluster, &Reports::new(), &Totals::default(), &[]);
-        let quiet = problems(json!({ "restore": { "stage": "quiet" } }));
-        assert_eq!(items(&quiet).len(), 1, "{quiet}");
-        assert!(quiet[0]["next"].as_str().unwrap().contains("`clinch resume`"));
-        assert_eq!(problems(json!({ "restore": { "stage": "resumed" } })), json!([]));
-        assert_eq!(problems(json!({})), json!([]));
-    }
 }

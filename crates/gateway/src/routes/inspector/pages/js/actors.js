@@ -61,7 +61,9 @@ export async function actorsPage({ query, reload }) {
 	const names = Object.keys(types.names ?? {});
 	const page = await find({ namespace, name, key, cursor }, names);
 	session.namespace = namespace;
-	const actors = listed(page.actors).sort((a, b) => a.name.localeCompare(b.name) || a.key.localeCompare(b.key, "en", { numeric: true }));
+	const actors = listed(page.actors);
+	// The gateway lists by id. One sorted page among several would seem to lack the keys in between.
+	if (!cursor && !page.pagination?.cursor) actors.sort((a, b) => a.name.localeCompare(b.name) || a.key.localeCompare(b.key, "en", { numeric: true }));
 	const rows = actors.map((actor) => [
 		el("a", { href: `#/actor/${actor.actor_id}?${queryOf({ namespace })}` }, keyOf(actor.key)), actor.name, statusPill(actor.status),
 		regionOf(actor.datacenter), faint(time(actor.create_ts)), faint(code(actor.actor_id)),

@@ -108,7 +108,8 @@ export async function overviewPage({ signal, reload }) {
 		el("div", { class: "thirds" }, charts.map((chart) => chart.card)),
 		card("Nodes and shards", "Each square is a replica of a shard", map),
 		el("div", { class: "sides" }, card("Actors by type", "Rates of the last 10 s", types), card("Hottest actors", "Calls a second", hottest)),
-		el("div", { class: "sides top" }, el("div", { class: "rows" }, card("Recent failures", "The last hour", failures), card("Runners", "", runners)), card("Slowest calls", "The last minute", slowest)));
+		el("div", { class: "sides" }, card("Recent failures", "The last hour", failures), card("Slowest calls", "The last minute", slowest)),
+		card("Runners", "", runners));
 
 	function draw() {
 		series.add(overview);
