@@ -1,7 +1,8 @@
 // The inspector's pages in Chromium, against real nodes; and the linter and the type checker for their files.
 //   node run.mjs [WORD]       only cases with WORD in their names
 // PROGRAM names the program (default: the debug build), CHROMIUM the browser (/usr/bin/chromium), PORT the first port (16560), PAGES the
-// folder of the pages' files, and SHOTS a folder for screenshots. `overview.png` there is the picture of the README.
+// folder of the pages' files, and SHOTS a folder for screenshots. `overview.png` there is the picture of the README, docs/guide/inspector.png:
+// make it on an idle machine, with an optimised program and LOAD_SECONDS=29.
 // The last line is `N passed, N failed`; the exit status is 0 only without failures.
 import { rmSync } from "node:fs";
 import actors from "./cases/actors.mjs";

@@ -1,9 +1,10 @@
 // The overview, on clusters of several nodes.
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { join } from "node:path";
 import { open, shots } from "../lib/browser.mjs";
 import { call, load, populate } from "../lib/load.mjs";
-import { withCluster } from "../lib/nodes.mjs";
+import { dir, program, withCluster } from "../lib/nodes.mjs";
 
 /** The seconds of load that the screenshot shows. With 29, they fill its charts. */
 const SHOWN = Number(process.env.LOAD_SECONDS ?? 5);
@@ -14,6 +15,7 @@ export default {
 	async "the overview shows a cluster under load, and a killed node as missing"(browser) {
 		await withCluster("three", ["--shards", "9"], async (at, pids) => {
 			await populate(at);
+			execFileSync(program, ["backup", "--to", join(dir, "backup"), "--gateway", at], { stdio: "ignore" });
 			const stop = load(at);
 			try {
 				const page = await open(browser, "", { token: "", at });
@@ -24,9 +26,10 @@ export default {
 				await page.part("Recent failures").getByText("Username is too short").waitFor();
 				const hottest = page.part("Hottest actors").getByRole("link", { name: "page-views" });
 				await hottest.waitFor();
+				await total(page, "Last backup").getByText(/ ago$/).waitFor();
 				await page.sees("Healthy");
 				await page.page.waitForFunction((points) => document.querySelector(".chart .line").getAttribute("d").split("L").length >= points, SHOWN, { timeout: 120_000 });
-				await page.page.screenshot({ path: join(shots, "overview.png"), fullPage: true, clip: { x: 0, y: 0, width: 1280, height: 925 } });
+				await page.page.screenshot({ path: join(shots, "overview.png"), fullPage: true, clip: { x: 0, y: 0, width: 1280, height: 934 } });
 
 				// The keyboard's place survives the updates.
 				const type = page.part("Actors by type").getByRole("link", { name: "kvStore" });
