@@ -84,15 +84,16 @@ fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() 
 
     // Node 2 restarts without a majority, and its checkpoint may be from before all tokens.
     running.clear();
-    let _alone = nodes.start(2, THREE);
+    let alone = nodes.start(2, THREE);
     wait_until("node 2 has started", || {
+        let has_started = alone.stderr().contains("node started");
         let statuses = [shop.increment("shop").0, at(2, "").increment("default").0];
         assert!(
             statuses.iter().all(|status| matches!(status, 0 | 401 | 503)),
             "{statuses:?}"
         );
         assert_ne!(nodes.get(2, "/metrics").0, 200);
-        (statuses[0] != 0).then_some(())
+        has_started.then_some(())
     });
     let _first = nodes.start(1, THREE);
     wait_until("the cluster serves", || {
