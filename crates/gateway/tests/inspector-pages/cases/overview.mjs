@@ -28,7 +28,9 @@ export default {
 				await hottest.waitFor();
 				await total(page, "Last backup").getByText(/ ago$/).waitFor();
 				await page.sees("Healthy");
-				await page.page.waitForFunction((points) => document.querySelector(".chart .line").getAttribute("d").split("L").length >= points, SHOWN, { timeout: 120_000 });
+				await page.page.waitForFunction((ms) => performance.now() > ms, SHOWN * 1000, { polling: 200, timeout: 0 });
+				// On a busy machine, a shard may be late for a report.
+				await total(page, "Actors").getByText("373", { exact: true }).waitFor();
 				await page.page.screenshot({ path: join(shots, "overview.png"), fullPage: true, clip: { x: 0, y: 0, width: 1280, height: 934 } });
 
 				// The keyboard's place survives the updates.

@@ -25,7 +25,7 @@ export function moveOf({ replicas, voters }) {
 
 /**
  * @param {Overview} overview
- * @param {Map<number, number> | undefined} rates The calls a second of each node.
+ * @param {Map<number, number>} rates The calls a second of each node.
  * @param {string[]} changes What has happened lately.
  */
 export function clusterMap(overview, rates, changes) {
@@ -34,7 +34,7 @@ export function clusterMap(overview, rates, changes) {
 	const areas = shown.filter(({ members }) => members.length).map((region, _, all) =>
 		el("div", { class: all.length > 1 ? `region named of-${Math.min(region.members.length, 3)}` : "region" },
 			all.length > 1 && el("h3", {}, region.name, " ", faint(`${counted(region.members.length, "node")} · ${counted(region.shards.length, "shard")}`)),
-			el("ul", { class: "nodes" }, region.members.map((node) => nodeCard(overview, node, rates?.get(node.id))))));
+			el("ul", { class: "nodes" }, region.members.map((node) => nodeCard(overview, node, rates.get(node.id))))));
 	const moves = [...underWay(overview).map((text) => pill(text, "notice")), ...changes.map((text) => pill(text))];
 	const legend = [["owned heat-1", "owner"], ["owned heat-4", "busy owner"], ["", "replica"], ["arriving", "being copied"], ["lost", "no owner"]];
 	return [

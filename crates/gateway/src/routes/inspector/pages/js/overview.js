@@ -9,7 +9,7 @@ import { failureList, hottestList, runnerList, slowestList, typeList } from "./l
 import { repeat } from "./live.js";
 import { clusterMap } from "./map.js";
 import { problemList, verdict } from "./problems.js";
-import { Series, average, quantile } from "./rates.js";
+import { Series, average, nodeRates, quantile } from "./rates.js";
 
 /** @typedef {import("./types.js").Overview} Overview */
 /** @typedef {import("./types.js").Child} Child */
@@ -118,7 +118,7 @@ export async function overviewPage({ signal, reload }) {
 		patch(health, verdict(overview.problems));
 		patch(problems, problemList("Problems", overview.problems));
 		patch(sums, totals(overview));
-		patch(map, clusterMap(overview, latest.at(-1)?.nodes, changes.after(overview)));
+		patch(map, clusterMap(overview, nodeRates(latest), changes.after(overview)));
 		patch(types, typeList(overview, series, uncounted(overview) === 0));
 		patch(hottest, hottestList(overview));
 		patch(failures, failureList(overview));

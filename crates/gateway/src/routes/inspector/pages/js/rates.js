@@ -56,6 +56,17 @@ export function average(all) {
 }
 
 /**
+ * The average calls a second of each node that these points include.
+ * @param {Point[]} points
+ */
+export function nodeRates(points) {
+	/** @type {Map<number, number>} */
+	const sums = new Map();
+	for (const [id, calls] of points.flatMap((point) => [...point.nodes])) sums.set(id, (sums.get(id) ?? 0) + calls / points.length);
+	return sums;
+}
+
+/**
  * The latency in milliseconds below which this part of the calls was. Undefined without calls.
  * @param {Rates | undefined} rates
  * @param {number} part
