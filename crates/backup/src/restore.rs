@@ -16,8 +16,8 @@ use crate::protocol::{Fill, Filled, Request, Waiting};
 use crate::target::Target;
 use crate::{Archive, Error, Event, Gateway, Manifest, Report, rows};
 
-/// Bytes of writes in one request. Proxies often refuse more than a MiB.
-const PART_BYTES: usize = 1000 << 10;
+/// KiB of writes in one request. Proxies often refuse more than a MiB.
+const PART_KIB: usize = 1000;
 /// Shards that are filled at the same time.
 const SHARDS_MAX: usize = 4;
 
@@ -119,7 +119,7 @@ impl Restore<'_> {
             let (writes, bytes) = file?;
             let mut rest = &writes[..];
             while !rest.is_empty() {
-                let len = rows::first_within(rest, limit!(PART_BYTES));
+                let len = rows::first_within(rest, limit!(PART_KIB) << 10);
                 let (first, later) =
                     rest.split_at(len.map_err(|error| Error::Target(format!("{name}: {error}")))?);
                 let end = offset + first.len() as u64;

@@ -5,6 +5,7 @@
 mod account;
 mod buyer;
 mod crasher;
+mod diary;
 mod hall;
 mod order;
 mod subject;
@@ -14,6 +15,7 @@ mod worker;
 pub use account::Account;
 pub use buyer::Buyer;
 pub use crasher::Crasher;
+pub use diary::{Diary, Step};
 pub use hall::{Hall, Visitor};
 pub use order::{Order, Shop};
 pub use subject::{Put, Subject};

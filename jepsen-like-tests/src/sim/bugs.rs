@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 74] = [
+pub const BUGS: [Bug; 81] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -364,6 +364,55 @@ pub const BUGS: [Bug; 74] = [
         ..bug(
             "promote-half-copy",
             "a copy takes over although it is not complete",
+        )
+    },
+    Bug {
+        faults: &[Fault::Backup, Fault::Loss, Fault::Reorder],
+        ..bug(
+            "cut-without-pause",
+            "owners name their last entries for a cut, and go on committing",
+        )
+    },
+    Bug {
+        faults: &[Fault::Backup, Fault::Bridge, Fault::OneWay, Fault::Isolate],
+        ..bug(
+            "cut-over-owner-change",
+            "a cut takes the word of an owner that no majority has confirmed",
+        )
+    },
+    Bug {
+        faults: &[Fault::Backup, Fault::Split, Fault::Pause],
+        ..bug(
+            "cut-between-slots",
+            "a cut counts although slots have left a shard, and the cluster state still has them there",
+        )
+    },
+    Bug {
+        faults: &[Fault::Backup, Fault::RegionSlow],
+        ..bug(
+            "restore-old-grants",
+            "the grants of a backup do not count in the restored cluster",
+        )
+    },
+    Bug {
+        faults: &[Fault::Backup, Fault::RegionSlow],
+        ..bug(
+            "restore-copy-marks",
+            "a backup has the positions of copies, without their records",
+        )
+    },
+    Bug {
+        faults: &[Fault::Backup],
+        ..bug(
+            "restore-old-sends",
+            "a restored send is dropped 23 hours after its turn",
+        )
+    },
+    Bug {
+        faults: &[Fault::Backup],
+        ..bug(
+            "quiet-fires",
+            "schedules fire in a restored cluster before it is resumed",
         )
     },
     Bug {

@@ -101,11 +101,13 @@ pub enum Fault {
     RegionOneWay,
     /// Packets between two regions are lost or take longer.
     RegionSlow,
+    /// An operator takes backups all the time, and in the end restores one. Each cut counts.
+    Backup,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 40] = [
+    pub const ALL: [Self; 41] = [
         Self::PowerLoss,
         Self::PowerLossSeveral,
         Self::PowerLossAll,
@@ -146,6 +148,7 @@ impl Fault {
         Self::RegionCut,
         Self::RegionOneWay,
         Self::RegionSlow,
+        Self::Backup,
     ];
 
     /// Faults of the links between regions. With one of them, a run has two regions.
@@ -194,6 +197,7 @@ impl Fault {
             Self::RegionCut => "region-cut",
             Self::RegionOneWay => "region-one-way",
             Self::RegionSlow => "region-slow",
+            Self::Backup => "backup",
         }
     }
 
@@ -206,7 +210,8 @@ impl Fault {
             | Self::Corrupt
             | Self::ClockSkew
             | Self::ClockDrift
-            | Self::LyingSync => 0,
+            | Self::LyingSync
+            | Self::Backup => 0,
             Self::PowerLossAll | Self::KillAll | Self::StateRot | Self::FullDisk => 1,
             Self::BitRot
             | Self::StateBack
@@ -244,7 +249,13 @@ impl Fault {
     fn is_drawn(self) -> bool {
         let is_special = matches!(
             self,
-            Self::LyingSync | Self::Remove | Self::Split | Self::Death | Self::Repeat | Self::Wipe
+            Self::LyingSync
+                | Self::Remove
+                | Self::Split
+                | Self::Death
+                | Self::Repeat
+                | Self::Wipe
+                | Self::Backup
         );
         !is_special && !Self::OF_REGIONS.contains(&self)
     }
@@ -319,6 +330,12 @@ impl Plan {
             if seed & 2 != 0 {
                 faults.extend(Fault::OF_REGIONS);
             }
+        }
+        // With splits, with removals and lost disks, with two regions, and in every third seed of the report.
+        let is_backed_up =
+            matches!(seed % 32, 7 | 21 | 24) || CHANGING_SEEDS.contains(&seed) && seed.is_multiple_of(3);
+        if only.is_none() && is_backed_up {
+            faults.insert(Fault::Backup);
         }
         // Operators have something to repeat, and nodes can be replaced.
         if only.is_none() && faults.contains(&Fault::Split) && seed / 16 % 2 == 1 {
@@ -396,6 +413,7 @@ mod tests {
                 Fault::Split => assert_eq!(with, 66),
                 Fault::Death => assert_eq!(with, 16),
                 Fault::Repeat => assert_eq!(with, 40),
+                Fault::Backup => assert_eq!(with, 19),
                 Fault::Wipe => assert_eq!(with, 13),
                 Fault::RegionSlow => assert_eq!(with, 6),
                 Fault::RegionCut | Fault::RegionOneWay => assert_eq!(with, 12),

@@ -7,6 +7,7 @@
 //! Invariant: a run depends only on its seed and its options. It needs its own process for this.
 //! Not here: the laws ([`crate::checkers`]).
 
+mod backups;
 pub mod bugs;
 pub mod check;
 pub mod cli;

@@ -9,11 +9,12 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clinch::cli::actors;
 use clinch::simulate::{Simulate as _, Simulation, entropy};
-use clinch::{RaftConfig, StorageConfig, Tuning};
+use clinch::{RaftConfig, Registry, StorageConfig, Tuning};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use super::backups::Backups;
 use super::clients::callers::Callers;
 use super::clients::crowd::Crowd;
 use super::clients::listeners::Listeners;
@@ -30,7 +31,7 @@ use super::laws::records;
 use super::nemesis::Nemesis;
 use super::places::{Places, node_of};
 use super::{Broken, Summary, limits, prefix};
-use crate::actors::{Account, Buyer, Hall, ON_PURPOSE, Order, Shop, Subject, Ticker, Worker};
+use crate::actors::{Account, Buyer, Diary, Hall, ON_PURPOSE, Order, Shop, Subject, Ticker, Worker};
 use crate::checkers::{self, Law};
 use crate::history::Recorder;
 use crate::stats;
@@ -143,6 +144,25 @@ fn keys(rng: &mut StdRng) -> Vec<String> {
     keys
 }
 
+/// The actor types of a run.
+pub(super) fn registry(shop: &Shop, has_backups: bool) -> Registry {
+    let registry = actors::registry()
+        .actor::<Subject>()
+        .actor::<Account>()
+        .actor::<Worker>()
+        .actor::<Ticker>()
+        .actor::<Hall>()
+        .actor::<Buyer>()
+        .actor::<Order>()
+        .data(shop.clone());
+    // The nodes tell each other their types, so a further one would change what all other seeds do.
+    if has_backups {
+        registry.actor::<Diary>()
+    } else {
+        registry
+    }
+}
+
 /// Starts a cluster.
 fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan, shop: &Shop) -> anyhow::Result<Simulation> {
     // Sometimes more nodes than replicas, so that some nodes have no replica of a shard.
@@ -163,15 +183,7 @@ fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan, shop: &Shop) -
     } else {
         nodes
     };
-    let mut sim = actors::registry()
-        .actor::<Subject>()
-        .actor::<Account>()
-        .actor::<Worker>()
-        .actor::<Ticker>()
-        .actor::<Hall>()
-        .actor::<Buyer>()
-        .actor::<Order>()
-        .data(shop.clone())
+    let mut sim = registry(shop, plan.faults.contains(&Fault::Backup))
         .simulate(seed)
         .nodes(founders)
         .spares(nodes - founders)
@@ -282,6 +294,8 @@ fn live(
     let recorder = crew.calls.recorder.clone();
     let mut visitors = SocketClients::draw(&mut rng, crew);
     let has_regions = plan.has_regions();
+    let begin = || Backups::begin(sim, crew, callers.has_two_homes);
+    let backups = plan.faults.contains(&Fault::Backup).then(begin).transpose()?;
     let mut nemesis = Nemesis::new(sim, plan, rng, crew, places.clone(), shards);
     let mut clients = Vec::new();
     for (number, manner) in manners.into_iter().enumerate() {
@@ -289,6 +303,7 @@ fn live(
     }
     nemesis.set_clients(clients);
     let step = |sim: &mut Simulation| {
+        backups.iter().for_each(|backups| backups.tend(sim));
         sim.step_watched(|machine| places.running(node_of(&machines, machine)));
         places.running(None);
     };
@@ -355,7 +370,11 @@ fn live(
     replicas_agree(sim, broken);
     broken.append(&mut nemesis.broken);
     callers.copies.promote(sim, broken)?;
-    Ok((recovery_ms, nemesis.fired(sim)))
+    let mut fired = nemesis.fired(sim);
+    if let Some(backups) = backups.filter(|_| broken.is_empty()) {
+        fired.add(Fault::Backup.name(), backups.end(sim, &callers.copies, broken)?);
+    }
+    Ok((recovery_ms, fired))
 }
 
 /// A13, for a cluster that has not recovered in time.

@@ -228,6 +228,23 @@ impl<'a> Archive<'a> {
         Ok(())
     }
 
+    /// All [writes](crate::rows) of each shard of a cut, in memory.
+    ///
+    /// # Errors
+    /// The first file that is damaged, or cannot be read.
+    pub async fn writes(self, cut: &Manifest) -> Result<Vec<Vec<u8>>, Error> {
+        let mut shards = Vec::new();
+        for shard in &cut.shards {
+            let (names, mut writes) = (shard.names().collect::<Vec<_>>(), Vec::new());
+            let mut files = Archive(self.0).read(&cut.cluster, names.into_iter(), READS_MAX);
+            while let Some((_, file)) = files.next().await {
+                writes.extend(file?.0);
+            }
+            shards.push(writes);
+        }
+        Ok(shards)
+    }
+
     /// Reads all files of all cuts, each once.
     ///
     /// # Errors

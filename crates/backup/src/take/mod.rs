@@ -22,8 +22,8 @@ use crate::protocol::{Plan, Request};
 use crate::target::Target;
 use crate::{Archive, Error, Event, Gateway, Manifest, Report};
 
-/// Bytes of writes with which a file is full.
-const FILE_BYTES: usize = 8 << 20;
+/// KiB of writes with which a file is full.
+const FILE_KIB: usize = 8192;
 /// Files that may wait for the target.
 const QUEUE_MAX: usize = 16;
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::store::Upload;
 use super::stream::Stream;
-use super::{BackupOptions, FILE_BYTES, QUEUE_MAX};
+use super::{BackupOptions, FILE_KIB, QUEUE_MAX};
 use crate::files::manifest::ShardFiles;
 use crate::gateway::{AGAIN, Patience, ask};
 use crate::protocol::{Cut, Fed, Plan, Request};
@@ -190,7 +190,7 @@ impl<'a> Reader<'a> {
         let Some(stream) = shard.walking.as_mut().filter(is_wanted) else {
             return Ok(());
         };
-        if !self.read(stream, may_walk, None, FILE_BYTES).await? {
+        if !self.read(stream, may_walk, None, usize::MAX).await? {
             (shard.walking, shard.losses) = (None, shard.losses + 1);
             if shard.losses >= LOSSES_MAX && !self.options.follows {
                 return Err(Error::Refused(format!(
@@ -228,7 +228,7 @@ impl<'a> Reader<'a> {
             let is_behind = fed.is_behind;
             stream.add(fed, &rows);
             self.bytes.fetch_add(rows.len() as u64, Ordering::Relaxed);
-            if stream.open_bytes() >= open_max.min(limit!(FILE_BYTES)) {
+            if stream.open_bytes() >= open_max.min(limit!(FILE_KIB) << 10) {
                 self.close(stream).await?;
             }
             if is_walking && !is_behind {

@@ -10,8 +10,8 @@ use crate::files::data;
 use crate::files::manifest::{Run, ShardFiles};
 use crate::protocol::{Fed, Position, Read};
 
-/// A shard is walked again when its writes have twice the bytes of its walk, and so many more.
-const SLACK_BYTES: usize = 1 << 20;
+/// A shard is walked again when its writes have twice the bytes of its walk, and so many KiB more.
+const SLACK_KIB: usize = 1024;
 /// It is also walked again when it has so many files or runs since its walk: a restore reads each file, and each manifest has all runs.
 const FILES_MAX: u64 = 10_000;
 const RUNS_MAX: usize = 500;
@@ -74,8 +74,8 @@ impl Stream {
     /// Whether a new walk would be much faster to restore.
     pub(super) fn is_long(&self) -> bool {
         let files: u64 = self.runs.iter().map(|run| u64::from(run.files)).sum();
-        self.write_bytes() > 2 * self.walk_bytes + limit!(SLACK_BYTES) as u64
-            || files > FILES_MAX + self.walk_bytes / super::FILE_BYTES as u64
+        self.write_bytes() > 2 * self.walk_bytes + 1024 * limit!(SLACK_KIB) as u64
+            || files > FILES_MAX + self.walk_bytes / (1024 * super::FILE_KIB as u64)
             || self.runs.len() > RUNS_MAX
     }
 

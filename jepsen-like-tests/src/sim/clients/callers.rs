@@ -48,7 +48,7 @@ pub(in crate::sim) struct Callers {
     is_strict: bool,
     far_max: Duration,
     /// Whether the second region has shards.
-    has_two_homes: bool,
+    pub(in crate::sim) has_two_homes: bool,
     /// The id of each actor, as answers have shown it. It begins with the region.
     homes: Arc<Mutex<BTreeMap<String, String>>>,
     /// Number of calls so far, by which all callers choose the same new actor.

@@ -387,7 +387,8 @@ impl Nemesis {
             | Fault::Corrupt
             | Fault::ClockSkew
             | Fault::ClockDrift
-            | Fault::LyingSync => None,
+            | Fault::LyingSync
+            | Fault::Backup => None,
         }
     }
 

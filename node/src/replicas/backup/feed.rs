@@ -17,8 +17,8 @@ use openraft::async_runtime::WatchReceiver as _;
 
 /// How long a follower waits for entries that the backup knows to be committed.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
-/// Bytes with which an answer is full, and the most pages that it reads.
-const ANSWER_BYTES: usize = 512 << 10;
+/// KiB with which an answer is full, and the most pages that it reads.
+const ANSWER_KIB: usize = 512;
 const PAGES_MAX: usize = 64;
 /// Records that are read at a time, and about how many bytes. Entries are applied only between two such reads.
 const PAGE: usize = 256;
@@ -82,7 +82,7 @@ struct Feed {
 
 impl Feed {
     fn is_full(&self) -> bool {
-        self.rows.len() >= limit!(ANSWER_BYTES)
+        self.rows.len() >= limit!(ANSWER_KIB) << 10
     }
 
     /// Adds the writes of the log. Returns whether the log continues at the position.

@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 use super::Backups;
 
-/// Bytes after which an entry is full.
-const ENTRY_BYTES: usize = 256 << 10;
+/// KiB after which an entry is full.
+const ENTRY_KIB: usize = 256;
 /// How long a part waits for a purge of a log that is near its limit, and how often it looks.
 const PURGE_MAX: Duration = Duration::from_secs(2);
 const PURGE_LOOK: Duration = Duration::from_millis(20);
@@ -73,7 +73,7 @@ pub(super) async fn fill(backups: &Backups, head: &Fill, rows: &[u8]) -> anyhow:
 fn entries(mut rows: &[u8], progress: &[u8]) -> anyhow::Result<Vec<Batch>> {
     let (mut entries, mut entry) = (Vec::new(), BatchBuilder::default());
     while let Some((key, value)) = rows::next(&mut rows)? {
-        if entry.len_bytes() >= limit!(ENTRY_BYTES) && !entry.is_empty() {
+        if entry.len_bytes() >= limit!(ENTRY_KIB) << 10 && !entry.is_empty() {
             entries.push(std::mem::take(&mut entry).finish());
         }
         match value {
