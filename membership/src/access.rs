@@ -132,12 +132,6 @@ impl Command {
 }
 
 impl ClusterState {
-    /// Drops the tokens of users, and opens the gateways again. Only a restore may do that.
-    pub fn without_tokens(&mut self) {
-        self.access.tokens.clear();
-        self.access.is_closed = false;
-    }
-
     /// Whether the records of a namespace are being deleted.
     pub fn is_removing_namespace(&self) -> bool {
         self.removing().next().is_some()

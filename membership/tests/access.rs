@@ -91,12 +91,9 @@ const GOLDEN: &str = concat!(
 );
 
 #[test]
-fn tokens_need_layout_6_and_a_restore_can_drop_them() {
+fn tokens_need_layout_6() {
     let old = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
     assert_eq!(old.apply(token("a", None, 4)), Err(Rejected::NeedsLayout6));
-    let mut state = after(cluster(), [token("a", None, 4)]);
-    state.without_tokens();
-    assert_eq!((&state.access, state.has_layout_6()), (&cluster().access, true));
 }
 
 #[test]

@@ -11,7 +11,8 @@
 //!
 //! `runners.tar.gz` has the TypeScript actors of `examples/orders`. `.ci/runners` reads their states with RivetKit.
 //!
-//! `layout-6.tar.gz` has a state that is a base and patches, an SQL database, and a workflow that waits.
+//! `layout-6.tar.gz` has a state that is a base and patches, an SQL database, and a workflow that waits. `tokens.tar.gz` is the same
+//! with a token, and so with format 5 of the cluster state. `backup.tar.gz` is a backup of that: `cli_backups.rs` restores it.
 
 use std::path::Path;
 use std::process::Command;
@@ -25,6 +26,9 @@ use crate::cli_dev::dev;
 use crate::cli_support::nodes::{MAKE, curl};
 use crate::cli_support::{Running, failure_of, free_base, stdout_of, wait_until};
 
+/// The admin token of the cluster in `tokens.tar.gz` and `backup.tar.gz`.
+pub(crate) const TOKEN: &str =
+    "clinch_ca193a4a7d0177d8_4eff2aa37590450834e5ea4453395a8e0d2fdcc85bcfaac044f6684eb99593bc";
 /// The default engine, and redb.
 const ENGINES: [Option<Engine>; 2] = [None, Some(Engine::Redb)];
 
@@ -79,19 +83,39 @@ fn a_data_directory_with_typescript_actors_opens_with_their_names_and_keys() {
 fn a_data_directory_with_layout_6_opens_whole() {
     for engine in ENGINES {
         let (_dir, _node, gateway) = start("layout-6.tar.gz", engine);
-        let call = |args: &[&str]| call(&gateway, args);
-        let said = |number| json!({ "from": "anonymous", "text": format!("message {number} ").repeat(20) });
-        let history: Value = serde_json::from_str(&call(&["chatRoom", "long", "history"])).unwrap();
-        assert_eq!(history, Value::from_iter((0..40).map(said)));
-        if cfg!(feature = "sql") {
-            assert_eq!(call(&["tenant", "acme", "count"]), "2001");
-            assert!(call(&["tenant", "acme", "find", r#"["Oslo"]"#]).contains("2001"));
-        }
-        call(&["purchase", "p", "approve"]);
-        wait_until("the purchase is shipped", || {
-            (call(&["purchase", "p", "steps"]) == r#"["reserve","charge","ship"]"#).then_some(())
-        });
+        has_the_actors_of_layout_6(&gateway);
     }
+}
+
+pub(crate) fn has_the_actors_of_layout_6(gateway: &str) {
+    let call = |args: &[&str]| call(gateway, args);
+    let said = |number| json!({ "from": "anonymous", "text": format!("message {number} ").repeat(20) });
+    let history: Value = serde_json::from_str(&call(&["chatRoom", "long", "history"])).unwrap();
+    assert_eq!(history, Value::from_iter((0..40).map(said)));
+    if cfg!(feature = "sql") {
+        assert_eq!(call(&["tenant", "acme", "count"]), "2001");
+        assert!(call(&["tenant", "acme", "find", r#"["Oslo"]"#]).contains("2001"));
+    }
+    call(&["purchase", "p", "approve"]);
+    wait_until("the purchase is shipped", || {
+        (call(&["purchase", "p", "steps"]) == r#"["reserve","charge","ship"]"#).then_some(())
+    });
+}
+
+#[test]
+fn a_data_directory_with_tokens_opens_closed_and_whole() {
+    let (_dir, _node, gateway) = start("tokens.tar.gz", None);
+    let count = [
+        "actors",
+        "call",
+        "counter",
+        "later",
+        "getCount",
+        "--gateway",
+        &gateway,
+    ];
+    assert!(failure_of(&count, 1).contains("token"));
+    assert_eq!(stdout_of(&[&count[..], &["--token", TOKEN]].concat()).trim(), "7");
 }
 
 #[test]
@@ -121,16 +145,12 @@ fn a_cluster_of_an_earlier_release_gets_layout_6_only_by_the_command() {
     assert_eq!(call(&gateway, &["chatRoom", "long", "history"]), history);
 }
 
-fn call(gateway: &str, args: &[&str]) -> String {
+pub(crate) fn call(gateway: &str, args: &[&str]) -> String {
     let args = [&["actors", "call"], args, &["--gateway", gateway]].concat();
     stdout_of(&args).trim().to_owned()
 }
 
-/// Starts a node on a packed directory, and returns its gateway.
-fn start(packed: &str, engine: Option<Engine>) -> (TempDir, Running, String) {
-    let dir = tempfile::tempdir().unwrap();
-    let folder = dir.path().join("d");
-    std::fs::create_dir(&folder).unwrap();
+pub(crate) fn unpack(packed: &str, folder: &Path) {
     let packed = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/released")
         .join(packed);
@@ -138,9 +158,17 @@ fn start(packed: &str, engine: Option<Engine>) -> (TempDir, Running, String) {
         .arg("-xzf")
         .arg(packed)
         .arg("-C")
-        .arg(&folder)
+        .arg(folder)
         .status();
     assert!(unpacked.unwrap().success());
+}
+
+/// Starts a node on a packed directory, and returns its gateway.
+fn start(packed: &str, engine: Option<Engine>) -> (TempDir, Running, String) {
+    let dir = tempfile::tempdir().unwrap();
+    let folder = dir.path().join("d");
+    std::fs::create_dir(&folder).unwrap();
+    unpack(packed, &folder);
     if engine.is_some() {
         // `dev` has no settings, and keeps the engine that it finds.
         let disk = FileDisk::open(folder.join("data")).unwrap();

@@ -4,6 +4,7 @@
 mod cli_support;
 
 mod cli_access;
+mod cli_backups;
 mod cli_balancers;
 mod cli_check;
 mod cli_cluster;

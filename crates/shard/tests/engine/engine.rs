@@ -61,6 +61,8 @@ struct Inner {
     /// What the shard knows of the regions.
     homes: Mutex<Arc<Homes>>,
     has_layout_6: AtomicBool,
+    /// As [`Context::resumed`].
+    resumed: Mutex<Option<WallMs>>,
     /// What the shard knows of removed namespaces.
     removed: Mutex<clinch_shard::RemovedNamespaces>,
     /// The shard that gets the moves to another region, if the test has one.
@@ -143,6 +145,7 @@ impl Engine {
             region,
             homes: Mutex::default(),
             has_layout_6: AtomicBool::new(true),
+            resumed: Mutex::new(Some(WallMs(0))),
             removed: Mutex::default(),
             peer: Mutex::new(None),
             log: Mutex::new(None),
@@ -199,7 +202,10 @@ impl Engine {
             removed_namespaces: Box::new(move |known| {
                 Some(removed.0.removed.lock().clone()).filter(|now| now.version > known)
             }),
-            resumed: Box::new(|| Some(clinch_types::WallMs(0))),
+            resumed: {
+                let engine = self.clone();
+                Box::new(move || *engine.0.resumed.lock())
+            },
             has_layout_6: Box::new(move || layout.0.has_layout_6.load(Ordering::Relaxed)),
             replicas: Box::new(|| Replicas {
                 up: vec![(NodeId(1), Duration::MAX)],
@@ -257,6 +263,11 @@ impl Engine {
     pub fn send_moves_to(&self, peer: &Engine) {
         *self.0.peer.lock() = Some(peer.clone());
         self.change_homes(|homes| drop(homes.slots.insert(peer.0.region, Vec::new())));
+    }
+
+    /// Makes the cluster quiet, as after a restore, or resumes it. The next ownership knows it.
+    pub fn set_quiet(&self, is_quiet: bool) {
+        *self.0.resumed.lock() = (!is_quiet).then(|| self.0.clock.wall());
     }
 
     /// Says whether the cluster has layout 6. It has, unless this is called.

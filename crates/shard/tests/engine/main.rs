@@ -15,6 +15,7 @@ mod moves;
 mod outbox;
 mod outside_keys;
 mod queues;
+mod quiet;
 mod record_kinds;
 mod repairs;
 mod repeated_schedules;

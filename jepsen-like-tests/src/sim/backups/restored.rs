@@ -153,7 +153,11 @@ async fn read_one(cluster: &Cluster, key: &str) -> anyhow::Result<Diary> {
         "actor {key} has {entries} KV entries, and the steps {:?}",
         diary.steps
     );
-    let by_id = cluster.get_by_id::<Diary>(meta.actor).read().timeout(CALL_MAX).await;
+    let by_id = cluster
+        .get_by_id::<Diary>(meta.actor)
+        .read()
+        .timeout(CALL_MAX)
+        .await;
     ensure!(
         by_id.is_ok_and(|(other, _)| other.steps == diary.steps),
         "actor {key} is not found by its id"

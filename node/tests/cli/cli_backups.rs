@@ -1,0 +1,310 @@
+//! `clinch backup` and `clinch restore` with a folder.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::cli_dev::dev;
+use crate::cli_released::{call, unpack};
+use crate::cli_support::nodes::Nodes;
+use crate::cli_support::{Running, failure_of, free_base, stdout_of, wait_until};
+
+/// One node, and the place for its backup.
+struct Site {
+    dir: TempDir,
+    port: u16,
+    node: Option<Running>,
+    gateway: String,
+    target: String,
+}
+
+impl Site {
+    fn start() -> Self {
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_base(1));
+        Self {
+            node: Some(dev(dir.path(), port, Some("node.log")).0),
+            gateway: format!("http://127.0.0.1:{port}"),
+            target: dir.path().join("my backup").to_str().unwrap().to_owned(),
+            dir,
+            port,
+        }
+    }
+
+    /// Takes a backup, and returns what it says of its cut.
+    fn back_up(&self, flags: &[&str]) -> Value {
+        let args = [
+            "backup",
+            "--to",
+            &self.target,
+            "--json",
+            "--gateway",
+            &self.gateway,
+        ];
+        serde_json::from_str(&stdout_of(&[&args, flags].concat())).unwrap()
+    }
+
+    fn add(&self, key: &str, by: u32) {
+        call(&self.gateway, &["counter", key, "increment", &format!("[{by}]")]);
+    }
+
+    /// Stores a value that cannot be compressed much.
+    fn store(&self, key: &str) {
+        let value: String = (0..3000)
+            .map(|_| format!("{:016x}", rand::random::<u64>()))
+            .collect::<Vec<_>>()
+            .concat();
+        call(
+            &self.gateway,
+            &[
+                "kvStore",
+                "k",
+                "put",
+                &serde_json::json!([key, value]).to_string(),
+            ],
+        );
+    }
+
+    fn files(&self, folder: &str) -> Vec<PathBuf> {
+        files_in(&Path::new(&self.target).join(folder))
+    }
+}
+
+fn files_in(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let mut files: Vec<_> = paths
+        .flat_map(|path| {
+            if path.is_dir() {
+                files_in(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect();
+    files.sort();
+    files
+}
+
+/// One node that waits for a restore.
+fn waiting() -> (Nodes, Running) {
+    let nodes = Nodes::new();
+    let node = nodes.start(1, "cluster.await-restore = true");
+    nodes.wait_for(1, "/ready", 503, "clinch restore");
+    (nodes, node)
+}
+
+#[test]
+fn backup_adds_what_is_new_and_each_cut_can_be_restored() {
+    let site = Site::start();
+    site.store("large");
+    site.add("a", 1);
+    let first = site.back_up(&[]);
+    site.add("a", 10);
+    site.add("b", 1);
+    let second = site.back_up(&[]);
+    assert!(
+        first["newBytes"].as_u64() > Some(20_000) && second["newBytes"].as_u64() < Some(2_000),
+        "{first} {second}"
+    );
+    site.add("a", 100);
+    site.back_up(&[]);
+    assert_eq!(stdout_of(&["backup", "ls", &site.target]).lines().count(), 4);
+
+    let (nodes, _node) = waiting();
+    let gateway = nodes.gateway(1);
+    let (status, refusal) = nodes.increment(1, "a");
+    assert!(status == 503 && refusal.contains("clinch restore"), "{refusal}");
+    let restore = |at: &'static str| ["restore", &site.target, "--gateway", &gateway, "--at", at];
+    assert!(failure_of(&restore("2020-01-01"), 1).contains("its oldest cut is of"));
+    assert!(failure_of(&restore("noon"), 2).contains("as in 2026-"));
+    assert!(failure_of(&["resume", "--gateway", &gateway], 1).contains("clinch restore"));
+    let at = second["time"].as_str().unwrap();
+    let said = stdout_of(&["restore", &site.target, "--gateway", &gateway, "--at", at]);
+    assert!(
+        said.starts_with("restored cut 2 ") && said.contains("3 actors"),
+        "{said}"
+    );
+    assert_eq!(call(&gateway, &["counter", "a", "getCount"]), "11");
+    assert!(stdout_of(&["status", "--gateway", &gateway]).contains("clinch resume"));
+    for other in [&gateway, &site.gateway] {
+        assert!(failure_of(&["restore", &site.target, "--gateway", other], 1).contains("shards of its own"));
+    }
+    let foreign = failure_of(&["backup", "--to", &site.target, "--gateway", &gateway], 1);
+    assert!(
+        foreign.contains("cuts/3.json belongs to another cluster"),
+        "{foreign}"
+    );
+}
+
+#[test]
+fn a_damaged_cut_off_or_foreign_file_is_named_before_the_cluster_changes() {
+    let (site, other) = (Site::start(), Site::start());
+    for site in [&site, &other] {
+        site.add("a", 1);
+        site.back_up(&[]);
+    }
+    let foreign = fs::read(&other.files("shards")[0]).unwrap();
+    let (nodes, _node) = waiting();
+    let (verify, restore) = (
+        ["backup", "verify", &site.target],
+        ["restore", &site.target, "--gateway", &nodes.gateway(1)],
+    );
+    for file in site.files("") {
+        let sound = fs::read(&file).unwrap();
+        let mut flipped = sound.clone();
+        flipped[sound.len() / 2] ^= 4;
+        for damaged in [
+            Some(&flipped[..]),
+            Some(&sound[..sound.len() - 1]),
+            Some(&[]),
+            Some(&foreign),
+            None,
+        ] {
+            damaged
+                .map_or_else(|| fs::remove_file(&file), |bytes| fs::write(&file, bytes))
+                .unwrap();
+            for command in [&verify[..], &restore] {
+                let said = failure_of(command, 1);
+                assert!(said.contains(file.to_str().unwrap()), "{file:?}: {said}");
+            }
+        }
+        fs::write(&file, sound).unwrap();
+    }
+    nodes.wait_for(1, "/cluster", 200, r#""stage":"waiting""#);
+    assert!(stdout_of(&verify).contains("is intact"));
+    stdout_of(&restore);
+}
+
+#[test]
+fn keep_deletes_old_cuts_with_their_files_and_a_missing_file_is_read_again() {
+    let site = Site::start();
+    site.store("large");
+    site.back_up(&[]);
+    let first = site.files("shards");
+    fs::remove_file(&first[0]).unwrap();
+    assert!(site.back_up(&[])["newBytes"].as_u64() > Some(0));
+    let said = failure_of(&["backup", "verify", &site.target], 1);
+    assert!(said.contains("1 of 2 cuts cannot be restored"), "{said}");
+
+    let (young, old) = (
+        first[0].with_file_name("0a-000001.bin"),
+        first[0].with_file_name("0b-000001.bin"),
+    );
+    fs::write(&young, "of another command").unwrap();
+    fs::File::create(&old)
+        .unwrap()
+        .set_modified(std::time::UNIX_EPOCH)
+        .unwrap();
+    let before = site.files("shards");
+    wait_until("only one cut is left", || {
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        site.back_up(&["--full", "--keep", "1s"]);
+        (site.files("cuts").len() == 1).then_some(())
+    });
+    let left: Vec<_> = before.into_iter().filter(|file| file.exists()).collect();
+    assert_eq!(left, [young]);
+    assert!(stdout_of(&["backup", "verify", &site.target]).contains("is intact: 1 cut,"));
+}
+
+#[test]
+fn follow_outlasts_its_node_and_notices_that_the_disk_was_set_back() {
+    let mut site = Site::start();
+    site.add("a", 1);
+    let copy = |from: &str, to: &str| {
+        let (from, to) = (site.dir.path().join(from), site.dir.path().join(to));
+        drop(fs::remove_dir_all(&to));
+        assert!(
+            std::process::Command::new("cp")
+                .arg("-a")
+                .args([from, to])
+                .status()
+                .unwrap()
+                .success()
+        );
+    };
+    drop(site.node.take());
+    copy("d", "earlier");
+    let node = dev(site.dir.path(), site.port, Some("node.log"));
+    let args = [
+        "backup",
+        "--to",
+        &site.target,
+        "--follow",
+        "--every",
+        "1s",
+        "--gateway",
+        &site.gateway,
+    ];
+    let mut follow = Running::start(&args, site.dir.path().join("follow.log"));
+    (0..3).for_each(|_| site.add("a", 10));
+    // The second cut begins after the last write.
+    let cuts = || site.files("cuts").len();
+    assert!(follow.line().starts_with("stored cut 1 "));
+    let wait_for_cuts = || {
+        let known = cuts();
+        wait_until("two more cuts", || (cuts() >= known + 2).then_some(()));
+    };
+    wait_for_cuts();
+    follow.signal(libc::SIGSTOP);
+    drop(node);
+    copy("earlier", "d");
+    let _node = dev(site.dir.path(), site.port, Some("node.log"));
+    // The log gets longer than it was, with other writes.
+    (0..8).for_each(|_| site.add("a", 100));
+    follow.signal(libc::SIGCONT);
+    wait_for_cuts();
+    follow.signal(libc::SIGTERM);
+    assert_eq!(follow.wait(), Some(0));
+    assert!(follow.stderr().contains("is read again"), "{}", follow.stderr());
+}
+
+/// The backup was taken of `layout-6.tar.gz`. Its second cut adds a counter, a schedule that is long due, and an admin token.
+#[test]
+fn a_backup_of_an_earlier_release_is_restored_whole_and_stays_quiet() {
+    let dir = tempfile::tempdir().unwrap();
+    unpack("backup.tar.gz", dir.path());
+    let target = dir.path().join("backup").to_str().unwrap().to_owned();
+    assert!(stdout_of(&["backup", "verify", &target]).contains("is intact: 2 cuts"));
+
+    let (nodes, _node) = waiting();
+    stdout_of(&["restore", &target, "--gateway", &nodes.gateway(1)]);
+    assert!(failure_of(&["resume", "--gateway", &nodes.gateway(1)], 1).contains("token"));
+    stdout_of(&[
+        "resume",
+        "--gateway",
+        &nodes.gateway(1),
+        "--token",
+        crate::cli_released::TOKEN,
+    ]);
+
+    let (base, trial) = (free_base(2), dir.path().join("trial"));
+    let args = [
+        "up",
+        "--restore",
+        &target,
+        "--nodes",
+        "2",
+        "--base-port",
+        &base.to_string(),
+        "--dir",
+        trial.to_str().unwrap(),
+    ];
+    let up = Running::start(&args, dir.path().join("up.log"));
+    assert!(up.line().starts_with("ready "));
+    assert!(
+        up.stderr().contains("schedules that are due     1"),
+        "{}",
+        up.stderr()
+    );
+    let gateway = format!("http://127.0.0.1:{base}");
+    assert_eq!(call(&gateway, &["counter", "later", "getCount"]), "7");
+    assert_eq!(call(&gateway, &["reminder", "r", "fired"]), "[]");
+    stdout_of(&["resume", "--gateway", &gateway]);
+    wait_until("the schedule fires", || {
+        call(&gateway, &["reminder", "r", "fired"])
+            .contains("mail")
+            .then_some(())
+    });
+    crate::cli_released::has_the_actors_of_layout_6(&gateway);
+}
