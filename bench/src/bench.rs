@@ -50,6 +50,11 @@ impl Bench {
         })
     }
 
+    /// The folder in which the data of the runs are.
+    pub(crate) fn dir(&self) -> &std::path::Path {
+        &self.dir
+    }
+
     /// A cluster for one workload.
     ///
     /// # Errors

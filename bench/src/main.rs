@@ -31,15 +31,27 @@ use clap::Parser;
 use crate::bench::Bench;
 use crate::options::{Cli, Command, Options, Workload};
 use crate::workloads::failover::End;
-use crate::workloads::{cold, data, failover, fanout, increments, joining, memory, reads, scale, timers};
+use crate::workloads::{
+    backups, cold, data, failover, fanout, increments, joining, memory, reads, scale, timers,
+};
 
 /// The same allocator as in the `clinch` program, whose nodes are measured.
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: clinch::Allocator = clinch::Allocator;
 
+fn main() -> ExitCode {
+    // W13 measures these commands of the program `clinch`, as processes of their own.
+    match std::env::args_os().nth(1) {
+        Some(command) if command == "backup" || command == "restore" => {
+            clinch::cli::main_with(actors::registry())
+        }
+        _ => measure(),
+    }
+}
+
 #[tokio::main]
-async fn main() -> ExitCode {
+async fn measure() -> ExitCode {
     let cli = Cli::parse();
     let result = match cli.command {
         Some(Command::Start { config, no_actors }) => serve::run(&config, no_actors).await.map(|()| true),
@@ -77,6 +89,7 @@ async fn measure_all(options: Options) -> anyhow::Result<bool> {
             Workload::W10 => joining::run(&mut bench).await?,
             Workload::W11 => scale::run(&mut bench).await?,
             Workload::W12 => data::run(&mut bench).await?,
+            Workload::W13 => Box::pin(backups::run(&mut bench)).await?,
         }
     }
     for problem in bench.problems() {

@@ -130,6 +130,7 @@ pub(crate) fn record(bed: &Bed, case: Case, callers: usize, done: &Done, load_be
         timers: None,
         fanout: None,
         moved: None,
+        backed_up: None,
         scale: None,
         data: None,
         floors: bed.floors,

@@ -92,6 +92,9 @@ pub(crate) enum Workload {
     /// Large states, a long list, SQL and workflows, three nodes
     #[value(name = "W12", alias = "w12")]
     W12,
+    /// A backup under load, and its restore, three nodes
+    #[value(name = "W13", alias = "w13")]
+    W13,
 }
 
 /// Options of the workloads.
@@ -107,7 +110,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "2", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) warmup: Duration,
     /// Numbers of concurrent callers, with one run for each
-    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5, W11 and W12 256; W6 1,8; W8 to W10 32; open loop 256]
+    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5, W11 and W12 256; W6 1,8; W8 to W10 and W13 32; open loop 256]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "N,..")]
     pub(crate) callers: Option<Vec<u32>>,
     /// Transports of the calls
@@ -148,7 +151,7 @@ pub(crate) struct Options {
     /// Number of owners that W8 kills and W9 restarts
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) kills: u32,
-    /// MiB of data in the cluster that a node joins in W10; the new node gets about two thirds
+    /// MiB of data in the cluster of W10 and W13; in W10, the new node gets about two thirds
     #[arg(long, default_value_t = 1536, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     pub(crate) data_mib: u32,
     /// Size of each state in W11, in bytes

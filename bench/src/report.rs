@@ -246,6 +246,8 @@ pub(crate) struct Record {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) moved: Option<Moved>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) backed_up: Option<crate::workloads::backups::BackedUp>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) scale: Option<Scale>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) data: Option<Data>,
@@ -332,6 +334,9 @@ impl Record {
                 "\n     of {} MiB, a new node has its share after {:.1} s; p99 {:.2} times that without a move",
                 m.data_mib, m.seconds, m.p99_ratio
             );
+        }
+        if let Some(backed_up) = self.backed_up {
+            let _ = write!(line, "\n     {backed_up}");
         }
         if let Some(s) = self.scale {
             let _ = write!(line, "\n     {} B of memory an idle actor", s.bytes_per_actor);

@@ -25,6 +25,10 @@ pub(crate) async fn run(config: &Path, no_actors: bool) -> anyhow::Result<()> {
     if let Some(engine) = storage.and_then(|storage| storage.remove("engine")) {
         tuning.storage.engine = engine.try_into().with_context(reading)?;
     }
+    let cluster = table.get_mut("cluster").and_then(toml::Value::as_table_mut);
+    tuning.cluster.await_restore = cluster
+        .and_then(|cluster| cluster.remove("await-restore"))
+        .is_some();
     let config: NodeConfig = table.try_into().with_context(reading)?;
     // No load balancer has to learn of a stop.
     tuning.http.stop_delay_ms = 0;

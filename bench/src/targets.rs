@@ -114,7 +114,11 @@ pub(crate) fn judge(run: &Record) -> Vec<Target> {
             fanout.rate,
         ));
     }
-    if run.pace == Loop::Open || run.nodes != 3 || run.failover.is_some() || run.workload == "W10" {
+    if run.pace == Loop::Open
+        || run.nodes != 3
+        || run.failover.is_some()
+        || matches!(run.workload, "W10" | "W13")
+    {
         return targets;
     }
     let ms = |us: f64| us / 1000.0;

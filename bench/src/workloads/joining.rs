@@ -99,7 +99,7 @@ async fn measured(
 }
 
 /// Writes so many MiB of random bytes, spread over many actors.
-async fn fill(bed: &Bed, mib: u32) -> anyhow::Result<()> {
+pub(super) async fn fill(bed: &Bed, mib: u32) -> anyhow::Result<()> {
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
         let cluster = bed.client().clone();

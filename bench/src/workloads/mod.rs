@@ -1,5 +1,6 @@
 //! The workloads, one file each. The README describes them.
 
+pub(crate) mod backups;
 pub(crate) mod cold;
 pub(crate) mod data;
 pub(crate) mod failover;

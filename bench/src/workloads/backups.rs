@@ -1,0 +1,227 @@
+//! W13: what a backup costs callers, and the time and memory of backup and restore.
+//!
+//! The same load runs before a backup, while it walks the shards, while it follows, and after it. Then the last cut is restored into a new
+//! cluster, which must have all counts.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use clinch::cli::local::{LocalCluster, LocalOptions};
+use clinch_types::NodeId;
+use serde::Serialize;
+use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdout, Command};
+use tokio::time::Instant;
+
+use crate::bed::Bed;
+use crate::bench::Bench;
+use crate::caller::{Via, handles};
+use crate::measure::Case;
+use crate::report::{Record, Shape, Through, durable};
+use crate::usage::resident;
+use crate::workloads::increments::load;
+use crate::workloads::{PREPARE_MAX, call_all, joining, keys, total};
+
+const CALLERS: [usize; 1] = [32];
+const NODES: u32 = 3;
+/// Interval between two looks at the memory.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// The backup during a run, and its restore. Memory is the largest that was seen, in bytes, without pages of files.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub(crate) struct BackedUp {
+    /// The bytes of the files.
+    bytes: u64,
+    /// Time until the first cut is stored.
+    seconds: f64,
+    /// The longest pause of a cut.
+    pause_ms: f64,
+    /// The p99 while the backup walks, and while it follows, divided by the mean p99 before and after it.
+    p99_ratio: f64,
+    follow_p99_ratio: f64,
+    memory: u64,
+    /// The largest node before the backup, and during it.
+    node_memory: [u64; 2],
+    restore_seconds: f64,
+    restore_memory: u64,
+    restore_node_memory: u64,
+}
+
+impl std::fmt::Display for BackedUp {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self {
+            seconds,
+            pause_ms,
+            p99_ratio,
+            follow_p99_ratio,
+            restore_seconds,
+            ..
+        } = self;
+        let [bytes, memory, before, during, restore, restored] = [
+            self.bytes,
+            self.memory,
+            self.node_memory[0],
+            self.node_memory[1],
+            self.restore_memory,
+            self.restore_node_memory,
+        ]
+        .map(|bytes| bytes >> 20);
+        write!(
+            f,
+            "{bytes} MiB in {seconds:.1} s, pause {pause_ms:.1} ms; p99 {p99_ratio:.2} times that without a backup, then \
+             {follow_p99_ratio:.2}; memory {memory} MiB, of a node {before}, then {during} MiB; restored in {restore_seconds:.1} s with \
+             {restore} MiB, a node with {restored} MiB"
+        )
+    }
+}
+
+/// # Errors
+/// When a run or a command fails, or the restored cluster has other counts.
+pub(crate) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
+    let callers = bench.options.callers_or(&CALLERS)[0];
+    let (bed, folder) = (bench.bed(NODES).await?, tempfile::tempdir_in(bench.dir())?);
+    let keys = keys(Shape::Spread, bench.options.actors);
+    call_all(&handles(bed.client(), &keys), |actor| actor.increment(1)).await?;
+    joining::fill(&bed, bench.options.data_mib).await?;
+    let measured = async |what| measured(bench, &bed, &keys, callers, what).await;
+    let (target, mut backed_up) = (folder.path().join("backup"), BackedUp::default());
+
+    let before = measured("before a backup").await?;
+    backed_up.node_memory[0] = largest(bed.cluster.pids().into_values());
+    let (begun, mut follow) = (
+        Instant::now(),
+        Run::start(&["backup", "--follow", "--to"], &target, &bed.cluster)?,
+    );
+    let first = async { anyhow::Ok((follow.line(&bed.cluster).await?, begun.elapsed())) };
+    let (mut walking, (first, walk)) = tokio::try_join!(measured("while a backup walks"), first)?;
+    let following = measured("while a backup follows").await?;
+    (backed_up.memory, backed_up.node_memory[1]) = (follow.memory, follow.node_memory);
+    follow.child.kill().await?;
+    let mut pauses = vec![first];
+    while let Some(line) = follow.lines.next_line().await? {
+        pauses.push(serde_json::from_str(&line)?);
+    }
+    let after = measured("after the backup").await?;
+    let last = Run::start(&["backup", "--to"], &target, &bed.cluster)?
+        .line(&bed.cluster)
+        .await?;
+    let counted = total(&handles(bed.client(), &keys)).await?;
+    bed.stop().await;
+
+    let p99 = |record: &Record| record.latency.map_or(0.0, |latency| latency.p99_us);
+    let beside = ((p99(&before) + p99(&after)) / 2.0).max(1.0);
+    (backed_up.p99_ratio, backed_up.follow_p99_ratio) = (p99(&walking) / beside, p99(&following) / beside);
+    (backed_up.bytes, backed_up.seconds) = (last["bytes"].as_u64().unwrap_or_default(), walk.as_secs_f64());
+    backed_up.pause_ms = pauses
+        .iter()
+        .filter_map(|cut| cut["pauseMs"].as_f64())
+        .fold(0.0, f64::max);
+    let restored = restore(&target, folder.path(), &keys, &mut backed_up).await?;
+    ensure!(
+        restored == counted,
+        "the counts add up to {counted}, and after the restore to {restored}"
+    );
+    walking.backed_up = Some(backed_up);
+    [before, walking, following, after]
+        .into_iter()
+        .try_for_each(|record| bench.report(record))
+}
+
+async fn measured(
+    bench: &Bench,
+    bed: &Bed,
+    keys: &[String],
+    callers: usize,
+    what: &'static str,
+) -> anyhow::Result<Record> {
+    let case = Case {
+        workload: "W13",
+        what,
+        shape: Shape::Spread,
+        actors: Some(keys.len()),
+        via: Via::Quic,
+        through: Through::Any,
+        durable: durable(NODES),
+    };
+    Ok(load(bench, bed, case, keys, callers).await?.0)
+}
+
+/// Restores the backup into a new cluster. Returns the sum of its counts.
+async fn restore(
+    target: &Path,
+    folder: &Path,
+    keys: &[String],
+    backed_up: &mut BackedUp,
+) -> anyhow::Result<u64> {
+    let mut options = LocalOptions::new(folder.join("restored"), std::env::current_exe()?);
+    options.settings = toml::toml! { cluster.await-restore = true };
+    let cluster = LocalCluster::start(options).await?;
+    let deadline = Instant::now() + PREPARE_MAX;
+    while !cluster
+        .status()
+        .await
+        .is_ok_and(|status| status["restore"]["stage"] == "waiting")
+    {
+        ensure!(
+            Instant::now() < deadline,
+            "the new cluster does not wait for its restore"
+        );
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    let (begun, mut restore) = (Instant::now(), Run::start(&["restore"], target, &cluster)?);
+    restore.line(&cluster).await?;
+    backed_up.restore_seconds = begun.elapsed().as_secs_f64();
+    (backed_up.restore_memory, backed_up.restore_node_memory) = (restore.memory, restore.node_memory);
+    cluster.wait_ready(PREPARE_MAX).await?;
+    let counted = total(&handles(cluster.client().await?.cluster(), keys)).await?;
+    cluster.kill_all().await?;
+    Ok(counted)
+}
+
+/// A command that runs, with the most memory that it and a node were seen to have.
+struct Run {
+    child: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+    memory: u64,
+    node_memory: u64,
+}
+
+impl Run {
+    fn start(command: &[&str], target: &Path, cluster: &LocalCluster) -> anyhow::Result<Self> {
+        let mut child = Command::new(std::env::current_exe()?)
+            .args(command)
+            .arg(target)
+            .args(["--json", "--gateway", &cluster.gateways()[&NodeId(1)]])
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
+        let lines = BufReader::new(child.stdout.take().context("the output of a command")?).lines();
+        Ok(Self {
+            child,
+            lines,
+            memory: 0,
+            node_memory: 0,
+        })
+    }
+
+    /// Waits for the next line of JSON.
+    async fn line(&mut self, cluster: &LocalCluster) -> anyhow::Result<serde_json::Value> {
+        loop {
+            self.memory = self.memory.max(largest(self.child.id()));
+            self.node_memory = self.node_memory.max(largest(cluster.pids().into_values()));
+            if let Ok(line) = tokio::time::timeout(LOOK_EVERY, self.lines.next_line()).await {
+                return Ok(serde_json::from_str(
+                    &line?.context("a command for backups has failed")?,
+                )?);
+            }
+        }
+    }
+}
+
+/// The memory of the largest of these processes.
+fn largest(pids: impl IntoIterator<Item = u32>) -> u64 {
+    let sizes = pids.into_iter().filter_map(|pid| resident(pid).ok());
+    sizes.map(|size| size.own).max().unwrap_or_default()
+}
