@@ -129,8 +129,8 @@ fn a_drained_node_takes_no_traffic_and_a_removed_one_has_an_exit_code_of_its_own
         assert_eq!(again.wait(), Some(4), "{}", again.stderr());
         std::fs::remove_dir_all(nodes.dir.path().join("data-2")).unwrap();
     }
-    let unit = include_str!("../../../docs/guide/machines.md");
-    assert!(unit.contains("\nRestartPreventExitStatus=4\n"));
+    let unit = include_str!("../../../deploy/packages/node.service");
+    assert!(unit.contains("\nRestartPreventExitStatus=4 "));
 }
 
 #[test]
