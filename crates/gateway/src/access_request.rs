@@ -47,8 +47,6 @@ pub struct NewToken {
     pub lifetime: Option<Duration>,
     /// A text for the list of tokens.
     pub note: String,
-    /// Whether it may close the cluster although no token could administer it afterwards.
-    pub is_forced: bool,
 }
 
 impl NewToken {

@@ -374,7 +374,7 @@ pub const BUGS: [Bug; 81] = [
         )
     },
     Bug {
-        faults: &[Fault::Backup, Fault::Bridge, Fault::OneWay, Fault::Isolate],
+        faults: &[Fault::Backup, Fault::Join],
         ..bug(
             "cut-over-owner-change",
             "a cut takes the word of an owner that no majority has confirmed",

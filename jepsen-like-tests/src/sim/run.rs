@@ -335,29 +335,14 @@ fn live(
     recorder.mark("everything is healed");
     crew.stop.store(true, Ordering::Relaxed);
     nemesis.heal(sim);
-    let healed = sim.now();
-    // The liveness phase ends when every node is ready and no client waits for a response.
-    loop {
-        nemesis.tend(sim);
-        step(sim);
-        let waiting = *crew.working.lock() + visitors.left() + callers.left();
-        // A node that was removed must end.
-        let ready = (0..nodes).all(|node| sim.node(node).is_some() != nemesis.is_removed(node))
-            && sim.settle(Duration::ZERO).is_ok();
-        if ready && waiting == 0 {
-            break;
-        }
-        if sim.now() > healed + RECOVERY_MAX {
-            broken.push(not_served(sim, waiting));
+    let waiting = || *crew.working.lock() + visitors.left() + callers.left();
+    let recovery_ms = match recover(sim, &mut nemesis, crew, step, waiting) {
+        Ok(took) => u64::try_from(took.as_millis())?,
+        Err(law) => {
+            broken.push(law);
             return Ok((u64::try_from(RECOVERY_MAX.as_millis())?, nemesis.fired(sim)));
         }
-    }
-    let recovery_ms = u64::try_from((sim.now() - healed).as_millis())?;
-    if crew.keys.iter().any(|key| Role::of(key).takes_time()) {
-        while sim.now() < healed + SCHEDULES_MAX {
-            step(sim);
-        }
-    }
+    };
     changes_end(sim, grows, &mut nemesis, broken);
     last_calls(sim, crew, broken)?;
     orders.end(sim, &mut nemesis, broken)?;
@@ -375,6 +360,37 @@ fn live(
         fired.add(Fault::Backup.name(), backups.end(sim, &callers.copies, broken)?);
     }
     Ok((recovery_ms, fired))
+}
+
+/// The liveness phase. Returns the time until every node is ready and no client waits for a response.
+fn recover(
+    sim: &mut Simulation,
+    nemesis: &mut Nemesis,
+    crew: &Crew,
+    step: impl Fn(&mut Simulation),
+    waiting: impl Fn() -> usize,
+) -> Result<Duration, Broken> {
+    let healed = sim.now();
+    loop {
+        nemesis.tend(sim);
+        step(sim);
+        // A node that was removed must end.
+        let ready = (0..sim.len()).all(|node| sim.node(node).is_some() != nemesis.is_removed(node))
+            && sim.settle(Duration::ZERO).is_ok();
+        if ready && waiting() == 0 {
+            break;
+        }
+        if sim.now() > healed + RECOVERY_MAX {
+            return Err(not_served(sim, waiting()));
+        }
+    }
+    let took = sim.now() - healed;
+    if crew.keys.iter().any(|key| Role::of(key).takes_time()) {
+        while sim.now() < healed + SCHEDULES_MAX {
+            step(sim);
+        }
+    }
+    Ok(took)
 }
 
 /// A13, for a cluster that has not recovered in time.

@@ -6,6 +6,7 @@
 
 mod chains;
 mod command;
+mod former_owner;
 mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,6 +128,7 @@ impl Backups {
             last.err()
                 .map(|error| format!("a backup fails after the end of all faults: {error}")),
         );
+        problems.extend(former_owner::problem(sim)?);
         let (target, bounds) = (self.command.target.clone(), self.command.bounds.lock().clone());
         let cuts = sim.wait(self.machine, async move {
             let mut cuts = Vec::new();

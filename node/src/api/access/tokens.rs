@@ -54,14 +54,8 @@ impl NodeBackend {
             note: new.note,
         };
         let is_first = !state.access.is_closed;
-        if is_first && !token.administers() && !self.tokens.file_has_admin() && !new.is_forced {
-            return Err(invalid(
-                "the first token closes all gateways for good, and this one could not administer the cluster afterwards. First create \
-                 one of kind admin without a namespace: `clinch tokens create --kind admin`. To go on without one, add --force"
-                    .to_owned(),
-            ));
-        }
         let mut answer = shown(&id, &token, now);
+        answer["lacksAdmin"] = (is_first && !token.administers() && !self.tokens.file_has_admin()).into();
         let command = Command::Access(AccessCommand::CreateToken(id.clone(), token));
         let unreached = self
             .enforce(command, |state| state.access.tokens.contains_key(&id))

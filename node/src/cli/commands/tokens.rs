@@ -48,9 +48,6 @@ enum TokensCommand {
         /// What it is for
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
-        /// Create the first token although it cannot administer the cluster
-        #[arg(long)]
-        force: bool,
         #[command(flatten)]
         common: Common,
     },
@@ -83,11 +80,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             namespace,
             expires,
             note,
-            force,
             common,
         } => {
             let expires = expires.map(|lifetime| format!("{}s", lifetime.as_secs()));
-            let body = json!({ "kind": kind.name(), "namespace": namespace, "expires": expires, "note": note, "force": force });
+            let body =
+                json!({ "kind": kind.name(), "namespace": namespace, "expires": expires, "note": note });
             create(&body, common).await
         }
         TokensCommand::Ls { common } => {
@@ -118,9 +115,14 @@ async fn create(body: &Value, common: &Common) -> Outcome {
         cell(&made["id"])
     ));
     if made["first"] == true {
-        say(&format!(
+        say(
             "This is the first token, so all gateways of the cluster are closed for good: every request needs a token, also after this one \
-             has expired or was revoked. Commands take it from --token or CLINCH_TOKEN. {WAY_BACK}"
+             has expired or was revoked. Commands take it from --token or CLINCH_TOKEN",
+        );
+    }
+    if made["lacksAdmin"] == true {
+        say(&format!(
+            "Warning: this token cannot administer the cluster, and there is no other one. {WAY_BACK}"
         ));
     }
     let meanwhile = if made["first"] == true {

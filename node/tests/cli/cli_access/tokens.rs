@@ -18,11 +18,6 @@ fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() 
     let mut running = start(&nodes, 3, THREE);
     let at = |node, token: &str| User::new(nodes.gateway(node), token);
     let mut open_socket = at(3, "").socket("default", "rawSocket/websocket/");
-    assert!(
-        at(1, "")
-            .fails("tokens create --kind secret", 1)
-            .contains("--kind admin")
-    );
     let admin = at(1, &at(1, "").run("tokens create --kind admin"));
     assert_eq!(open_socket.next(), Err(REFUSED.into()));
     assert!((1..=3).all(|node| at(node, "").increment("default").0 == 401));
@@ -82,8 +77,13 @@ fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() 
     assert_audited(&running, &admin, &shop);
     assert!(!listed.contains(&shop.token[24..]), "{listed}");
 
-    // Node 2 restarts without a majority, and its checkpoint may be from before all tokens.
     running.clear();
+    assert_closed_after_restart(&nodes, &admin, &shop);
+}
+
+/// Node 2 restarts without a majority, and its checkpoint may be from before all tokens. The token of `shop` is revoked.
+fn assert_closed_after_restart(nodes: &Nodes, admin: &User, shop: &User) {
+    let at = |node, token: &str| User::new(nodes.gateway(node), token);
     let alone = nodes.start(2, THREE);
     wait_until("node 2 has started", || {
         let has_started = alone.stderr().contains("node started");
@@ -140,7 +140,11 @@ fn status_after_the_last_token(bug: &str) -> (Nodes, Running, u16) {
     let node = Running::start_command(command, nodes.dir.path().join("1.log"));
     nodes.wait_for(1, "/ready", 200, "ready");
     let nobody = User::new(nodes.gateway(1), "");
-    let made = nobody.json("tokens create --kind admin --expires 1s");
+    let made = nobody.json("tokens create --kind secret --expires 1s");
+    assert_eq!(
+        (&made["first"], &made["lacksAdmin"]),
+        (&json!(true), &json!(true))
+    );
     let end = clinch::WallMs(made["expires"].as_u64().unwrap());
     wait_until("the token has expired", || {
         (clinch_types::Clock::wall(&clinch::SystemClock) > end).then_some(())

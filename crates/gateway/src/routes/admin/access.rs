@@ -28,8 +28,6 @@ struct CreateBody {
     namespace: Option<String>,
     expires: Option<String>,
     note: Option<String>,
-    #[serde(default)]
-    force: bool,
 }
 
 /// Whether this module answers a path.
@@ -80,7 +78,6 @@ async fn create(gateway: &Gateway, request: Request) -> Result<Response, HttpErr
         lifetime: lifetime.map_err(HttpError::invalid_input)?,
         namespace: body.namespace,
         note: body.note.unwrap_or_default(),
-        is_forced: body.force,
     };
     let _permit = gateway.admit()?;
     let made = gateway

@@ -73,9 +73,9 @@ export class Cluster {
 		appendFileSync(this.witnessFile, "");
 	}
 
-	/** `clinch up` with three nodes. `regions` divides them, and `rest` are further arguments, such as the command of the runners. */
-	async up({ settings = [], regions, rest = [] } = {}) {
-		const nodes = regions ? ["--regions", regions] : ["--nodes", 3, "--shards", SHARDS];
+	/** `clinch up` with three nodes. `regions` divides them, `restore` is a backup, and `rest` are further arguments, such as the command of the runners. */
+	async up({ settings = [], regions, restore, rest = [] } = {}) {
+		const nodes = regions ? ["--regions", regions] : ["--nodes", 3, ...(restore ? ["--restore", restore] : ["--shards", SHARDS])];
 		const set = [...CALM, ...settings].flatMap((setting) => ["--set", setting]);
 		await this.#start(["up", ...nodes, "--base-port", this.port, "--ready-timeout", PATIENCE_MS / 1000, ...set], rest);
 	}

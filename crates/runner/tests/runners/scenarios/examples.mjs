@@ -1,6 +1,6 @@
 // The examples of the guide: the orders on a data directory that an earlier build has written, and a Rust program with a runner.
 import { execFileSync } from "node:child_process";
-import { copyFileSync, mkdirSync } from "node:fs";
+import { copyFileSync, mkdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { assert, unique, until } from "../lib/checks.mjs";
 
@@ -16,11 +16,17 @@ export const orders = {
 		await cluster.dev("--", process.execPath, "server.mjs");
 	},
 	scenarios: {
-		async "a stored workflow goes on, and its SQL rows are there"({ cluster }) {
+		async "a stored workflow goes on, and its SQL rows are there, also in three nodes that restore its backup"({ cluster }) {
 			const call = async (...words) => JSON.parse(await cluster.command("actors", "call", ...words));
 			const untilStatus = (order, status) => until(`order ${order} being ${status}`, async () => (await call("order", order, "status")) === status);
 			assert.equal(await call("order", 1, "status"), "reserved");
 			assert.equal(await call("shop", "main", "stock"), [{ item: "lamp", count: 1 }]);
+			await cluster.command("backup", "--to", join(cluster.dir, "backup"));
+			await cluster.kill();
+			rmSync(join(cluster.dir, "cluster"), { recursive: true });
+			await cluster.up({ restore: "backup", rest: ["--", process.execPath, "server.mjs"] });
+			assert.equal(await call("shop", "main", "stock"), [{ item: "lamp", count: 1 }], "in the quiet cluster");
+			await cluster.command("resume");
 			assert.equal(await call("order", 1, "pay"), null);
 			await untilStatus(1, "shipped");
 			await call("order", 2, "place", '["lamp"]');
