@@ -275,7 +275,7 @@ pub enum Rejected {
         shard: ShardId,
     },
     /// The namespace does not exist.
-    #[error("no namespace {name:?}")]
+    #[error("there is no namespace {name:?}: `clinch namespaces ls` lists them")]
     UnknownNamespace {
         /// The namespace.
         name: String,

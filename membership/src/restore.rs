@@ -144,6 +144,18 @@ impl ClusterState {
                 return self.begin_restore(cut, at, &saved);
             }
             (RestoreCommand::Begin { cut, .. }, Some(Restoring(_))) => return self.check_same_cut(cut),
+            (RestoreCommand::Begin { cut, .. }, Some(Quiet)) => {
+                let text = match self.check_same_cut(cut) {
+                    Ok(()) => {
+                        "the cluster is restored from this cut already, and is quiet: `clinch resume` starts what waits"
+                    }
+                    Err(_) => {
+                        "the cluster is restored from another cut already: keep it with `clinch resume`, or start its nodes again with \
+                         empty data directories"
+                    }
+                };
+                return Err(Rejected::Restore(text.to_owned()));
+            }
             (RestoreCommand::Await | RestoreCommand::Begin { .. }, _) => {
                 let text = "the cluster has shards of its own, or has not been told to wait for a backup: start nodes with empty data \
                             directories, the first one with `cluster.await-restore = true`";

@@ -314,7 +314,7 @@ impl Tokens {
             }
         }
         Ok(Some(look(
-            found.ok_or_else(|| refused("the token is not known here"))?,
+            found.ok_or_else(|| refused("the token is unknown or revoked"))?,
         )))
     }
 

@@ -225,7 +225,7 @@ impl Node {
         dispatcher.put_control(control.clone());
         let (disk, start) = (identity.storage_id, identity.incarnation);
         work.spawn_until_stop(end_if_removed(control.clone(), disk, start, refused.clone()));
-        work.spawn_until_stop(follower.follow(&control, config.node, disk));
+        work.spawn_until_stop(follower.follow(&control, config.node, disk, start));
 
         let local = Arc::new(LocalDispatcher::new(&dispatcher, raft.doubts()));
         let session = SessionId(rng.u128());

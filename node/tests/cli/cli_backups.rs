@@ -115,6 +115,11 @@ fn backup_adds_what_is_new_and_each_cut_can_be_restored() {
     let gateway = nodes.gateway(1);
     let (status, refusal) = nodes.increment(1, "a");
     assert!(status == 503 && refusal.contains("clinch restore"), "{refusal}");
+    let status = stdout_of(&["status", "--gateway", &gateway]);
+    assert!(
+        status.contains("clinch restore") && !status.contains("more nodes"),
+        "{status}"
+    );
     let restore = |at: &'static str| ["restore", &site.target, "--gateway", &gateway, "--at", at];
     assert!(failure_of(&restore("2020-01-01"), 1).contains("its oldest cut is of"));
     assert!(failure_of(&restore("noon"), 2).contains("as in 2026-"));
@@ -127,9 +132,12 @@ fn backup_adds_what_is_new_and_each_cut_can_be_restored() {
     );
     assert_eq!(call(&gateway, &["counter", "a", "getCount"]), "11");
     assert!(stdout_of(&["status", "--gateway", &gateway]).contains("clinch resume"));
-    for other in [&gateway, &site.gateway] {
-        assert!(failure_of(&["restore", &site.target, "--gateway", other], 1).contains("shards of its own"));
-    }
+    let again =
+        |gateway: &str, at: &str| failure_of(&["restore", &site.target, "--gateway", gateway, "--at", at], 1);
+    assert!(again(&gateway, at).contains("from this cut already"));
+    assert!(again(&gateway, "2100-01-01").contains("from another cut already"));
+    assert!(again(&site.gateway, at).contains("shards of its own"));
+    assert!(failure_of(&["backup", "--to", "s3:/bucket/shop"], 2).contains("s3://bucket/prefix"));
     let foreign = failure_of(&["backup", "--to", &site.target, "--gateway", &gateway], 1);
     assert!(
         foreign.contains("cuts/3.json belongs to another cluster"),

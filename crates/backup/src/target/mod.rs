@@ -54,6 +54,9 @@ pub fn open(name: &str) -> Result<Box<dyn Target>, String> {
     let name = text::setting(name);
     match name.split_once("://") {
         _ if name.is_empty() => Err("the target is empty: give a folder, or s3://bucket/prefix".to_owned()),
+        None if is_mistyped(name) => Err(format!(
+            "the target {name:?} is no bucket: write s3://bucket/prefix, or begin a folder with ./"
+        )),
         None => Ok(Box::new(Folder::new(text::at_home(
             name.as_ref(),
             std::env::home_dir(),
@@ -72,4 +75,12 @@ pub fn open(name: &str) -> Result<Box<dyn Target>, String> {
             "a target cannot begin with {scheme}://: give a folder, or s3://bucket/prefix"
         )),
     }
+}
+
+/// Whether a name without `://` was meant as a bucket. As a folder it would leave the backup on this machine.
+fn is_mistyped(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    ["s3:", "s3//", "s3;//"]
+        .iter()
+        .any(|start| name.starts_with(start))
 }

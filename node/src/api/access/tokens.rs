@@ -4,7 +4,7 @@
 //! Not here: checking a token (`crate::api::auth`), inspector tokens (`crate::api::inspector_tokens`).
 
 use clinch_gateway::NewToken;
-use clinch_membership::{AccessCommand, AccessToken, ClusterState, Command};
+use clinch_membership::{AccessCommand, AccessKind, AccessToken, ClusterState, Command};
 use clinch_types::{ActorError, WallMs, code};
 use serde_json::{Value, json};
 
@@ -43,6 +43,11 @@ impl NodeBackend {
 
     pub(super) async fn create_token(&self, new: NewToken) -> Result<Value, ActorError> {
         let (state, now) = (self.recent_state()?, self.clock.wall());
+        if new.kind == AccessKind::Metrics && new.namespace.is_some() {
+            let text =
+                "a token of kind `metrics` reads the metrics of all namespaces: leave out the namespace";
+            return Err(invalid(text.to_owned()));
+        }
         let id = hex(&self.rng.seed()[..ID_BYTES]);
         let text = format!("{PREFIX}{id}_{}", hex(&self.rng.seed()));
         let token = AccessToken {

@@ -83,7 +83,10 @@ fn left_out(state: &ClusterState, names: &[String]) -> Answer<BTreeSet<RegionId>
             "the cluster has no shards yet: `clinch status` says what it waits for",
         ));
     }
-    let regions = || state.region_names().join(", ");
+    let regions = || {
+        let quoted = state.region_names().into_iter().map(|name| format!("{name:?}"));
+        quoted.collect::<Vec<_>>().join(", ")
+    };
     let number = |name: &String| {
         let region = state
             .region_named(name)

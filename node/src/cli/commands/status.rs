@@ -118,7 +118,10 @@ fn status_text(cluster: &Value) -> String {
 /// Whether the shards have owners, apart from those in regions that do not answer.
 fn owners_text(cluster: &Value) -> String {
     if cluster["formed"] != true {
-        return "not formed yet: waiting for more nodes to join".to_owned();
+        return match cluster["restore"].is_null() {
+            true => "not formed yet: waiting for more nodes to join".to_owned(),
+            false => "no shards yet".to_owned(),
+        };
     }
     let silent = silent_regions(cluster);
     let is_known = |shard: &&Value| {

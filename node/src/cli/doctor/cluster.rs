@@ -85,11 +85,16 @@ pub(super) async fn examine(
             findings.extend(
                 problem.map(|problem| Finding::warn("data", problem, "stop no other node meanwhile")),
             );
-            findings.push(shards(&answer.body));
+            let restore = status_notes::of_restore(&answer.body);
+            let is_restoring = answer.body["restore"]["progress"].is_string();
+            findings.extend(restore.map(|note| match is_restoring {
+                true => Finding::bad("restore", note.found, note.advice),
+                false => Finding::warn("restore", note.found, note.advice),
+            }));
+            findings.extend((!is_restoring).then(|| shards(&answer.body)));
             let notes = status_notes::of_regions(&answer.body).into_iter();
             findings.extend(notes.map(|note| Finding::warn("regions", note.found, note.advice)));
             let notes = status_notes::of_certificates(&answer.body).into_iter();
-            let notes = notes.chain(status_notes::of_restore(&answer.body));
             findings.extend(notes.map(|note| Finding::warn("certificates", note.found, note.advice)));
             findings.extend(clocks(gateway, &answer.body, reach).await);
             findings.extend(super::runners::examine(gateway, token, reach).await);

@@ -77,6 +77,24 @@ fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() 
     assert_audited(&running, &admin, &shop);
     assert!(!listed.contains(&shop.token[24..]), "{listed}");
 
+    // Node 3 has missed the revocation.
+    running.push(nodes.start(3, THREE));
+    wait_until("node 3 refuses the token", || {
+        let status = at(3, &shop.token).increment("shop").0;
+        assert!(matches!(status, 0 | 401 | 503), "{status}");
+        (status == 401).then_some(())
+    });
+    assert!(
+        admin
+            .fails("tokens create --kind metrics --namespace shop", 1)
+            .contains("all namespaces")
+    );
+    assert!(
+        admin
+            .fails("tokens create --kind secret --namespace none", 1)
+            .contains("clinch namespaces")
+    );
+
     running.clear();
     assert_closed_after_restart(&nodes, &admin, &shop);
 }
@@ -110,7 +128,7 @@ fn assert_audited(running: &[Running], admin: &User, shop: &User) {
     for line in [
         format!("{by_admin} what=\"PUT /namespaces\" details=\"namespace=shop\" outcome=\"ok\""),
         format!(
-            "{by_admin} what=\"POST /cluster/tokens\" details=\"id={id} kind=secret namespace=shop\" outcome=\"ok\""
+            "{by_admin} what=\"POST /cluster/tokens\" details=\"id={id} kind=secret namespace=shop note=web"
         ),
         format!("{by_admin} what=\"DELETE /cluster/tokens/{id}\""),
         format!(

@@ -84,9 +84,10 @@ async fn create(gateway: &Gateway, request: Request) -> Result<Response, HttpErr
         .backend
         .administer(AccessRequest::CreateToken(token))
         .await?;
-    let shown = ["id", "kind", "namespace"]
-        .iter()
-        .filter_map(|name| Some(format!("{name}={}", made[name].as_str()?)));
+    let shown = ["id", "kind", "namespace", "note"].iter().filter_map(|name| {
+        let value = made[name].as_str().filter(|value| !value.is_empty())?;
+        Some(format!("{name}={value}"))
+    });
     let mut response = audit::with_details(json_of(&made), shown.collect::<Vec<_>>().join(" "));
     response
         .headers_mut()
