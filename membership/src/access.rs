@@ -106,11 +106,20 @@ pub struct Removal {
     pub is_done: bool,
 }
 
+impl Access {
+    /// The ids of the tokens that may create others. `None` while the cluster is open.
+    pub fn administrators(&self) -> Option<BTreeSet<String>> {
+        let admins = self.tokens.iter().filter(|(_, token)| token.administers());
+        self.is_closed.then(|| admins.map(|(id, _)| id.clone()).collect())
+    }
+}
+
 /// A change of [`Access`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum AccessCommand {
-    /// Adds a token with this id, and closes the cluster.
-    CreateToken(String, AccessToken),
+    /// Adds a token with this id, and closes the cluster. The last field is [`Access::administrators`] as the gateway knew them when it
+    /// allowed the request. A node that has missed a revocation must not turn the revoked token into a new one.
+    CreateToken(String, AccessToken, Option<BTreeSet<String>>),
     /// Deletes the token with this id.
     RevokeToken(String),
     /// Makes the nodes refuse the client certificates with this name.
@@ -160,7 +169,17 @@ impl ClusterState {
 
     pub(crate) fn change_access(&mut self, command: AccessCommand) -> Result<(), Rejected> {
         match command {
-            AccessCommand::CreateToken(id, token) => self.create_token(id, token)?,
+            AccessCommand::CreateToken(id, token, known) => {
+                let is_outdated = match (known, self.access.administrators()) {
+                    (Some(known), Some(now)) => !known.is_subset(&now),
+                    (None, Some(_)) => true,
+                    (_, None) => false,
+                };
+                if is_outdated && !self.access.tokens.contains_key(&id) {
+                    return Err(Rejected::TokensHaveChanged);
+                }
+                self.create_token(id, token)?;
+            }
             AccessCommand::RevokeToken(id) => drop(self.access.tokens.remove(&id)),
             AccessCommand::RevokeClient(name) => {
                 check_name("client name", &name, limits::CLIENT_NAME_MAX)?;

@@ -458,4 +458,9 @@ pub enum Rejected {
         /// The value, shortened.
         value: String,
     },
+    /// The gateway has allowed a request by tokens that are not those of the cluster any more.
+    #[error(
+        "the admin tokens of the cluster have changed since this node has checked the request: send it again"
+    )]
+    TokensHaveChanged,
 }

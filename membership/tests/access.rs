@@ -1,5 +1,7 @@
 //! Tokens, revoked clients and removed namespaces in the cluster state.
 
+use std::collections::BTreeSet;
+
 use clinch_membership::{
     AccessCommand, AccessKind, AccessToken, ClusterState, Command, Rejected, Settings, limits,
 };
@@ -34,6 +36,7 @@ fn token(id: &str, namespace: Option<&str>, created: u64) -> Command {
     Command::Access(AccessCommand::CreateToken(
         id.to_owned(),
         record(namespace, created),
+        Some(BTreeSet::new()),
     ))
 }
 
@@ -81,7 +84,7 @@ fn format_5_and_its_commands_never_change() {
 }
 
 const GOLDEN_COMMANDS: &str = concat!(
-    "011300016102010473686f700707070707070707070707070707070707070707070707070707070707070707040105016e ",
+    "011300016102010473686f700707070707070707070707070707070707070707070707070707070707070707040105016e0100 ",
     "0113010162 01130203776562 01130303617070 0113040473686f7006 0113050473686f7005",
 );
 const GOLDEN: &str = concat!(
@@ -172,4 +175,30 @@ proptest! {
             state = next;
         }
     }
+}
+
+#[test]
+fn gateway_with_outdated_admin_tokens_creates_no_token() {
+    let create = |id: &str, state: &ClusterState| {
+        let admin = AccessToken {
+            kind: AccessKind::Admin,
+            ..record(None, 4)
+        };
+        Command::Access(AccessCommand::CreateToken(
+            id.into(),
+            admin,
+            state.access.administrators(),
+        ))
+    };
+    let open = cluster();
+    let closed = open.apply(create("a", &open)).unwrap();
+    assert_eq!(closed.apply(create("b", &open)), Err(Rejected::TokensHaveChanged));
+    assert!(closed.apply(create("a", &open)).is_ok(), "a repeated command");
+    let later = closed.apply(create("b", &closed)).unwrap();
+    assert!(later.apply(create("c", &closed)).is_ok());
+    let revoked = after(later, [Command::Access(AccessCommand::RevokeToken("a".into()))]);
+    assert_eq!(
+        revoked.apply(create("c", &closed)),
+        Err(Rejected::TokensHaveChanged)
+    );
 }

@@ -70,7 +70,7 @@ fn old() -> ClusterState {
             region: US,
             created: WallMs(3),
         },
-        Command::Access(AccessCommand::CreateToken("a".into(), token)),
+        Command::Access(AccessCommand::CreateToken("a".into(), token, None)),
         Command::MakeInspectorSecret {
             secret: [9; 32],
             created: WallMs(3),
@@ -167,7 +167,7 @@ fn restore_has_its_stages_in_their_order_and_only_one_cut() {
         (quiet.has_records(ShardId(0)), quiet.resumed(), &quiet.access),
         (true, None, &old().access)
     );
-    assert!(refusal(&quiet, begin(5, &[])).contains("shards of its own"));
+    assert!(refusal(&quiet, begin(5, &[])).contains("from this cut already"));
     assert_eq!(after(quiet, [resume(20), resume(30)]).resumed(), Some(WallMs(20)));
 }
 

@@ -94,3 +94,10 @@ pub(crate) fn started(gateway: &Gateway) -> Result<(), HttpError> {
         None => Ok(()),
     }
 }
+
+/// As [`started`], and refuses a request for actors while the cluster is restored. It would wait for its whole timeout.
+pub(crate) fn has_actors(gateway: &Gateway) -> Result<(), HttpError> {
+    started(gateway)?;
+    let refusal = |progress| HttpError::guard(code::SERVICE_UNAVAILABLE, progress);
+    gateway.backend.restoring().map(refusal).map_or(Ok(()), Err)
+}

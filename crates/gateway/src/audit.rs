@@ -173,7 +173,7 @@ impl Drop for Act {
         if !self.is_logged {
             return;
         }
-        let short = |text: &str| text.chars().take(TEXT_MAX).collect::<String>();
+        let short = |text: &str| without_secrets(text).chars().take(TEXT_MAX).collect::<String>();
         tracing::info!(
             target: "clinch::audit",
             who = ?self.who,
@@ -192,4 +192,17 @@ fn without_token(path: &str) -> String {
         None | Some("inspectors") => path.to_owned(),
         Some(given) => format!("/cluster/tokens/{}", NewToken::id_in(given).unwrap_or("(no id)")),
     }
+}
+
+/// Cuts the secret from each token of the cluster in a text. An operator may give one in the place of any name.
+fn without_secrets(text: &str) -> String {
+    let mut parts = text.split("clinch_");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |shown, part| match part.split_once('_') {
+        Some((id, rest)) if NewToken::id_in(id).is_some() => {
+            let rest = rest.trim_start_matches(|digit: char| digit.is_ascii_hexdigit());
+            format!("{shown}clinch_{id}_…{rest}")
+        }
+        _ => format!("{shown}clinch_{part}"),
+    })
 }

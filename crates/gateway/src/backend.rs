@@ -478,6 +478,11 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// The progress of a restore, as long as the cluster has no actors because of it. Requests for actors are refused with this text.
+    fn restoring(&self) -> Option<String> {
+        None
+    }
+
     /// The state of the cluster as this node sees it, for `/cluster`.
     fn status(&self) -> serde_json::Value;
 

@@ -261,7 +261,7 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
 fn admit(gateway: &Gateway, path: &str, headers: &HeaderMap) -> Result<(), HttpError> {
     match path.split('/').nth(1).unwrap_or_default() {
         "cluster" | "namespaces" => access::admin(gateway, headers)?,
-        "actors" => access::manager(gateway, headers)?,
+        "actors" => return access::manager(gateway, headers).and_then(|()| access::has_actors(gateway)),
         "runners" | "envoys" | "pools" | "runner-configs" | "datacenters" => {
             access::of_runners(gateway, headers)?
         }
@@ -276,7 +276,7 @@ fn to_actor(gateway: &Gateway, mut request: Request, address: Address) -> Result
     let is_inspector = address.kind() == "inspector";
     if !is_inspector {
         access::caller(gateway, request.headers(), address.token.as_deref())?;
-        access::started(gateway)?;
+        access::has_actors(gateway)?;
     }
     if !is_inspector && let Some(client) = request.extensions().get::<Client>() {
         let permit = client.begin_request(&address.who);

@@ -111,7 +111,17 @@ fn roots(identity: &CertBundle) -> io::Result<Arc<RootCertStore>> {
 /// When the key belongs to another certificate, no authority in the bundle issued the certificate, or it is not yet
 /// valid or has expired.
 pub fn check_identity(identity: &CertBundle, now: WallMs) -> Result<Duration, IdentityError> {
-    let refused = |reason: String| IdentityError::Refused { reason };
+    let refused = |reason: String| {
+        let meaning = match () {
+            () if reason.contains("KeyMismatch") => "the key is not that of the certificate",
+            () if reason.contains("BadSignature") || reason.contains("UnknownIssuer") => {
+                "no authority in ca.pem has issued the certificate"
+            }
+            () => return IdentityError::Refused { reason },
+        };
+        let reason = format!("{meaning} ({reason})");
+        IdentityError::Refused { reason }
+    };
     #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let trusted = roots(identity).map_err(|e| refused(e.to_string()))?;

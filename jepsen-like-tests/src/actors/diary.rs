@@ -18,6 +18,11 @@ impl Step {
         format!("{}-{}", self.0, self.1 / 40 * 5 + self.1 % 5)
     }
 
+    /// Whether its chain rests after it. That keeps a run small.
+    pub fn ends_burst(self) -> bool {
+        self.1.is_multiple_of(12)
+    }
+
     /// The step after this one.
     pub fn next(self) -> Self {
         Self(self.0, self.1 + 1)
@@ -58,8 +63,12 @@ impl Diary {
         Ok(())
     }
 
+    /// It takes long after a burst, so that most cuts have a send that has not arrived.
     #[action]
-    fn tell(&mut self, c: &Ctx<Self>, step: Step) {
+    async fn tell(&mut self, c: &Ctx<Self>, step: Step) {
+        if step.ends_burst() {
+            tokio::time::sleep(Duration::from_millis(350)).await;
+        }
         self.told.push((step, c.now().0));
     }
 

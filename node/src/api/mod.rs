@@ -16,7 +16,7 @@ mod stored;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -456,6 +456,13 @@ impl Backend for NodeBackend {
         // Every request asks this, and the first look takes no lock.
         let waits = !self.traffic.has_begun() && self.control.state().is_none();
         waits.then(|| self.with_causes(self.lacks_state()))
+    }
+
+    fn restoring(&self) -> Option<String> {
+        // As above. A node takes no traffic before its cluster is restored.
+        let state = (!self.traffic.has_begun() && !self.is_formed.load(Ordering::Relaxed))
+            .then(|| self.control.state());
+        state??.restore_progress()
     }
 
     fn status(&self) -> Value {

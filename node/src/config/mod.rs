@@ -5,6 +5,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod file;
+mod origins;
 pub(crate) mod tokens;
 pub(crate) mod tuning;
 

@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::opening::open_files;
 use self::opening::open_storage;
 use crate::api::access::certificates::Certificates;
-use crate::api::access::follow::Follower;
+use crate::api::access::follow::{self, Follower};
 use crate::api::access::reload::Reload;
 use crate::api::status::{Advertised, Traffic};
 use crate::api::{NAMESPACES_MAX, NodeBackend};
@@ -182,7 +182,7 @@ impl Node {
             raft.set_cluster(cluster);
         }
         dispatcher.put_raft(raft.clone());
-        let mut silent = BTreeSet::new();
+        let (mut silent, mut is_answered) = (BTreeSet::new(), false);
         if restarted {
             // The node has forgotten which leases it granted before the restart. They must expire before it may vote.
             // Meanwhile the other nodes report what they know about this one.
@@ -193,7 +193,7 @@ impl Node {
                 identity.outrun(&storage, &*clock)?;
                 dispatcher.put_incarnation(identity.incarnation);
             }
-            silent = asked.silent;
+            (silent, is_answered) = (asked.silent, asked.is_answered);
         }
         let refused = watch::channel(None).0;
         let recovery = recover(
@@ -225,7 +225,7 @@ impl Node {
         dispatcher.put_control(control.clone());
         let (disk, start) = (identity.storage_id, identity.incarnation);
         work.spawn_until_stop(end_if_removed(control.clone(), disk, start, refused.clone()));
-        work.spawn_until_stop(follower.follow(&control, config.node, disk, start));
+        work.spawn_until_stop(follower.follow(&control, config.node, disk));
 
         let local = Arc::new(LocalDispatcher::new(&dispatcher, raft.doubts()));
         let session = SessionId(rng.u128());
@@ -335,6 +335,9 @@ impl Node {
             backups,
             advertised: Advertised::new(config.advertised()),
         });
+        if is_answered {
+            follow::until_heard(&control, config.node, start).await;
+        }
         let (gateways, door) = gateways.serve(&config, &backend);
         ends_failed_start.disarm();
         if config.advertise.is_some() {

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 use crate::cli_dev::dev;
 use crate::cli_released::{call, unpack};
 use crate::cli_support::nodes::Nodes;
-use crate::cli_support::{Running, failure_of, free_base, stdout_of, wait_until};
+use crate::cli_support::{CALM, Running, failure_of, free_base, run, stdout_of, text, wait_until};
 
 /// One node, and the place for its backup.
 struct Site {
@@ -114,6 +114,8 @@ fn backup_adds_what_is_new_and_each_cut_can_be_restored() {
     let (nodes, _node) = waiting();
     let gateway = nodes.gateway(1);
     let (status, refusal) = nodes.increment(1, "a");
+    assert!(status == 503 && refusal.contains("clinch restore"), "{refusal}");
+    let (status, refusal) = nodes.get(1, "/actors?name=counter");
     assert!(status == 503 && refusal.contains("clinch restore"), "{refusal}");
     let status = stdout_of(&["status", "--gateway", &gateway]);
     assert!(
@@ -315,4 +317,44 @@ fn a_backup_of_an_earlier_release_is_restored_whole_and_stays_quiet() {
             .then_some(())
     });
     crate::cli_released::has_the_actors_of_layout_6(&gateway);
+}
+
+#[test]
+fn keep_makes_room_before_a_new_cut_and_spares_the_last_cut_of_a_region() {
+    let (dir, base) = (tempfile::tempdir().unwrap(), free_base(2));
+    let [cluster, target] = ["cluster", "backup"].map(|name| dir.path().join(name).display().to_string());
+    let port = base.to_string();
+    let mut args = vec![
+        "up",
+        "--regions",
+        "eu:1,us:1",
+        "--dir",
+        &cluster,
+        "--base-port",
+        &port,
+    ];
+    args.extend(CALM.iter().flat_map(|setting| ["--set", setting]));
+    let mut up = Running::start(&args, dir.path().join("up.log"));
+    while !up.line().starts_with("ready") {}
+    let gateway = format!("http://127.0.0.1:{base}");
+    let back_up = |flags: &[&str]| {
+        std::thread::sleep(std::time::Duration::from_millis(1100));
+        let args = ["backup", "--to", &target, "--gateway", &gateway];
+        let done = run(&[&args, flags].concat());
+        assert!(done.status.success(), "{}", text(&done.stderr));
+        text(&done.stderr)
+    };
+    let cuts = || files_in(&Path::new(&target).join("cuts")).len();
+    back_up(&[]);
+    back_up(&[]);
+    let said = back_up(&["--without-region", "us", "--keep", "1s"]);
+    assert!(
+        said.starts_with("deleted 1 old cut") && said.contains("the last with region us"),
+        "{said}"
+    );
+    assert_eq!(cuts(), 2);
+    back_up(&["--keep", "1s"]);
+    assert_eq!(cuts(), 1);
+    up.signal(libc::SIGINT);
+    assert_eq!(up.wait(), Some(0));
 }

@@ -142,6 +142,14 @@ impl<'a> Archive<'a> {
         }
     }
 
+    /// Whether `--keep` has deleted a cut since it was listed. It deletes the oldest manifest first, and then its files.
+    ///
+    /// # Errors
+    /// When the target cannot be read.
+    pub async fn has_deleted(self, number: u64) -> Result<bool, Error> {
+        Ok(!self.numbers().await?.contains(&number))
+    }
+
     /// The last cut that is not later than `at`. Without a time, the newest one.
     ///
     /// # Errors
@@ -261,13 +269,17 @@ impl<'a> Archive<'a> {
         for number in numbers {
             let cut = match self.manifest(number).await {
                 Ok(cut) => cut,
+                Err(_) if self.has_deleted(number).await? => {
+                    verified.cuts -= 1;
+                    continue;
+                }
                 Err(error) => {
                     verified.note(error)?;
                     verified.lost.insert(number);
                     continue;
                 }
             };
-            let mut runs = BTreeMap::new();
+            let (mut runs, damaged) = (BTreeMap::new(), verified.damaged.len());
             for (shard, run) in cut.runs() {
                 let (read, mut is_damaged) = known.remove(&run.prefix(shard)).unwrap_or_default();
                 let names: Vec<String> = (read + 1..=run.files).map(|file| run.name(shard, file)).collect();
@@ -286,7 +298,12 @@ impl<'a> Archive<'a> {
                 }
                 runs.insert(run.prefix(shard), (run.files, is_damaged));
             }
-            if runs.values().any(|(_, is_damaged)| *is_damaged) {
+            if verified.damaged.len() > damaged && self.has_deleted(number).await? {
+                // A later cut that needs one of these runs reads it again.
+                runs.retain(|_, (_, is_damaged)| !*is_damaged);
+                verified.damaged.truncate(damaged);
+                verified.cuts -= 1;
+            } else if runs.values().any(|(_, is_damaged)| *is_damaged) {
                 verified.lost.insert(number);
             } else {
                 verified.newest = Some(cut);

@@ -21,6 +21,8 @@ pub(super) struct Keep<'a> {
     options: &'a BackupOptions<'a>,
     report: Report<'a>,
     swept: Option<Instant>,
+    /// Whether the user knows that the last cut with a region stays.
+    has_said: bool,
 }
 
 impl<'a> Keep<'a> {
@@ -30,7 +32,19 @@ impl<'a> Keep<'a> {
             options,
             report,
             swept: None,
+            has_said: false,
         }
+    }
+
+    /// Deletes what was too old at the last cut. A full target could not take the next one.
+    pub(super) async fn make_room(
+        &mut self,
+        numbers: &mut VecDeque<u64>,
+        last: &Manifest,
+    ) -> Result<(), Error> {
+        self.delete_old(numbers, last).await?;
+        self.swept = None;
+        Ok(())
     }
 
     /// Deletes the cuts that are too old, and takes their numbers from the list.
@@ -47,6 +61,10 @@ impl<'a> Keep<'a> {
         while oldest.number != newest.number && oldest.at < oldest_kept {
             numbers.pop_front();
             let next = self.oldest(numbers, newest).await?;
+            if self.has_last_of_region(&oldest, &next) {
+                numbers.push_front(oldest.number);
+                break;
+            }
             self.archive.delete(&Manifest::file(oldest.number)).await?;
             let needed = prefixes(&next);
             for (shard, run) in oldest.runs() {
@@ -66,6 +84,26 @@ impl<'a> Keep<'a> {
             self.sweep(&oldest, newest).await?;
         }
         Ok(())
+    }
+
+    /// Whether a cut has a region that the next one lacks, and that this command leaves out. It may be all that is left of the region.
+    fn has_last_of_region(&mut self, cut: &Manifest, next: &Manifest) -> bool {
+        let has = |cut: &Manifest, name: &str| {
+            let mut regions = cut.regions.iter();
+            regions.any(|region| region.name == name && !region.is_left_out)
+        };
+        let mut left_out = self.options.without.iter();
+        let Some(name) = left_out.find(|name| has(cut, name) && !has(next, name)) else {
+            return false;
+        };
+        if !std::mem::replace(&mut self.has_said, true) {
+            (self.report)(Event::Note(format!(
+                "cut {} and all later ones stay, because it is the last with region {name}: give another target, or give the region up \
+                 and run the command without `--without-region`",
+                cut.number
+            )));
+        }
+        true
     }
 
     /// The oldest cut of the list. Damaged ones are taken from the list, and stay in the target.

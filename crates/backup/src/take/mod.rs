@@ -84,14 +84,17 @@ pub async fn back_up(
     };
     let (uploads, queue) = mpsc::channel(QUEUE_MAX);
     let reader = Reader::new(gateway, options, report, uploads, plan.cluster);
-    let store = Store::new(
+    let mut store = Store::new(
         gateway,
         archive,
         options,
         report,
         numbers,
-        last.map(|last| last.at),
+        last.as_ref().map(|last| last.at),
     );
+    if let Some(last) = last {
+        store.make_room(&last).await?;
+    }
     tokio::try_join!(reader.run(plan, earlier), store.run(queue)).map(drop)
 }
 

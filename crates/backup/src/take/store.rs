@@ -61,6 +61,11 @@ impl<'a> Store<'a> {
         }
     }
 
+    /// Deletes the cuts that `--keep` does not keep after this one.
+    pub(super) async fn make_room(&mut self, last: &Manifest) -> Result<(), Error> {
+        self.keep.make_room(&mut self.numbers, last).await
+    }
+
     /// Stores everything until the end of the queue.
     pub(super) async fn run(mut self, mut queue: mpsc::Receiver<Upload>) -> Result<(), Error> {
         let archive = self.archive;

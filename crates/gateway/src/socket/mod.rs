@@ -118,7 +118,7 @@ async fn serve(
     protocols: SubProtocols,
     context: &ConnectionContext,
 ) {
-    let error = match access::started(gateway).and_then(|()| opening_of(request, protocols)) {
+    let error = match access::has_actors(gateway).and_then(|()| opening_of(request, protocols)) {
         Ok(mut opening) if matches!(opening.address.kind(), "connect" | "websocket") => {
             match context.client.begin_request(&opening.address.who) {
                 Ok(permit) => opening.permit = permit,

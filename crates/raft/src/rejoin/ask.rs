@@ -52,6 +52,8 @@ pub struct Asked {
     pub is_outdated: bool,
     /// Addresses that have not answered.
     pub silent: BTreeSet<String>,
+    /// Whether any other node has answered.
+    pub is_answered: bool,
 }
 
 pub(super) enum Answer {
@@ -274,7 +276,11 @@ pub async fn ask_all(
     for (node, (_, testimony)) in &answers {
         doubts.note(*node, testimony)?;
     }
-    Ok(Asked { is_outdated, silent })
+    Ok(Asked {
+        is_outdated,
+        silent,
+        is_answered: !answers.is_empty(),
+    })
 }
 
 /// Keeps asking the addresses that did not answer at the start, while the node runs. Returns only when an answer proves

@@ -119,7 +119,7 @@ impl CertBundle {
 
     /// Whether both have the same certificate and the same authorities.
     pub fn is_same(&self, other: &Self) -> bool {
-        self.certificate == other.certificate && self.roots == other.roots
+        self.certificate == other.certificate && self.roots == other.roots && self.key == other.key
     }
 
     /// The peer that the certificate names.

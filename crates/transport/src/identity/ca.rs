@@ -66,7 +66,7 @@ impl ClusterCa {
                 .map_err(|e| bad(format!("the authority's does not parse: {e}")))?;
             if parsed.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
                 return Err(bad(
-                    "the authority's key belongs to another certificate".to_owned()
+                    "the authority's key belongs to another certificate: put the `ca.key` of an authority in `ca.pem` beside it".to_owned()
                 ));
             }
             let cluster = parsed

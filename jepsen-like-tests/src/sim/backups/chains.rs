@@ -16,8 +16,7 @@ pub(super) const CHAINS: usize = 2;
 /// Timeout of one attempt. A short one leaves an owner that is cut off soon.
 const CALL_MAX: Duration = Duration::from_millis(700);
 const AGAIN: Duration = Duration::from_millis(20);
-/// A chain makes its steps in bursts of so many, and rests between them. That keeps a run small.
-const BURST: u64 = 12;
+/// Time between two bursts of steps.
 const REST: Duration = Duration::from_millis(400);
 
 /// For each chain, the number of its last acknowledged step. The next one may have begun.
@@ -65,7 +64,7 @@ async fn write(cluster: &Cluster, chain: u64, count: &AtomicU64, stop: &AtomicBo
             // The move may fail. The actor is in one region either way.
             let _failed = diary.go(region.to_owned()).timeout(CALL_MAX).await;
         }
-        if step.1.is_multiple_of(BURST) {
+        if step.ends_burst() {
             tokio::time::sleep(REST).await;
         }
     }

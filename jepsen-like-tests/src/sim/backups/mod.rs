@@ -147,6 +147,10 @@ impl Backups {
             text,
         }));
         if broken.len() == known {
+            // The cuts after the last step have no sends and schedules that wait.
+            let all = cuts.last().map_or(0, |(steps, ..)| steps.len());
+            let busy = cuts.partition_point(|(steps, ..)| steps.len() < all);
+            let cuts = &cuts[..cuts.len().min(busy.max(1))];
             // The last cut before a shard gets its slots is the one that a split may have torn.
             let before_split = cuts
                 .windows(2)

@@ -1,7 +1,6 @@
 //! Enforces what the cluster state says about access: it closes the sockets of revoked tokens, and refuses revoked clients.
 //!
 //! A node that starts may read an old cluster state first. So its metadata has the version of the last change that it has enforced.
-//! It may also have missed a change, so it waits a moment for a state that records its start.
 //! Invariant: no state older than that version, or than the admission of the node, decides about a token.
 //! Not here: checking a token (`crate::api::auth`).
 
@@ -14,7 +13,6 @@ use clinch_membership::{Access, ClusterState};
 use clinch_storage::Storage;
 use clinch_transport::Transport;
 use clinch_types::{ClusterId, Incarnation, NodeId, codec, hash_128};
-use tokio::time::Instant;
 
 use crate::api::auth::Tokens;
 use crate::control::Control;
@@ -23,7 +21,15 @@ use crate::rpc::access::AccessReport;
 /// The key of [`Enforced`] in the metadata of the node.
 const KEY: &str = "access";
 /// How long a node waits to hear from its cluster after a restart. Then it uses the tokens that it knows: it may be cut off.
-const HEARING_MAX: Duration = Duration::from_secs(5);
+const HEARING_MAX: Duration = Duration::from_secs(3);
+
+/// Waits for a cluster state that records this start of the node. That state has every change of access that the node has missed.
+pub(crate) async fn until_heard(control: &Control, node: NodeId, start: Incarnation) {
+    let has_start = |state: &ClusterState| state.nodes.get(&node).is_some_and(|me| me.incarnation >= start);
+    let mut states = control.watch();
+    let heard = states.wait_for(|state| state.as_deref().is_some_and(has_start));
+    drop(tokio::time::timeout(HEARING_MAX, heard).await);
+}
 
 /// The last change of access that a node has enforced. A node of a cluster that never had one stores nothing.
 #[derive(Debug, Clone, Encode, Decode)]
@@ -75,28 +81,21 @@ impl Follower {
         control: &Control,
         node: NodeId,
         disk: u128,
-        start: Incarnation,
     ) -> impl Future<Output = ()> + use<> {
         let floor = self
             .enforced
             .as_ref()
             .map(|enforced| (enforced.cluster, enforced.version));
-        let waits_until = Instant::now() + HEARING_MAX;
         self.tokens.follow(control.watch(), move |state| {
-            let Some(me) = state.nodes.get(&node).filter(|me| me.storage_id == disk) else {
-                return false;
-            };
-            let floor = floor.filter(|(cluster, _)| state.cluster == *cluster);
-            floor.is_none_or(|(_, version)| {
-                state.version >= version && (me.incarnation >= start || Instant::now() >= waits_until)
-            })
+            let is_admitted = state.nodes.get(&node).is_some_and(|me| me.storage_id == disk);
+            is_admitted
+                && floor.is_none_or(|(cluster, version)| state.cluster != cluster || state.version >= version)
         });
         let mut states = control.watch();
         async move {
             let mut last: Option<Arc<ClusterState>> = None;
             loop {
                 states.mark_unchanged();
-                let waits = last.is_none() && Instant::now() < waits_until;
                 if let Some(state) = self.tokens.state() {
                     if last.is_none_or(|last| {
                         (&last.access, last.inspector_secret()) != (&state.access, state.inspector_secret())
@@ -106,10 +105,8 @@ impl Follower {
                     self.report.enforced.send_replace(state.version);
                     last = Some(state);
                 }
-                tokio::select! {
-                    biased;
-                    changed = states.changed() => if changed.is_err() { return },
-                    () = tokio::time::sleep_until(waits_until), if waits => {}
+                if states.changed().await.is_err() {
+                    return;
                 }
             }
         }

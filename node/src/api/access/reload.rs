@@ -21,11 +21,13 @@ use crate::telemetry::log_filter;
 /// Reads and validates the settings in the same way as the start of the node.
 pub(crate) type Source = Box<dyn Fn() -> anyhow::Result<Settings> + Send + Sync>;
 
+const ORIGINS: &str = "http.allowed-origins";
+
 /// The settings that a reload applies.
 const APPLIED: [&str; 8] = [
     "auth",
     "cert-dir",
-    "http.allowed-origins",
+    ORIGINS,
     "http.cert",
     "http.key",
     "log",
@@ -133,6 +135,13 @@ impl Reload {
     fn apply(&self) -> anyhow::Result<Reloaded> {
         let (mut in_use, mut reloaded) = (self.in_use.lock(), Reloaded::default());
         let settings = self.source.get().map(|read| read()).transpose()?;
+        // A start only warns of them. So those that are in use do not stop a reload.
+        if let Some(new) = &settings
+            && by_name(new).get(ORIGINS) != in_use.get(ORIGINS)
+            && let Some(wrong) = new.node.wrong_origins().next()
+        {
+            anyhow::bail!(wrong);
+        }
         let filter = settings
             .as_ref()
             .map(|new| log_filter::parse(&new.tuning.log))
@@ -167,7 +176,7 @@ impl Reload {
         }
         self.tokens
             .replace_file(node.tokens.clone(), node.requires_tokens(tuning));
-        if reloaded.applied.iter().any(|name| name == "http.allowed-origins") {
+        if reloaded.applied.iter().any(|name| name == ORIGINS) {
             let origins = clinch_gateway::origins_as_sent(&node.http.allowed_origins);
             self.origins.store(Some(Arc::new(origins)));
         }

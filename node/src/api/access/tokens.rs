@@ -61,7 +61,11 @@ impl NodeBackend {
         let is_first = !state.access.is_closed;
         let mut answer = shown(&id, &token, now);
         answer["lacksAdmin"] = (is_first && !token.administers() && !self.tokens.file_has_admin()).into();
-        let command = Command::Access(AccessCommand::CreateToken(id.clone(), token));
+        let command = Command::Access(AccessCommand::CreateToken(
+            id.clone(),
+            token,
+            state.access.administrators(),
+        ));
         let unreached = self
             .enforce(command, |state| state.access.tokens.contains_key(&id))
             .await?;

@@ -23,7 +23,10 @@ pub(super) async fn begin(node: &NodeBackend, cut: Saved, is_dry_run: bool) -> A
     let command = Command::Restore(RestoreCommand::Begin { cut: id, at, saved });
     let is_other = |restore: &&clinch_membership::Restore| restore.cut != id && !state.shards.is_empty();
     match state.apply(command.clone()) {
-        Err(why @ (Rejected::TooFewNodes { .. } | Rejected::NoNodeIn { .. })) => Err(later(why)),
+        Err(why @ Rejected::TooFewNodes { .. }) => Err(later(format!(
+            "{why}: start another node, or begin again with empty data directories and a lower `cluster.expect-nodes`"
+        ))),
+        Err(why @ Rejected::NoNodeIn { .. }) => Err(later(why)),
         Err(why) => Err(Problem::Refused(match state.restore.as_ref().filter(is_other) {
             Some(other) => format!(
                 "{why}. Its cut is that of {}",
@@ -57,7 +60,7 @@ pub(super) async fn fill(node: &NodeBackend, fill: Fill, rows: &[u8]) -> Answer<
         }
     }
     Err(later(format!(
-        "no node takes the writes of shard {shard}{}",
+        "no node takes the writes of shard {shard}{}. Start the nodes that `clinch status` misses",
         problems.concat()
     )))
 }

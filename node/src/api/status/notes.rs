@@ -316,7 +316,7 @@ pub(crate) fn of_nodes(cluster: &Value) -> Vec<Note> {
             ("down", 1..) if !is_cut_off(id) => Note::new(
                 format!("node {id} is down with {replicas}"),
                 format!(
-                    "start it. Otherwise a node without them gets them after `cluster.replace-after-s`, or after `clinch remove {id} --dead`"
+                    "start it. If it stays down, its replicas move to a spare node after `cluster.replace-after-s`, or after `clinch remove {id} --dead`"
                 ),
             ),
             _ => return None,

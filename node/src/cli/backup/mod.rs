@@ -178,6 +178,7 @@ async fn list(target: &dyn Target, is_all: bool, json: bool) -> Outcome {
         match archive.manifest(number).await {
             Ok(cut) if json => cuts.push(cut_json(&cut)),
             Ok(cut) => rows.push(row(&cut)),
+            Err(Error::Damaged { .. }) if archive.has_deleted(number).await? => {}
             Err(error @ Error::Damaged { .. }) => {
                 damaged.push(text::visible(&error.to_string()).into_owned())
             }
@@ -190,7 +191,7 @@ async fn list(target: &dyn Target, is_all: bool, json: bool) -> Outcome {
     })?;
     if hidden > 0 {
         say(&format!(
-            "{} after the oldest one are not shown: --all lists them",
+            "the list leaves out {} after the oldest one: --all shows everything",
             counted(hidden, "cut")
         ));
     }
@@ -248,7 +249,8 @@ async fn verify(target: &dyn Target, json: bool) -> Outcome {
         more => format!("\nand {more} more, which --json lists"),
     };
     Err(anyhow::anyhow!(
-        "{}{more}\n{} of {cuts} cannot be restored. {left}. `clinch backup --full` stores a cut that needs no earlier file",
+        "{}{more}\n{} of {cuts} cannot be restored. {left}. `clinch backup --full` stores a cut that needs no earlier file. \
+         To give up a damaged cut, delete its file in `cuts`",
         damaged[..damaged.len().min(NAMED_MAX)].join("\n"),
         verified.lost.len()
     )

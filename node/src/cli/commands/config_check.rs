@@ -34,14 +34,7 @@ pub(crate) fn doubts(config: &NodeConfig) -> Vec<String> {
         })
         .collect();
     doubts.extend(only_for_this_machine(config));
-    let origins = config
-        .http
-        .allowed_origins
-        .iter()
-        .filter(|origin| !is_origin(origin));
-    doubts.extend(origins.map(|origin| {
-        format!("http.allowed-origins contains {origin:?}, which is not an origin: write it like https://app.example")
-    }));
+    doubts.extend(config.wrong_origins());
     doubts
 }
 
@@ -66,22 +59,6 @@ fn only_for_this_machine(config: &NodeConfig) -> Option<String> {
         "{setting} is {own}, which only this machine can dial, but cluster.join contains {seed}: write an address of this machine \
          that the other nodes can reach"
     ))
-}
-
-/// Whether the text is an origin as browsers send it. A trailing slash, `*` and `null` are accepted, too.
-fn is_origin(typed: &str) -> bool {
-    let bare = text::setting(typed).trim_end_matches('/');
-    let host = match bare.split_once("://") {
-        Some((scheme, host))
-            if scheme
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c)) =>
-        {
-            host
-        }
-        _ => return matches!(bare, "*" | "null"),
-    };
-    !host.is_empty() && host.is_ascii() && !host.contains(['/', '?', '#', '@', '*', ' '])
 }
 
 /// All problems of this configuration on this machine: certificates, data directory and addresses are tried out.

@@ -37,9 +37,11 @@ pub(super) async fn fill(backups: &Backups, head: &Fill, rows: &[u8]) -> anyhow:
     let leader = group
         .raft
         .as_leader()
+        .ok()
         .context("it does not lead the shard")?
         .to_committed_leader_id();
-    group.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
+    let confirmed = group.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+    ensure!(confirmed.is_ok(), "it does not reach a majority of the replicas");
     let end = head.offset + rows.len() as u64;
     let progress = match (backup::progress(&group.reader)?, &head.last_record) {
         (None, _) => return Ok(Filled::Whole(waiting(&group, backups.clock.wall()).await?)),

@@ -20,6 +20,7 @@ fn reload_applies_all_or_nothing_and_never_opens_the_gateway() {
     for (mistake, named) in [
         ("moves.bandwidth-mib = 0", "moves.bandwidth-mib"),
         ("log = \"clinch=loud\"", "loud"),
+        ("http.allowed-origins = [\"app.example\"]", "not an origin"),
         ("cert-dir = \"nowhere\"", "nowhere"),
         ("capacity = \"a-secret\"", "config check"),
     ] {
@@ -32,6 +33,16 @@ fn reload_applies_all_or_nothing_and_never_opens_the_gateway() {
         assert_eq!(new.increment("default").0, 401);
     }
     socket.ping();
+
+    nodes.configure(1, &token);
+    let [key, other] = ["node-1.key", "ca.key"].map(|name| nodes.dir.path().join("certs").join(name));
+    let sound = std::fs::read(&key).unwrap();
+    std::fs::copy(other, &key).unwrap();
+    assert!(
+        old.fails("reload", 1)
+            .contains("the key is not that of the certificate")
+    );
+    std::fs::write(key, sound).unwrap();
 
     let changed = "log = \"error\"\nzone = \"b\"\nmoves.bandwidth-mib = 8\nhttp.allowed-origins = [\"https://App.example/\"]";
     nodes.configure(1, &format!("{token}\n{changed}"));

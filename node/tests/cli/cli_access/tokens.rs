@@ -143,6 +143,7 @@ fn assert_audited(running: &[Running], admin: &User, shop: &User) {
             .0,
         404
     );
+    admin.request("DELETE", &format!("/namespaces/{}", shop.token), "");
     let log = running[0].stderr();
     assert!(
         [admin, shop].iter().all(|user| !log.contains(&user.token[24..])),
@@ -256,4 +257,19 @@ fn auth_tokens_closes_a_gateway_of_a_cluster_that_never_had_a_token() {
             .fails("tokens create --kind admin", 1)
             .contains("unauthorized")
     );
+}
+
+#[test]
+fn node_that_has_missed_the_first_token_is_closed_after_its_restart() {
+    let nodes = Nodes::new();
+    let mut running = start(&nodes, 3, THREE);
+    drop(running.pop());
+    let anybody = |node| User::new(nodes.gateway(node), "");
+    anybody(1).run("tokens create --kind admin");
+    let _restarted = nodes.start(3, THREE);
+    wait_until("node 3 is closed", || {
+        let status = anybody(3).increment("default").0;
+        assert!(matches!(status, 0 | 401 | 503), "{status}");
+        (status == 401).then_some(())
+    });
 }

@@ -155,7 +155,7 @@ fn admit(
             true => error.into(),
             false => HttpError::new("inspector", "unauthorized", error.message),
         })?;
-    access::started(gateway)?;
+    access::has_actors(gateway)?;
     // With the token that was checked here, not with that of the address.
     call::admit(gateway, headers, address.who, token.map(str::to_owned))
 }

@@ -62,4 +62,4 @@ export const listed = (values) => (Array.isArray(values) ? values : []);
 export const regionOf = (name) => (name === "0" ? "" : name);
 
 /** @param {string | undefined} key The key of an actor. A single slash is the empty key. */
-export const keyOf = (key) => (!key || key === "/" ? "(no key)" : key);
+export const keyOf = (key) => (!key || key === "/" ? "(no key)" : key.trim() ? key : `"${key}"`);

@@ -45,7 +45,8 @@ export async function ask(path, options = {}) {
 		response = await fetch(new URL(path, base), { ...options, headers, cache: "no-store", credentials: "same-origin" });
 		text = await response.text();
 	} catch (error) {
-		throw new Error(`The gateway was not reached: ${messageOf(error)}`);
+		const isLate = error instanceof DOMException && error.name === "TimeoutError";
+		throw new Error(`The gateway was not reached: ${isLate ? "it did not answer in time" : messageOf(error)}`);
 	}
 	try {
 		value = JSON.parse(text);

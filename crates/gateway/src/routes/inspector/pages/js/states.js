@@ -44,7 +44,7 @@ function signIn(refusal, reload) {
 	const title = !session.token ? "Sign in" : refusal.status === 403 ? "This token may not see this page" : "This token is not accepted";
 	return el("div", { class: "card alone" },
 		el("h1", {}, title),
-		el("p", {}, "The overview and the cluster need an ", code("admin"), " token. A ", code("secret"), " token opens ", el("a", { href: "#/actors" }, "the actors"), " of its namespace."),
+		el("p", {}, "The overview and the cluster need an ", code("admin"), " token. A ", code("secret"), " token opens ", el("a", { href: "#/actors" }, "the actors"), " of its namespace: enter that, too."),
 		Boolean(session.token) && el("p", { role: "alert", class: "refusal" }, refusal.message),
 		el("form", { class: "stack", autocomplete: "off", submit }, el("label", {}, "Token", token), el("label", {}, "Namespace", namespace), el("button", { class: "primary" }, "Use")),
 		el("p", { class: "faint" }, "Only this tab keeps the token, until you reload or close it."));
