@@ -11,8 +11,13 @@ use clinch_types::WallMs;
 use futures_util::future::BoxFuture;
 use tokio::fs;
 use tokio::io::AsyncWriteExt as _;
+use tokio::time::Instant;
 
 use super::{FILE_MAX, Listed, Target};
+
+/// A file is synced in pieces of this size, and the disk rests after each for as long as it took. A node may share the disk, and its
+/// commits would wait for a whole file.
+const PIECE: usize = 256 << 10;
 
 /// A folder of this machine.
 #[derive(Debug, Clone)]
@@ -39,9 +44,16 @@ impl Target for Folder {
             make(folder).await?;
             let (file, temporary) = tempfile::NamedTempFile::new_in(folder)?.into_parts();
             let mut file = fs::File::from_std(file);
-            file.write_all(&bytes).await?;
-            // A failed write is reported only here, and not by the sync.
-            file.flush().await?;
+            for (number, piece) in bytes.chunks(PIECE).enumerate() {
+                if number > 0 {
+                    let began = Instant::now();
+                    file.sync_data().await?;
+                    tokio::time::sleep(began.elapsed()).await;
+                }
+                file.write_all(piece).await?;
+                // A failed write is reported only here, and not by the sync.
+                file.flush().await?;
+            }
             file.sync_all().await?;
             temporary
                 .persist_noclobber(&path)
