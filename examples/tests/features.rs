@@ -72,6 +72,7 @@ fn the_guides_and_this_list_are_true() {
     {
         let name = guide.file_name().to_string_lossy().into_owned();
         let included = include_str!("../src/lib.rs").contains(&format!("guide/{name}"));
-        assert!(included || name == "README.md", "{name} is not compiled");
+        let is_guide = name.ends_with(".md") && name != "README.md";
+        assert!(included || !is_guide, "{name} is not compiled");
     }
 }

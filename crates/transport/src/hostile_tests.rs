@@ -65,10 +65,11 @@ async fn scene() -> (Transport, Transport, quinn::Connection, Transport) {
     let enemy = start(ca.issue_client("enemy").unwrap(), TransportConfig::default());
     let address = victim.local_addr().unwrap();
     friend.set_route(PeerId::Node(TWO), address.to_string());
+    let settings = enemy.shared.settings.read().near_client.clone();
     let raw = enemy
         .shared
         .endpoint
-        .connect(address, SERVER_NAME)
+        .connect_with(settings, address, SERVER_NAME)
         .unwrap()
         .await
         .unwrap();

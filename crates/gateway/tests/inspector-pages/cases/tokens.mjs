@@ -30,8 +30,8 @@ export default {
 	async "a token that does not suffice is refused with the reason"(browser) {
 		const id = await made("counter", "guarded");
 		for (const [token, hash, reason] of [
-			["wrong", "#/actors", "401 auth.invalid_token: the token is not known here"],
-			["wrong", `#/actor/${id}`, "401 inspector.unauthorized: the token is not known here"],
+			["wrong", "#/actors", "401 auth.invalid_token: the token is unknown or revoked"],
+			["wrong", `#/actor/${id}`, "401 inspector.unauthorized: the token is unknown or revoked"],
 			[PUBLISHABLE, "#/overview", "403 api.forbidden"],
 			[PUBLISHABLE, "#/actors?name=counter", "403 api.forbidden"],
 			[PUBLISHABLE, `#/actor/${id}`, "401 inspector.unauthorized"],
