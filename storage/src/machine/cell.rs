@@ -162,12 +162,13 @@ impl Cell {
         let mut fetch = FETCH_MIN;
         loop {
             let want = fetch.min(scan.limit);
-            let found = self
-                .store
-                .scan(keys::as_slice(&low), keys::as_slice(&high), want, scan.reverse);
-            let found = self.guard(found)?;
-            let more = found.len() == want;
+            // Keys in the store have a prefix, which the output does not count.
+            let room = scan.bytes_max.saturating_sub(out.bytes);
+            let room = room.saturating_add(want * PREFIX);
+            let range = (keys::as_slice(&low), keys::as_slice(&high));
+            let found = self.guard(self.store.scan_bytes(range, want, room, scan.reverse))?;
             let bytes: usize = found.iter().map(|(k, v)| k.len() + v.len()).sum();
+            let more = found.len() == want || bytes >= room;
             if bytes < FETCH_SMALL {
                 fetch = (fetch * 2).min(FETCH_MAX);
             }

@@ -37,6 +37,22 @@ pub trait StateStore: Send + Sync + fmt::Debug + 'static {
         limit: usize,
         reverse: bool,
     ) -> io::Result<Vec<(Bytes, Bytes)>>;
+    /// As [`Self::scan`], but ends with the pair that reaches `bytes_max`, counting keys and values.
+    fn scan_bytes(
+        &self,
+        (start, end): (Bound<&[u8]>, Bound<&[u8]>),
+        limit: usize,
+        bytes_max: usize,
+        reverse: bool,
+    ) -> io::Result<Vec<(Bytes, Bytes)>> {
+        let (mut pairs, mut bytes) = (self.scan(start, end, limit, reverse)?, 0);
+        pairs.retain(|(key, value)| {
+            let has_room = bytes < bytes_max;
+            bytes += key.len() + value.len();
+            has_room
+        });
+        Ok(pairs)
+    }
     /// Applies writes in order. Each write is atomic by itself.
     fn apply(&self, writes: Vec<KeyWrite>) -> io::Result<()>;
     /// Makes everything applied so far durable.

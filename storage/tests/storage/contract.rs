@@ -133,6 +133,14 @@ fn scans_honour_bounds_limit_and_direction<S: Subject>() {
     assert_eq!(scan(Bound::Excluded(b), Bound::Excluded(b), 9, true), [""; 0]);
     assert_eq!(scan(Bound::Included(b), Bound::Included(b), 9, true), ["b"]);
     assert_eq!(scan(unbounded, unbounded, 0, false), [""; 0]);
+    let scan = |limit, bytes, reverse| {
+        let pairs = store.scan_bytes((unbounded, unbounded), limit, bytes, reverse);
+        keys(pairs.unwrap())
+    };
+    assert_eq!(scan(9, 4, false), ["a", "b"]);
+    assert_eq!(scan(9, 5, false), ["a", "b", "b\0"]);
+    assert_eq!(scan(9, 1, true), ["d"]);
+    assert_eq!(scan(1, 99, false), ["a"]);
 }
 
 fn flushed_writes_are_there_after_opening_again<S: Subject>() {

@@ -149,13 +149,23 @@ impl StateStore for FileStore {
         limit: usize,
         reverse: bool,
     ) -> io::Result<Vec<(Bytes, Bytes)>> {
+        self.scan_bytes((start, end), limit, usize::MAX, reverse)
+    }
+
+    fn scan_bytes(
+        &self,
+        (start, end): (Bound<&[u8]>, Bound<&[u8]>),
+        limit: usize,
+        bytes_max: usize,
+        reverse: bool,
+    ) -> io::Result<Vec<(Bytes, Bytes)>> {
         if super::is_empty_range(start, end) {
             return Ok(Vec::new());
         }
         self.noting(self.database()?.scan(Page {
             range: (start, end),
             pairs_max: limit,
-            bytes_max: usize::MAX,
+            bytes_max,
             reverse,
         }))
     }
