@@ -27,8 +27,17 @@ impl Control {
             }
             return Err(refusal);
         }
+        let before = self.state().map_or(0, |state| state.shards.len());
         self.propose(Command::BeginSplit { shard }, CHANGE_MAX - ATTEMPT)
-            .await
+            .await?;
+        // The caller may ask this node for the progress at once, and would take an earlier state for the end of the split.
+        let has_it = |state: &ClusterState| {
+            state.split().is_some_and(|split| split.from == shard) || state.shards.len() > before
+        };
+        let mut states = self.watch();
+        let known = states.wait_for(|state| state.as_deref().is_some_and(has_it));
+        drop(tokio::time::timeout(ATTEMPT, known).await);
+        Ok(())
     }
 
     async fn check_split(&self, shard: ShardId) -> Result<(), ControlError> {

@@ -28,6 +28,8 @@ use crate::SystemClock;
 const LISTED_MAX: usize = 50;
 /// The damaged files that `verify` names in its text.
 const NAMED_MAX: usize = 20;
+/// A request without an answer is reported after this time.
+const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Back up a running cluster, or look at a backup
 #[derive(Debug, clap::Args)]
@@ -120,7 +122,18 @@ struct Http(HttpClient);
 impl Gateway for Http {
     fn post(&self, path: &'static str, message: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async move {
-            self.0.post_bytes(path, message).await.map_err(|error| match &*error.code {
+            let mut answer = std::pin::pin!(self.0.post_bytes(path, message));
+            let answer = match tokio::time::timeout(SILENCE_MAX, &mut answer).await {
+                Ok(answer) => answer,
+                Err(_) => {
+                    say(&format!(
+                        "waiting: the gateway has not answered for {} s",
+                        SILENCE_MAX.as_secs()
+                    ));
+                    answer.await
+                }
+            };
+            answer.map_err(|error| match &*error.code {
                 code::SERVICE_UNAVAILABLE if error.message.contains("413") => Error::Refused(format!(
                     "{}. Let the proxy pass requests of 16 MiB, or give the address of a node",
                     error.message

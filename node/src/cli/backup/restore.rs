@@ -6,7 +6,7 @@ use clinch_backup::protocol::Waiting;
 use clinch_backup::target::Target;
 use clinch_backup::{Archive, Manifest, RestoreOptions, time};
 use clinch_client::HttpClient;
-use clinch_types::WallMs;
+use clinch_types::{WallMs, code};
 use http::Method;
 use serde_json::json;
 
@@ -15,7 +15,7 @@ use super::{Http, open};
 use crate::cli::commands::status_notes::counted;
 use crate::cli::exit::Outcome;
 use crate::cli::remote::Common;
-use crate::cli::terminal::{grouped, print};
+use crate::cli::terminal::{grouped, print, say};
 
 /// Fill a new cluster from a backup
 #[derive(Debug, clap::Args)]
@@ -77,14 +77,15 @@ impl Source {
             },
             |event: clinch_backup::Event<'_>| shown.event(event),
         );
-        Ok(Box::pin(clinch_backup::restore(
-            &gateway,
-            &*self.target,
-            &self.cut,
-            options,
-            &report,
-        ))
-        .await?)
+        let restored = clinch_backup::restore(&gateway, &*self.target, &self.cut, options, &report);
+        let waiting = Box::pin(restored).await?;
+        let asked = gateway.0.request(Method::GET, "/cluster", None).await;
+        if asked.is_err_and(|error| ["unauthorized", code::INVALID_TOKEN].contains(&&*error.code)) {
+            say(
+                "the tokens of the backup are restored, too: from now on, commands need one of its admin tokens (`--token`)",
+            );
+        }
+        Ok(waiting)
     }
 
     /// What was restored, and what waits.
