@@ -92,7 +92,7 @@ pub(crate) enum Workload {
     /// Large states, a long list, SQL and workflows, three nodes
     #[value(name = "W12", alias = "w12")]
     W12,
-    /// A backup under load, and its restore, three nodes
+    /// A backup under load, and its restore
     #[value(name = "W13", alias = "w13")]
     W13,
 }
@@ -125,7 +125,7 @@ pub(crate) struct Options {
     /// Open loop with this many operations per second, over all callers [default: closed loop]
     #[arg(long, value_parser = rate)]
     pub(crate) open_rate: Option<f64>,
-    /// Number of nodes for W3, W4, W6, W7 and W11: 1, or 3 to 9
+    /// Number of nodes for W3, W4, W6, W7, W11 and W13: 1, or 3 to 9
     #[arg(long, default_value = "3", value_parser = nodes)]
     pub(crate) nodes: u32,
     /// Number of shards; 0: as a new cluster has by default
@@ -154,6 +154,9 @@ pub(crate) struct Options {
     /// MiB of data in the cluster of W10 and W13; in W10, the new node gets about two thirds
     #[arg(long, default_value_t = 1536, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     pub(crate) data_mib: u32,
+    /// Folder for the backups of W13 [default: that of --dir]
+    #[arg(long)]
+    pub(crate) backup_dir: Option<PathBuf>,
     /// Size of each state in W11, in bytes
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(18..=512 << 10))]
     pub(crate) state_bytes: u32,

@@ -1,7 +1,7 @@
 //! W13: what a backup costs callers, and the time and memory of backup and restore.
 //!
-//! The same load runs before a backup, while it walks the shards, while it follows, and after it. Then the last cut is restored into a new
-//! cluster, which must have all counts.
+//! The same load runs in turns without a backup and while one walks the shards. Then a backup runs to its end, and the load runs while it
+//! follows and after it. The last cut is restored into a new cluster, which must have all counts.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -25,7 +25,8 @@ use crate::workloads::increments::load;
 use crate::workloads::{PREPARE_MAX, call_all, joining, keys, total};
 
 const CALLERS: [usize; 1] = [32];
-const NODES: u32 = 3;
+/// Pairs of runs without and with a walk.
+const ROUNDS: usize = 7;
 /// Interval between two looks at the memory.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -38,8 +39,9 @@ pub(crate) struct BackedUp {
     seconds: f64,
     /// The longest pause of a cut.
     pause_ms: f64,
-    /// The p99 while the backup walks, and while it follows, divided by the mean p99 before and after it.
+    /// The p99 while a backup walks, divided by that of the run before it: the median of the rounds.
     p99_ratio: f64,
+    /// The p99 while the backup follows, divided by that of the run after it.
     follow_p99_ratio: f64,
     memory: u64,
     /// The largest node before the backup, and during it.
@@ -81,22 +83,31 @@ impl std::fmt::Display for BackedUp {
 /// When a run or a command fails, or the restored cluster has other counts.
 pub(crate) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let callers = bench.options.callers_or(&CALLERS)[0];
-    let (bed, folder) = (bench.bed(NODES).await?, tempfile::tempdir_in(bench.dir())?);
+    let (nodes, rounds) = (bench.options.nodes, if bench.options.smoke { 1 } else { ROUNDS });
+    let (bed, folder) = (bench.bed(nodes).await?, tempfile::tempdir_in(bench.dir())?);
+    let targets = tempfile::tempdir_in(bench.options.backup_dir.as_deref().unwrap_or(folder.path()))?;
     let keys = keys(Shape::Spread, bench.options.actors);
     call_all(&handles(bed.client(), &keys), |actor| actor.increment(1)).await?;
     joining::fill(&bed, bench.options.data_mib).await?;
     let measured = async |what| measured(bench, &bed, &keys, callers, what).await;
-    let (target, mut backed_up) = (folder.path().join("backup"), BackedUp::default());
+    let back_up = |target: &Path| Run::start(&["backup", "--follow", "--to"], target, &bed.cluster);
+    let p99 = |record: &Record| record.latency.map_or(0.0, |latency| latency.p99_us).max(1.0);
+    let (mut records, mut ratios, mut backed_up) = (Vec::new(), Vec::new(), BackedUp::default());
 
-    let before = measured("before a backup").await?;
     backed_up.node_memory[0] = largest(bed.cluster.pids().into_values());
-    let (begun, mut follow) = (
-        Instant::now(),
-        Run::start(&["backup", "--follow", "--to"], &target, &bed.cluster)?,
-    );
-    let first = async { anyhow::Ok((follow.line(&bed.cluster).await?, begun.elapsed())) };
-    let (mut walking, (first, walk)) = tokio::try_join!(measured("while a backup walks"), first)?;
-    let following = measured("while a backup follows").await?;
+    for round in 0..rounds {
+        let without = measured("without a backup").await?;
+        let mut walk = back_up(&targets.path().join(round.to_string()))?;
+        let walking = measured("while a backup walks").await?;
+        walk.child.kill().await?;
+        ratios.push(p99(&walking) / p99(&without));
+        records.extend([without, walking]);
+    }
+    ratios.sort_by(f64::total_cmp);
+    let (target, begun) = (targets.path().join("backup"), Instant::now());
+    let mut follow = back_up(&target)?;
+    let (first, walk) = (follow.line(&bed.cluster).await?, begun.elapsed());
+    let mut following = measured("while a backup follows").await?;
     (backed_up.memory, backed_up.node_memory[1]) = (follow.memory, follow.node_memory);
     follow.child.kill().await?;
     let mut pauses = vec![first];
@@ -110,23 +121,20 @@ pub(crate) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     let counted = total(&handles(bed.client(), &keys)).await?;
     bed.stop().await;
 
-    let p99 = |record: &Record| record.latency.map_or(0.0, |latency| latency.p99_us);
-    let beside = ((p99(&before) + p99(&after)) / 2.0).max(1.0);
-    (backed_up.p99_ratio, backed_up.follow_p99_ratio) = (p99(&walking) / beside, p99(&following) / beside);
+    (backed_up.p99_ratio, backed_up.follow_p99_ratio) = (ratios[rounds / 2], p99(&following) / p99(&after));
     (backed_up.bytes, backed_up.seconds) = (last["bytes"].as_u64().unwrap_or_default(), walk.as_secs_f64());
     backed_up.pause_ms = pauses
         .iter()
         .filter_map(|cut| cut["pauseMs"].as_f64())
         .fold(0.0, f64::max);
-    let restored = restore(&target, folder.path(), &keys, &mut backed_up).await?;
+    let restored = restore(&target, folder.path(), nodes, &keys, &mut backed_up).await?;
     ensure!(
         restored == counted,
         "the counts add up to {counted}, and after the restore to {restored}"
     );
-    walking.backed_up = Some(backed_up);
-    [before, walking, following, after]
-        .into_iter()
-        .try_for_each(|record| bench.report(record))
+    following.backed_up = Some(backed_up);
+    records.extend([following, after]);
+    records.into_iter().try_for_each(|record| bench.report(record))
 }
 
 async fn measured(
@@ -143,7 +151,7 @@ async fn measured(
         actors: Some(keys.len()),
         via: Via::Quic,
         through: Through::Any,
-        durable: durable(NODES),
+        durable: durable(bench.options.nodes),
     };
     Ok(load(bench, bed, case, keys, callers).await?.0)
 }
@@ -152,10 +160,12 @@ async fn measured(
 async fn restore(
     target: &Path,
     folder: &Path,
+    nodes: u32,
     keys: &[String],
     backed_up: &mut BackedUp,
 ) -> anyhow::Result<u64> {
     let mut options = LocalOptions::new(folder.join("restored"), std::env::current_exe()?);
+    options.nodes = nodes;
     options.settings = toml::toml! { cluster.await-restore = true };
     let cluster = LocalCluster::start(options).await?;
     let deadline = Instant::now() + PREPARE_MAX;

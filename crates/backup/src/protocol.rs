@@ -100,8 +100,8 @@ pub struct Read {
     pub after: Option<Position>,
     /// The last key that the walk has reached. `None` after its end.
     pub walked: Option<Vec<u8>>,
-    /// Whether the walk may go on now.
-    pub wants_records: bool,
+    /// About how many bytes of records the walk may read now.
+    pub record_bytes: u32,
     /// The last entry to read. `None` for all that the replica has applied.
     pub upto: Option<u64>,
 }

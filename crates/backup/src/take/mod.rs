@@ -23,7 +23,7 @@ use crate::target::Target;
 use crate::{Archive, Error, Event, Gateway, Manifest, Report};
 
 /// KiB of writes with which a file is full.
-const FILE_KIB: usize = 8192;
+const FILE_KIB: usize = 2048;
 /// Files that may wait for the target.
 const QUEUE_MAX: usize = 16;
 

@@ -216,8 +216,10 @@ impl<'a> Reader<'a> {
     ) -> Result<bool, Error> {
         let until = Instant::now() + ROUND;
         while upto.is_none() || stream.index() < upto {
-            let read = stream.request(self.cluster, may_walk && self.has_room(), upto);
-            let (shard, is_walking) = (read.shard, read.wants_records);
+            let is_walking = may_walk && self.has_room();
+            let rate = is_walking.then_some(self.options.bytes_per_second);
+            let read = stream.request(self.cluster, rate, upto);
+            let (shard, asked) = (read.shard, Instant::now());
             let (Some(fed), rows): (Option<Fed>, _) = ask(self.gateway, &Request::Read(read), &[]).await?
             else {
                 (self.report)(Event::Note(format!(
@@ -226,7 +228,7 @@ impl<'a> Reader<'a> {
                 return Ok(false);
             };
             let is_behind = fed.is_behind;
-            stream.add(fed, &rows);
+            stream.add(fed, &rows, asked.elapsed());
             self.bytes.fetch_add(rows.len() as u64, Ordering::Relaxed);
             if stream.open_bytes() >= open_max.min(limit!(FILE_KIB) << 10) {
                 self.close(stream).await?;

@@ -3,6 +3,7 @@
 //! Invariant: after the end of the walk, the writes give the records of the shard at the position.
 
 use std::io;
+use std::time::Duration;
 
 use clinch_types::{ClusterId, ShardId, limit};
 
@@ -15,6 +16,8 @@ const SLACK_KIB: usize = 1024;
 /// It is also walked again when it has so many files or runs since its walk: a restore reads each file, and each manifest has all runs.
 const FILES_MAX: u64 = 10_000;
 const RUNS_MAX: usize = 500;
+/// The fewest KiB of records that a request asks for.
+const RECORDS_KIB: usize = 64;
 
 /// The writes of one shard, from the beginning of a walk on.
 pub(super) struct Stream {
@@ -27,6 +30,8 @@ pub(super) struct Stream {
     runs: Vec<Run>,
     /// The writes that are in no file yet.
     open: Vec<u8>,
+    /// The shortest time that an answer has taken.
+    round_trip: Option<Duration>,
 }
 
 impl Stream {
@@ -42,6 +47,7 @@ impl Stream {
                 ..Run::default()
             }],
             open: Vec::new(),
+            round_trip: None,
         }
     }
 
@@ -79,20 +85,24 @@ impl Stream {
             || self.runs.len() > RUNS_MAX
     }
 
-    /// The request for the next writes.
-    pub(super) fn request(&self, cluster: ClusterId, wants_records: bool, upto: Option<u64>) -> Read {
+    /// The request for the next writes. With a rate in bytes a second, it also asks for records: only as many as the rate needs at this
+    /// distance, because calls wait while a node makes and sends an answer.
+    pub(super) fn request(&self, cluster: ClusterId, rate: Option<u64>, upto: Option<u64>) -> Read {
+        let seconds = self.round_trip.unwrap_or_default().as_secs_f64();
+        let needed = |rate: u64| ((rate as f64 * seconds) as u32).max(1024 * limit!(RECORDS_KIB) as u32);
         Read {
             cluster,
             shard: self.shard,
             after: self.position,
             walked: self.walked.clone(),
-            wants_records,
+            record_bytes: rate.map_or(0, needed),
             upto,
         }
     }
 
-    /// Adds the answer to that request.
-    pub(super) fn add(&mut self, fed: Fed, rows: &[u8]) {
+    /// Adds the answer to that request, which has taken this time.
+    pub(super) fn add(&mut self, fed: Fed, rows: &[u8], took: Duration) {
+        self.round_trip = Some(self.round_trip.map_or(took, |shortest| shortest.min(took)));
         self.open.extend(rows);
         if !self.is_whole() {
             self.walk_bytes = self.write_bytes();

@@ -22,13 +22,15 @@ const ANSWER_KIB: usize = 512;
 const PAGES_MAX: usize = 64;
 /// Records that are read at a time, and about how many bytes. Entries are applied only between two such reads.
 const PAGE: usize = 256;
-const PAGE_BYTES: usize = 128 << 10;
+const PAGE_BYTES: usize = 64 << 10;
 
-/// The next writes. `None` if this replica lacks the log from the position on, or has another one.
+/// The next writes. `None` if this replica lacks the log from the position on, or has another one. A position that `is_known` is not
+/// compared with the log.
 pub(super) async fn read(
     storage: &Storage,
     group: &Group,
     read: &Read,
+    is_known: bool,
 ) -> anyhow::Result<Option<(Fed, Vec<u8>)>> {
     let applied = || group.reader.applied().map_or(0, |id| id.index);
     let needed = read.upto.or(read.after.map(|after| after.index)).unwrap_or(1);
@@ -51,12 +53,12 @@ pub(super) async fn read(
         walked: read.walked.clone(),
         rows: Vec::new(),
     };
-    if !feed.add_log(storage, group, upto).await? {
+    if !feed.add_log(storage, group, upto, is_known).await? {
         return Ok(None);
     }
     let is_behind = feed.position.index < upto;
-    if read.wants_records && !is_behind {
-        feed.add_records(group).await?;
+    if !is_behind {
+        feed.add_records(group, read.record_bytes as usize).await?;
     }
     ensure!(applied() >= feed.position.index, "its replica was set back");
     let Feed {
@@ -86,11 +88,16 @@ impl Feed {
     }
 
     /// Adds the writes of the log. Returns whether the log continues at the position.
-    async fn add_log(&mut self, storage: &Storage, group: &Group, upto: u64) -> anyhow::Result<bool> {
-        // The entry at the position is read again, to compare it.
-        let mut entries = storage
-            .writes_after(group.id, self.position.index.saturating_sub(1), upto)?
-            .unwrap_or_default();
+    async fn add_log(
+        &mut self,
+        storage: &Storage,
+        group: &Group,
+        upto: u64,
+        is_known: bool,
+    ) -> anyhow::Result<bool> {
+        // The entry at an unknown position is read again, to compare it.
+        let after = self.position.index.saturating_sub(u64::from(!is_known));
+        let mut entries = storage.writes_after(group.id, after, upto)?.unwrap_or_default();
         loop {
             for (index, batch) in entries {
                 let digest = Some(xxhash_rust::xxh3::xxh3_64(batch.as_bytes()) as u32);
@@ -140,9 +147,12 @@ impl Feed {
         Ok(())
     }
 
-    async fn add_records(&mut self, group: &Group) -> anyhow::Result<()> {
+    async fn add_records(&mut self, group: &Group, bytes: usize) -> anyhow::Result<()> {
+        let end = self.rows.len().saturating_add(bytes);
         for _ in 0..limit!(PAGES_MAX) {
-            let Some(walked) = &self.walked else { break };
+            let Some(walked) = self.walked.as_ref().filter(|_| self.rows.len() < end) else {
+                break;
+            };
             let page = group.reader.page(walked, limit!(PAGE), PAGE_BYTES)?;
             self.walked = page.last().map(|(key, _)| key.to_vec());
             for (key, value) in page.iter().filter(|(key, _)| is_backed_up(key)) {

@@ -15,14 +15,14 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, ensure};
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use clinch_backup::protocol::{self, Fill, Read};
+use clinch_backup::protocol::{self, Fill, Position, Read};
 use clinch_backup::rows;
 use clinch_raft::{Group, kinds};
 use clinch_storage::Storage;
 use clinch_transport::{Class, InStream, Inbound, InboundExchange, RefusalCode, Transport, TransportError};
 use clinch_types::{Clock, NodeId, ShardId, limits};
 use parking_lot::Mutex;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 pub(crate) use self::pausing::Paused;
 use super::LocalReplicas;
@@ -31,6 +31,8 @@ use crate::rpc::{Dispatcher, Service};
 
 /// The longest pause in the bytes of a request.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// How long a position that this node has sent needs no comparison with its log. The entry there may have megabytes.
+const KNOWN_MAX: Duration = Duration::from_secs(3);
 
 /// A request of another node. Each variant names the type of its answer.
 #[derive(Debug, Encode, Decode)]
@@ -57,6 +59,8 @@ pub(crate) struct Backups {
     dispatcher: Arc<Dispatcher>,
     control: Control,
     clock: Arc<dyn Clock>,
+    /// The position of the last answer for each shard, and its time.
+    sent: Mutex<BTreeMap<ShardId, (Position, Instant)>>,
     /// Held while a shard is filled.
     filling: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
 }
@@ -73,6 +77,7 @@ impl Backups {
             dispatcher: replicas.dispatcher.clone(),
             control: replicas.control.clone(),
             clock: replicas.clock.clone(),
+            sent: Mutex::default(),
             filling: Mutex::default(),
         });
         replicas.dispatcher.put_backups(Arc::<Self>::downgrade(&backups));
@@ -135,8 +140,17 @@ impl Backups {
                     reply(state.encode()?, &[])
                 }
                 (Ask::Read(read), _) => {
-                    match feed::read(&self.storage, &self.group(read.shard)?, &read).await? {
-                        Some((fed, rows)) => reply(Some(fed), &rows),
+                    let sent = self.sent.lock().get(&read.shard).copied();
+                    let is_known = sent.is_some_and(|(position, at)| {
+                        read.after == Some(position) && at.elapsed() < KNOWN_MAX
+                    });
+                    match feed::read(&self.storage, &self.group(read.shard)?, &read, is_known).await? {
+                        Some((fed, rows)) => {
+                            self.sent
+                                .lock()
+                                .insert(read.shard, (fed.position, Instant::now()));
+                            reply(Some(fed), &rows)
+                        }
                         None => reply(None::<()>, &[]),
                     }
                 }
