@@ -278,7 +278,12 @@ fn a_backup_of_an_earlier_release_is_restored_whole_and_stays_quiet() {
     assert!(stdout_of(&["backup", "verify", &target]).contains("is intact: 2 cuts"));
 
     let (nodes, _node) = waiting();
-    stdout_of(&["restore", &target, "--gateway", &nodes.gateway(1)]);
+    let restored = run(&["restore", &target, "--gateway", &nodes.gateway(1)]);
+    let said = text(&restored.stderr);
+    assert!(
+        restored.status.success() && said.contains("commands need one of its admin tokens"),
+        "{said}"
+    );
     assert!(failure_of(&["resume", "--gateway", &nodes.gateway(1)], 1).contains("token"));
     stdout_of(&[
         "resume",

@@ -1,10 +1,12 @@
 //! Reading many keys of a group, page by page.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use clinch_storage::{GroupId, SimDisk};
+use clinch_storage::{Driver, FileDisk, FileStore, GroupId, SimDisk};
 
 use crate::machine::on;
-use crate::util::{apply, put};
+use crate::util::{apply, open, put};
 
 const A: GroupId = GroupId(1);
 
@@ -34,4 +36,31 @@ async fn a_page_of_large_values_ends_early_and_the_pages_together_have_every_key
     }
     assert_eq!(found, keys);
     assert_eq!((reader.page(b"", 3, usize::MAX).unwrap().len(), pages), (3, 6));
+}
+
+/// The bytes that this thread has read from files.
+#[cfg(target_os = "linux")]
+fn bytes_read() -> usize {
+    let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+    let count = counts.lines().find_map(|line| line.strip_prefix("rchar: "));
+    count.unwrap().parse().unwrap()
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test(start_paused = true)]
+async fn a_page_of_one_large_value_reads_no_further_values_from_the_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = FileStore::open(&FileDisk::open(dir.path()).unwrap(), 1 << 20).unwrap();
+    let storage = open(Driver::Task, SimDisk::new(1).mount(), Arc::new(store)).unwrap();
+    let (_, mut machine, reader) = storage.group(A).unwrap();
+    let value = "v".repeat(500_000);
+    for index in 1..=32 {
+        let entry = put(1, index, &[(&format!("{index:02}"), Some(&value))]);
+        apply(&mut machine, vec![entry]).await.unwrap();
+    }
+    storage.checkpoint_blocking().unwrap();
+    let before = bytes_read();
+    assert_eq!(reader.page(b"", 20, 1000).unwrap().len(), 1);
+    let read = bytes_read() - before;
+    assert!(read < 3 * value.len(), "{read} bytes were read for one value");
 }
