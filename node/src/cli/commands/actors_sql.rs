@@ -106,6 +106,8 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
     let answer = answer.map_err(|mut error| {
         if error.is(group::ACTOR, "read_only") {
             error.message += ": add --write";
+        } else if error.is(group::ACTOR, code::NOT_FOUND) && error.message.contains("Inspector route") {
+            error.message += ". This command works only for Rust actors: ask a TypeScript actor through one of its actions";
         } else if error.is(group::ACTOR, code::NOT_FOUND) && key.is_empty() {
             error.message += ". The last word is read as the statement";
         }

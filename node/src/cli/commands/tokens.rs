@@ -105,10 +105,17 @@ async fn create(body: &Value, common: &Common) -> Outcome {
         .client()?
         .request(Method::POST, PATH, Some(body))
         .await?;
-    print(&if common.json {
+    let shown = if common.json {
         made.to_string()
     } else {
         cell(&made["token"])
+    };
+    print(&shown).map_err(|failure| {
+        let id = cell(&made["id"]);
+        Failure::failed(format!(
+            "token {id} was created, but cannot be written to stdout ({:#}): run `clinch tokens revoke {id}`, and create another one. {WAY_BACK}",
+            failure.error
+        ))
     })?;
     say(&format!(
         "token {} created. Keep it now: it cannot be shown again",

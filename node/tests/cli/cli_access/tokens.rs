@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{THREE, User, file_token, path, start};
 use crate::cli_support::nodes::Nodes;
-use crate::cli_support::{Running, clinch, wait_until};
+use crate::cli_support::{Running, clinch, text, wait_until};
 
 const REFUSED: &str = "1008 auth.invalid_token";
 
@@ -44,6 +44,14 @@ fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() 
         listed.lines().count() == 3 && listed.contains(id) && !listed.contains('\u{1b}'),
         "{listed}"
     );
+    let mut unwritten = clinch(&admin.args("tokens create --kind metrics"));
+    let full = std::fs::File::create("/dev/full").unwrap();
+    let said = text(&unwritten.stdout(full).output().unwrap().stderr);
+    let advice = said
+        .split("`clinch ")
+        .nth(1)
+        .and_then(|rest| rest.split('`').next());
+    assert!(admin.run(advice.expect(&said)).contains("revoked"));
 
     let mut sockets = ["counter/connect", "rawSocket/websocket/"].map(|below| shop.socket("shop", below));
     let mut other = at(2, &admin.token).socket("shop", "rawSocket/websocket/");

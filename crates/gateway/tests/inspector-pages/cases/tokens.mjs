@@ -43,6 +43,14 @@ export default {
 		}
 	},
 
+	async "a secret token begins at the list of actors"(browser) {
+		await made("counter", "of a tenant");
+		const { body } = await ask("POST", "cluster/tokens", { kind: "secret", namespace: "default" });
+		const page = await open(browser, "", { token: body.token });
+		await page.part("Find").waitFor();
+		await page.close();
+	},
+
 	async "the token of an actor opens its page and no other"(browser) {
 		const id = await made("counter", "own");
 		const other = await made("counter", "other");

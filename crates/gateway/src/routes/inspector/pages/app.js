@@ -4,7 +4,7 @@ import { actorPage } from "./js/actor.js";
 import { actorsPage } from "./js/actors.js";
 import { clusterPage } from "./js/cluster.js";
 import { one } from "./js/dom.js";
-import { session } from "./js/gateway.js";
+import { Refusal, session } from "./js/gateway.js";
 import { overviewPage } from "./js/overview.js";
 import { failed, loading } from "./js/states.js";
 import { offerThemes } from "./js/theme.js";
@@ -38,6 +38,8 @@ async function show(takesFocus) {
 		if (!Object.hasOwn(pages, name)) throw new Error(`There is no page ${name}.`);
 		content = await pages[name]({ parts: rest.map(decodeURIComponent), query: new URLSearchParams(query), signal, reload });
 	} catch (error) {
+		// The token of a namespace may not see the overview, so its first page is the list of its actors.
+		if (!path && !signal.aborted && error instanceof Refusal && error.status === 403) location.replace("#/actors");
 		content = failed(error, reload);
 	}
 	clearTimeout(slow);
