@@ -113,6 +113,8 @@ pub struct Fed {
     pub position: Position,
     /// As [`Read::walked`].
     pub walked: Option<Vec<u8>>,
+    /// The bytes of the writes that are records of the walk. The others are from the log.
+    pub record_bytes: u32,
     /// Whether further entries wait.
     pub is_behind: bool,
 }

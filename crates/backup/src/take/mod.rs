@@ -4,11 +4,13 @@
 //! moment, so a slow target delays the walks, and not the reading of the logs.
 
 mod keep;
+mod pace;
 mod reader;
 mod store;
 mod stream;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clinch_types::Clock;
@@ -40,8 +42,8 @@ pub struct BackupOptions<'a> {
     pub is_full: bool,
     /// The regions to leave out.
     pub without: Vec<String>,
-    /// Bytes that the walks read in a second.
-    pub bytes_per_second: u64,
+    /// The fewest and the most bytes that the walks read in a second. They slow down for the calls of a busy cluster.
+    pub bytes_per_second: RangeInclusive<u64>,
     /// How long a single backup waits for a cluster that cannot answer.
     pub patience: Duration,
     /// A random number for the names of files.

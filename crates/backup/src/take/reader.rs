@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::pace::Pace;
 use super::store::Upload;
 use super::stream::Stream;
 use super::{BackupOptions, FILE_KIB, QUEUE_MAX};
@@ -57,8 +58,7 @@ pub(super) struct Reader<'a> {
     runs: AtomicU32,
     /// The bytes of writes since the last cut.
     bytes: AtomicU64,
-    /// When the walks may read on.
-    paid_until: Mutex<Instant>,
+    pace: Mutex<Pace>,
 }
 
 impl<'a> Reader<'a> {
@@ -77,7 +77,7 @@ impl<'a> Reader<'a> {
             cluster,
             runs: AtomicU32::new(0),
             bytes: AtomicU64::new(0),
-            paid_until: Mutex::new(Instant::now()),
+            pace: Mutex::new(Pace::new(options.bytes_per_second.clone(), Instant::now())),
         }
     }
 
@@ -217,7 +217,7 @@ impl<'a> Reader<'a> {
         let until = Instant::now() + ROUND;
         while upto.is_none() || stream.index() < upto {
             let is_walking = may_walk && self.has_room();
-            let rate = is_walking.then_some(self.options.bytes_per_second);
+            let rate = is_walking.then_some(*self.options.bytes_per_second.end());
             let read = stream.request(self.cluster, rate, upto);
             let (shard, asked) = (read.shard, Instant::now());
             let (Some(fed), rows): (Option<Fed>, _) = ask(self.gateway, &Request::Read(read), &[]).await?
@@ -227,14 +227,19 @@ impl<'a> Reader<'a> {
                 )));
                 return Ok(false);
             };
-            let is_behind = fed.is_behind;
-            stream.add(fed, &rows, asked.elapsed());
+            let (is_behind, record_bytes, took) = (fed.is_behind, fed.record_bytes as usize, asked.elapsed());
+            if stream.index().is_some_and(|index| index < fed.position.index) {
+                self.pace.lock().note_write(Instant::now());
+            }
+            stream.add(fed, &rows, took);
             self.bytes.fetch_add(rows.len() as u64, Ordering::Relaxed);
             if stream.open_bytes() >= open_max.min(limit!(FILE_KIB) << 10) {
                 self.close(stream).await?;
             }
             if is_walking && !is_behind {
-                self.pace(rows.len()).await;
+                let work = took.saturating_sub(stream.round_trip());
+                let until = self.pace.lock().pay(record_bytes, work, Instant::now());
+                tokio::time::sleep_until(until).await;
             }
             let has_more = is_behind || is_walking && !stream.is_whole();
             if upto.is_none() && (!has_more || Instant::now() >= until) {
@@ -242,18 +247,6 @@ impl<'a> Reader<'a> {
             }
         }
         Ok(true)
-    }
-
-    /// Waits until these bytes have had their time.
-    async fn pace(&self, bytes: usize) {
-        let time = Duration::from_secs_f64(bytes as f64 / self.options.bytes_per_second.max(1) as f64);
-        let until = {
-            let mut paid_until = self.paid_until.lock();
-            let began = Instant::now().checked_sub(time).unwrap_or(*paid_until);
-            *paid_until = began.max(*paid_until) + time;
-            *paid_until
-        };
-        tokio::time::sleep_until(until).await;
     }
 
     /// Puts the open writes of a stream into a file.

@@ -5,6 +5,7 @@
 pub(crate) mod restore;
 mod shown;
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +29,8 @@ use crate::SystemClock;
 const LISTED_MAX: usize = 50;
 /// The damaged files that `verify` names in its text.
 const NAMED_MAX: usize = 20;
+/// The bytes a second at which shards are read, unless the user chooses.
+const USUAL_RATES: RangeInclusive<u64> = 4 << 20..=32 << 20;
 /// A request without an answer is reported after this time.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
@@ -61,9 +64,9 @@ pub(crate) struct Args {
     /// Leave out a region that is lost; may be repeated
     #[arg(long, value_name = "NAME")]
     without_region: Vec<String>,
-    /// MiB per second at which the shards are read
-    #[arg(long, value_name = "MIB", default_value_t = 32, value_parser = clap::value_parser!(u64).range(1..=100_000))]
-    bandwidth_mib: u64,
+    /// MiB per second at which the shards are read; default: 32, and down to 4 where that would delay calls
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    bandwidth_mib: Option<u64>,
     #[command(flatten)]
     common: Common,
 }
@@ -161,7 +164,9 @@ async fn take(args: &Args) -> Outcome {
         keep: args.keep,
         is_full: args.full,
         without: args.without_region.clone(),
-        bytes_per_second: args.bandwidth_mib << 20,
+        bytes_per_second: args
+            .bandwidth_mib
+            .map_or(USUAL_RATES, |mib| mib << 20..=mib << 20),
         patience: args.common.remote.timeout(),
         random: u64::from_le_bytes(random.expose()),
         clock: &SystemClock,

@@ -56,7 +56,7 @@ pub(super) async fn read(
     if !feed.add_log(storage, group, upto, is_known).await? {
         return Ok(None);
     }
-    let is_behind = feed.position.index < upto;
+    let (is_behind, log_bytes) = (feed.position.index < upto, feed.rows.len());
     if !is_behind {
         feed.add_records(group, read.record_bytes as usize).await?;
     }
@@ -70,6 +70,7 @@ pub(super) async fn read(
         Fed {
             position,
             walked,
+            record_bytes: (rows.len() - log_bytes) as u32,
             is_behind,
         },
         rows,
