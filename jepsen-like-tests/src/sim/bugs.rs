@@ -374,14 +374,14 @@ pub const BUGS: [Bug; 81] = [
         )
     },
     Bug {
-        faults: &[Fault::Backup, Fault::Join],
+        faults: &[Fault::Backup],
         ..bug(
             "cut-over-owner-change",
             "a cut takes the word of an owner that no majority has confirmed",
         )
     },
     Bug {
-        faults: &[Fault::Backup, Fault::Split, Fault::Pause],
+        faults: &[Fault::Backup, Fault::Split],
         ..bug(
             "cut-between-slots",
             "a cut counts although slots have left a shard, and the cluster state still has them there",

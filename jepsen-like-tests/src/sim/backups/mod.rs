@@ -6,7 +6,7 @@
 
 mod chains;
 mod command;
-mod former_owner;
+mod moments;
 mod restored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,7 +128,6 @@ impl Backups {
             last.err()
                 .map(|error| format!("a backup fails after the end of all faults: {error}")),
         );
-        problems.extend(former_owner::problem(sim)?);
         let (target, bounds) = (self.command.target.clone(), self.command.bounds.lock().clone());
         let cuts = sim.wait(self.machine, async move {
             let mut cuts = Vec::new();
@@ -142,6 +141,7 @@ impl Backups {
             .iter()
             .find_map(|(steps, bounds, cut)| Some(format!("cut {}: {}", cut.number, bounds.problem(steps)?)));
         problems.extend(wrong);
+        problems.extend(moments::problem(sim.seed())?);
         broken.extend(problems.into_iter().map(|text| Broken {
             law: LAW.into(),
             text,
