@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clinch_types::NodeId;
+use http::Method;
 use jepsen_like_tests::bed::{Bed, READY_MAX, keys};
 use jepsen_like_tests::doors::Door;
-use jepsen_like_tests::history::{Operation, Recorder};
+use jepsen_like_tests::history::Operation;
 use jepsen_like_tests::workload::{ClientPlan, Load};
 
 use crate::ONE_AT_A_TIME;
@@ -58,6 +59,7 @@ async fn g2_a_stopped_owner_neither_commits_nor_answers_stale_reads() -> anyhow:
 async fn stop_and_go_on(bed: &Bed, keys: &[String], least: Duration) -> anyhow::Result<usize> {
     let recorder = &bed.calls.recorder;
     let (owner, owned) = bed.busiest(keys).await?;
+    let owned = epochs_at(bed, owner, owned).await?;
     let before = recorder.begun();
     recorder.mark(format!(
         "node {owner}, owner of {} counters, is paused",
@@ -65,9 +67,8 @@ async fn stop_and_go_on(bed: &Bed, keys: &[String], least: Duration) -> anyhow::
     ));
     bed.cluster.pause(owner)?;
     all_stopped(bed.cluster.pids()[&owner]).await?;
-    let stopped_ns = recorder.now_ns();
     let min = tokio::time::sleep(least);
-    for key in &owned {
+    for (key, old) in &owned {
         let op = bed.calls.increment();
         let answer = bed
             .calls
@@ -79,9 +80,8 @@ async fn stop_and_go_on(bed: &Bed, keys: &[String], least: Duration) -> anyhow::
             answer.error
         );
         let epoch = answer.meta.map_or(0, |m| m.epoch);
-        let old = last_epoch_before(recorder, key, stopped_ns);
         ensure!(
-            epoch > old,
+            epoch > *old,
             "{key} was served in epoch {epoch} while its owner of epoch {old} was paused"
         );
     }
@@ -133,17 +133,24 @@ fn threads(pid: u32) -> anyhow::Result<Vec<char>> {
     Ok(states)
 }
 
-/// The epoch of the last result of a counter before a point in time.
-fn last_epoch_before(recorder: &Recorder, key: &str, at_ns: u64) -> u64 {
-    let operations = recorder.operations();
-    let answered = operations
-        .iter()
-        .filter(|o| o.key == key && o.return_ns.is_some_and(|at| at < at_ns));
-    answered
-        .filter_map(|o| o.meta.as_ref())
-        .map(|m| m.epoch)
-        .max()
-        .unwrap_or(0)
+/// The counters that a node owns by its own account, each with its epoch. It may hand a shard over at any moment, so the epoch of a
+/// later answer may be that of another node.
+async fn epochs_at(bed: &Bed, node: NodeId, keys: Vec<String>) -> anyhow::Result<Vec<(String, u64)>> {
+    let status = bed
+        .cluster
+        .http(node)?
+        .request(Method::GET, "/cluster", None)
+        .await?;
+    let shards = status["shards"].as_array().context("the shards")?;
+    let mut owned = Vec::new();
+    for key in keys {
+        let shard = bed.shard_of(&key)?;
+        let own = shards
+            .iter()
+            .find(|at| at["id"] == shard.0 && at["owner"] == node.0);
+        owned.extend(own.and_then(|at| Some((key, at["epoch"].as_u64()?))));
+    }
+    Ok(owned)
 }
 
 /// Whether the operation belongs to a client that is pinned to the node, and was pending when the node continued.

@@ -23,6 +23,8 @@ const OWNERS: usize = 3;
 const CUT_OFF: Duration = Duration::from_secs(2);
 /// The cluster state learns of the end of a split one such sync after its old shard.
 const SYNC: Duration = Duration::from_millis(60);
+/// A new cluster has recorded its groups by then.
+const FORMING: Duration = Duration::from_secs(2);
 /// Time between two cuts.
 const AGAIN: Duration = Duration::from_millis(20);
 
@@ -37,6 +39,7 @@ pub(super) fn problem(seed: u64) -> anyhow::Result<Option<String>> {
         return Ok(Some(problem));
     }
     let mut sim = cluster.start()?;
+    sim.advance(FORMING);
     (0..OWNERS)
         .find_map(|_| with_former_owner(&mut sim).transpose())
         .transpose()
@@ -44,6 +47,8 @@ pub(super) fn problem(seed: u64) -> anyhow::Result<Option<String>> {
 
 /// Splits the shard on slow disks. A cut without the new shard must have all slots in the old one, as its last record says.
 fn during_split(sim: &mut Simulation) -> anyhow::Result<Option<String>> {
+    // A shard can be split only when the cluster state has its voters.
+    sim.advance(FORMING);
     let before = cut(sim, 0)?.context("an idle cluster gives no cut")?;
     let slow = SimFaults {
         sync_latency: (SYNC, SYNC),
