@@ -204,9 +204,15 @@ impl Groups {
                 .any(|record| record["state"] == "left" || record["state"] == "replaced")
         };
         for node in 0..sim.len() {
-            // Without seeds and without the cluster state, a removed node has nobody to ask, and does not end.
-            let lacks_state = || sim.status(node).is_none_or(|status| status["nodes"][0].is_null());
-            if sim.node(node).is_none() || gone(&(node as u64 + 1)) && lacks_state() {
+            // Without seeds and without the cluster state, a removed node has nobody to ask. The operator stops it.
+            if gone(&(node as u64 + 1))
+                && sim
+                    .status(node)
+                    .is_some_and(|status| status["nodes"][0].is_null())
+            {
+                sim.kill(node);
+            }
+            if sim.node(node).is_none() {
                 continue;
             }
             for (group, recorded) in self.recorded(sim, node)? {
