@@ -204,7 +204,7 @@ impl Groups {
                 .any(|record| record["state"] == "left" || record["state"] == "replaced")
         };
         for node in 0..sim.len() {
-            // Without seeds and without the cluster state, a removed node has nobody to ask. The operator stops it.
+            // Without seeds and without the cluster state, a node cannot learn of its removal. The operator stops it.
             if gone(&(node as u64 + 1))
                 && sim
                     .status(node)
