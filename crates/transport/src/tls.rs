@@ -18,7 +18,6 @@ use quinn::{
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
@@ -27,6 +26,7 @@ use rustls::crypto::tls13::{Hkdf, OkmBlock};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::version::TLS13;
+use rustls::{NamedGroup, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::config::TransportConfig;
@@ -58,8 +58,7 @@ pub(crate) struct Ends {
 /// # Errors
 /// `InvalidInput` when key and certificate do not match, or an authority cannot be used.
 pub(crate) fn configs(config: &TransportConfig, identity: &CertBundle) -> io::Result<QuicConfigs> {
-    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = provider();
     let time: Arc<dyn TimeProvider> = match &config.certificate_clock {
         Some(clock) => Arc::new(ClockTime(clock.clone())),
         None => Arc::new(DefaultTimeProvider),
@@ -75,6 +74,16 @@ pub(crate) fn configs(config: &TransportConfig, identity: &CertBundle) -> io::Re
         near: ends(config, both.clone(), Distance::Near)?,
         far: ends(config, both, Distance::Far)?,
     })
+}
+
+/// The algorithms of TLS. Keys are exchanged by X25519 if the peer offers it: the library's first choice, P-384, takes milliseconds.
+fn provider() -> Arc<CryptoProvider> {
+    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider
+        .kx_groups
+        .sort_by_key(|group| group.name() != NamedGroup::X25519);
+    Arc::new(provider)
 }
 
 /// Adds the settings for connections of this length.
@@ -122,8 +131,7 @@ pub fn check_identity(identity: &CertBundle, now: WallMs) -> Result<Duration, Id
         let reason = format!("{meaning} ({reason})");
         IdentityError::Refused { reason }
     };
-    #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = provider();
     let trusted = roots(identity).map_err(|e| refused(e.to_string()))?;
     // Fails if the key does not match the certificate.
     server_tls(
@@ -355,6 +363,14 @@ mod tests {
     use crate::ClusterCa;
 
     const NOW: WallMs = WallMs(1_800_000_000_000);
+
+    #[test]
+    fn handshakes_use_the_fast_algorithms_whatever_the_libraries_prefer() {
+        let ca = ClusterCa::generate("shop", NOW).unwrap();
+        let key = rcgen::KeyPair::try_from(&ca.issue_node(NodeId(1), &[]).unwrap().key).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+        assert_eq!(provider().kx_groups[0].name(), NamedGroup::X25519);
+    }
 
     #[test]
     fn reset_key_that_was_kept_outlives_the_private_key() {

@@ -10,13 +10,15 @@ use std::time::Duration;
 use clinch_types::{NodeId, WallMs};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, SanType, string::Ia5String,
+    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SignatureAlgorithm, string::Ia5String,
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::name::{check_name, uri};
 use super::{CertBundle, IdentityError, PeerId, SERVER_NAME, files};
 
+/// The kind of new keys. With the library's default, P-384, each handshake takes milliseconds of both ends.
+const KEY_KIND: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 /// Validity of an authority: ten years.
 const LIFE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// How far other clocks may be behind the clock that created the authority: one day.
@@ -51,7 +53,7 @@ impl ClusterCa {
         check_name("cluster", cluster)?;
         let from = i64::try_from(now.0.saturating_sub(CLOCK_SKEW_MS) / 1000).unwrap_or(i64::MAX);
         let validity = (from, from.saturating_add(LIFE.as_secs() as i64));
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(KEY_KIND)?;
         let mut params = params(validity, &format!("{SUBJECT_PREFIX}{cluster}"))?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -187,7 +189,7 @@ impl ClusterCa {
             PeerId::Client(_) => vec![ExtendedKeyUsagePurpose::ClientAuth],
         };
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(KEY_KIND)?;
         let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         CertBundle::new(self.trusted.clone(), certificate, key)
