@@ -1,4 +1,4 @@
-//! The node that has created a cluster never creates it again.
+//! The node that has created a cluster has no seeds. It never creates the cluster again, and it learns of its removal.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -8,8 +8,24 @@ use clinch::cli::actors::Counter;
 use clinch::simulate::{LinkRule, Simulate as _, Simulation};
 use clinch::{Registry, StorageConfig};
 use clinch_types::probe;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 const SETTLE_MAX: Duration = Duration::from_secs(60);
+
+fn start(seed: u64, nodes: u64) -> anyhow::Result<Simulation> {
+    let mut sim = Registry::new()
+        .actor::<Counter>()
+        .simulate(seed)
+        .nodes(nodes)
+        .shards(1)
+        .storage(StorageConfig {
+            checkpoint_ms: 10,
+            ..StorageConfig::default()
+        })
+        .start()?;
+    sim.advance(Duration::from_secs(12));
+    Ok(sim)
+}
 
 fn version(sim: &Simulation, node: usize) -> Option<u64> {
     sim.status(node)?["version"].as_u64()
@@ -35,17 +51,7 @@ fn kill_in_checkpoint(sim: &mut Simulation) {
 #[test]
 fn g1_the_first_node_does_not_replace_a_cluster_state_that_it_cannot_read_yet() -> anyhow::Result<()> {
     for (seed, alone_s) in [(1, 1), (2, 40)] {
-        let mut sim = Registry::new()
-            .actor::<Counter>()
-            .simulate(seed)
-            .nodes(3)
-            .shards(1)
-            .storage(StorageConfig {
-                checkpoint_ms: 10,
-                ..StorageConfig::default()
-            })
-            .start()?;
-        sim.advance(Duration::from_secs(12));
+        let mut sim = start(seed, 3)?;
         // The cluster records that the node is down. Then only the control group has something for a checkpoint.
         sim.kill(2);
         kill_in_checkpoint(&mut sim);
@@ -72,5 +78,30 @@ fn g1_the_first_node_does_not_replace_a_cluster_state_that_it_cannot_read_yet() 
             );
         }
     }
+    Ok(())
+}
+
+#[test]
+fn the_first_node_learns_of_its_removal_while_it_cannot_read_the_cluster_state() -> anyhow::Result<()> {
+    let mut sim = start(1, 4)?;
+    sim.kill(3);
+    kill_in_checkpoint(&mut sim);
+    sim.restart(3)?;
+    sim.advance(Duration::from_secs(30));
+    let second = sim.node(1).expect("node 2 runs");
+    let answer = sim.wait(sim.machine(1), async move {
+        let (mut stream, mut answer) = (second.dial(), String::new());
+        let request =
+            b"POST /cluster/nodes/1/remove-dead HTTP/1.1\r\nhost: simulated\r\nconnection: close\r\n\r\n";
+        stream.write_all(request).await?;
+        stream.read_to_string(&mut answer).await.map(|_| answer)
+    })??;
+    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    sim.advance(Duration::from_secs(30));
+
+    sim.restart(0)?;
+    sim.advance(Duration::from_secs(30));
+    let failure = sim.failure(0).expect("the removed node ends");
+    assert!(failure.contains("its id is never used again"), "{failure}");
     Ok(())
 }

@@ -40,7 +40,7 @@ pub use rebuild::rebuild;
 pub use rejoin::{Asked, Doubts, WeakDoubts, ask_all, recover};
 pub(crate) use replica::Replica;
 pub use retire::retire;
-pub use stored::{STATE_KEY, keep_addresses, known_addresses, read_state, stored_state};
+pub use stored::{STATE_KEY, keep_addresses, kept_addresses, known_addresses, read_state, stored_state};
 
 /// Answers a request from the network with an encoded value.
 pub fn respond<T: codec::Encode>(inbound: Inbound, value: &T) {

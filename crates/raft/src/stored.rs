@@ -36,12 +36,17 @@ pub fn read_state(reader: &GroupReader) -> anyhow::Result<Option<ClusterState>> 
 pub fn known_addresses(storage: &Storage, me: NodeId, seeds: &[String]) -> BTreeSet<String> {
     let known = match stored_state(storage) {
         Ok(state) => state.as_ref().map(|state| others(state, me)).unwrap_or_default(),
-        Err(_) => storage
-            .node_meta_get(ADDRESSES)
-            .and_then(|bytes| codec::decode(&bytes).ok())
-            .unwrap_or_default(),
+        Err(_) => kept_addresses(storage),
     };
     known.into_iter().chain(seeds.iter().cloned()).collect()
+}
+
+/// The addresses from the last call of [`keep_addresses`].
+pub fn kept_addresses(storage: &Storage) -> Vec<String> {
+    let bytes = storage.node_meta_get(ADDRESSES);
+    bytes
+        .and_then(|bytes| codec::decode(&bytes).ok())
+        .unwrap_or_default()
 }
 
 /// Keeps the addresses of the other nodes apart from the cluster state, because that may be lost. Blocks if they have

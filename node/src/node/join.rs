@@ -11,7 +11,8 @@ use std::time::Duration;
 use clinch_actor::Registry;
 use clinch_membership::{ClusterState, Command, NodeRecord, NodeState, RestoreCommand, Settings};
 use clinch_raft::{
-    GroupParts, RaftDispatcher, Span, keep_addresses, known_addresses, open_group, rebuild, stored_state,
+    GroupParts, RaftDispatcher, Span, keep_addresses, kept_addresses, known_addresses, open_group, rebuild,
+    stored_state,
 };
 use clinch_seams::Tasks;
 use clinch_storage::{GroupId, Storage};
@@ -123,7 +124,7 @@ pub(crate) async fn join_cluster(
         heartbeat,
         rivals,
         is_recovered: recover::is_recovered(storage),
-        seeds: seeds_of(config, control.state().as_deref().or(given.as_ref())),
+        seeds: seeds_of(config, storage, control.state().as_deref().or(given.as_ref())),
         cluster,
         record,
     };
@@ -269,9 +270,14 @@ async fn end_return(control: Control, raft: RaftDispatcher, record: NodeRecord) 
 }
 
 /// The addresses that a starting node asks: those in its configuration, which may be gone or belong to another cluster, and those in the
-/// cluster state that it knows.
-fn seeds_of(config: &NodeConfig, known: Option<&ClusterState>) -> Vec<String> {
-    with_others(config.cluster.join.clone(), config.node, known)
+/// cluster state that it knows. A node that cannot read a cluster state yet asks the nodes of its last one.
+fn seeds_of(config: &NodeConfig, storage: &Storage, known: Option<&ClusterState>) -> Vec<String> {
+    let mut seeds = with_others(config.cluster.join.clone(), config.node, known);
+    if known.is_none() {
+        let kept = kept_addresses(storage).into_iter();
+        seeds.extend(kept.filter(|address| !config.cluster.join.contains(address)));
+    }
+    seeds
 }
 
 /// Adds the addresses of the other nodes of a cluster state.

@@ -204,14 +204,6 @@ impl Groups {
                 .any(|record| record["state"] == "left" || record["state"] == "replaced")
         };
         for node in 0..sim.len() {
-            // Without seeds and without the cluster state, a node cannot learn of its removal. The operator stops it.
-            if gone(&(node as u64 + 1))
-                && sim
-                    .status(node)
-                    .is_some_and(|status| status["nodes"][0].is_null())
-            {
-                sim.kill(node);
-            }
             if sim.node(node).is_none() {
                 continue;
             }
