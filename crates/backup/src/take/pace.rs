@@ -2,16 +2,22 @@
 //!
 //! Calls wait while a node makes and sends an answer. So in a cluster that commits writes, the walks rest for much longer than the nodes
 //! work for them. Fast nodes are still read at the highest rate.
+//!
+//! Invariant: below the highest rate, the walks read faster than the cluster writes. So they end, also while the shards grow.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The nodes of a busy cluster work for the walks for one part in so many of the time.
-const PARTS: u32 = 16;
+/// The nodes of a busy cluster work for the walks for one part in so many of the time. So fewer than one call in a hundred waits for them.
+const PARTS: u32 = 200;
 /// A cluster counts as busy for so long after a write.
 const BUSY_FOR: Duration = Duration::from_secs(3);
+/// The longest rest. No log is read meanwhile, and nodes keep them only for a moment.
+const REST_MAX: Duration = Duration::from_secs(2);
+/// The user is told when the walks have lost so much time for the calls.
+const TELL_AFTER: Duration = Duration::from_secs(30);
 
 /// The pace of all walks of a command.
 pub(super) struct Pace {
@@ -19,6 +25,10 @@ pub(super) struct Pace {
     rates: RangeInclusive<u64>,
     paid_until: Instant,
     last_write: Option<Instant>,
+    /// The bytes that the cluster has written beside the walks. The walks read as many on top of the lowest rate.
+    written: usize,
+    /// How much longer the walks have taken than at the highest rate. `None` after the user was told.
+    lost: Option<Duration>,
 }
 
 impl Pace {
@@ -27,23 +37,36 @@ impl Pace {
             rates,
             paid_until: now,
             last_write: None,
+            written: 0,
+            lost: Some(Duration::ZERO),
         }
     }
 
-    /// A shard has committed a write.
-    pub(super) fn note_write(&mut self, now: Instant) {
+    /// A shard has committed writes with so many bytes.
+    pub(super) fn note_writes(&mut self, bytes: usize, now: Instant) {
+        let is_walking = now < self.paid_until + BUSY_FOR;
+        self.written = if is_walking { self.written + bytes } else { 0 };
         self.last_write = Some(now);
     }
 
     /// Counts an answer with so many bytes of records, for which nodes have worked this long. Returns when its walk may read on.
     pub(super) fn pay(&mut self, bytes: usize, work: Duration, now: Instant) -> Instant {
-        let at = |rate: &u64| Duration::from_secs_f64(bytes as f64 / (*rate).max(1) as f64);
+        let at = |bytes: usize, rate: &u64| Duration::from_secs_f64(bytes as f64 / (*rate).max(1) as f64);
         let is_busy = self.last_write.is_some_and(|at| now < at + BUSY_FOR);
         let wanted = if is_busy { work * PARTS } else { Duration::ZERO };
-        let time = wanted.min(at(self.rates.start())).max(at(self.rates.end()));
+        let free = self.written.min(bytes);
+        self.written -= free;
+        let shortest = at(bytes, self.rates.end());
+        let time = wanted.min(at(bytes - free, self.rates.start())).max(shortest);
+        self.lost = self.lost.map(|lost| lost + time.saturating_sub(shortest));
         let began = now.checked_sub(time).unwrap_or(self.paid_until);
-        self.paid_until = began.max(self.paid_until) + time;
+        self.paid_until = (began.max(self.paid_until) + time).min(now + REST_MAX);
         self.paid_until
+    }
+
+    /// Returns `true` once, when the walks have lost much time for the calls.
+    pub(super) fn has_become_slow(&mut self) -> bool {
+        self.lost.take_if(|lost| *lost >= TELL_AFTER).is_some()
     }
 }
 
@@ -52,29 +75,60 @@ mod tests {
     use super::*;
 
     const MIB: u64 = 1 << 20;
+    const USUAL: RangeInclusive<u64> = MIB..=32 * MIB;
 
-    /// The MiB a second at which answers of 1 MiB are read that take so many ms each.
-    fn rate(rates: RangeInclusive<u64>, work_ms: u64, is_busy: bool) -> f64 {
-        let (begun, work) = (Instant::now(), Duration::from_millis(work_ms));
-        let (mut pace, mut now) = (Pace::new(rates, begun), begun);
-        pace.note_write(begun - BUSY_FOR);
-        for _ in 0..100 {
+    /// The MiB a second at which answers of 1 MiB are read that take so many ms each, while the cluster writes so many MiB a second.
+    fn rate(rates: RangeInclusive<u64>, work_ms: f64, writes: Option<f64>) -> f64 {
+        let (begun, work) = (Instant::now(), Duration::from_secs_f64(work_ms / 1000.0));
+        let (mut pace, mut now, mut noted) = (Pace::new(rates, begun), begun, begun);
+        pace.note_writes(0, begun - BUSY_FOR);
+        for _ in 0..1000 {
             now += work;
-            if is_busy {
-                pace.note_write(now);
+            if let Some(mib) = writes {
+                pace.note_writes(((now - noted).as_secs_f64() * mib * MIB as f64) as usize, now);
+                noted = now;
             }
             now = pace.pay(MIB as usize, work, now).max(now);
         }
-        (100.0 / (now - begun).as_secs_f64()).round()
+        (1000.0 / (now - begun).as_secs_f64()).round()
     }
 
     #[test]
     fn walks_slow_down_only_for_slow_nodes_that_commit_writes_and_stay_between_their_rates() {
-        let usual = || 4 * MIB..=32 * MIB;
-        assert_eq!(rate(usual(), 8, false), 32.0);
-        assert_eq!(rate(usual(), 1, true), 32.0);
-        assert_eq!(rate(usual(), 8, true), 8.0);
-        assert_eq!(rate(usual(), 100, true), 4.0);
-        assert_eq!(rate(20 * MIB..=20 * MIB, 8, true), 20.0);
+        assert_eq!(rate(USUAL, 8.0, None), 32.0);
+        assert_eq!(rate(USUAL, 0.1, Some(0.0)), 32.0);
+        assert_eq!(rate(USUAL, 1.0, Some(0.0)), 5.0);
+        assert_eq!(rate(USUAL, 8.0, Some(0.0)), 1.0);
+        assert_eq!(rate(20 * MIB..=20 * MIB, 8.0, Some(5.0)), 20.0);
+    }
+
+    #[test]
+    fn walks_are_faster_than_the_shards_grow() {
+        for writes in [0.6, 3.0, 10.0] {
+            assert!(rate(USUAL, 8.0, Some(writes)) > writes + 0.5, "{writes}");
+        }
+    }
+
+    #[test]
+    fn writes_between_two_walks_do_not_speed_up_the_later_one() {
+        let (begun, work) = (Instant::now(), Duration::from_millis(8));
+        let (mut pace, now) = (Pace::new(USUAL, begun), begun + 2 * BUSY_FOR);
+        pace.note_writes(100 * MIB as usize, now);
+        pace.pay(MIB as usize, work, now);
+        assert_eq!(pace.pay(MIB as usize, work, now), now + Duration::from_secs(1));
+    }
+
+    #[test]
+    fn rests_are_short_and_the_user_hears_once_of_slow_walks() {
+        let now = Instant::now();
+        let mut pace = Pace::new(USUAL, now);
+        pace.note_writes(0, now);
+        let told: Vec<bool> = (0..3)
+            .map(|_| {
+                assert!(pace.pay(20 * MIB as usize, Duration::from_secs(1), now) <= now + REST_MAX);
+                pace.has_become_slow()
+            })
+            .collect();
+        assert_eq!(told, [false, true, false]);
     }
 }

@@ -229,7 +229,8 @@ impl<'a> Reader<'a> {
             };
             let (is_behind, record_bytes, took) = (fed.is_behind, fed.record_bytes as usize, asked.elapsed());
             if stream.index().is_some_and(|index| index < fed.position.index) {
-                self.pace.lock().note_write(Instant::now());
+                let written = rows.len().saturating_sub(record_bytes);
+                self.pace.lock().note_writes(written, Instant::now());
             }
             stream.add(fed, &rows, took);
             self.bytes.fetch_add(rows.len() as u64, Ordering::Relaxed);
@@ -237,9 +238,8 @@ impl<'a> Reader<'a> {
                 self.close(stream).await?;
             }
             if is_walking && !is_behind {
-                let work = took.saturating_sub(stream.round_trip());
-                let until = self.pace.lock().pay(record_bytes, work, Instant::now());
-                tokio::time::sleep_until(until).await;
+                self.rest(record_bytes, took.saturating_sub(stream.round_trip()))
+                    .await;
             }
             let has_more = is_behind || is_walking && !stream.is_whole();
             if upto.is_none() && (!has_more || Instant::now() >= until) {
@@ -247,6 +247,16 @@ impl<'a> Reader<'a> {
             }
         }
         Ok(true)
+    }
+
+    /// Rests after an answer with so many bytes of records, for which nodes have worked this long.
+    async fn rest(&self, bytes: usize, work: Duration) {
+        let until = self.pace.lock().pay(bytes, work, Instant::now());
+        if self.pace.lock().has_become_slow() {
+            let text = "the shards are read slowly, so that calls are not delayed. `--bandwidth-mib` sets a higher rate";
+            (self.report)(Event::Note(text.to_owned()));
+        }
+        tokio::time::sleep_until(until).await;
     }
 
     /// Puts the open writes of a stream into a file.

@@ -54,7 +54,7 @@ impl Command {
             keep: None,
             is_full: false,
             without: Vec::new(),
-            bytes_per_second: 4 << 20..=32 << 20,
+            bytes_per_second: 1 << 20..=32 << 20,
             patience: RECOVERY_MAX,
             random,
             clock: &*self.clock,

@@ -30,7 +30,7 @@ const LISTED_MAX: usize = 50;
 /// The damaged files that `verify` names in its text.
 const NAMED_MAX: usize = 20;
 /// The bytes a second at which shards are read, unless the user chooses.
-const USUAL_RATES: RangeInclusive<u64> = 4 << 20..=32 << 20;
+const USUAL_RATES: RangeInclusive<u64> = 1 << 20..=32 << 20;
 /// A request without an answer is reported after this time.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
@@ -64,7 +64,7 @@ pub(crate) struct Args {
     /// Leave out a region that is lost; may be repeated
     #[arg(long, value_name = "NAME")]
     without_region: Vec<String>,
-    /// MiB per second at which the shards are read; default: 32, and down to 4 where that would delay calls
+    /// MiB per second at which the shards are read; default: 32, and down to 1 where that would delay calls
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     bandwidth_mib: Option<u64>,
     #[command(flatten)]
