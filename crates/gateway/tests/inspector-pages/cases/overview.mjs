@@ -12,6 +12,16 @@ const SHOWN = Number(process.env.LOAD_SECONDS ?? 5);
 const total = (page, name) => page.part("Totals").locator("div").filter({ hasText: name }).first();
 
 export default {
+	async "the overview of an empty cluster names its types"(browser) {
+		await withCluster("empty", [], async (at) => {
+			const page = await open(browser, "", { token: "", at });
+			await page.part("Actors by type").getByText("No actors yet").waitFor();
+			await page.part("Actors by type").getByText(/The types are .*chatRoom/).waitFor();
+			await page.isSound("empty-overview");
+			await page.close();
+		});
+	},
+
 	async "the overview shows a cluster under load, and a killed node as missing"(browser) {
 		await withCluster("three", ["--shards", "9"], async (at, pids) => {
 			await populate(at);

@@ -28,13 +28,17 @@ const callOf = ({ name, what }) => (name || what ? [name || "other", " › ", wh
  * @param {Overview} overview
  * @param {import("./rates.js").Series} series
  * @param {boolean} isExact Whether all shards have counted their actors.
+ * @param {string[]} served The types that the node can run.
  */
-export function typeList({ types, nodes, bucketEndsUs }, series, isExact) {
+export function typeList({ types, nodes, bucketEndsUs }, series, isExact, served) {
 	const [recent, line] = [series.recent(AVERAGE_MS), series.recent(LINE_MS)];
 	const called = nodes.flatMap((node) => node.types ?? []).filter((type) => recent.some((point) => point.types.has(typeId(type))));
 	const stored = new Map(types.map((type) => [typeId(type), type]));
 	const all = [...new Map([...called, ...types].map((type) => [typeId(type), type]))];
-	if (!all.length) return isExact ? empty("No actors yet", "An actor is created by its first call. Try ", code("clinch actors call TYPE KEY ACTION"), ".") : empty("No shard has reported its actors");
+	if (!all.length) {
+		const choice = served.length ? `The types are ${served.join(", ")}.` : "";
+		return isExact ? empty("No actors yet", "An actor is created by its first call. Try ", code("clinch actors call TYPE KEY ACTION"), ". ", choice) : empty("No shard has reported its actors", choice);
+	}
 	// Not by their rates, or the rows would jump.
 	all.sort(([a], [b]) => (stored.get(b)?.actors ?? 0) - (stored.get(a)?.actors ?? 0) || a.localeCompare(b));
 	const rows = all.map(([id, { name, typescript }]) => {

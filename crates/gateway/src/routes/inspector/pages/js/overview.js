@@ -26,6 +26,9 @@ const series = new Series();
 /** @returns {Promise<Overview>} */
 const read = () => ask("cluster/overview", { signal: AbortSignal.timeout(TIMEOUT_MS) });
 
+/** @returns {Promise<string[]>} The types that the node can run. The page works without them. */
+const readTypes = () => ask("metadata", { signal: AbortSignal.timeout(TIMEOUT_MS) }).then((about) => Object.keys(about.actorNames ?? {}), () => []);
+
 /**
  * @param {string} value
  * @param {string} name
@@ -96,7 +99,8 @@ function totals(overview) {
 
 /** @param {import("./types.js").Route} route */
 export async function overviewPage({ signal, reload }) {
-	let overview = await read();
+	const [first, served] = await Promise.all([read(), readTypes()]);
+	let overview = first;
 	const changes = new Changes();
 	const place = () => el("div");
 	const [problems, map, types, hottest, failures, slowest, runners] = Array.from({ length: 7 }, place);
@@ -119,7 +123,7 @@ export async function overviewPage({ signal, reload }) {
 		patch(problems, problemList("Problems", overview.problems));
 		patch(sums, totals(overview));
 		patch(map, clusterMap(overview, nodeRates(latest), changes.after(overview)));
-		patch(types, typeList(overview, series, uncounted(overview) === 0));
+		patch(types, typeList(overview, series, uncounted(overview) === 0, served));
 		patch(hottest, hottestList(overview));
 		patch(failures, failureList(overview));
 		patch(slowest, slowestList(overview));
