@@ -47,7 +47,14 @@ impl Nemesis {
         // The node itself may not know yet that it was removed.
         let others = (0..sim.len()).filter(|other| *other != node);
         let views = others.filter_map(|other| sim.status(other));
-        let view = views.max_by_key(|view| view["version"].as_u64());
+        // A removed node, and one that has just started, may have a state in which a shard has more voters than it has now.
+        let knows_removals = |view: &Value| {
+            let is_gone = |node: &usize| matches!(state_of(view, *node), Some("left" | "replaced"));
+            self.removed.iter().all(is_gone)
+        };
+        let view = views
+            .filter(knows_removals)
+            .max_by_key(|view| view["version"].as_u64());
         let is_calm = self.removed_at.is_none_or(|at| sim.now() > at + AFTER_REMOVAL);
         let is_alone = self.wiped.is_none() && self.removal.is_none() && self.rot.is_none();
         is_alone && is_calm && view.is_some_and(|view| others_have_all(&view, node))
