@@ -16,18 +16,18 @@ const PARTS: u32 = 200;
 const BUSY_FOR: Duration = Duration::from_secs(3);
 /// The longest rest. No log is read meanwhile, and nodes keep them only for a moment.
 const REST_MAX: Duration = Duration::from_secs(2);
-/// The user is told when the walks have lost so much time for the calls.
-const TELL_AFTER: Duration = Duration::from_secs(30);
+/// The command prints a note when the walks have rested this long for the calls.
+const NOTE_AFTER: Duration = Duration::from_secs(30);
 
 /// The pace of all walks of a command.
 pub(super) struct Pace {
     /// The lowest and the highest rate, in bytes a second.
     rates: RangeInclusive<u64>,
-    paid_until: Instant,
+    resume_at: Instant,
     last_write: Option<Instant>,
     /// The bytes that the cluster has written beside the walks. The walks read as many on top of the lowest rate.
     written: usize,
-    /// How much longer the walks have taken than at the highest rate. `None` after the user was told.
+    /// How much longer the walks have taken than at the highest rate. `None` after the note is printed.
     lost: Option<Duration>,
 }
 
@@ -35,7 +35,7 @@ impl Pace {
     pub(super) fn new(rates: RangeInclusive<u64>, now: Instant) -> Self {
         Self {
             rates,
-            paid_until: now,
+            resume_at: now,
             last_write: None,
             written: 0,
             lost: Some(Duration::ZERO),
@@ -44,13 +44,13 @@ impl Pace {
 
     /// A shard has committed writes with so many bytes.
     pub(super) fn note_writes(&mut self, bytes: usize, now: Instant) {
-        let is_walking = now < self.paid_until + BUSY_FOR;
+        let is_walking = now < self.resume_at + BUSY_FOR;
         self.written = if is_walking { self.written + bytes } else { 0 };
         self.last_write = Some(now);
     }
 
     /// Counts an answer with so many bytes of records, for which nodes have worked this long. Returns when its walk may read on.
-    pub(super) fn pay(&mut self, bytes: usize, work: Duration, now: Instant) -> Instant {
+    pub(super) fn count(&mut self, bytes: usize, work: Duration, now: Instant) -> Instant {
         let at = |bytes: usize, rate: &u64| Duration::from_secs_f64(bytes as f64 / (*rate).max(1) as f64);
         let is_busy = self.last_write.is_some_and(|at| now < at + BUSY_FOR);
         let wanted = if is_busy { work * PARTS } else { Duration::ZERO };
@@ -59,14 +59,14 @@ impl Pace {
         let shortest = at(bytes, self.rates.end());
         let time = wanted.min(at(bytes - free, self.rates.start())).max(shortest);
         self.lost = self.lost.map(|lost| lost + time.saturating_sub(shortest));
-        let began = now.checked_sub(time).unwrap_or(self.paid_until);
-        self.paid_until = (began.max(self.paid_until) + time).min(now + REST_MAX);
-        self.paid_until
+        let began = now.checked_sub(time).unwrap_or(self.resume_at);
+        self.resume_at = (began.max(self.resume_at) + time).min(now + REST_MAX);
+        self.resume_at
     }
 
     /// Returns `true` once, when the walks have lost much time for the calls.
     pub(super) fn has_become_slow(&mut self) -> bool {
-        self.lost.take_if(|lost| *lost >= TELL_AFTER).is_some()
+        self.lost.take_if(|lost| *lost >= NOTE_AFTER).is_some()
     }
 }
 
@@ -88,7 +88,7 @@ mod tests {
                 pace.note_writes(((now - noted).as_secs_f64() * mib * MIB as f64) as usize, now);
                 noted = now;
             }
-            now = pace.pay(MIB as usize, work, now).max(now);
+            now = pace.count(MIB as usize, work, now).max(now);
         }
         (1000.0 / (now - begun).as_secs_f64()).round()
     }
@@ -114,21 +114,21 @@ mod tests {
         let (begun, work) = (Instant::now(), Duration::from_millis(8));
         let (mut pace, now) = (Pace::new(USUAL, begun), begun + 2 * BUSY_FOR);
         pace.note_writes(100 * MIB as usize, now);
-        pace.pay(MIB as usize, work, now);
-        assert_eq!(pace.pay(MIB as usize, work, now), now + Duration::from_secs(1));
+        pace.count(MIB as usize, work, now);
+        assert_eq!(pace.count(MIB as usize, work, now), now + Duration::from_secs(1));
     }
 
     #[test]
-    fn rests_are_short_and_the_user_hears_once_of_slow_walks() {
+    fn rests_are_short_and_slow_walks_are_reported_once() {
         let now = Instant::now();
         let mut pace = Pace::new(USUAL, now);
         pace.note_writes(0, now);
-        let told: Vec<bool> = (0..3)
+        let notes: Vec<bool> = (0..3)
             .map(|_| {
-                assert!(pace.pay(20 * MIB as usize, Duration::from_secs(1), now) <= now + REST_MAX);
+                assert!(pace.count(20 * MIB as usize, Duration::from_secs(1), now) <= now + REST_MAX);
                 pace.has_become_slow()
             })
             .collect();
-        assert_eq!(told, [false, true, false]);
+        assert_eq!(notes, [false, true, false]);
     }
 }

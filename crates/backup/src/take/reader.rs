@@ -251,7 +251,7 @@ impl<'a> Reader<'a> {
 
     /// Rests after an answer with so many bytes of records, for which nodes have worked this long.
     async fn rest(&self, bytes: usize, work: Duration) {
-        let until = self.pace.lock().pay(bytes, work, Instant::now());
+        let until = self.pace.lock().count(bytes, work, Instant::now());
         if self.pace.lock().has_become_slow() {
             let text = "the shards are read slowly, so that calls are not delayed. `--bandwidth-mib` sets a higher rate";
             (self.report)(Event::Note(text.to_owned()));
