@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The nodes of a busy cluster work for the walks for one part in so many of the time. So fewer than one call in a hundred waits for them.
+/// In a busy cluster, an answer counts for so many times the work that the nodes had with it.
 const PARTS: u32 = 200;
 /// A cluster counts as busy for so long after a write.
 const BUSY_FOR: Duration = Duration::from_secs(3);
