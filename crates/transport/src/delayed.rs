@@ -25,7 +25,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::{Resolving, Sockets};
 
-/// Timers of the runtime fire this much late, on average.
+/// Timers of the runtime fire this much late, on average, so they are set earlier. A single packet can leave this much too early.
 const TIMER_LATE: Duration = Duration::from_micros(1400);
 
 /// Maximum bytes that wait in one socket: 800 MB/s at a round trip of 160 ms.

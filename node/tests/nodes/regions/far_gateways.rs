@@ -16,6 +16,8 @@ use crate::common::{Counter, TestCluster, eventually, http};
 const UPLOAD: usize = 16 << 20;
 /// The window of a stream inside a region, in bytes.
 const NEAR_WINDOW: usize = 256 << 10;
+/// A delayed link has its round trip on average. A single packet can leave 1.4 ms early, in each direction.
+const EARLY_MAX: Duration = Duration::from_micros(2 * 1400);
 
 #[derive(Default, Serialize, Deserialize)]
 struct Sink;
@@ -80,7 +82,10 @@ async fn calls_take_one_round_trip(far: &Cluster, round_trip: Duration) {
             let begun = Instant::now();
             counter.increment(1).await.expect("no call fails");
             let took = begun.elapsed();
-            assert!(took >= round_trip, "{took:?} is less than the round trip");
+            assert!(
+                took + EARLY_MAX >= round_trip,
+                "{took:?} is less than the round trip"
+            );
             if took >= round_trip * 2 {
                 return false;
             }
