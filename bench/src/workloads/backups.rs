@@ -1,7 +1,7 @@
 //! W13: what a backup costs callers, and the time and memory of backup and restore.
 //!
-//! The same load runs in turns without a backup and while one walks the shards. Then a backup runs to its end, and the load runs while it
-//! follows and after it. The last cut is restored into a new cluster, which must have all counts.
+//! The same load runs in turns without a backup and while one walks the shards. Then a backup runs to its end, and the load runs in turns
+//! while it follows and without it. The last cut is restored into a new cluster, which must have all counts.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -25,7 +25,7 @@ use crate::workloads::increments::load;
 use crate::workloads::{PREPARE_MAX, call_all, joining, keys, total};
 
 const CALLERS: [usize; 1] = [32];
-/// Pairs of runs without and with a walk.
+/// Pairs of runs without and with a backup that walks, and as many with one that follows.
 const ROUNDS: usize = 7;
 /// Interval between two looks at the memory.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -41,7 +41,7 @@ pub(crate) struct BackedUp {
     pause_ms: f64,
     /// The p99 while a backup walks, divided by that of the run before it: the median of the rounds.
     p99_ratio: f64,
-    /// The p99 while the backup follows, divided by that of the run after it.
+    /// The p99 while the backup follows, divided by that of the run after it: the median of the rounds.
     follow_p99_ratio: f64,
     memory: u64,
     /// The largest node before the backup, and during it.
@@ -106,24 +106,33 @@ pub(crate) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
     ratios.sort_by(f64::total_cmp);
     let (target, begun) = (targets.path().join("backup"), Instant::now());
     let mut follow = back_up(&target)?;
-    let (first, walk) = (follow.line(&bed.cluster).await?, begun.elapsed());
-    let mut following = measured("while a backup follows").await?;
+    let (mut cuts, walk) = (vec![follow.line(&bed.cluster).await?], begun.elapsed());
     (backed_up.memory, backed_up.node_memory[1]) = (follow.memory, follow.node_memory);
-    follow.child.kill().await?;
-    let mut pauses = vec![first];
-    while let Some(line) = follow.lines.next_line().await? {
-        pauses.push(serde_json::from_str(&line)?);
+    let mut follow_ratios = Vec::new();
+    for round in 0..rounds {
+        if round > 0 {
+            follow = back_up(&target)?;
+            cuts.push(follow.line(&bed.cluster).await?);
+        }
+        let following = measured("while a backup follows").await?;
+        follow.child.kill().await?;
+        while let Some(line) = follow.lines.next_line().await? {
+            cuts.push(serde_json::from_str(&line)?);
+        }
+        let after = measured("after the backup").await?;
+        follow_ratios.push(p99(&following) / p99(&after));
+        records.extend([following, after]);
     }
-    let after = measured("after the backup").await?;
+    follow_ratios.sort_by(f64::total_cmp);
     let last = Run::start(&["backup", "--to"], &target, &bed.cluster)?
         .line(&bed.cluster)
         .await?;
     let counted = total(&handles(bed.client(), &keys)).await?;
     bed.stop().await;
 
-    (backed_up.p99_ratio, backed_up.follow_p99_ratio) = (ratios[rounds / 2], p99(&following) / p99(&after));
+    (backed_up.p99_ratio, backed_up.follow_p99_ratio) = (ratios[rounds / 2], follow_ratios[rounds / 2]);
     (backed_up.bytes, backed_up.seconds) = (last["bytes"].as_u64().unwrap_or_default(), walk.as_secs_f64());
-    backed_up.pause_ms = pauses
+    backed_up.pause_ms = cuts
         .iter()
         .filter_map(|cut| cut["pauseMs"].as_f64())
         .fold(0.0, f64::max);
@@ -132,8 +141,8 @@ pub(crate) async fn run(bench: &mut Bench) -> anyhow::Result<()> {
         restored == counted,
         "the counts add up to {counted}, and after the restore to {restored}"
     );
-    following.backed_up = Some(backed_up);
-    records.extend([following, after]);
+    let last_following = records.len() - 2;
+    records[last_following].backed_up = Some(backed_up);
     records.into_iter().try_for_each(|record| bench.report(record))
 }
 
