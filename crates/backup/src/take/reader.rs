@@ -228,9 +228,11 @@ impl<'a> Reader<'a> {
                 return Ok(false);
             };
             let (is_behind, record_bytes, took) = (fed.is_behind, fed.record_bytes as usize, asked.elapsed());
-            if stream.index().is_some_and(|index| index < fed.position.index) {
+            if let Some(index) = stream.index().filter(|index| *index < fed.position.index) {
                 let written = rows.len().saturating_sub(record_bytes);
-                self.pace.lock().note_writes(written, Instant::now());
+                self.pace
+                    .lock()
+                    .note_writes(fed.position.index - index, written, Instant::now());
             }
             stream.add(fed, &rows, took);
             self.bytes.fetch_add(rows.len() as u64, Ordering::Relaxed);
@@ -238,8 +240,7 @@ impl<'a> Reader<'a> {
                 self.close(stream).await?;
             }
             if is_walking && !is_behind {
-                self.rest(record_bytes, took.saturating_sub(stream.round_trip()))
-                    .await;
+                self.rest(record_bytes).await;
             }
             let has_more = is_behind || is_walking && !stream.is_whole();
             if upto.is_none() && (!has_more || Instant::now() >= until) {
@@ -249,11 +250,11 @@ impl<'a> Reader<'a> {
         Ok(true)
     }
 
-    /// Rests after an answer with so many bytes of records, for which nodes have worked this long.
-    async fn rest(&self, bytes: usize, work: Duration) {
-        let until = self.pace.lock().count(bytes, work, Instant::now());
+    /// Rests after an answer with so many bytes of records.
+    async fn rest(&self, bytes: usize) {
+        let until = self.pace.lock().count(bytes, Instant::now());
         if self.pace.lock().has_become_slow() {
-            let text = "the shards are read slowly, so that calls are not delayed. `--bandwidth-mib` sets a higher rate";
+            let text = "the shards are read slowly, so that fewer calls are delayed. `--bandwidth-mib` sets a higher rate";
             (self.report)(Event::Note(text.to_owned()));
         }
         tokio::time::sleep_until(until).await;

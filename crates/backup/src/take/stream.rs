@@ -69,11 +69,6 @@ impl Stream {
         self.position.map(|position| position.index)
     }
 
-    /// About how long an answer takes for which no node has to work.
-    pub(super) fn round_trip(&self) -> Duration {
-        self.round_trip.unwrap_or_default()
-    }
-
     pub(super) fn open_bytes(&self) -> usize {
         self.open.len()
     }
@@ -93,7 +88,7 @@ impl Stream {
     /// The request for the next writes. With a rate in bytes a second, it also asks for records: only as many as the rate needs at this
     /// distance, because calls wait while a node makes and sends an answer.
     pub(super) fn request(&self, cluster: ClusterId, rate: Option<u64>, upto: Option<u64>) -> Read {
-        let seconds = self.round_trip().as_secs_f64();
+        let seconds = self.round_trip.unwrap_or_default().as_secs_f64();
         let needed = |rate: u64| ((rate as f64 * seconds) as u32).max(1024 * limit!(RECORDS_KIB) as u32);
         Read {
             cluster,

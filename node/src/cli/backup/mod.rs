@@ -64,7 +64,7 @@ pub(crate) struct Args {
     /// Leave out a region that is lost; may be repeated
     #[arg(long, value_name = "NAME")]
     without_region: Vec<String>,
-    /// MiB per second at which the shards are read; default: 32, and down to 1 where that would delay calls
+    /// MiB per second at which the shards are read; default: 32, and down to 1 while the cluster is busy
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     bandwidth_mib: Option<u64>,
     #[command(flatten)]
