@@ -200,7 +200,7 @@ impl<'a> Reader<'a> {
             }
         } else if stream.is_whole() {
             // An open file of the usual size for each shard would take too much memory.
-            self.close(stream).await?;
+            self.close(stream, None).await?;
             shard.whole = shard.walking.take();
         }
         Ok(())
@@ -236,10 +236,13 @@ impl<'a> Reader<'a> {
             }
             stream.add(fed, &rows, took);
             self.bytes.fetch_add(rows.len() as u64, Ordering::Relaxed);
+            // A log is read without any rest: nodes keep it only for a moment.
+            let may_rest = is_walking && !is_behind;
             if stream.open_bytes() >= open_max.min(limit!(FILE_KIB) << 10) {
-                self.close(stream).await?;
+                let rest = self.pace.lock().rest_in_files(Instant::now());
+                self.close(stream, rest.filter(|_| may_rest)).await?;
             }
-            if is_walking && !is_behind {
+            if may_rest {
                 self.rest(record_bytes).await;
             }
             let has_more = is_behind || is_walking && !stream.is_whole();
@@ -261,8 +264,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Puts the open writes of a stream into a file.
-    async fn close(&self, stream: &mut Stream) -> Result<(), Error> {
-        let file = stream.close(self.cluster);
+    async fn close(&self, stream: &mut Stream, rest: Option<Duration>) -> Result<(), Error> {
+        let file = stream.close(self.cluster, rest).await;
         match file.map_err(|error| Error::Target(format!("a file cannot be compressed: {error}")))? {
             Some((name, bytes)) => self.upload(Upload::File(name, bytes.into())).await,
             None => Ok(()),
@@ -294,7 +297,7 @@ impl<'a> Reader<'a> {
                     shard.whole = None;
                     return Err(Error::Unavailable(format!("shard {} is read again", at.shard)));
                 }
-                self.close(stream).await?;
+                self.close(stream, None).await?;
                 stream.files(at.last_record.clone()).ok_or_else(changed)
             });
         }
