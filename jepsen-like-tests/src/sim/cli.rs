@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
+use std::sync::mpsc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -264,20 +265,25 @@ impl SimArgs {
         if self.twice {
             waiting = waiting.into_iter().flat_map(|seed| [seed, seed]).collect();
         }
-        let mut running = Vec::new();
+        let ((ends, ended), mut running) = (mpsc::channel(), 0);
         let mut totals = Totals::default();
         let mut traces: BTreeMap<u64, String> = BTreeMap::new();
         loop {
-            while running.len() < jobs
+            while running < jobs
                 && let Some(seed) = waiting.pop()
             {
-                running.push((seed, self.spawn(seed)?));
+                let (child, ends) = (self.spawn(seed)?, ends.clone());
+                std::thread::spawn(move || ends.send((seed, child.wait_with_output())));
+                running += 1;
             }
-            if running.is_empty() {
+            if running == 0 {
+                totals.summaries.sort_by_key(|summary| summary.seed);
                 return Ok(totals);
             }
-            let (seed, child) = running.remove(0);
-            let output = child.wait_with_output()?;
+            // Some seeds take ten times as long as others, so the next one begins when any has ended.
+            let (seed, output) = ended.recv()?;
+            let output = output?;
+            running -= 1;
             let text = String::from_utf8_lossy(&output.stdout);
             let parsed = text
                 .lines()
