@@ -273,6 +273,10 @@ impl SimArgs {
                 && let Some(seed) = waiting.pop()
             {
                 let (child, ends) = (self.spawn(seed)?, ends.clone());
+                #[expect(
+                    clippy::disallowed_methods,
+                    reason = "it waits for a process, outside of any simulation"
+                )]
                 std::thread::spawn(move || ends.send((seed, child.wait_with_output())));
                 running += 1;
             }
