@@ -2,10 +2,7 @@
 //! (`u32`, little-endian), the writes as one `zstd` frame, and the SHA-256 of all that. The label is the id of the cluster and the name of
 //! the file.
 
-use std::io::{self, Write as _};
-use std::time::Duration;
-
-use ring::digest;
+use std::io;
 
 use super::{FORMAT, sha256, unknown_format};
 use crate::rows;
@@ -13,49 +10,19 @@ use crate::rows;
 const MAGIC: &[u8; 8] = b"CLINCHBK";
 /// The fastest usual level of `zstd`: the command may run beside a node.
 const LEVEL: i32 = 1;
-/// The bytes that are compressed or hashed between two rests.
-const PIECE: usize = 64 << 10;
 
 fn label(cluster: &str, name: &str) -> String {
     format!("{cluster} {name}")
 }
 
-/// The file with these writes. With a `rest` between the pieces of the work, a node on the same machine waits for one piece at most.
-pub(crate) async fn encode(
-    cluster: &str,
-    name: &str,
-    rows: &[u8],
-    rest: Option<Duration>,
-) -> io::Result<Vec<u8>> {
+/// The file with these writes.
+pub(crate) fn encode(cluster: &str, name: &str, rows: &[u8]) -> io::Result<Vec<u8>> {
     let label = label(cluster, name);
     let mut file = [&MAGIC[..], &[FORMAT, label.len() as u8], label.as_bytes()].concat();
     file.extend((rows.len() as u32).to_le_bytes());
-    file.reserve(zstd::zstd_safe::compress_bound(rows.len()) + digest::SHA256_OUTPUT_LEN);
-    let mut frame = zstd::Encoder::new(file, LEVEL)?;
-    frame.set_pledged_src_size(Some(rows.len() as u64))?;
-    in_pieces(rows, rest, |piece| frame.write_all(piece)).await?;
-    let (mut file, mut hash) = (frame.finish()?, digest::Context::new(&digest::SHA256));
-    in_pieces(&file, rest, |piece| {
-        hash.update(piece);
-        Ok(())
-    })
-    .await?;
-    file.extend(hash.finish().as_ref());
+    file.extend(zstd::bulk::compress(rows, LEVEL)?);
+    file.extend(sha256(&file));
     Ok(file)
-}
-
-async fn in_pieces(
-    bytes: &[u8],
-    rest: Option<Duration>,
-    mut work: impl FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<()> {
-    for (number, piece) in bytes.chunks(PIECE).enumerate() {
-        if let Some(rest) = rest.filter(|_| number > 0) {
-            tokio::time::sleep(rest).await;
-        }
-        work(piece)?;
-    }
-    Ok(())
 }
 
 /// The writes of a file, or what is wrong with it.
@@ -94,28 +61,11 @@ pub(crate) fn unpack(content: &[u8]) -> Result<(String, Vec<u8>), String> {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn a_file_is_the_same_with_a_rest_after_each_piece() {
-        let mut rows = Vec::new();
-        for key in 0..20_000_u32 {
-            rows::push(&mut rows, (b"key", Some(&sha256(&key.to_le_bytes()))));
-        }
-        let (begun, rest) = (tokio::time::Instant::now(), Duration::from_secs(1));
-        let file = encode("c", "a.bin", &rows, None).await.unwrap();
-        assert_eq!(begun.elapsed(), Duration::ZERO);
-        assert_eq!(encode("c", "a.bin", &rows, Some(rest)).await.unwrap(), file);
-        assert_eq!(
-            begun.elapsed(),
-            rest * (rows.len() / PIECE + file.len() / PIECE) as u32
-        );
-        assert_eq!(decode("c", "a.bin", &file), Ok(rows));
-    }
-
-    #[tokio::test]
-    async fn a_file_is_refused_after_any_change_and_under_any_other_name() {
+    #[test]
+    fn a_file_is_refused_after_any_change_and_under_any_other_name() {
         let mut rows = Vec::new();
         rows::push(&mut rows, (b"key", Some(&[7; 100])));
-        let file = encode("c", "a.bin", &rows, None).await.unwrap();
+        let file = encode("c", "a.bin", &rows).unwrap();
         assert_eq!(decode("c", "a.bin", &file), Ok(rows));
         for at in 0..file.len() {
             let mut flipped = file.clone();

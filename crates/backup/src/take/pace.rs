@@ -15,8 +15,6 @@ const BUSY_PER_ENTRY: Duration = Duration::from_millis(250);
 const BUSY_MAX: Duration = Duration::from_secs(3);
 /// The longest rest. No log is read meanwhile, and nodes keep them only for a moment.
 const REST_MAX: Duration = Duration::from_secs(2);
-/// The rest between two pieces of the work on a file.
-const PIECE_REST: Duration = Duration::from_millis(1);
 /// The command prints a note when the walks have rested this long for the calls.
 const NOTE_AFTER: Duration = Duration::from_secs(30);
 
@@ -63,11 +61,6 @@ impl Pace {
         let began = now.checked_sub(time).unwrap_or(self.resume_at);
         self.resume_at = (began.max(self.resume_at) + time).min(now + REST_MAX);
         self.resume_at
-    }
-
-    /// The rest between two pieces of the work on a file. The command may share its cores with a node.
-    pub(super) fn rest_in_files(&self, now: Instant) -> Option<Duration> {
-        (now < self.busy_until && self.rates.start() < self.rates.end()).then_some(PIECE_REST)
     }
 
     /// Returns `true` once, when the walks have lost much time for the calls.
@@ -132,20 +125,6 @@ mod tests {
             pace.count(16 * MIB as usize, now),
             now + Duration::from_millis(500)
         );
-    }
-
-    #[test]
-    fn files_are_made_with_rests_only_for_a_busy_cluster_without_a_fixed_rate() {
-        let now = Instant::now();
-        for (rates, entries, rest) in [
-            (USUAL, 1, Some(PIECE_REST)),
-            (USUAL, 0, None),
-            (MIB..=MIB, 1, None),
-        ] {
-            let mut pace = Pace::new(rates, now);
-            pace.note_writes(entries, 0, now);
-            assert_eq!(pace.rest_in_files(now), rest);
-        }
     }
 
     #[test]

@@ -200,7 +200,7 @@ impl<'a> Reader<'a> {
             }
         } else if stream.is_whole() {
             // An open file of the usual size for each shard would take too much memory.
-            self.close(stream, None).await?;
+            self.close(stream).await?;
             shard.whole = shard.walking.take();
         }
         Ok(())
@@ -236,13 +236,10 @@ impl<'a> Reader<'a> {
             }
             stream.add(fed, &rows, took);
             self.bytes.fetch_add(rows.len() as u64, Ordering::Relaxed);
-            // A log is read without any rest: nodes keep it only for a moment.
-            let may_rest = is_walking && !is_behind;
             if stream.open_bytes() >= open_max.min(limit!(FILE_KIB) << 10) {
-                let rest = self.pace.lock().rest_in_files(Instant::now());
-                self.close(stream, rest.filter(|_| may_rest)).await?;
+                self.close(stream).await?;
             }
-            if may_rest {
+            if is_walking && !is_behind {
                 self.rest(record_bytes).await;
             }
             let has_more = is_behind || is_walking && !stream.is_whole();
@@ -264,8 +261,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Puts the open writes of a stream into a file.
-    async fn close(&self, stream: &mut Stream, rest: Option<Duration>) -> Result<(), Error> {
-        let file = stream.close(self.cluster, rest).await;
+    async fn close(&self, stream: &mut Stream) -> Result<(), Error> {
+        let file = stream.close(self.cluster);
         match file.map_err(|error| Error::Target(format!("a file cannot be compressed: {error}")))? {
             Some((name, bytes)) => self.upload(Upload::File(name, bytes.into())).await,
             None => Ok(()),
@@ -297,7 +294,7 @@ impl<'a> Reader<'a> {
                     shard.whole = None;
                     return Err(Error::Unavailable(format!("shard {} is read again", at.shard)));
                 }
-                self.close(stream, None).await?;
+                self.close(stream).await?;
                 stream.files(at.last_record.clone()).ok_or_else(changed)
             });
         }

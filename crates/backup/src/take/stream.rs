@@ -111,18 +111,14 @@ impl Stream {
     }
 
     /// The name and the content of a file with the open writes, if there are any.
-    pub(super) async fn close(
-        &mut self,
-        cluster: ClusterId,
-        rest: Option<Duration>,
-    ) -> io::Result<Option<(String, Vec<u8>)>> {
+    pub(super) fn close(&mut self, cluster: ClusterId) -> io::Result<Option<(String, Vec<u8>)>> {
         let rows = std::mem::take(&mut self.open);
         let Some(run) = self.runs.last_mut().filter(|_| !rows.is_empty()) else {
             return Ok(None);
         };
         run.files += 1;
         let name = run.name(self.shard, run.files);
-        let file = data::encode(&cluster.to_string(), &name, &rows, rest).await?;
+        let file = data::encode(&cluster.to_string(), &name, &rows)?;
         run.bytes += file.len() as u64;
         run.write_bytes += rows.len() as u64;
         Ok(Some((name, file)))
