@@ -53,14 +53,14 @@ impl SlowSink {
     }
 }
 
-/// Each node is in a region of its own, at this round trip from the others. Node 1 has all shards.
+/// Each node is in a region of its own, at least at this round trip from the others. Node 1 has all shards.
 async fn regions(nodes: u64, round_trip: Duration) -> TestCluster {
     let registry = Registry::new()
         .actor::<Counter>()
         .actor::<Sink>()
         .actor::<SlowSink>();
     let mut cluster = TestCluster::prepare(nodes, registry);
-    cluster.round_trip = round_trip;
+    cluster.round_trip = round_trip + EARLY_MAX;
     for config in &mut cluster.configs {
         config.cluster.expect_nodes = 1;
         config.region = RegionId(config.node.0 as u16 - 1);
@@ -82,10 +82,7 @@ async fn calls_take_one_round_trip(far: &Cluster, round_trip: Duration) {
             let begun = Instant::now();
             counter.increment(1).await.expect("no call fails");
             let took = begun.elapsed();
-            assert!(
-                took + EARLY_MAX >= round_trip,
-                "{took:?} is less than the round trip"
-            );
+            assert!(took >= round_trip, "{took:?} is less than the round trip");
             if took >= round_trip * 2 {
                 return false;
             }
