@@ -12,9 +12,6 @@ use jepsen_like_tests::sim::cli::{CorpusArgs, HistoryArgs, SimArgs};
 use jepsen_like_tests::sim::planted::PlantedArgs;
 use jepsen_like_tests::sim::report::ReportArgs;
 
-#[global_allocator]
-static ALLOCATOR: clinch::Allocator = clinch::Allocator;
-
 /// Tests of Clinch's guarantees, which a seed repeats
 #[derive(Debug, Parser)]
 struct Cli {
