@@ -270,6 +270,7 @@ fn follow_outlasts_its_node_and_notices_that_the_disk_was_set_back() {
 }
 
 /// The backup was taken of `layout-6.tar.gz`. Its second cut adds a counter, a schedule that is long due, and an admin token.
+/// The waiting workflow has a schedule too, which became due one day after the fixture was made.
 #[test]
 fn a_backup_of_an_earlier_release_is_restored_whole_and_stays_quiet() {
     let dir = tempfile::tempdir().unwrap();
@@ -308,7 +309,7 @@ fn a_backup_of_an_earlier_release_is_restored_whole_and_stays_quiet() {
     let up = Running::start(&args, dir.path().join("up.log"));
     assert!(up.line().starts_with("ready "));
     assert!(
-        up.stderr().contains("schedules that are due     1"),
+        up.stderr().contains("schedules that are due     2"),
         "{}",
         up.stderr()
     );
