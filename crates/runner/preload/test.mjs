@@ -25,6 +25,8 @@ const EARLY_MS = 400;
 /** The same after a refusal. RivetKit needs up to a second to try a save again. */
 const REFUSED_MS = 2500;
 const TEST_MS = 12_000;
+/** How long a process gets to start or to end. The whole run has no limit of its own. */
+const PROCESS_MS = 30_000;
 
 process.env.RIVET_LOG_LEVEL ??= "silent";
 const require = createRequire(path.resolve(RIVETKIT, "index.js"));
@@ -72,13 +74,14 @@ async function connectRunner(options, env) {
   const ended = runner.ended.then(() =>
     assert.fail(`The runner ended: ${runner.lines.join("\n")}`),
   );
-  await Promise.race([once(relay, "engine speaks"), ended]);
+  const connected = Promise.race([once(relay, "engine speaks"), ended]);
+  await limited(connected, PROCESS_MS, () => `the runner did not connect: ${runner.lines}`);
   return runner;
 }
 
 async function kill(child) {
   child.kill("SIGKILL");
-  await child.ended;
+  await limited(child.ended, PROCESS_MS, () => "the killed runner did not end");
 }
 
 async function startCluster() {
@@ -87,7 +90,8 @@ async function startCluster() {
   const ports = ["--port", `${PORT}`, "--listen-port", `${PORT + 1000}`];
   const node = start(path.resolve(PROGRAM), ["dev", "--dir", "data", ...ports, "--json"]);
   const ended = node.ended.then(() => assert.fail(`Clinch ended: ${node.lines.join("\n")}`));
-  await Promise.race([once(node.stdout, "data"), ended]);
+  const started = Promise.race([once(node.stdout, "data"), ended]);
+  await limited(started, PROCESS_MS, () => `Clinch did not start: ${node.lines}`);
   await relay.listen(PORT + 1);
 }
 
@@ -109,8 +113,8 @@ const reaches = (place, key) => line((text) => text === `at ${place} ${key}`);
 const results = { passed: 0, failed: 0 };
 const isChosen = (name) => name.includes(process.argv[2] ?? "");
 
-function limited(promise) {
-  const late = delay(TEST_MS).then(() => assert.fail(`no result after ${TEST_MS} ms`));
+function limited(promise, ms = TEST_MS, problem = () => "no result") {
+  const late = delay(ms).then(() => assert.fail(`after ${ms} ms, ${problem()}`));
   return Promise.race([promise, late]);
 }
 
@@ -577,5 +581,4 @@ function finish(problem) {
 
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => finish(`got ${signal}`));
 process.on("uncaughtException", finish);
-setTimeout(() => finish("the tests took too long"), 58_000);
 main().then(() => finish(), finish);
