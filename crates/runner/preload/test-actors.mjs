@@ -1,5 +1,6 @@
 // The actors of test.mjs. A line that begins with `at ` tells the test how far an actor has come.
 
+import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { actor, queue, setup, UserError } from "rivetkit";
 import { workflow } from "rivetkit/workflow";
@@ -149,6 +150,8 @@ const probe = actor({
       await c.schedule.cancel(await c.schedule.after(900, "change"));
     },
     async changeAndDie(c) {
+      // The answer of `plan` would save an earlier change. The test makes the file after that answer.
+      while (!existsSync(c.key[0])) await delay(10);
       change(c);
       await awaitKill(c);
     },

@@ -447,7 +447,9 @@ const losses = {
   },
   async "running schedule"(key) {
     const { handle } = await open("probe", key);
-    await Promise.all([reaches("kill", key), handle.plan("changeAndDie")]);
+    await handle.plan("changeAndDie");
+    fs.writeFileSync(path.join(folder, key), "");
+    await reaches("kill", key);
     return countOf(handle, 1, 0);
   },
   async "finished schedule"(key) {
