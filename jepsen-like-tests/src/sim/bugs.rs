@@ -45,7 +45,7 @@ pub const BUGS: [Bug; 81] = [
         "an owner answers reads under its lease while the leadership is being transferred",
     ),
     Bug {
-        faults: &[Fault::IsolateAll, Fault::Loss, Fault::ClockDrift],
+        faults: &Fault::OF_IDLE_OWNERS,
         ..bug(
             "no-fence",
             "an owner goes on with its state after it lost and won the shard again; proposals carry no term",

@@ -1,7 +1,7 @@
 //! `jepsen-like-tests check`: the short run of the simulator that every change must pass.
 //!
 //! Invariants: the test that runs are repeatable comes first, because all other results depend on it. Bugs that are
-//! left out for lack of time are listed.
+//! left out for lack of time are listed. Each red seed and each missed bug gets a line `FAIL …`, which the gate repeats in its totals.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use clap::Args;
 use tokio::time::Instant;
 
 use super::bugs::BUGS;
-use super::cli::{CorpusArgs, SimArgs, fresh_seed};
+use super::cli::{CorpusArgs, SimArgs, Totals, fresh_seed};
 use super::planted::PlantedArgs;
 use super::rates::demand;
 use super::summary::Summary;
@@ -62,10 +62,10 @@ impl CheckArgs {
         let mut fresh = args.clone().twice().many(&twice, judge)?;
         fresh.summaries.extend(args.many(&once, judge)?.summaries);
         println!("{}", fresh.text());
-        let mut passed = fresh.is_sound();
+        let mut passed = is_sound(&fresh);
 
         println!("corpus:");
-        passed &= CorpusArgs::new(self.jobs).totals()?.is_sound();
+        passed &= is_sound(&CorpusArgs::new(self.jobs).totals()?);
 
         passed &= self.bugs(usize::try_from(first / 1000 / DAY % PARTS as u64)?)?;
         println!("{:.0} s in all", begun.elapsed().as_secs_f64());
@@ -101,8 +101,11 @@ impl CheckArgs {
             };
             println!("  {} [{firm}]", score.line());
             if demand.is_firm {
-                caught_all &= score.caught > 0;
                 misses += demand.miss;
+            }
+            if demand.is_missed_by(&score) {
+                println!("FAIL {}", demand.complaint(bug.name));
+                caught_all = false;
             }
         }
         println!("  probability that a correct simulator misses a required bug: {misses:.0e}");
@@ -111,4 +114,12 @@ impl CheckArgs {
         }
         Ok(caught_all)
     }
+}
+
+/// Whether no seed broke a law. Names those that did.
+fn is_sound(totals: &Totals) -> bool {
+    for line in totals.red() {
+        println!("FAIL {line}");
+    }
+    totals.is_sound()
 }

@@ -154,6 +154,9 @@ impl Fault {
     /// Faults of the links between regions. With one of them, a run has two regions.
     pub(super) const OF_REGIONS: [Self; 3] = [Self::RegionCut, Self::RegionOneWay, Self::RegionSlow];
 
+    /// Faults under which an owner loses its shard and gets it back, without a call in between.
+    pub(super) const OF_IDLE_OWNERS: [Self; 3] = [Self::IsolateAll, Self::Loss, Self::ClockDrift];
+
     /// The name in options and summaries.
     pub fn name(self) -> &'static str {
         match self {
@@ -317,6 +320,7 @@ impl Plan {
             // Alone, because with other faults calls may fail for other reasons.
             8 if only.is_none() => faults = [Fault::RegionCut, Fault::RegionOneWay].into(),
             24 if only.is_none() => faults.extend(Fault::OF_REGIONS),
+            28 if only.is_none() && !CHANGING_SEEDS.contains(&seed) => faults = Fault::OF_IDLE_OWNERS.into(),
             _ => {}
         }
         if only.is_none() && CHANGING_SEEDS.contains(&seed) {
@@ -378,6 +382,12 @@ impl Plan {
         self.has_any(&Fault::OF_REGIONS)
     }
 
+    /// Whether a node that is cut off gets no writes. Then the run has no crowd and no orders, which call from within the nodes. A refused
+    /// write tells an owner that it was replaced, and so hides an owner that would go on with its old state.
+    pub(super) fn has_idle_owners(&self) -> bool {
+        self.faults == Fault::OF_IDLE_OWNERS.into()
+    }
+
     /// Whether only the links between the regions have faults.
     pub(super) fn spares_regions(&self) -> bool {
         self.has_regions() && self.faults.iter().all(|fault| Fault::OF_REGIONS.contains(fault))
@@ -420,5 +430,6 @@ mod tests {
                 _ => assert!((40..180).contains(&with), "{fault}: {with} of 200"),
             }
         }
+        assert_eq!(plans.iter().filter(|plan| plan.has_idle_owners()).count(), 6);
     }
 }

@@ -29,6 +29,19 @@ pub(super) struct Demand {
     pub(super) miss: f64,
 }
 
+impl Demand {
+    /// Whether a check fails with this result.
+    pub(super) fn is_missed_by(&self, score: &Score) -> bool {
+        self.is_firm && score.first.is_none_or(|first| first > self.seeds)
+    }
+
+    /// The message for a required bug that is missed.
+    pub(super) fn complaint(&self, bug: &str) -> String {
+        let seeds = self.seeds;
+        format!("the planted bug {bug} is required, but none of the first {seeds} seeds detects it")
+    }
+}
+
 /// Decides how a check tries this bug.
 pub(super) fn demand(bug: &str) -> Demand {
     let (caught, tried) = rate(RATES, bug);
@@ -106,6 +119,19 @@ mod tests {
         assert!(!demand_of(1, 60).is_firm);
         assert!(!demand_of(0, 100).is_firm);
         assert!(!demand_of(0, 0).is_firm, "never tried");
+    }
+
+    #[test]
+    fn a_required_bug_is_missed_if_it_is_detected_too_late() {
+        let score = |first| Score {
+            first,
+            ..Score::of(crate::sim::bugs::BUGS[0], &[])
+        };
+        let required = demand_of(3, 8);
+        assert!(!required.is_missed_by(&score(Some(required.seeds))));
+        assert!(required.is_missed_by(&score(Some(required.seeds + 1))));
+        assert!(required.is_missed_by(&score(None)));
+        assert!(!demand_of(1, 60).is_missed_by(&score(None)));
     }
 
     #[test]

@@ -146,8 +146,8 @@ fn never_struck(totals: &Totals) -> Vec<&'static str> {
 }
 
 impl ReportArgs {
-    /// Runs the report. It fails if a law was broken without a planted bug, if a bug was not detected, or if a fault never
-    /// struck.
+    /// Runs the report. It fails if a law was broken without a planted bug, if a bug was not detected or later than
+    /// a check requires, or if a fault never struck.
     ///
     /// # Errors
     /// When processes cannot be started or a file cannot be written.
@@ -223,7 +223,16 @@ impl ReportArgs {
                 never.join(", ")
             );
         }
-        let passed = whole && never.is_empty() && totals.is_sound() && scores.iter().all(|s| s.caught > 0);
+        let mut caught_all = scores.iter().all(|s| s.caught > 0);
+        // A check tries each bug only on one day in four. The report sees all of them at once.
+        for score in scores.iter().filter(|s| s.caught > 0) {
+            let demand = rates::demand(score.bug.name);
+            if demand.is_missed_by(score) {
+                println!("{}", demand.complaint(score.bug.name));
+                caught_all = false;
+            }
+        }
+        let passed = whole && never.is_empty() && totals.is_sound() && caught_all;
         Ok(if passed {
             ExitCode::SUCCESS
         } else {

@@ -293,7 +293,7 @@ fn live(
     let manners = manners(sim, crew, &plan, &mut rng);
     let recorder = crew.calls.recorder.clone();
     let mut visitors = SocketClients::draw(&mut rng, crew);
-    let has_regions = plan.has_regions();
+    let (has_regions, has_idle_owners) = (plan.has_regions(), plan.has_idle_owners());
     let begin = || Backups::begin(sim, crew, callers.has_two_homes);
     let backups = plan.faults.contains(&Fault::Backup).then(begin).transpose()?;
     let mut nemesis = Nemesis::new(sim, plan, rng, crew, places.clone(), shards);
@@ -325,8 +325,10 @@ fn live(
             }
             listeners.subscribe(sim, crew);
             visitors.tend(sim, crew);
-            crowd.tend(sim, callers.copies.namespace());
-            orders.tend(sim);
+            if !has_idle_owners {
+                crowd.tend(sim, callers.copies.namespace());
+                orders.tend(sim);
+            }
             if has_regions {
                 callers.tend(sim, crew, nemesis.cuts_ended);
             }

@@ -62,7 +62,7 @@ impl Totals {
     }
 
     /// A line for each seed that broke a law.
-    fn red(&self) -> Vec<String> {
+    pub(super) fn red(&self) -> Vec<String> {
         let red = self.summaries.iter().filter(|summary| !summary.broken.is_empty());
         red.map(|summary| {
             let laws: BTreeSet<&str> = summary.broken.iter().map(|broken| broken.law.as_str()).collect();

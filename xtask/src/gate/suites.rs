@@ -300,9 +300,12 @@ fn real_minute(job: &Job<'_>) -> Result<Tally> {
 }
 
 fn simulator(job: &Job<'_>) -> Result<Tally> {
-    let mut tally = whole(job, SIM_MAX, &mut xtask(job, "check --only sim"))?;
-    tally.skips = tally::untried_bugs(&job.output());
-    Ok(tally)
+    counted(
+        job,
+        SIM_MAX,
+        &mut xtask(job, "check --only sim"),
+        tally::simulator,
+    )
 }
 
 fn fuzz(job: &Job<'_>) -> Result<Tally> {
