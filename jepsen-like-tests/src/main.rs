@@ -55,7 +55,8 @@ fn main() -> ExitCode {
             }
         }),
         Command::Report(args) => args.run(),
-        Command::Check(args) => args.run(),
+        // The gate repeats lines that begin with this word.
+        Command::Check(args) => args.run().map_err(|error| anyhow::anyhow!("FAIL {error:#}")),
         Command::History(args) => args.run(),
         Command::Corpus(args) => args.run(),
         Command::PowerCuts(args) => args.run(),

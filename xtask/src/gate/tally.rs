@@ -184,13 +184,11 @@ pub(super) fn lints(build: &str) -> Tally {
 
 /// The output of `check --only sim`, which counts as one test. The failures name the seeds, which are new in each run.
 pub(super) fn simulator(log: &str) -> Tally {
-    let mut failures = after_word(log, "FAIL ");
-    failures.extend(after_word(log, "Error: "));
     let Tally { passed, failed, .. } = check_steps(log);
     Tally {
         passed,
         failed,
-        failures,
+        failures: after_word(log, "FAIL "),
         skips: untried_bugs(log),
     }
 }
@@ -335,7 +333,7 @@ SKIP listens: needs IPv6";
     #[test]
     fn simulator_counts_once_and_names_its_failures() {
         assert_eq!(simulator("sim  9.0 s  ok\ntotal  9.0 s  ok"), Tally::passed(1));
-        let log = "FAIL seed 7 is red: A3\nError: two runs of seed 8 differ\nsim  9.0 s  FAILED\ntotal  9.0 s  FAILED";
+        let log = "FAIL seed 7 is red: A3\nFAIL two runs of seed 8 differ\nsim  9.0 s  FAILED\ntotal  9.0 s  FAILED";
         assert_eq!(
             simulator(log).after(exited(1)),
             tally(0, 1, &["seed 7 is red: A3", "two runs of seed 8 differ"], &[])
