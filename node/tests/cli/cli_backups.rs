@@ -3,13 +3,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use clinch::HttpClient;
+use clinch_backup::protocol::{self, Fed, Plan, Problem, Read, Request};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cli_dev::dev;
 use crate::cli_released::{call, unpack};
 use crate::cli_support::nodes::Nodes;
-use crate::cli_support::{CALM, Running, failure_of, free_base, run, stdout_of, text, wait_until};
+use crate::cli_support::{CALM, PATIENCE, Running, failure_of, free_base, run, stdout_of, text, wait_until};
 
 /// One node, and the place for its backup.
 struct Site {
@@ -145,6 +147,47 @@ fn backup_adds_what_is_new_and_each_cut_can_be_restored() {
         foreign.contains("cuts/3.json belongs to another cluster"),
         "{foreign}"
     );
+}
+
+/// Sends a request of the command to a gateway.
+async fn ask<T: bincode::Decode<()>>(client: &HttpClient, request: Request) -> T {
+    let message = protocol::encode(&request, &[]).unwrap();
+    let answer = client.post_bytes(request.path(), message).await.unwrap();
+    protocol::decode::<Result<T, Problem>>(answer).unwrap().0.unwrap()
+}
+
+#[tokio::test]
+async fn an_answer_ends_with_the_record_that_fills_it() {
+    let site = Site::start();
+    for key in ["a", "b", "c"] {
+        site.store(key);
+    }
+    let client = HttpClient::new(&site.gateway, None, PATIENCE);
+    let (without, is_first) = (Vec::new(), true);
+    let Plan { cluster, shards, .. } = ask(&client, Request::Plan { without, is_first }).await;
+    let mut sizes = Vec::new();
+    for shard in shards {
+        let mut read = Read {
+            cluster,
+            shard,
+            after: None,
+            walked: Some(Vec::new()),
+            record_bytes: 16 << 10,
+            upto: None,
+        };
+        while read.walked.is_some() {
+            let fed: Option<Fed> = ask(&client, Request::Read(read.clone())).await;
+            let fed = fed.unwrap();
+            sizes.push(fed.record_bytes);
+            (read.after, read.walked) = (Some(fed.position), fed.walked);
+        }
+    }
+    let values: Vec<u32> = sizes
+        .iter()
+        .map(|bytes| bytes / 48_000)
+        .filter(|values| *values > 0)
+        .collect();
+    assert_eq!(values, [1, 1, 1], "{sizes:?}");
 }
 
 #[test]

@@ -217,8 +217,8 @@ impl<'a> Reader<'a> {
         let until = Instant::now() + ROUND;
         while upto.is_none() || stream.index() < upto {
             let is_walking = may_walk && self.has_room();
-            let rate = is_walking.then_some(*self.options.bytes_per_second.end());
-            let read = stream.request(self.cluster, rate, upto);
+            let wanted = self.pace.lock().record_bytes(stream.round_trips, Instant::now());
+            let read = stream.request(self.cluster, if is_walking { wanted } else { 0 }, upto);
             let (shard, asked) = (read.shard, Instant::now());
             let (Some(fed), rows): (Option<Fed>, _) = ask(self.gateway, &Request::Read(read), &[]).await?
             else {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clinch_types::{ClusterId, ShardId, limit};
 
+use super::pace::RoundTrips;
 use crate::files::data;
 use crate::files::manifest::{Run, ShardFiles};
 use crate::protocol::{Fed, Position, Read};
@@ -16,8 +17,6 @@ const SLACK_KIB: usize = 1024;
 /// It is also walked again when it has so many files or runs since its walk: a restore reads each file, and each manifest has all runs.
 const FILES_MAX: u64 = 10_000;
 const RUNS_MAX: usize = 500;
-/// The fewest KiB of records that a request asks for.
-const RECORDS_KIB: usize = 128;
 
 /// The writes of one shard, from the beginning of a walk on.
 pub(super) struct Stream {
@@ -30,8 +29,7 @@ pub(super) struct Stream {
     runs: Vec<Run>,
     /// The writes that are in no file yet.
     open: Vec<u8>,
-    /// The shortest time that an answer has taken.
-    round_trip: Option<Duration>,
+    pub(super) round_trips: RoundTrips,
 }
 
 impl Stream {
@@ -47,7 +45,7 @@ impl Stream {
                 ..Run::default()
             }],
             open: Vec::new(),
-            round_trip: None,
+            round_trips: RoundTrips::default(),
         }
     }
 
@@ -85,24 +83,21 @@ impl Stream {
             || self.runs.len() > RUNS_MAX
     }
 
-    /// The request for the next writes. With a rate in bytes a second, it also asks for records: only as many as the rate needs at this
-    /// distance, because calls wait while a node makes and sends an answer.
-    pub(super) fn request(&self, cluster: ClusterId, rate: Option<u64>, upto: Option<u64>) -> Read {
-        let seconds = self.round_trip.unwrap_or_default().as_secs_f64();
-        let needed = |rate: u64| ((rate as f64 * seconds) as u32).max(1024 * limit!(RECORDS_KIB) as u32);
+    /// The request for the next writes, and for about so many bytes of records.
+    pub(super) fn request(&self, cluster: ClusterId, record_bytes: u32, upto: Option<u64>) -> Read {
         Read {
             cluster,
             shard: self.shard,
             after: self.position,
             walked: self.walked.clone(),
-            record_bytes: rate.map_or(0, needed),
+            record_bytes,
             upto,
         }
     }
 
     /// Adds the answer to that request, which has taken this time.
     pub(super) fn add(&mut self, fed: Fed, rows: &[u8], took: Duration) {
-        self.round_trip = Some(self.round_trip.map_or(took, |shortest| shortest.min(took)));
+        self.round_trips.note(took);
         self.open.extend(rows);
         if !self.is_whole() {
             self.walk_bytes = self.write_bytes();

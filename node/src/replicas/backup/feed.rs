@@ -20,7 +20,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// KiB with which an answer is full, and the most pages that it reads.
 const ANSWER_KIB: usize = 512;
 const PAGES_MAX: usize = 64;
-/// Records that are read at a time, and about how many bytes. Entries are applied only between two such reads.
+/// Records that are read at a time, and about how many bytes at most. Entries are applied only between two such reads.
 const PAGE: usize = 256;
 const PAGE_BYTES: usize = 64 << 10;
 
@@ -154,7 +154,8 @@ impl Feed {
             let Some(walked) = self.walked.as_ref().filter(|_| self.rows.len() < end) else {
                 break;
             };
-            let page = group.reader.page(walked, limit!(PAGE), PAGE_BYTES)?;
+            let room = PAGE_BYTES.min(end - self.rows.len());
+            let page = group.reader.page(walked, limit!(PAGE), room)?;
             self.walked = page.last().map(|(key, _)| key.to_vec());
             for (key, value) in page.iter().filter(|(key, _)| is_backed_up(key)) {
                 rows::push(&mut self.rows, (key, Some(value)));
