@@ -5,7 +5,7 @@ use std::process::Command;
 
 use clinch::cli::actors::Counter;
 use clinch::cli::local::{LocalCluster, LocalOptions};
-use clinch_types::NodeId;
+use clinch_types::{Key, NodeId, slot_of};
 
 use crate::cli_support::{PATIENCE, calm, failure_of, program, run, stdout_of, text, wait_until};
 
@@ -21,10 +21,23 @@ async fn three_nodes(dir: &Path) -> LocalCluster {
     cluster
 }
 
-async fn add(cluster: &LocalCluster, by: i64) -> i64 {
+async fn add(cluster: &LocalCluster, key: &str, by: i64) -> i64 {
     let client = cluster.client().await.unwrap();
-    let counter = client.cluster().get::<Counter>("a");
+    let counter = client.cluster().get::<Counter>(key);
     counter.increment(Some(by)).timeout(PATIENCE).await.unwrap()
+}
+
+/// Adds to one counter in each shard, and returns their counts.
+async fn add_in_each_shard(cluster: &LocalCluster, by: i64) -> Vec<i64> {
+    let routes = cluster.client().await.unwrap().cluster().router().routes();
+    let shard_of = |key: &str| routes.shard_of(slot_of("default", "counter", &Key::new([key]).unwrap()));
+    let mut counts = Vec::new();
+    for &shard in routes.shards.keys() {
+        let mut keys = (0..1000).map(|number| number.to_string());
+        let key = keys.find(|key| shard_of(key) == Some(shard)).unwrap();
+        counts.push(add(cluster, &key, by).await);
+    }
+    counts
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -46,12 +59,12 @@ async fn g1_a_backup_that_is_written_over_the_files_loses_nothing() {
     let cluster = three_nodes(&dir.path().join("cluster")).await;
     let [first, restored, behind] = NODES;
     let (data, backup) = (cluster.data_dir(restored), dir.path().join("backup"));
-    assert_eq!(add(&cluster, 1).await, 1);
+    assert_eq!(add(&cluster, "a", 1).await, 1);
     cluster.pause(restored).unwrap();
     copy(&data, &backup);
     cluster.resume(restored).unwrap();
     cluster.kill(behind).await.unwrap();
-    assert_eq!(add(&cluster, 100).await, 101);
+    assert_eq!(add(&cluster, "a", 100).await, 101);
     cluster.kill_all().await.unwrap();
     copy(&backup, &data);
     cluster.restart(restored).unwrap();
@@ -65,7 +78,7 @@ async fn g1_a_backup_that_is_written_over_the_files_loses_nothing() {
     assert!(said.contains("data are missing on node 2"), "{said}");
     cluster.restart(first).unwrap();
     cluster.wait_ready(PATIENCE).await.unwrap();
-    assert_eq!(add(&cluster, 1).await, 102);
+    assert_eq!(add(&cluster, "a", 1).await, 102);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,10 +86,10 @@ async fn g1_g10_the_last_disk_wins_against_two_empty_ones_and_every_command_lead
     let dir = tempfile::tempdir().unwrap();
     let cluster = three_nodes(dir.path()).await;
     let (emptied, last) = (&NODES[..2], NODES[2]);
-    assert_eq!(add(&cluster, 500).await, 500);
-    // After this call the last node has the first one.
+    assert_eq!(add_in_each_shard(&cluster, 500).await, [500; 3]);
+    // A node can be ready before it has received an entry of a shard. With one node down, the next writes need the last node.
     cluster.kill(emptied[0]).await.unwrap();
-    assert_eq!(add(&cluster, 1).await, 501);
+    assert_eq!(add_in_each_shard(&cluster, 1).await, [501; 3]);
     cluster.kill_all().await.unwrap();
     for &node in emptied {
         std::fs::remove_dir_all(cluster.data_dir(node)).unwrap();
@@ -160,5 +173,5 @@ async fn g1_g10_the_last_disk_wins_against_two_empty_ones_and_every_command_lead
     );
     cluster.restart(last).unwrap();
     cluster.wait_node_ready(last, PATIENCE).await.unwrap();
-    assert_eq!(add(&cluster, 1).await, 502);
+    assert_eq!(add_in_each_shard(&cluster, 1).await, [502; 3]);
 }
