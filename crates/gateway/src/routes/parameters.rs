@@ -1,4 +1,4 @@
-//! The query parameters of the routes for regions, copies and runners.
+//! The query parameters of the administrative routes, and of those for runners.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +24,23 @@ impl Parameters {
             }
         });
         parts.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Refuses unknown parameters. A change that ignores `dry-run` or `namespace` does more than its sender wants.
+    pub(crate) fn read_known(uri: &Uri, known: &[&str]) -> Result<Self, HttpError> {
+        let given = Self::read(uri)?;
+        let is_unknown = |name: &&String| !name.is_empty() && !known.contains(&name.as_str());
+        let Some(unknown) = given.0.keys().find(is_unknown) else {
+            return Ok(given);
+        };
+        let remedy = match known {
+            [] => "leave the query out. `GET /openapi.json` says what the body takes".to_owned(),
+            _ => format!("it takes {}", known.join(" and ")),
+        };
+        Err(HttpError::invalid_input(format!(
+            "nothing was changed, because this route has no parameter {}: {remedy}",
+            shown(unknown)
+        )))
     }
 
     /// A parameter that is not empty.

@@ -39,6 +39,7 @@ fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() 
             .0,
         401
     );
+    assert_unknown_parameters_change_nothing(&admin, &shop);
     let listed = admin.run("tokens ls");
     assert!(
         listed.lines().count() == 3 && listed.contains(id) && !listed.contains('\u{1b}'),
@@ -105,6 +106,30 @@ fn token_works_at_all_gateways_until_it_is_revoked_and_then_its_sockets_close() 
 
     running.clear();
     assert_closed_after_restart(&nodes, &admin, &shop);
+}
+
+/// Without its parameter, each of these requests does more than its sender wants.
+fn assert_unknown_parameters_change_nothing(admin: &User, shop: &User) {
+    let token = format!("/cluster/tokens/{}", &shop.token[7..23]);
+    for (method, path, name, value) in [
+        ("POST", "/cluster/tokens", "namespace", "shop"),
+        ("DELETE", &token, "dry-run", "true"),
+        ("DELETE", "/cluster/tokens/inspectors", "namespace", "shop"),
+        ("PUT", "/cluster/revoked-clients/web", "namespace", "shop"),
+        ("POST", "/cluster/reload", "node", "2"),
+        ("POST", "/cluster/resume", "namespace", "shop"),
+        ("DELETE", "/namespaces/shop", "dry-run", "true"),
+        ("DELETE", "/cluster/regions", "dry_run", "true&name=us"),
+    ] {
+        let (status, answer) =
+            admin.request(method, &format!("{path}?{name}={value}"), r#"{"kind":"secret"}"#);
+        let said = answer["message"].as_str().unwrap_or_default();
+        assert!(
+            status == 400 && said.contains(&format!("no parameter {name:?}")),
+            "{method} {path}: {status} {answer}"
+        );
+    }
+    assert_eq!(shop.increment("shop").0, 200);
 }
 
 /// Node 2 restarts without a majority, and its checkpoint may be from before all tokens. The token of `shop` is revoked.

@@ -13,6 +13,7 @@ use crate::http::address::decoded;
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
+use crate::routes::parameters::Parameters;
 use crate::state::Gateway;
 
 const TOKENS: &str = "/cluster/tokens";
@@ -37,6 +38,9 @@ pub(crate) fn has(path: &str) -> bool {
 
 pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    if !method.is_safe() {
+        Parameters::read_known(request.uri(), &[])?;
+    }
     let asked = if let Some(given) = path.strip_prefix(TOKEN) {
         match (method, NewToken::id_in(given)) {
             (Method::DELETE, Some(id)) => AccessRequest::RevokeToken(id.to_ascii_lowercase()),

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::http::error::HttpError;
 use crate::http::response::{BINARY, json_of, respond};
+use crate::routes::parameters::Parameters;
 use crate::state::Gateway;
 
 const RESUME: &str = "/cluster/resume";
@@ -25,6 +26,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
     if *request.method() != Method::POST {
         return Err(HttpError::method("api", "POST"));
     }
+    Parameters::read_known(request.uri(), &[])?;
     let path = request.uri().path().to_owned();
     let body = gateway
         .bodies

@@ -14,6 +14,7 @@ use crate::http::address::decoded;
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
+use crate::routes::parameters::Parameters;
 use crate::state::Gateway;
 
 /// The path of this route.
@@ -75,7 +76,10 @@ pub(crate) async fn answer_one(gateway: &Gateway, request: Request) -> Result<Re
     let name = decoded(name_in(request.uri().path()).unwrap_or_default(), "namespace")?.into_owned();
     let asked = match *request.method() {
         Method::GET | Method::HEAD => AccessRequest::ShowNamespace(name),
-        Method::DELETE => AccessRequest::RemoveNamespace(name),
+        Method::DELETE => {
+            Parameters::read_known(request.uri(), &[])?;
+            AccessRequest::RemoveNamespace(name)
+        }
         _ => return Err(HttpError::method("api", "GET, HEAD, DELETE")),
     };
     let _permit = gateway.admit()?;

@@ -34,7 +34,7 @@ async fn remove(gateway: &Gateway, request: Request) -> Result<Response, HttpErr
     if *request.method() != Method::DELETE {
         return Err(HttpError::method("api", "POST, DELETE"));
     }
-    let query = Parameters::read(request.uri())?;
+    let query = Parameters::read_known(request.uri(), &["name", "dry-run"])?;
     let name = query.text("name").map(str::to_owned);
     let name = name.ok_or_else(|| HttpError::invalid_input("the parameter name is missing"))?;
     let _permit = gateway.admit()?;
