@@ -236,6 +236,22 @@ impl<'a> Archive<'a> {
         Ok(())
     }
 
+    /// Reads the files that a cut needs, and an earlier one does not. The error is the first one that is damaged.
+    pub(crate) async fn check_added(self, earlier: &Manifest, cut: &Manifest) -> Result<(), Error> {
+        let had = earlier.runs().map(|(shard, run)| (run.prefix(shard), run.files));
+        let had: BTreeMap<String, u32> = had.collect();
+        let added = cut.runs().flat_map(|(shard, run)| {
+            let first = had.get(&run.prefix(shard)).map_or(1, |files| files + 1);
+            (first..=run.files).map(move |file| run.name(shard, file))
+        });
+        let names: Vec<String> = added.collect();
+        let mut files = Archive(self.0).read(&cut.cluster, names.into_iter(), READS_MAX);
+        while let Some((_, file)) = files.next().await {
+            file?;
+        }
+        Ok(())
+    }
+
     /// All [writes](crate::rows) of each shard of a cut, in memory.
     ///
     /// # Errors

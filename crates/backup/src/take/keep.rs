@@ -1,6 +1,7 @@
 //! Deletes old cuts, and the files that no cut needs.
 //!
-//! Invariant: a manifest is deleted before its files, and the newest one never. A run that has left the manifests never returns.
+//! Invariant: a manifest is deleted before its files, and the newest one never. A run that has left the manifests never returns. The
+//! last cut that can be restored is not deleted.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -14,6 +15,14 @@ use crate::{Archive, Error, Event, Manifest, Report};
 const SPARED: Duration = Duration::from_secs(24 * 3600);
 /// How often all files are listed, to find such files.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
+
+/// The cut that takes the place of a deleted one.
+#[derive(PartialEq)]
+enum Intact {
+    Next,
+    /// The cuts before it need no further check.
+    Newest,
+}
 
 /// What `--keep` does.
 pub(super) struct Keep<'a> {
@@ -36,32 +45,52 @@ impl<'a> Keep<'a> {
         }
     }
 
-    /// Deletes what was too old at the last cut. A full target could not take the next one.
+    /// Deletes what was too old at the last cut. A full target could not take the next one. Returns `false` if the last cut turns out
+    /// to be damaged.
     pub(super) async fn make_room(
         &mut self,
         numbers: &mut VecDeque<u64>,
         last: &Manifest,
-    ) -> Result<(), Error> {
-        self.delete_old(numbers, last).await?;
+    ) -> Result<bool, Error> {
+        let deleted = self.delete_old(numbers, last).await;
         self.swept = None;
-        Ok(())
+        if let Err(error @ Error::Damaged { .. }) = deleted {
+            (self.report)(Event::Note(format!("all shards are read again: {error}")));
+            return Ok(false);
+        }
+        deleted.map(|()| true)
     }
 
-    /// Deletes the cuts that are too old, and takes their numbers from the list.
-    pub(super) async fn delete_old(
-        &mut self,
-        numbers: &mut VecDeque<u64>,
-        newest: &Manifest,
-    ) -> Result<(), Error> {
+    /// Deletes what is too old after a new cut.
+    pub(super) async fn after(&mut self, numbers: &mut VecDeque<u64>, new: &Manifest) -> Result<(), Error> {
+        self.delete_old(numbers, new).await.map_err(|error| match error {
+            Error::Damaged { file, problem } => {
+                let problem = format!(
+                    "{problem}. Cut {} needs it, so an old cut is not deleted. Run the command again: it then reads all shards",
+                    new.number
+                );
+                Error::Damaged { file, problem }
+            }
+            other => other,
+        })
+    }
+
+    /// Deletes the cuts that are too old, and takes their numbers from the list. [`Error::Damaged`] names a file of the newest cut.
+    async fn delete_old(&mut self, numbers: &mut VecDeque<u64>, newest: &Manifest) -> Result<(), Error> {
         let Some(keep) = self.options.keep else {
             return Ok(());
         };
         let oldest_kept = newest.at.min(self.options.clock.wall()).before(keep);
         let (mut oldest, mut deleted) = (self.oldest(numbers, newest).await?, 0);
+        let mut checked = Ok(Intact::Next);
         while oldest.number != newest.number && oldest.at < oldest_kept {
             numbers.pop_front();
             let next = self.oldest(numbers, newest).await?;
-            if self.has_last_of_region(&oldest, &next) {
+            let is_spared = self.has_last_of_region(&oldest, &next);
+            if !is_spared && checked == Ok(Intact::Next) {
+                checked = self.replacement(&oldest, &next, newest).await;
+            }
+            if is_spared || checked.is_err() {
                 numbers.push_front(oldest.number);
                 break;
             }
@@ -79,11 +108,29 @@ impl<'a> Keep<'a> {
         if deleted > 0 {
             (self.report)(Event::Deleted(deleted));
         }
+        checked?;
         if self.swept.is_none_or(|at| at.elapsed() >= SWEEP_EVERY) {
             self.swept = Some(Instant::now());
             self.sweep(&oldest, newest).await?;
         }
         Ok(())
+    }
+
+    /// A later cut that can be restored if the oldest one can.
+    async fn replacement(
+        &self,
+        oldest: &Manifest,
+        next: &Manifest,
+        newest: &Manifest,
+    ) -> Result<Intact, Error> {
+        match self.archive.check_added(oldest, next).await {
+            Err(Error::Damaged { .. }) => self
+                .archive
+                .check_added(oldest, newest)
+                .await
+                .map(|()| Intact::Newest),
+            other => other.map(|()| Intact::Next),
+        }
     }
 
     /// Whether a cut has a region that the next one lacks, and that this command leaves out. It may be all that is left of the region.

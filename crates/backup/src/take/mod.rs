@@ -55,7 +55,7 @@ pub struct BackupOptions<'a> {
 /// Adds a cut of a cluster to the backup in a target, or one cut after the other.
 ///
 /// # Errors
-/// When the cluster or the target fails. The earlier cuts are unchanged.
+/// When the cluster or the target fails. The cuts that are kept are unchanged.
 pub async fn back_up(
     gateway: &dyn Gateway,
     target: &dyn Target,
@@ -80,10 +80,6 @@ pub async fn back_up(
         Some(number) => Some(last_cut(archive, *number, &plan).await?),
         None => None,
     };
-    let earlier = match last.as_ref().filter(|_| !options.is_full) {
-        Some(last) => complete_shards(archive, last, report).await?,
-        None => Vec::new(),
-    };
     let (uploads, queue) = mpsc::channel(QUEUE_MAX);
     let reader = Reader::new(gateway, options, report, uploads, plan.cluster);
     let mut store = Store::new(
@@ -94,9 +90,12 @@ pub async fn back_up(
         numbers,
         last.as_ref().map(|last| last.at),
     );
-    if let Some(last) = last {
-        store.make_room(&last).await?;
-    }
+    let earlier = match last {
+        Some(last) if store.make_room(&last).await? && !options.is_full => {
+            complete_shards(archive, &last, report).await?
+        }
+        _ => Vec::new(),
+    };
     tokio::try_join!(reader.run(plan, earlier), store.run(queue)).map(drop)
 }
 

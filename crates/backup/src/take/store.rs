@@ -61,8 +61,8 @@ impl<'a> Store<'a> {
         }
     }
 
-    /// Deletes the cuts that `--keep` does not keep after this one.
-    pub(super) async fn make_room(&mut self, last: &Manifest) -> Result<(), Error> {
+    /// Deletes the cuts that `--keep` does not keep after this one. Returns `false` if this one turns out to be damaged.
+    pub(super) async fn make_room(&mut self, last: &Manifest) -> Result<bool, Error> {
         self.keep.make_room(&mut self.numbers, last).await
     }
 
@@ -137,6 +137,6 @@ impl<'a> Store<'a> {
             new_bytes,
             pause: Duration::from_micros(cut.pause_us),
         });
-        self.keep.delete_old(&mut self.numbers, &manifest).await
+        self.keep.after(&mut self.numbers, &manifest).await
     }
 }
