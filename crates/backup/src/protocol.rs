@@ -9,7 +9,8 @@ use clinch_types::codec::{self, CodecError};
 use clinch_types::{ClusterId, ShardId, WallMs};
 use serde::{Deserialize, Serialize};
 
-/// A request of a command. The answer is a `Result` with a [`Problem`]; each variant names the other type.
+/// A request of a command. The answer is a `Result` with a [`Problem`]; each variant names the other type. The problem of
+/// a request that begins a command or ends a restore is an error of HTTP instead.
 #[derive(Debug, Clone, Encode, Decode)]
 pub enum Request {
     /// Which shards a backup has → [`Plan`].

@@ -310,7 +310,8 @@ impl Control {
     /// The state with every change that was committed before this call. Only the leader can say it.
     pub(crate) async fn latest(&self) -> anyhow::Result<Option<ClusterState>> {
         let raft = self.group().raft;
-        raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex).await?;
+        let confirmed = raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex).await;
+        anyhow::ensure!(confirmed.is_ok(), "no majority confirms that it leads");
         self.read()
     }
 

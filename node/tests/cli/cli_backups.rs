@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clinch::HttpClient;
 use clinch_backup::protocol::{self, Fed, Plan, Problem, Read, Request};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use crate::cli_dev::dev;
 use crate::cli_released::{call, unpack};
@@ -251,13 +253,70 @@ fn keep_deletes_old_cuts_with_their_files_and_a_missing_file_is_read_again() {
         .unwrap();
     let before = site.files("shards");
     wait_until("only one cut is left", || {
-        std::thread::sleep(std::time::Duration::from_secs(1));
+        std::thread::sleep(Duration::from_secs(1));
         site.back_up(&["--full", "--keep", "1s"]);
         (site.files("cuts").len() == 1).then_some(())
     });
     let left: Vec<_> = before.into_iter().filter(|file| file.exists()).collect();
     assert_eq!(left, [young]);
     assert!(stdout_of(&["backup", "verify", &site.target]).contains("is intact: 1 cut,"));
+}
+
+#[test]
+fn keep_spares_the_last_intact_cut_until_another_one_is_stored() {
+    let (site, begun) = (Site::start(), Instant::now());
+    site.add("a", 1);
+    site.back_up(&[]);
+    let first = site.files("");
+    site.store("large");
+    site.back_up(&[]);
+    let added = site
+        .files("shards")
+        .into_iter()
+        .find(|file| !first.contains(file))
+        .unwrap();
+    let mut flipped = fs::read(&added).unwrap();
+    *flipped.last_mut().unwrap() ^= 4;
+    fs::write(&added, flipped).unwrap();
+    let (args, added) = (
+        [
+            "backup",
+            "--to",
+            &site.target,
+            "--gateway",
+            &site.gateway,
+            "--keep",
+        ],
+        added.to_str().unwrap(),
+    );
+
+    // The first cut becomes too old with the third one.
+    let keep = begun.elapsed().as_secs() + 1;
+    std::thread::sleep(Duration::from_secs(keep));
+    let said = failure_of(&[&args[..], &[&format!("{keep}s")]].concat(), 1);
+    assert!(said.contains(added) && said.contains("Cut 3 needs it"), "{said}");
+    assert!(first.iter().all(|file| file.exists()));
+
+    std::thread::sleep(Duration::from_millis(1100));
+    let said = text(&run(&[&args[..], &["1s"]].concat()).stderr);
+    assert!(
+        said.contains(&format!("all shards are read again: {added}")),
+        "{said}"
+    );
+    assert!(stdout_of(&["backup", "verify", &site.target]).contains("is intact: 1 cut,"));
+}
+
+#[test]
+fn the_audit_line_of_a_refused_backup_has_its_error() {
+    let ((nodes, node), dir) = (waiting(), tempfile::tempdir().unwrap());
+    let (target, gateway) = (dir.path().to_str().unwrap(), nodes.gateway(1));
+    let said = failure_of(&["backup", "--to", target, "--gateway", &gateway], 1);
+    assert!(
+        said.contains("clinch restore") && !said.contains("invalid_input"),
+        "{said}"
+    );
+    let line = r#"what="POST /cluster/backup" details="" outcome="validation.invalid_input""#;
+    assert!(node.stderr().contains(line), "{}", node.stderr());
 }
 
 #[test]
@@ -328,7 +387,14 @@ fn a_backup_of_an_earlier_release_is_restored_whole_and_stays_quiet() {
         restored.status.success() && said.contains("commands need one of its admin tokens"),
         "{said}"
     );
-    assert!(failure_of(&["resume", "--gateway", &nodes.gateway(1)], 1).contains("token"));
+    let again = tempfile::tempdir().unwrap();
+    for command in [
+        &["resume"][..],
+        &["backup", "--to", again.path().to_str().unwrap()],
+    ] {
+        let said = failure_of(&[command, &["--gateway", &nodes.gateway(1)]].concat(), 1);
+        assert!(said.contains("--token or CLINCH_TOKEN"), "{said}");
+    }
     stdout_of(&[
         "resume",
         "--gateway",
@@ -387,7 +453,7 @@ fn keep_makes_room_before_a_new_cut_and_spares_the_last_cut_of_a_region() {
     while !up.line().starts_with("ready") {}
     let gateway = format!("http://127.0.0.1:{base}");
     let back_up = |flags: &[&str]| {
-        std::thread::sleep(std::time::Duration::from_millis(1100));
+        std::thread::sleep(Duration::from_millis(1100));
         let args = ["backup", "--to", &target, "--gateway", &gateway];
         let done = run(&[&args, flags].concat());
         assert!(done.status.success(), "{}", text(&done.stderr));

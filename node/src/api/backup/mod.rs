@@ -14,7 +14,7 @@ use bincode::Encode;
 use bytes::Bytes;
 use clinch_backup::protocol::{self, Fed, Plan, Problem, Read, Request};
 use clinch_membership::{ClusterState, Command};
-use clinch_types::{ActorError, ClusterId, NodeId, RegionId, ShardId, WallMs};
+use clinch_types::{ActorError, ClusterId, NodeId, RegionId, ShardId, WallMs, code, group};
 
 pub(super) use self::restore::{restore_seen, resume};
 use super::{NodeBackend, invalid};
@@ -36,12 +36,24 @@ pub(super) async fn answer(node: &NodeBackend, path: String, message: Bytes) -> 
     fn reply(answer: Answer<impl Encode>, rows: &[u8]) -> Result<Bytes, ActorError> {
         protocol::encode(&answer, rows).map_err(|error| invalid(error.to_string()))
     }
+    /// The audit line of a request has its outcome only if a problem is an error of the request.
+    fn audited(answer: Answer<impl Encode>) -> Result<Bytes, ActorError> {
+        match answer {
+            Err(Problem::Later(why)) => Err(ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, why)),
+            Err(Problem::Refused(why)) => Err(invalid(why)),
+            done => reply(done, &[]),
+        }
+    }
     let decoded = protocol::decode::<Request>(message).ok();
     let Some((request, rows)) = decoded.filter(|(request, _)| request.path() == path) else {
         let text = "this route takes only the messages of `clinch backup` or `clinch restore`, of the release that the nodes run";
         return Err(invalid(text.to_owned()));
     };
     match request {
+        Request::Plan {
+            without,
+            is_first: true,
+        } => audited(plan(node, &without)),
         Request::Plan { without, .. } => reply(plan(node, &without), &[]),
         Request::Read(request) => match read(node, request).await {
             Ok((fed, rows)) => reply(Ok(fed), &rows),
@@ -49,11 +61,9 @@ pub(super) async fn answer(node: &NodeBackend, path: String, message: Bytes) -> 
         },
         Request::Cut { without } => reply(cut::find(node, &without).await, &[]),
         Request::Stored(cluster, at) => reply(note_stored(node, cluster, at).await, &[]),
-        Request::BeginRestore { cut, is_dry_run } => reply(restore::begin(node, cut, is_dry_run).await, &[]),
+        Request::BeginRestore { cut, is_dry_run } => audited(restore::begin(node, cut, is_dry_run).await),
         Request::Fill(fill) => reply(restore::fill(node, fill, &rows).await, &[]),
-        Request::FinishRestore { cut, with_tokens } => {
-            reply(restore::finish(node, cut, with_tokens).await, &[])
-        }
+        Request::FinishRestore { cut, with_tokens } => audited(restore::finish(node, cut, with_tokens).await),
     }
 }
 

@@ -147,7 +147,8 @@ impl Gateway for Http {
                 code::NOT_FOUND => Error::Refused(format!(
                     "{error}. The node of this gateway runs an earlier release, which has no backups: upgrade all nodes"
                 )),
-                _ => Error::Refused(error.to_string()),
+                "invalid_input" => Error::Refused(error.message),
+                _ => Error::Refused(Failure::from(error).error.to_string()),
             })
         })
     }
@@ -177,7 +178,7 @@ async fn take(args: &Args) -> Outcome {
         taken = Box::pin(clinch_backup::back_up(&gateway, &*target, &options, &report)) => Ok(taken?),
         asked = super::asked_to_end() => match args.follow {
             true => Ok(asked?),
-            false => Err(Failure::failed("the backup was interrupted: the earlier cuts are unchanged")),
+            false => Err(Failure::failed("the backup was interrupted: `clinch backup ls` lists the cuts that are stored")),
         },
     }
 }

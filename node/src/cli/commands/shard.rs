@@ -115,7 +115,7 @@ async fn recover(args: &RecoverArgs) -> Outcome {
     }
     if !missing.is_empty() && !args.lose_shards {
         return Err(Failure::failed(format!(
-            "shards {} have no complete replica on node {node}. Recover a node that has them, or run the command with \
+            "node {node} has no complete replica of these shards: {}. Recover a node that has them, or run the command with \
              --lose-shards: the actors of these shards are then lost",
             missing.join(", ")
         )));

@@ -35,7 +35,8 @@ pub(super) async fn read(
     let applied = || group.reader.applied().map_or(0, |id| id.index);
     let needed = read.upto.or(read.after.map(|after| after.index)).unwrap_or(1);
     if applied() < needed && group.raft.is_leader() {
-        group.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
+        let confirmed = group.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+        ensure!(confirmed.is_ok(), "it does not reach a majority of the replicas");
         if applied() < needed {
             return Ok(None);
         }
