@@ -82,7 +82,7 @@ impl CertBundle {
     }
 
     /// Writes `ca.pem`, `<peer>.pem` and `<peer>.key` (mode 0600) to a directory. Creates the directory if it is
-    /// missing. Authorities that are in `ca.pem` stay there.
+    /// missing. Authorities of the same cluster that are in `ca.pem` stay there.
     ///
     /// # Errors
     /// When a file cannot be written.

@@ -309,6 +309,19 @@ mod tests {
     }
 
     #[test]
+    fn a_folder_never_trusts_the_authorities_of_two_clusters() {
+        let dir = tempfile::tempdir().unwrap();
+        let trusted_after = |cluster| {
+            let ca = ClusterCa::generate(cluster, NOW).unwrap();
+            ca.issue_client("web").unwrap().save(dir.path()).unwrap();
+            let trusted = files::certificates(&dir.path().join(files::CA)).unwrap();
+            assert!(trusted.contains(&ca.trusted[0]));
+            trusted.len()
+        };
+        assert_eq!(["shop", "shop", "other"].map(trusted_after), [1, 2, 1]);
+    }
+
+    #[test]
     fn a_key_of_another_authority_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         ClusterCa::generate("prod", NOW)

@@ -48,7 +48,8 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     pem::certificates(&fs::read(path).map_err(failed(path))?).map_err(unusable(path))
 }
 
-/// Adds authorities to `ca.pem` of a directory. While an authority is being replaced, the file has two.
+/// Adds authorities to `ca.pem` of a directory. While an authority is being replaced, the file has two. Authorities with
+/// another name are deleted: they belong to another cluster.
 pub(super) fn add_authorities(dir: &Path, new: &[CertificateDer<'static>]) -> Result<(), IdentityError> {
     let path = dir.join(CA);
     let mut all = if path.exists() {
@@ -56,6 +57,11 @@ pub(super) fn add_authorities(dir: &Path, new: &[CertificateDer<'static>]) -> Re
     } else {
         Vec::new()
     };
+    let name = |authority: &CertificateDer<'_>| {
+        let (_, parsed) = x509_parser::parse_x509_certificate(authority).ok()?;
+        Some(parsed.subject().to_string())
+    };
+    all.retain(|old| new.iter().any(|new| name(new) == name(old)));
     for authority in new {
         if !all.contains(authority) {
             all.push(authority.clone());

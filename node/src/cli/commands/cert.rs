@@ -97,7 +97,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 )));
             }
             let ca = ClusterCa::generate(cluster, SystemClock.wall()).usage()?;
-            ca.save(dir).map_err(anyhow::Error::new)?;
+            ca.save(dir).map_err(anyhow::Error::msg)?;
             let files = ["ca.pem", "ca.key"].map(|name| dir.join(name).display().to_string());
             made(*json, &format!("authority of cluster {cluster}"), &files)
         }
@@ -111,7 +111,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             json,
         } => {
             let (mut ca, now) = (
-                ClusterCa::load(dir).map_err(anyhow::Error::new)?,
+                ClusterCa::load(dir).map_err(anyhow::Error::msg)?,
                 SystemClock.wall(),
             );
             let wanted = days.map(|days| now.after(Duration::from_secs(days * 24 * 3600)));
@@ -123,7 +123,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 (None, Some(name)) => (ca.issue_client(name), format!("client-{name}")),
                 (None, None) => return Err(Failure::usage("give either --node ID or --client NAME")),
             };
-            let bundle = bundle.map_err(anyhow::Error::new)?;
+            let bundle = bundle.map_err(anyhow::Error::msg)?;
             if bundle.end().after(Duration::from_secs(1)) < wanted.unwrap_or(now) {
                 let end = date(Some(bundle.end().0)).unwrap_or_default();
                 say(&format!(
@@ -131,7 +131,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 ));
             }
             let out = out.as_ref().unwrap_or(dir);
-            bundle.save(out).map_err(anyhow::Error::new)?;
+            bundle.save(out).map_err(anyhow::Error::msg)?;
             let files = ["pem", "key"].map(|end| out.join(format!("{stem}.{end}")).display().to_string());
             made(
                 *json,
