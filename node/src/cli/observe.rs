@@ -16,11 +16,6 @@ use crate::telemetry::log_filter;
 /// The variable with the filter of the log, as in `CLINCH_LOG=debug` or `CLINCH_LOG=info,openraft=debug`.
 const LOG_VARIABLE: &str = "CLINCH_LOG";
 
-/// Log targets whose name is a single word.
-const PARTS: [&str; 8] = [
-    "clinch", "openraft", "quinn", "rustls", "hyper", "sled", "tokio", "axum",
-];
-
 /// How long the program waits at its end for the export of the last spans.
 #[cfg(feature = "otlp")]
 const SPANS_MAX: std::time::Duration = std::time::Duration::from_secs(3);
@@ -79,17 +74,7 @@ fn filter(typed: &str, default: &str) -> anyhow::Result<(EnvFilter, Option<Strin
              info,openraft=debug"
         )
     })?;
-    // A single word that is not a level selects one part of the program: all of its events and no others.
-    let is_part = |word: &&str| {
-        !word.is_empty() && !word.contains(['=', '[', ':', '_']) && word.parse::<LevelFilter>().is_err()
-    };
-    let part = bare.split(',').map(str::trim).find(is_part);
-    let doubt = part.filter(|part| !PARTS.contains(part)).map(|part| {
-        format!(
-            "{LOG_VARIABLE}: {part:?} is not a level (error, warn, info, debug, trace, off), so it selects the events of a part \
-             with this name"
-        )
-    });
+    let doubt = log_filter::doubt(bare).map(|doubt| format!("{LOG_VARIABLE}: {doubt}"));
     Ok((filter, doubt))
 }
 

@@ -6,6 +6,7 @@
 use std::sync::OnceLock;
 
 use clinch_types::text;
+use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
 /// The filter of a node without one. openraft warns about every heartbeat that a dead node does not answer, many times a second. Clinch
@@ -13,6 +14,10 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 pub(crate) const DEFAULT: &str = "info,openraft=error";
 /// The target of audit lines.
 const AUDIT: &str = "clinch::audit";
+/// Log targets whose name is a single word.
+const PARTS: [&str; 8] = [
+    "clinch", "openraft", "quinn", "rustls", "hyper", "sled", "tokio", "axum",
+];
 
 /// Replaces the filter of this process, if a command has set up the log.
 static HANDLE: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
@@ -35,6 +40,19 @@ pub(crate) fn parse(typed: &str) -> anyhow::Result<EnvFilter> {
             "{bare:?} is no filter: use a level (error, warn, info, debug, trace, off), or add levels of parts, as in info,openraft=debug"
         )
     })
+}
+
+/// Why a filter may be a mistake. A single word that is not a level selects one part of the program: all of its events and no others.
+pub(crate) fn doubt(typed: &str) -> Option<String> {
+    let is_unknown = |word: &&str| {
+        let is_part =
+            !word.is_empty() && !word.contains(['=', '[', ':', '_']) && word.parse::<LevelFilter>().is_err();
+        is_part && !PARTS.contains(word)
+    };
+    let part = text::setting(typed).split(',').map(str::trim).find(is_unknown)?;
+    Some(format!(
+        "{part:?} is not a level (error, warn, info, debug, trace, off), so it selects the events of a part with this name"
+    ))
 }
 
 /// Makes a filter the one that [`replace`] replaces.

@@ -222,6 +222,10 @@ fn a_damaged_cut_off_or_foreign_file_is_named_before_the_cluster_changes() {
             for command in [&verify[..], &restore] {
                 let said = failure_of(command, 1);
                 assert!(said.contains(file.to_str().unwrap()), "{file:?}: {said}");
+                let is_manifest = file.extension().is_some_and(|end| end == "json");
+                if command == restore && is_manifest && damaged.is_some() {
+                    assert!(said.contains("give --at"), "{said}");
+                }
             }
         }
         fs::write(&file, sound).unwrap();

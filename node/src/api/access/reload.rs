@@ -142,6 +142,12 @@ impl Reload {
         {
             anyhow::bail!(wrong);
         }
+        if let Some(new) = &settings
+            && by_name(new).get("log") != in_use.get("log")
+            && let Some(doubt) = log_filter::doubt(&new.tuning.log)
+        {
+            anyhow::bail!("log: {doubt}. If that is meant, add a level, as in part=debug");
+        }
         let filter = settings
             .as_ref()
             .map(|new| log_filter::parse(&new.tuning.log))

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clinch_backup::protocol::Waiting;
 use clinch_backup::target::Target;
-use clinch_backup::{Archive, Manifest, RestoreOptions, time};
+use clinch_backup::{Archive, Error, Manifest, RestoreOptions, time};
 use clinch_client::HttpClient;
 use clinch_types::{WallMs, code};
 use http::Method;
@@ -58,7 +58,15 @@ impl Source {
     /// The last cut at or before a time. Without one, the newest cut.
     pub(crate) async fn find(target: &str, at: Option<WallMs>) -> Outcome<Self> {
         let target = open(target)?;
-        let cut = Archive::new(&*target).find(at).await?;
+        let cut = Archive::new(&*target)
+            .find(at)
+            .await
+            .map_err(|error| match error {
+                Error::Damaged { .. } => Error::Refused(format!(
+                    "{error}. To restore another cut, give --at its exact time: `clinch backup ls` shows it"
+                )),
+                other => other,
+            })?;
         Ok(Self { target, cut })
     }
 

@@ -76,6 +76,10 @@ pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
         return Ok(());
     };
     let Settings { node: config, tuning } = loaded.usage()?;
+    // Before the filter is replaced, because it would hide this warning.
+    if let Some(doubt) = log_filter::doubt(&tuning.log) {
+        tracing::warn!("log: {doubt}");
+    }
     log_filter::replace(log_filter::parse(&tuning.log).usage()?);
     for doubt in config_check::doubts(&config) {
         tracing::warn!("{doubt}");

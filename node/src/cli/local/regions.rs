@@ -50,7 +50,7 @@ impl Regions {
         let given = given.map_or(&[][..], |given| &given.all);
         if let Some((name, _)) = given.iter().find(|(name, _)| !names.contains(&name.as_str())) {
             return Err(format!(
-                "--regions names {name}, and the backup has {}",
+                "--regions names {name}, but the regions of the backup have these names: {}",
                 names.join(", ")
             ));
         }

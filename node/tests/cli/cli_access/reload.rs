@@ -20,6 +20,7 @@ fn reload_applies_all_or_nothing_and_never_opens_the_gateway() {
     for (mistake, named) in [
         ("moves.bandwidth-mib = 0", "moves.bandwidth-mib"),
         ("log = \"clinch=loud\"", "loud"),
+        ("log = \"wran\"", "is not a level"),
         ("http.allowed-origins = [\"app.example\"]", "not an origin"),
         ("cert-dir = \"nowhere\"", "nowhere"),
         ("capacity = \"a-secret\"", "config check"),
