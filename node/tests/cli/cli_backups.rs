@@ -1,6 +1,8 @@
 //! `clinch backup` and `clinch restore` with a folder.
 
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -321,6 +323,35 @@ fn the_audit_line_of_a_refused_backup_has_its_error() {
     );
     let line = r#"what="POST /cluster/backup" details="" outcome="validation.invalid_input""#;
     assert!(node.stderr().contains(line), "{}", node.stderr());
+}
+
+#[test]
+fn only_the_status_413_of_a_proxy_is_a_refusal_of_the_size() {
+    let dir = tempfile::tempdir().unwrap();
+    for (status, code) in [("413 Payload Too Large", 1), ("502 Bad Gateway", 3)] {
+        let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+        // A port or a host name may have these digits, too.
+        let gateway = format!("http://{}/413", proxy.local_addr().unwrap());
+        let answering = std::thread::spawn(move || {
+            let (mut stream, _) = proxy.accept().unwrap();
+            stream.read_exact(&mut [0]).unwrap();
+            write!(stream, "HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").unwrap();
+            std::io::copy(&mut stream, &mut std::io::sink()).unwrap();
+        });
+        let said = failure_of(
+            &[
+                "backup",
+                "--to",
+                dir.path().to_str().unwrap(),
+                "--gateway",
+                &gateway,
+            ],
+            code,
+        );
+        assert!(said.contains(status), "{said}");
+        assert_eq!(said.contains("requests of 16 MiB"), code == 1, "{said}");
+        answering.join().unwrap();
+    }
 }
 
 #[test]

@@ -8,10 +8,11 @@ use crate::codec::percent;
 use crate::http::address::shown;
 use crate::http::error::HttpError;
 
-/// The decoded parameters of a request. Unknown ones are ignored.
+/// The decoded parameters of a request.
 pub(crate) struct Parameters(BTreeMap<String, String>);
 
 impl Parameters {
+    /// Ignores unknown parameters.
     pub(crate) fn read(uri: &Uri) -> Result<Self, HttpError> {
         let parts = uri.query().unwrap_or_default().split('&').map(|part| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));

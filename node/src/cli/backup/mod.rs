@@ -136,8 +136,9 @@ impl Gateway for Http {
                     answer.await
                 }
             };
+            let too_large = format!(": {} without JSON", http::StatusCode::PAYLOAD_TOO_LARGE);
             answer.map_err(|error| match &*error.code {
-                code::SERVICE_UNAVAILABLE if error.message.contains("413") => Error::Refused(format!(
+                code::SERVICE_UNAVAILABLE if error.message.ends_with(&too_large) => Error::Refused(format!(
                     "{}. Let the proxy pass requests of 16 MiB, or give the address of a node",
                     error.message
                 )),
