@@ -332,25 +332,19 @@ fn only_the_status_413_of_a_proxy_is_a_refusal_of_the_size() {
         let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
         // A port or a host name may have these digits, too.
         let gateway = format!("http://{}/413", proxy.local_addr().unwrap());
-        let answering = std::thread::spawn(move || {
+        let answer = move || {
             let (mut stream, _) = proxy.accept().unwrap();
             stream.read_exact(&mut [0]).unwrap();
             write!(stream, "HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n").unwrap();
             std::io::copy(&mut stream, &mut std::io::sink()).unwrap();
+        };
+        let target = dir.path().to_str().unwrap();
+        let said = std::thread::scope(|threads| {
+            threads.spawn(answer);
+            failure_of(&["backup", "--to", target, "--gateway", &gateway], code)
         });
-        let said = failure_of(
-            &[
-                "backup",
-                "--to",
-                dir.path().to_str().unwrap(),
-                "--gateway",
-                &gateway,
-            ],
-            code,
-        );
         assert!(said.contains(status), "{said}");
         assert_eq!(said.contains("requests of 16 MiB"), code == 1, "{said}");
-        answering.join().unwrap();
     }
 }
 
