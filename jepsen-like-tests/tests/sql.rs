@@ -132,9 +132,9 @@ fn strike(sim: &mut Simulation, rng: &mut StdRng) -> anyhow::Result<()> {
 }
 
 fn run(seed: u64) -> anyhow::Result<()> {
-    let lower = |name: &str| match name.ends_with("::ENTRY_PAGES") || name.ends_with("pages::STEP") {
-        true => ENTRY_PAGES,
-        false => usize::MAX,
+    let lower = |name: &str| match name {
+        "sql.entry_pages" | "pages.step" => ENTRY_PAGES,
+        _ => usize::MAX,
     };
     probe::lower_limits(Some(Box::new(lower)));
     let registry = Registry::new().actor::<Book>();

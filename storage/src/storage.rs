@@ -475,7 +475,7 @@ impl Storage {
         };
         let (now, mut state) = (Instant::now(), cell.state.write());
         while state.copying.pop_front_if(|(_, until)| *until <= now).is_some() {}
-        let until = now + Duration::from_millis(limit!(COPY_WAIT_MS) as u64);
+        let until = now + Duration::from_millis(limit!("storage.copy_wait_ms", COPY_WAIT_MS) as u64);
         state.copying.push_back((after, until));
     }
 

@@ -119,7 +119,7 @@ impl Restore<'_> {
             let (writes, bytes) = file?;
             let mut rest = &writes[..];
             while !rest.is_empty() {
-                let len = rows::first_within(rest, limit!(PART_KIB) << 10);
+                let len = rows::first_within(rest, limit!("restore.part_kib", PART_KIB) << 10);
                 let (first, later) =
                     rest.split_at(len.map_err(|error| Error::Target(format!("{name}: {error}")))?);
                 let end = offset + first.len() as u64;

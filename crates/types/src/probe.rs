@@ -21,20 +21,22 @@ macro_rules! fp {
     ($name:literal) => {};
 }
 
-/// The size of a page or of a step: `limit!(PAGE_MAX)`. A simulation may lower it, so that little data needs many rounds.
+/// The size of a page or of a step: `limit!("kv.page", PAGE)`. A simulation may lower it, so that little data needs many rounds.
+/// It draws the value from the name, so a new name changes what a seed does.
 #[cfg(all(feature = "failpoints", debug_assertions))]
 #[macro_export]
 macro_rules! limit {
-    ($usual:ident) => {
-        $crate::probe::limit(concat!(module_path!(), "::", stringify!($usual)), $usual)
+    ($name:literal, $usual:ident) => {
+        $crate::probe::limit($name, $usual)
     };
 }
 
-/// The size of a page or of a step: `limit!(PAGE_MAX)`. A simulation may lower it, so that little data needs many rounds.
+/// The size of a page or of a step: `limit!("kv.page", PAGE)`. A simulation may lower it, so that little data needs many rounds.
+/// It draws the value from the name, so a new name changes what a seed does.
 #[cfg(not(all(feature = "failpoints", debug_assertions)))]
 #[macro_export]
 macro_rules! limit {
-    ($usual:ident) => {
+    ($name:literal, $usual:ident) => {
         $usual
     };
 }
@@ -70,7 +72,7 @@ mod failpoints {
         static LOWER: RefCell<Option<Lower>> = const { RefCell::new(None) };
     }
 
-    /// Sets the function that gives the highest value of each limit in this thread, by the path of its constant. `None` removes it.
+    /// Sets the function that gives the highest value of each limit in this thread, by its name. `None` removes it.
     pub fn lower_limits(lower: Option<Lower>) {
         LOWER.set(lower);
     }

@@ -309,7 +309,7 @@ fn broken(
 ) -> anyhow::Result<Vec<String>> {
     // The pages of a stage then go to their places one by one.
     let most = |name: &str| {
-        if name.ends_with("TIDY_PAGES") {
+        if name == "runner.tidy_pages" {
             1
         } else {
             usize::MAX

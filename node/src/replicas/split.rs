@@ -122,13 +122,13 @@ impl Copy<'_> {
         self.write(Batch::empty()).await?;
         let mut after = Bytes::new();
         loop {
-            let rows = to.page(&after, limit!(PAGE), PAGE_BYTES)?;
+            let rows = to.page(&after, limit!("split.page", PAGE), PAGE_BYTES)?;
             let Some((last, _)) = rows.last() else { break };
             after = last.clone();
             for (key, _) in &rows {
                 self.entry.delete(key);
             }
-            self.flush(limit!(ENTRY_BYTES)).await?;
+            self.flush(limit!("split.entry_bytes", ENTRY_BYTES)).await?;
         }
         self.flush(0).await
     }
@@ -140,13 +140,13 @@ impl Copy<'_> {
         self.changes = Some(changes.await.context("the owner has changed")?);
         let mut after = Bytes::new();
         loop {
-            let rows = self.from.page(&after, limit!(PAGE), PAGE_BYTES)?;
+            let rows = self.from.page(&after, limit!("split.page", PAGE), PAGE_BYTES)?;
             let Some((last, _)) = rows.last() else { break };
             after = last.clone();
             for (key, value) in &rows {
                 self.put(key, Some(value));
             }
-            self.flush(limit!(ENTRY_BYTES)).await?;
+            self.flush(limit!("split.entry_bytes", ENTRY_BYTES)).await?;
             // Most pages may have nothing to copy, and other tasks must run.
             tokio::task::yield_now().await;
         }
@@ -195,7 +195,7 @@ impl Copy<'_> {
         for key in keys {
             let value = self.from.get(&key)?;
             self.put(&key, value.as_ref());
-            self.flush(limit!(ENTRY_BYTES)).await?;
+            self.flush(limit!("split.entry_bytes", ENTRY_BYTES)).await?;
         }
         self.flush(0).await?;
         Ok(count)

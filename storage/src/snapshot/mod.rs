@@ -230,7 +230,7 @@ impl Install {
             return Ok(None);
         }
         let (mut batch, mut bytes) = (Vec::<KeyWrite>::new(), 0);
-        while batch.len() < limit!(BATCH_KEYS) && bytes < BATCH_BYTES {
+        while batch.len() < limit!("snapshot.batch_keys", BATCH_KEYS) && bytes < BATCH_BYTES {
             match self.next_record()? {
                 Record::Head { .. } => {}
                 Record::Pair { key, value } => {
@@ -276,10 +276,10 @@ pub(crate) fn wipe_some(cell: &Cell) -> io::Result<bool> {
     let found = cell.store.scan(
         keys::as_slice(&low),
         keys::as_slice(&high),
-        limit!(BATCH_KEYS),
+        limit!("snapshot.batch_keys", BATCH_KEYS),
         false,
     )?;
-    let done = found.len() < limit!(BATCH_KEYS);
+    let done = found.len() < limit!("snapshot.batch_keys", BATCH_KEYS);
     // This record goes first: without it, a partly replaced state cannot be taken for a complete one.
     let mut writes: Vec<KeyWrite> = vec![(keys::applied(cell.group), None)];
     writes.extend(found.into_iter().map(|(key, _)| (key, None)));

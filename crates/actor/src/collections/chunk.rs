@@ -46,10 +46,14 @@ impl Chunk {
         let mut full = Vec::new();
         loop {
             let mut bytes = 0;
-            let fitting = self.items.iter().take(limit!(ITEMS_MAX)).take_while(|item| {
-                bytes += item.len();
-                bytes <= BYTES_MAX
-            });
+            let fitting = self
+                .items
+                .iter()
+                .take(limit!("collections.items", ITEMS_MAX))
+                .take_while(|item| {
+                    bytes += item.len();
+                    bytes <= BYTES_MAX
+                });
             let count = fitting.count();
             if count == self.items.len() {
                 return full;

@@ -199,7 +199,7 @@ fn drop_items(list: &Entries, keep: u64) -> Result<bool, Error> {
     if let Some(oldest) = head.oldest.take_if(|end| is_hidden(end)) {
         for chunk in chunks(list, oldest..u64::MAX)? {
             let end = chunk?.end;
-            if !is_hidden(&end) || effects.len() == limit!(DELETE_MAX) {
+            if !is_hidden(&end) || effects.len() == limit!("collections.delete", DELETE_MAX) {
                 head.oldest = Some(end);
                 break;
             }

@@ -73,8 +73,8 @@ impl Pace {
     /// The bytes of records that the next request of a walk asks for: only as many as the rate needs at this distance.
     pub(super) fn record_bytes(&self, trips: RoundTrips, now: Instant) -> u32 {
         // Large answers take longer. So at the highest rate, the last round trip would make them grow without end.
-        let idle =
-            within(trips.shortest.unwrap_or_default(), self.rates.end()).max(limit!(RECORDS_KIB) << 10);
+        let idle = within(trips.shortest.unwrap_or_default(), self.rates.end())
+            .max(limit!("backup.records_kib", RECORDS_KIB) << 10);
         let busy =
             within(RECORDS_TIME.max(2 * trips.last), self.rates.start()) + self.written / CATCH_UP_REQUESTS;
         let bytes = if now < self.busy_until {

@@ -236,7 +236,7 @@ impl<'a> Reader<'a> {
             }
             stream.add(fed, &rows, took);
             self.bytes.fetch_add(rows.len() as u64, Ordering::Relaxed);
-            if stream.open_bytes() >= open_max.min(limit!(FILE_KIB) << 10) {
+            if stream.open_bytes() >= open_max.min(limit!("backup.file_kib", FILE_KIB) << 10) {
                 self.close(stream).await?;
             }
             if is_walking && !is_behind {

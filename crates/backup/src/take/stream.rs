@@ -78,7 +78,7 @@ impl Stream {
     /// Whether a new walk would be much faster to restore.
     pub(super) fn is_long(&self) -> bool {
         let files: u64 = self.runs.iter().map(|run| u64::from(run.files)).sum();
-        self.write_bytes() > 2 * self.walk_bytes + 1024 * limit!(SLACK_KIB) as u64
+        self.write_bytes() > 2 * self.walk_bytes + 1024 * limit!("backup.slack_kib", SLACK_KIB) as u64
             || files > FILES_MAX + self.walk_bytes / (1024 * super::FILE_KIB as u64)
             || self.runs.len() > RUNS_MAX
     }

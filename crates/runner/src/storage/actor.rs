@@ -139,7 +139,7 @@ impl Record {
                 limit,
                 is_reversed,
             } => {
-                let most = limit!(SCAN_ENTRIES).min(limit as usize);
+                let most = limit!("runner.scan_entries", SCAN_ENTRIES).min(limit as usize);
                 let found = kv.list_range(start, end, most, is_reversed)?;
                 let is_full = found.len() == most;
                 let mut entries = entries(found.into_iter().map(|entry| Ok((entry.key, entry.value))))?;
@@ -285,7 +285,7 @@ fn entries(found: impl Iterator<Item = Result<(Vec<u8>, Bytes), Error>>) -> Resu
 
 /// Deletes the first entries of a range. Returns whether more may be left.
 fn delete_some(kv: &Kv<'_>, start: &[u8], end: &[u8]) -> Result<bool, Error> {
-    let (most, mut from) = (limit!(SCAN_ENTRIES), start.to_vec());
+    let (most, mut from) = (limit!("runner.scan_entries", SCAN_ENTRIES), start.to_vec());
     for _ in 0..DELETE_ENTRIES / SCAN_ENTRIES {
         let mut found = kv.list_range(&from, end, most, false)?;
         found.iter().try_for_each(|entry| kv.delete(&entry.key))?;

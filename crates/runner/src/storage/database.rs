@@ -130,7 +130,7 @@ impl Database {
             Stage::Empty => (Numbered::Page, self.size.saturating_add(1)),
             Stage::Open | Stage::Finished => (Numbered::Staged, 0),
         };
-        let most = limit!(TIDY_PAGES);
+        let most = limit!("runner.tidy_pages", TIDY_PAGES);
         let entries = kv.list_range(kind.key(first), kind.end(), most, false)?;
         let counts =
             self.stage == Stage::Finished || (self.stage == Stage::Open && planted!("runner-old-stage"));

@@ -160,7 +160,7 @@ impl Sqlite {
         let (mut stored, mut rest) = (BTreeMap::new(), &numbers[..]);
         let (head, size) = loop {
             let part;
-            (part, rest) = rest.split_at(rest.len().min(limit!(READ_PAGES)));
+            (part, rest) = rest.split_at(rest.len().min(limit!("runner.read_pages", READ_PAGES)));
             let query = FencedQuery::Pages {
                 head: expected,
                 numbers: part.to_vec(),
@@ -201,7 +201,7 @@ fn pieces(pages: Vec<Page>) -> Result<Vec<Vec<Page>>, StoreError> {
         let cost = packed.len() + 64;
         bytes += cost;
         match pieces.last_mut() {
-            Some(piece) if bytes <= limit!(PIECE_BYTES) => piece.push((number, packed)),
+            Some(piece) if bytes <= limit!("runner.piece_bytes", PIECE_BYTES) => piece.push((number, packed)),
             _ => {
                 pieces.push(vec![(number, packed)]);
                 bytes = cost;

@@ -296,9 +296,11 @@ impl Dedup {
             .filter_map(|id| self.sessions.get(&id).map(|session| (id, session.floor)))
             .collect();
         // The same batch has all floors, so the records may be deleted in any order.
-        let mut records = self
-            .garbage
-            .split_off(self.garbage.len().saturating_sub(limit!(CLEAR_MAX)));
+        let mut records = self.garbage.split_off(
+            self.garbage
+                .len()
+                .saturating_sub(limit!("dedup.clear", CLEAR_MAX)),
+        );
         // Does not delete records that were written again in the meantime: a new answer under the same idempotency key, or the
         // floor of a session.
         records.retain(|request| {

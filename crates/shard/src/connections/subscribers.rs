@@ -305,7 +305,7 @@ impl Subscriber {
         let (mut page, mut bytes) = (Vec::new(), 0);
         let mut last = 0;
         for (version, item) in &self.waiting {
-            if *version != last && bytes > limit!(ANSWER_BYTES) {
+            if *version != last && bytes > limit!("subscribers.answer_bytes", ANSWER_BYTES) {
                 break;
             }
             last = *version;

@@ -70,12 +70,12 @@ impl Commit {
         let (mut total, mut from) = (0, Bound::Included(prefix));
         loop {
             let start = from.as_ref().map(Vec::as_slice);
-            let page = self.scan(start, Bound::Excluded(&end), limit!(PAGE))?;
+            let page = self.scan(start, Bound::Excluded(&end), limit!("kv.page", PAGE))?;
             total += page
                 .iter()
                 .map(|(key, value)| entry(&key[keys::KV_PREFIX..], value))
                 .sum::<u64>();
-            match page.into_iter().nth(limit!(PAGE) - 1) {
+            match page.into_iter().nth(limit!("kv.page", PAGE) - 1) {
                 Some((last, _)) => from = Bound::Excluded(last.to_vec()),
                 None => return Ok(total),
             }

@@ -182,7 +182,7 @@ impl Outbox {
             self.paused.pop_first();
             self.ready.push_back((source, target));
         }
-        while self.in_flight < limit!(IN_FLIGHT_MAX)
+        while self.in_flight < limit!("outbox.in_flight", IN_FLIGHT_MAX)
             && let Some((source, target)) = self.ready.pop_front()
         {
             let queue = self.queues.get(&(source, target));

@@ -205,8 +205,8 @@ impl Pages {
 
     fn step_of(&mut self, commit: &mut Commit, id: ActorId, mut head: Head) -> io::Result<()> {
         let range = Prefix::of_actor(RecordKind::StagedPage, id);
-        let staged = commit.scan(range.start(), range.end(), limit!(STEP))?;
-        let is_last = staged.len() < limit!(STEP);
+        let staged = commit.scan(range.start(), range.end(), limit!("pages.step", STEP))?;
+        let is_last = staged.len() < limit!("pages.step", STEP);
         for (key, page) in staged {
             let number = key.last_chunk().map_or(0, |number| u32::from_be_bytes(*number));
             if head.shown().stage.is_some() && number <= head.count {
@@ -224,7 +224,11 @@ impl Pages {
 
     /// Deletes some pages beyond the end.
     fn trim(commit: &mut Commit, id: ActorId, head: &mut Head) {
-        for _ in 0..head.stored.saturating_sub(head.count).min(limit!(STEP) as u32) {
+        for _ in 0..head
+            .stored
+            .saturating_sub(head.count)
+            .min(limit!("pages.step", STEP) as u32)
+        {
             commit.delete(page_key(id, head.stored));
             head.stored -= 1;
         }

@@ -64,7 +64,7 @@ impl Schedules {
         let mut start = Bound::Included(&first[..]);
         let mut page;
         loop {
-            page = match commit.scan(start, Bound::Excluded(&end), limit!(LOAD_MAX)) {
+            page = match commit.scan(start, Bound::Excluded(&end), limit!("schedules.load", LOAD_MAX)) {
                 Ok(rows) => rows,
                 Err(error) => return commit.unreadable(&error),
             };
@@ -76,11 +76,13 @@ impl Schedules {
             match page.last() {
                 // Many schedules have the same time, for example daily at nine. Continue with the next page, so that none is
                 // left out.
-                Some((key, _)) if page.len() == limit!(LOAD_MAX) && last == from => {
+                Some((key, _)) if page.len() == limit!("schedules.load", LOAD_MAX) && last == from => {
                     start = Bound::Excluded(&key[..])
                 }
                 // The page may end within a millisecond, so that millisecond is read again.
-                Some(_) if page.len() == limit!(LOAD_MAX) => return self.timers.loaded(last),
+                Some(_) if page.len() == limit!("schedules.load", LOAD_MAX) => {
+                    return self.timers.loaded(last);
+                }
                 _ => return self.timers.loaded(until),
             }
         }

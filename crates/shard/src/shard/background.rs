@@ -77,7 +77,7 @@ impl Background {
 impl Shard {
     /// Does the background work that is due: wakes marked actors, restarts `run` hooks, saves states, sends messages.
     pub(super) fn tick_beside(&mut self) {
-        for _ in 0..limit!(WAKE_MAX) {
+        for _ in 0..limit!("background.wake", WAKE_MAX) {
             let Some(id) = self.background.to_wake.pop_front() else {
                 break;
             };

@@ -46,7 +46,7 @@ impl Shard {
     /// Fires the schedules that are due.
     pub(super) fn fire_due(&mut self, now: WallMs) {
         self.schedules.load(&mut self.commit, now);
-        for _ in 0..limit!(FIRE_MAX) {
+        for _ in 0..limit!("firing.fire", FIRE_MAX) {
             let Some((due, actor, schedule)) = self.schedules.pop(now) else {
                 break;
             };

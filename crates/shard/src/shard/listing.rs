@@ -13,6 +13,10 @@ use crate::store::kinds::RecordKind;
 /// Records that one listing reads at most before it returns a position to continue from. This limits the pause of the shard.
 const LIST_LOOK_MAX: usize = 4096;
 
+fn look_max() -> usize {
+    limit!("listing.list_look", LIST_LOOK_MAX)
+}
+
 impl Shard {
     /// One page of the shard's actors.
     pub fn list(&self, request: &ListRequest) -> Result<ViewReply, CallError> {
@@ -58,7 +62,7 @@ impl Shard {
             let end = keys::end_of(RecordKind::Actor.prefix());
             let start = start.as_ref().map(|k| k.as_slice());
             self.commit
-                .scan(start, std::ops::Bound::Excluded(&end), limit!(LIST_LOOK_MAX))
+                .scan(start, std::ops::Bound::Excluded(&end), look_max())
                 .map_err(|e| unreadable(&e))?
         } else {
             let mut rows = Vec::new();
@@ -70,7 +74,7 @@ impl Shard {
             }
             rows
         };
-        let looked_at_all = !request.ids.is_empty() || rows.len() < limit!(LIST_LOOK_MAX);
+        let looked_at_all = !request.ids.is_empty() || rows.len() < look_max();
         if request.ids.is_empty() {
             let last = rows.last().filter(|_| !looked_at_all).map(|(key, _)| key.clone());
             let moving = self.moving_after(request.after).map_err(|e| unreadable(&e))?;

@@ -70,10 +70,11 @@ impl Splitter<'_> {
         if self.state.given.is_cleared || self.state.given.slots.is_empty() || self.commit.full() {
             return;
         }
-        let page = self
-            .context
-            .reader
-            .page(&self.state.cleared_upto, limit!(CLEAR_MAX), CLEAR_BYTES);
+        let page = self.context.reader.page(
+            &self.state.cleared_upto,
+            limit!("split.clear", CLEAR_MAX),
+            CLEAR_BYTES,
+        );
         let rows = match page {
             Ok(rows) => rows,
             Err(error) => return self.commit.unreadable(&error),

@@ -48,7 +48,7 @@ impl Purges {
 
     /// Begins to delete the records of an actor, in the turn that destroys it.
     pub(crate) fn begin(&mut self, commit: &mut Commit, id: ActorId, has_conns: bool) -> io::Result<()> {
-        let (mut after, mut budget) = (Bytes::new(), limit!(AT_ONCE));
+        let (mut after, mut budget) = (Bytes::new(), limit!("purges.at_once", AT_ONCE));
         if planted!("purge-too-slow") || !delete(commit, (id, has_conns), &mut after, &mut budget)? {
             commit.put(keys::purge_mark(id), Bytes::from_static(&[codec::FORMAT]));
             self.waiting.push_back((id, after));
@@ -72,7 +72,7 @@ impl Purges {
         if self.waiting.is_empty() || commit.full() {
             return Ok(());
         }
-        let mut budget = limit!(PER_BATCH) + std::mem::take(&mut self.written);
+        let mut budget = limit!("purges.per_batch", PER_BATCH) + std::mem::take(&mut self.written);
         while let Some((id, after)) = self.waiting.front_mut()
             && delete(commit, (*id, has_conns(*id)), after, &mut budget)?
         {

@@ -81,9 +81,9 @@ impl PageReader<'_> {
             Some(Err(_)) => return Ok(Err(invalid("the cursor is not one of this route".into()))),
         };
         let max = if query.without_code {
-            limit!(RECORDS_MAX)
+            limit!("stored.records", RECORDS_MAX)
         } else {
-            limit!(ACTORS_MAX)
+            limit!("stored.actors", ACTORS_MAX)
         };
         let rows = self
             .serving

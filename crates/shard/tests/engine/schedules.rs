@@ -63,11 +63,7 @@ async fn g7_backlog_of_more_than_a_page_fires_without_a_pause() {
     const COUNT: u64 = 20;
     // A tick can then fire a whole page.
     let lower = |name: &str| {
-        if name.ends_with("::LOAD_MAX") {
-            4
-        } else {
-            usize::MAX
-        }
+        if name == "schedules.load" { 4 } else { usize::MAX }
     };
     clinch_types::probe::lower_limits(Some(Box::new(lower)));
     let engine = Engine::start(registry());

@@ -86,7 +86,7 @@ struct Feed {
 
 impl Feed {
     fn is_full(&self) -> bool {
-        self.rows.len() >= limit!(ANSWER_KIB) << 10
+        self.rows.len() >= limit!("backup.answer_kib", ANSWER_KIB) << 10
     }
 
     /// Adds the writes of the log. Returns whether the log continues at the position.
@@ -151,12 +151,12 @@ impl Feed {
 
     async fn add_records(&mut self, group: &Group, bytes: usize) -> anyhow::Result<()> {
         let end = self.rows.len().saturating_add(bytes);
-        for _ in 0..limit!(PAGES_MAX) {
+        for _ in 0..limit!("backup.pages", PAGES_MAX) {
             let Some(walked) = self.walked.as_ref().filter(|_| self.rows.len() < end) else {
                 break;
             };
             let room = PAGE_BYTES.min(end - self.rows.len());
-            let page = group.reader.page(walked, limit!(PAGE), room)?;
+            let page = group.reader.page(walked, limit!("backup.page", PAGE), room)?;
             self.walked = page.last().map(|(key, _)| key.to_vec());
             for (key, value) in page.iter().filter(|(key, _)| is_backed_up(key)) {
                 rows::push(&mut self.rows, (key, Some(value)));

@@ -75,7 +75,7 @@ pub(super) async fn fill(backups: &Backups, head: &Fill, rows: &[u8]) -> anyhow:
 fn entries(mut rows: &[u8], progress: &[u8]) -> anyhow::Result<Vec<Batch>> {
     let (mut entries, mut entry) = (Vec::new(), BatchBuilder::default());
     while let Some((key, value)) = rows::next(&mut rows)? {
-        if entry.len_bytes() >= limit!(ENTRY_KIB) << 10 && !entry.is_empty() {
+        if entry.len_bytes() >= limit!("restore.entry_kib", ENTRY_KIB) << 10 && !entry.is_empty() {
             entries.push(std::mem::take(&mut entry).finish());
         }
         match value {

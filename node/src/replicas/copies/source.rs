@@ -113,7 +113,8 @@ impl Source {
             if let Some(after) = &ask.page
                 && answer.index >= answer.upto
             {
-                answer.page = Some(filter.page(after.clone(), limit!(PAGE_MAX), PAGE_BYTES)?);
+                answer.page =
+                    Some(filter.page(after.clone(), limit!("copy-source.page", PAGE_MAX), PAGE_BYTES)?);
                 // The page may show later writes.
                 answer.upto = group.reader.applied().map_or(0, |id| id.index);
                 return Ok(answer);

@@ -128,9 +128,9 @@ pub(super) async fn commit(turn: Arc<Turn>) -> Result<(), Error> {
     }
     idle.keep(connection, generation + 1);
     // Nothing would delete the staged pages of an actor whose creation fails.
-    let is_staged = changes.left() > limit!(ENTRY_PAGES) && turn.origin != Origin::Create;
+    let is_staged = changes.left() > limit!("sql.entry_pages", ENTRY_PAGES) && turn.origin != Origin::Create;
     while is_staged && changes.left() > 0 {
-        let pages = take(&turn, &mut changes, limit!(ENTRY_PAGES))?;
+        let pages = take(&turn, &mut changes, limit!("sql.entry_pages", ENTRY_PAGES))?;
         store_of(&turn)?.stage(&turn, pages).await?;
     }
     if changes.left() * PAGE > crate::EFFECTS_MAX {

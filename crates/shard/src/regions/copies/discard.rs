@@ -144,8 +144,8 @@ impl Copies<'_> {
         let rows = self
             .context
             .reader
-            .page(&step.after, limit!(STEP_MAX), STEP_BYTES)?;
-        let mut left = limit!(STEP_MAX);
+            .page(&step.after, limit!("discard.step", STEP_MAX), STEP_BYTES)?;
+        let mut left = limit!("discard.step", STEP_MAX);
         for (key, value) in rows.iter().take_while(|(key, _)| kind.has(key)) {
             let is_old = match step.part {
                 Discard::Taken => {

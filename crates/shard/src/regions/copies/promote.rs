@@ -163,7 +163,7 @@ impl Copies<'_> {
         let page = self
             .context
             .reader
-            .page(&promotion.upto, limit!(STEP_MAX), STEP_BYTES)?;
+            .page(&promotion.upto, limit!("promote.step", STEP_MAX), STEP_BYTES)?;
         let rows: Vec<(Bytes, Bytes)> = page
             .into_iter()
             .take_while(|(key, _)| RecordKind::Copy.has(key))

@@ -162,8 +162,8 @@ fn store_page(
     let end = last
         .as_ref()
         .map_or(copies.end(), |last| Bound::Included(&last[..]));
-    let own = store.scan(Bound::Excluded(&start), end, limit!(PAGE_MAX))?;
-    if own.len() == limit!(PAGE_MAX) {
+    let own = store.scan(Bound::Excluded(&start), end, limit!("copy-store.page", PAGE_MAX))?;
+    if own.len() == limit!("copy-store.page", PAGE_MAX) {
         upto = own.last().map(|(key, _)| key[1..].to_vec());
     }
     let kept: BTreeSet<&[u8]> = rows.iter().map(|(key, _)| &key[..]).collect();

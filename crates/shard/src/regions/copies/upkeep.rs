@@ -90,7 +90,11 @@ impl Walk {
     /// The next records. Empty at the end, and then the walk begins again.
     fn next(&mut self, reader: &GroupReader, kind: RecordKind) -> io::Result<Vec<(Bytes, Bytes)>> {
         let prefix = copied(kind.prefix());
-        let mut rows = reader.page(self.0.as_deref().unwrap_or(&prefix), limit!(STEP_MAX), STEP_BYTES)?;
+        let mut rows = reader.page(
+            self.0.as_deref().unwrap_or(&prefix),
+            limit!("copy-upkeep.step", STEP_MAX),
+            STEP_BYTES,
+        )?;
         rows.retain(|(key, _)| key.starts_with(&prefix));
         self.0 = rows.last().map(|(key, _)| key.clone());
         Ok(rows)

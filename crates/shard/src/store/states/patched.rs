@@ -22,7 +22,7 @@ const SURPLUS_MAX: usize = 512 << 10;
 
 /// Whether a state of this length is stored as patches, if the layout allows that.
 pub(crate) fn is_large(len: usize) -> bool {
-    len > limit!(WHOLE_MAX)
+    len > limit!("states.whole", WHOLE_MAX)
 }
 
 /// What an awake actor knows of its state in the store, if that is stored as patches.
@@ -104,10 +104,10 @@ impl Patched {
             .as_ref()
             .and_then(|sealed| patch::diff(sealed, state, room))
         {
-            Some(patch) if patch.len() <= limit!(OPEN_MAX) => {
+            Some(patch) if patch.len() <= limit!("states.open", OPEN_MAX) => {
                 (self.patches.open, self.sealed) = (patch.into(), sealed);
             }
-            Some(patch) if usize::from(self.patches.sealed) < limit!(SEALED_MAX) => {
+            Some(patch) if usize::from(self.patches.sealed) < limit!("states.sealed", SEALED_MAX) => {
                 self.patches.sealed += 1;
                 self.patches.stored += patch.len() as u32;
                 commit.put(keys::state_part(id, self.patches.sealed), patch.into());
