@@ -106,8 +106,8 @@ pub fn raft(bytes: &[u8]) -> String {
     }
     [
         read::<raft::AppendEntriesRequest<TypeConfig>>(bytes),
-        read::<raft::AppendEntriesResponse<TypeConfig>>(bytes),
-        read::<raft::VoteRequest<TypeConfig>>(bytes),
+        read::<messages::Appended>(bytes),
+        read::<messages::Candidacy>(bytes),
         read::<raft::VoteResponse<TypeConfig>>(bytes),
         read::<raft::TransferLeaderRequest<TypeConfig>>(bytes),
     ]

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clinch_types::codec;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,52 @@ pub fn encode(message: &impl Message) -> Result<Vec<u8>, WireError> {
 /// See [`WireError`].
 pub fn decode<M: Message>(bytes: &[u8]) -> Result<M, WireError> {
     M::from_wire(codec::decode_serde(bytes)?)
+}
+
+/// The answer to an append. It is relative to the request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Appended {
+    /// The replica has synced all entries.
+    All,
+    /// The replica has synced the entries up to this one.
+    UpTo(Option<LogId>),
+    /// The replica lacks the entry before the sent ones.
+    Conflict,
+    /// The replica follows a later vote.
+    HigherVote(Vote),
+}
+
+/// A request for a vote. Unlike that of openraft, it does not name the leader that has asked for a transfer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Candidacy {
+    vote: Vote,
+    last: Option<LogId>,
+    is_transfer: bool,
+}
+
+impl From<VoteRequest<TypeConfig>> for Candidacy {
+    fn from(request: VoteRequest<TypeConfig>) -> Self {
+        Self {
+            vote: request.vote,
+            last: request.last_log_id,
+            is_transfer: request.leadership_transfer_from.is_some(),
+        }
+    }
+}
+
+impl Candidacy {
+    /// The request for a voter whose own vote is `own`.
+    ///
+    /// The target of a transfer stands in the term after that of its leader, and a term has one leader. So a voter that follows a leader
+    /// in that term follows the one that has asked for the transfer. The lease of any other leader stays valid.
+    pub fn for_voter(self, own: Vote) -> VoteRequest<TypeConfig> {
+        let is_next_term = own.leader_id.term.checked_add(1) == Some(self.vote.leader_id.term);
+        VoteRequest {
+            vote: self.vote,
+            last_log_id: self.last,
+            leadership_transfer_from: (self.is_transfer && own.committed && is_next_term).then_some(own),
+        }
+    }
 }
 
 /// The types that are encoded. They are public only because they are named in the trait.
@@ -253,13 +299,13 @@ impl Message for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl Message for AppendEntriesResponse<TypeConfig> {
+impl Message for Appended {
     type Wire = sent::Appended;
 
     fn to_wire(&self) -> Self::Wire {
         match self {
-            Self::Success => sent::Appended::All,
-            Self::PartialSuccess(id) => sent::Appended::UpTo(id.to_wire()),
+            Self::All => sent::Appended::All,
+            Self::UpTo(id) => sent::Appended::UpTo(id.to_wire()),
             Self::Conflict => sent::Appended::Conflict,
             Self::HigherVote(vote) => sent::Appended::HigherVote(vote.to_wire()),
         }
@@ -267,30 +313,30 @@ impl Message for AppendEntriesResponse<TypeConfig> {
 
     fn from_wire(wire: Self::Wire) -> Result<Self, WireError> {
         Ok(match wire {
-            sent::Appended::All => Self::Success,
-            sent::Appended::UpTo(id) => Self::PartialSuccess(Message::from_wire(id)?),
+            sent::Appended::All => Self::All,
+            sent::Appended::UpTo(id) => Self::UpTo(Message::from_wire(id)?),
             sent::Appended::Conflict => Self::Conflict,
             sent::Appended::HigherVote(vote) => Self::HigherVote(Message::from_wire(vote)?),
         })
     }
 }
 
-impl Message for VoteRequest<TypeConfig> {
+impl Message for Candidacy {
     type Wire = sent::VoteRequest;
 
     fn to_wire(&self) -> Self::Wire {
         sent::VoteRequest {
             vote: self.vote.to_wire(),
-            last: self.last_log_id.to_wire(),
-            is_transfer: self.leadership_transfer,
+            last: self.last.to_wire(),
+            is_transfer: self.is_transfer,
         }
     }
 
     fn from_wire(wire: Self::Wire) -> Result<Self, WireError> {
         Ok(Self {
             vote: Message::from_wire(wire.vote)?,
-            last_log_id: Message::from_wire(wire.last)?,
-            leadership_transfer: wire.is_transfer,
+            last: Message::from_wire(wire.last)?,
+            is_transfer: wire.is_transfer,
         })
     }
 }

@@ -8,18 +8,19 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_storage::messages::{self, Message};
+use clinch_storage::messages::{self, Appended, Candidacy, Message};
 use clinch_storage::raft::{Snapshot, SnapshotMeta, Vote};
 use clinch_storage::{GroupId, SnapshotData, SnapshotSink, Storage, TypeConfig};
 use clinch_transport::{InStream, Inbound, InboundStream, PeerId, Refusal, RefusalCode, Transport};
 use clinch_types::{ClusterId, NodeId, codec, planted};
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
+use openraft::raft::AppendError;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::fast_election::Heard;
 use crate::heartbeats::{SILENT_BEATS, Unheard};
-use crate::message::{SnapshotHeader, split};
+use crate::message::{SnapshotHeader, last_of, split};
 use crate::rebuild::{self, Pulls};
 use crate::rejoin::{self, Doubts, Gate};
 use crate::replica::Replica;
@@ -27,8 +28,6 @@ use crate::{Belonging, Claim, Claimant, Pace, Raft, Span, any_leader, kinds, res
 use clinch_seams::Tasks;
 
 type Append = openraft::raft::AppendEntriesRequest<TypeConfig>;
-type Appended = openraft::raft::AppendEntriesResponse<TypeConfig>;
-type VoteRequest = openraft::raft::VoteRequest<TypeConfig>;
 type VoteResponse = openraft::raft::VoteResponse<TypeConfig>;
 type TransferRequest = openraft::raft::TransferLeaderRequest<TypeConfig>;
 type TransferResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
@@ -132,7 +131,7 @@ impl RaftDispatcher {
     pub(crate) fn open(&self, group: GroupId, raft: Raft, transport: Transport, span: Span) {
         let replica = Replica {
             raft,
-            unheard: Unheard::new(),
+            unheard: Unheard::default(),
             transport,
             span,
         };
@@ -146,7 +145,7 @@ impl RaftDispatcher {
         if self.doubts().gate(group) == Gate::Open
             && let Some(replica) = self.inner.groups.read().get(&group)
         {
-            replica.raft.runtime_config().elect(true);
+            replica.raft.runtime_config().elect(!planted!("clock-stopped"));
         }
     }
 
@@ -431,15 +430,21 @@ async fn append(raft: &Raft, unheard: &Unheard, has_room: bool, rpc: Append) -> 
     if !has_room && !rpc.entries.is_empty() {
         return Err("the log of this replica is full until its next checkpoint".to_owned());
     }
-    let appended = raft.append_entries(rpc).await.map_err(|e| e.to_string())?;
-    if !matches!(appended, Appended::HigherVote(_)) {
-        unheard.heard();
-    }
+    let last = last_of(&rpc);
+    let appended = match raft.append_entries(rpc).await.map_err(|e| e.to_string())? {
+        Ok(synced) if synced == last => Appended::All,
+        Ok(synced) => Appended::UpTo(synced),
+        Err(AppendError::Conflict { .. }) => Appended::Conflict,
+        Err(AppendError::HigherVote(vote)) => return Ok(Appended::HigherVote(vote)),
+    };
+    unheard.heard();
     Ok(appended)
 }
 
 /// Answers a candidate that requests a vote, or asks whether it would get one (pre-vote).
-async fn vote(raft: &Raft, gate: Gate, rpc: VoteRequest, is_real: bool) -> Result<VoteResponse, String> {
+async fn vote(raft: &Raft, gate: Gate, rpc: Candidacy, is_real: bool) -> Result<VoteResponse, String> {
+    // This vote may be out of date. openraft compares it with the present one.
+    let rpc = rpc.for_voter(raft.server_metrics().borrow_watched().vote);
     if !gate.votes_for(rpc.last_log_id) {
         return Err(IN_DOUBT.to_owned());
     }

@@ -8,7 +8,7 @@
 //! Invariant: this code only *requests* elections. openraft refuses one while the lease of the old leader may hold, and
 //! asks the other replicas first (pre-vote). So a wrong guess costs only a message. Without this file, elections happen
 //! later.
-//! Not here: openraft's own election timers (`heartbeats`). Groups with longer timings have only those: an election there
+//! Not here: openraft's own election timers. Groups with longer timings have only those: an election there
 //! takes longer than the time after which this code asks again, and asking again would restart it.
 
 use std::collections::BTreeMap;

@@ -73,18 +73,19 @@ pub async fn open_group(parts: &GroupParts, id: GroupId, span: Span) -> anyhow::
     let lease_ms = election_max_ms.max(parts.config.lease().as_millis() as u64);
     let config = openraft::Config {
         cluster_name: id.to_string(),
-        // `heartbeats` sends the heartbeats. Five times in this interval, a follower checks whether an election is due.
+        // `heartbeats` sends the heartbeats. The interval is only their timeout.
+        enable_tick: false,
         enable_heartbeat: false,
         heartbeat_interval: election_min_ms - 1,
         election_timeout_min: election_min_ms,
         // openraft uses this value also as the time for which a follower votes for no other node.
         election_timeout_max: lease_ms,
-        max_payload_entries: limit!(APPEND_ENTRIES) as u64,
+        max_payload_entries: limit!("raft.append_entries", APPEND_ENTRIES) as u64,
         // The node takes snapshots and purges the log after its checkpoints.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
-        // A restarted leader must not resume an ownership that another replica may have taken over.
+        // A restarted leader would stand for election without a pre-vote, even while it is in doubt.
         enable_leader_restore: Some(false),
         enable_elect: !is_in_doubt,
         // A replica that returns with older data gets the entries that it lacks. Otherwise the leader would repeat the

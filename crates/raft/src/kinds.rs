@@ -5,7 +5,7 @@ pub const FIRST: u8 = 32;
 
 /// Whether a number lies among those that nodes use.
 pub fn is_used(kind: u8) -> bool {
-    (FIRST..=OVERVIEW).contains(&kind) && ![44, 46].contains(&kind)
+    (FIRST..=RELEASE).contains(&kind) && ![44, 46].contains(&kind)
 }
 
 /// Append entries to a log. Heartbeats are appends without entries.
@@ -76,3 +76,5 @@ pub const BACKUP: u8 = 72;
 pub const ACCESS: u8 = 73;
 /// Ask for the counters of the overview. Earlier releases refuse this kind.
 pub const OVERVIEW: u8 = 74;
+/// Ask which release the node runs. Releases before 0.1.1 refuse this kind.
+pub const RELEASE: u8 = 75;

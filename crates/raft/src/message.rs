@@ -2,11 +2,12 @@
 //! the cluster id (8 bytes), and the body. Also the header of a snapshot.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use clinch_storage::GroupId;
 use clinch_storage::messages::Message as _;
-use clinch_storage::raft::{SnapshotMeta, Vote};
+use clinch_storage::raft::{LogId, SnapshotMeta, Vote};
 use clinch_storage::wire::WireError;
+use clinch_storage::{GroupId, TypeConfig};
 use clinch_types::codec::{self, CodecError};
+use openraft::raft::AppendEntriesRequest;
 
 pub(crate) fn frame(group: GroupId, cluster: u64, body: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(12 + body.len());
@@ -50,4 +51,13 @@ impl SnapshotHeader {
             meta: SnapshotMeta::from_wire(meta)?,
         })
     }
+}
+
+/// The last entry that a replica has when it has accepted all of an append.
+pub(crate) fn last_of(append: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
+    append
+        .entries
+        .last()
+        .map(|entry| entry.log_id)
+        .or(append.prev_log_id)
 }

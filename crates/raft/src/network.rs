@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_storage::messages::{self, Message};
+use clinch_storage::messages::{self, Appended, Candidacy, Message};
 use clinch_storage::raft::{Snapshot, Vote};
 use clinch_storage::{GroupId, SnapshotData, TypeConfig};
 use clinch_transport::{Class, OutStream, Transport, TransportError};
@@ -19,7 +19,7 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
@@ -28,7 +28,7 @@ use crate::bandwidth::Pace;
 use crate::delayed_commits::commits_aboard;
 use crate::kinds;
 use crate::log_ends::LogEnds;
-use crate::message::{SnapshotHeader, frame};
+use crate::message::{SnapshotHeader, frame, last_of};
 use crate::{GivenUp, Heard};
 use clinch_seams::NodeRng;
 
@@ -168,7 +168,7 @@ pub(crate) async fn write_snapshot(
 }
 
 /// The result of one append of a session.
-type Appended = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendOutcome = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Turns an error of the transport into one of openraft, which retries. It retries more slowly if the peer is
 /// unreachable.
@@ -186,7 +186,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> AppendOutcome {
         let previous = rpc.prev_log_id.map(|id| id.index);
         if previous.is_none() {
             fp!("group.first_append");
@@ -200,26 +200,34 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             let text = "the log goes on without this replica, which gets a snapshot";
             return Err(RPCError::Network(NetworkError::new(&std::io::Error::other(text))));
         }
-        if let Some(last) = rpc.entries.last() {
-            let (term, ends) = (rpc.vote.leader_id.term, &self.network.ends);
-            // Without the sent entries, because openraft takes their acknowledgement as a sign of life.
-            if let Some(shared) = ends.answer(term, self.target, rpc.prev_log_id, last.log_id) {
-                return Ok(AppendEntriesResponse::PartialSuccess(Some(shared)));
-            }
-        }
         let ttl = match self.class {
             Class::Append if self.network.transport.is_far(self.target) => FAR_APPEND_MAX,
             Class::Append => APPEND_MAX.max(option.soft_ttl()),
             Class::Vote | Class::Action | Class::Control => option.soft_ttl(),
         };
-        self.ask(self.class, kinds::APPEND, &rpc, ttl).await
+        let answer = self.ask(self.class, kinds::APPEND, &rpc, ttl).await?;
+        let hint = match self.class {
+            Class::Append => self.network.ends.take(rpc.vote.leader_id.term, self.target),
+            Class::Vote | Class::Action | Class::Control => None,
+        };
+        let (previous, last) = (rpc.prev_log_id, last_of(&rpc));
+        match (answer, previous) {
+            (Appended::All, _) => Ok(Ok(last)),
+            (Appended::UpTo(synced), _) if (previous..=last).contains(&synced) => Ok(Ok(synced)),
+            (Appended::Conflict, Some(log_id)) => Ok(Err(AppendError::Conflict { log_id, hint })),
+            (Appended::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
+            (Appended::UpTo(_) | Appended::Conflict, _) => {
+                let text = format!("the answer {answer:?} does not fit the append");
+                Err(RPCError::Network(NetworkError::new(&std::io::Error::other(text))))
+            }
+        }
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendOutcome>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -237,9 +245,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let (term, ends) = (rpc.vote.leader_id.term, &self.network.ends);
-        ends.ask(term, rpc.last_log_id);
         let answer: VoteResponse<TypeConfig> = self
-            .ask(Class::Vote, kinds::VOTE, &rpc, option.soft_ttl())
+            .ask(Class::Vote, kinds::VOTE, &Candidacy::from(rpc), option.soft_ttl())
             .await?;
         ends.learn(term, self.target, answer.last_log_id);
         Ok(answer)
@@ -250,8 +257,13 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(Class::Vote, kinds::PRE_VOTE, &rpc, option.soft_ttl())
-            .await
+        self.ask(
+            Class::Vote,
+            kinds::PRE_VOTE,
+            &Candidacy::from(rpc),
+            option.soft_ttl(),
+        )
+        .await
     }
 
     async fn full_snapshot(

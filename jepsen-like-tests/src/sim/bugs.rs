@@ -164,7 +164,7 @@ pub const BUGS: [Bug; 81] = [
     ),
     bug(
         "clock-stopped",
-        "a replica that has lost its leader does not get its clock back, and stands for election only when a node is silent",
+        "the election timer of a replica is off, so it stands for election only when a node is silent",
     ),
     Bug {
         faults: &[Fault::Join, Fault::Place],

@@ -173,7 +173,7 @@ impl Control {
             let is_silent = !self.inner.transport.is_up(NodeId(*id)) || gone.contains(&NodeId(*id));
             is_silent && record.is_some_and(|node| node.state.is_gone())
         };
-        if let Some(over) = membership.learner_ids().find(is_over) {
+        if let Some(over) = membership.non_write_voter_ids().find(is_over) {
             raft.change_membership(ChangeMembers::RemoveNodes(BTreeSet::from([over])), true)
                 .await?;
         }

@@ -40,8 +40,6 @@ pub(crate) async fn follow_span(control: Control, parts: GroupParts, refused: wa
         // Commands wait meanwhile.
         let _judging = control.inner.judging.lock().await;
         parts.dispatcher.close(GroupId::CONTROL).await;
-        // The group will have forgotten which lease it has granted.
-        tokio::time::sleep(parts.config.lease()).await;
         match open_group(&parts, GroupId::CONTROL, span).await {
             Ok(group) => drop(control.inner.group.send_replace(group)),
             Err(error) => {

@@ -107,7 +107,7 @@ fn members(me: NodeId, placement: &ShardPlacement, group: &Group) -> Option<Memb
         let matching = matching.and_then(|matching| matching.as_ref());
         matching.is_some_and(|matching| matching.index + LAG_MAX >= last)
     };
-    let learners = newest.membership().learner_ids();
+    let learners = newest.membership().non_write_voter_ids();
     let is_open = newest.log_id() != committed.log_id();
     let is_joint = !is_open && newest.membership().get_joint_config().len() > 1;
     Some(Members {

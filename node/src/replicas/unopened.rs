@@ -104,8 +104,6 @@ impl Unopened {
                 }
             }
         }
-        // The replica will have forgotten which lease it has granted.
-        tokio::time::sleep(self.parts.config.lease()).await;
     }
 
     /// The timings with which a replica is opened now.

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clinch_storage::messages::{Message, decode, encode};
+use clinch_storage::messages::{Appended, Candidacy, Message, decode, encode};
 use clinch_storage::raft::{
     Entry, EntryPayload, LeaderId, Membership, RaftNode, SnapshotMeta, StoredMembership, Vote, log_id,
 };
 use clinch_storage::{BatchBuilder, TypeConfig};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 
 const VOTE: &[u8] = &[5, 1, 9, 1];
@@ -70,9 +70,8 @@ fn appends_keep_their_bytes() {
             &[0],
         ],
     );
-    type Appended = AppendEntriesResponse<TypeConfig>;
-    check(&Appended::Success, &[&[0]]);
-    check(&Appended::PartialSuccess(Some(log_id(4, 6))), &[&[1, 1, 4, 6]]);
+    check(&Appended::All, &[&[0]]);
+    check(&Appended::UpTo(Some(log_id(4, 6))), &[&[1, 1, 4, 6]]);
     check(&Appended::Conflict, &[&[2]]);
     check(&Appended::HigherVote(vote()), &[&[3], VOTE]);
 }
@@ -81,9 +80,9 @@ fn appends_keep_their_bytes() {
 fn votes_and_transfers_keep_their_bytes() {
     let last = Some(log_id(4, 6));
     let mut request = VoteRequest::<TypeConfig>::new(vote(), last);
-    check(&request, &[VOTE, &[1, 4, 6, 0]]);
-    request.leadership_transfer = true;
-    check(&request, &[VOTE, &[1, 4, 6, 1]]);
+    check(&Candidacy::from(request.clone()), &[VOTE, &[1, 4, 6, 0]]);
+    request.leadership_transfer_from = Some(Vote::new_committed(4, 2));
+    check(&Candidacy::from(request), &[VOTE, &[1, 4, 6, 1]]);
     check(
         &VoteResponse::<TypeConfig>::new(vote(), None, true),
         &[VOTE, &[1, 0]],
@@ -111,4 +110,20 @@ fn the_description_of_a_snapshot_keeps_its_bytes() {
     };
     check(&meta, &[&[1, 4, 6, 1, 1, 2], MEMBERSHIP, &[0]]);
     check(&SnapshotMeta::default(), &[&[0, 0, 0, 0, 0]]);
+}
+
+#[test]
+fn transfer_overrides_only_the_lease_of_the_leader_that_asked_for_it() {
+    let overridden = |is_transfer: u8, own: Vote| {
+        // Node 9 stands in term 5.
+        let candidacy: Candidacy = decode(&[5, 1, 9, 0, 0, is_transfer]).unwrap();
+        candidacy.for_voter(own).leadership_transfer_from
+    };
+    let leader = Vote::new_committed(4, 2);
+    assert_eq!(overridden(1, leader), Some(leader));
+    assert_eq!(overridden(0, leader), None);
+    assert_eq!(overridden(1, Vote::new(4, 3)), None);
+    for term in [3, 5, u64::MAX] {
+        assert_eq!(overridden(1, Vote::new_committed(term, 2)), None);
+    }
 }

@@ -77,7 +77,7 @@ async fn read_groups(disk: SimDisk) -> anyhow::Result<BTreeMap<GroupId, Recorded
         let (_, membership) = machine.applied_state().await?;
         let recorded = Recorded {
             voters: membership.membership().get_joint_config().clone(),
-            learners: membership.membership().learner_ids().collect(),
+            learners: membership.membership().non_write_voter_ids().collect(),
         };
         groups.insert(group, recorded);
     }

@@ -3,14 +3,13 @@
 //! New calls are parked and the lease is not trusted. When the executed turns are committed, the leadership is
 //! transferred, and waiting callers ask the next owner.
 //! Invariant: after the transfer was requested, no call is admitted here in this term. openraft refuses every proposal
-//! until another replica leads, even if the transfer fails.
+//! from then on. If the transfer fails, the replicas elect an owner, and without a majority this node gives the shard up (`lease`).
 //! Not here: the choice of the next owner (`replicas`, `node::shutdown`).
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clinch_shard::{Prefetched, Shard};
-use clinch_types::{ActorId, CallError, Epoch, NodeId, fp, planted};
+use clinch_types::{ActorId, NodeId, fp, planted};
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -20,8 +19,6 @@ use super::{Role, ShardTask};
 /// How long new calls wait for the work that this owner has begun. A turn that takes longer may take an hour, and other
 /// callers must not wait for it.
 const DRAIN_MAX: Duration = Duration::from_millis(500);
-/// Timeout of the transfer.
-const TRANSFER_MAX: Duration = Duration::from_secs(2);
 /// Pause after a hand-over that was given up, because such a hand-over delays calls for nothing. The pause doubles with
 /// each further one of the same ownership.
 const AGAIN_MIN: Duration = Duration::from_secs(2);
@@ -63,7 +60,7 @@ impl Again {
 /// A hand-over under way.
 pub(super) struct HandOver {
     to: NodeId,
-    /// The deadline of the current stage.
+    /// Until when the transfer waits for the work that this owner has begun.
     until: Instant,
     /// Whether the transfer was requested.
     is_asked: bool,
@@ -96,7 +93,7 @@ impl ShardTask {
     /// actors are put to sleep first, and turns that do not end in time are abandoned: their callers ask the next
     /// owner.
     pub(super) fn begin_hand_over(&mut self, to: NodeId, leaving: bool) {
-        // A replica without a vote cannot lead. After a transfer to it, this owner would refuse every write until its restart.
+        // A replica without a vote cannot lead. A transfer to it would stop all writes until the next election.
         let membership = self.server.borrow_watched().membership_config.clone();
         if !membership.voter_ids().any(|voter| voter == to.0) {
             return;
@@ -142,7 +139,7 @@ impl ShardTask {
     }
 
     /// Requests the transfer when everything that this owner has begun has ended. Returns whether the hand-over was
-    /// given up. In that case, the parked calls have been admitted here, or answered with an error.
+    /// given up. In that case, the parked calls have been admitted here.
     pub(super) async fn continue_hand_over(&mut self) -> bool {
         let (Some(hand_over), Role::Owner { owner, .. }) = (&mut self.hand_over, &mut self.role) else {
             return false;
@@ -168,7 +165,6 @@ impl ShardTask {
                 }
             }
             hand_over.is_asked = true;
-            hand_over.until = Instant::now() + TRANSFER_MAX;
             let to = hand_over.to;
             tracing::info!(shard = %self.context.shard.id, %to, "handing the shard over");
             fp!("shard.before_transfer");
@@ -178,30 +174,8 @@ impl ShardTask {
             } else if planted!("served-on") {
                 self.end_hand_over();
             }
-        } else if is_late {
-            let to = hand_over.to;
-            self.give_up_shard(to);
         }
         self.hand_over.is_none()
-    }
-
-    /// Gives up the shard, because the transfer has failed and cannot be undone. Callers ask other nodes, while the
-    /// replicas elect an owner.
-    fn give_up_shard(&mut self, to: NodeId) {
-        tracing::warn!(
-            shard = %self.context.shard.id, %to,
-            "the shard could not be handed over within {TRANSFER_MAX:?}: its replicas elect another owner"
-        );
-        let moved = CallError::Moved {
-            shard: self.context.shard.id,
-            owner: Some(to),
-            epoch: Epoch(self.server.borrow_watched().vote.leader_id.term),
-            map_version: self.context.map_version.load(Ordering::Relaxed),
-        };
-        self.lose(Some(to));
-        for (_, _, reply) in std::mem::take(&mut self.parked) {
-            reply.send(Err(moved.clone()));
-        }
     }
 
     fn give_up_hand_over(&mut self) {
