@@ -2,6 +2,8 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
+# For `--version`: --build-arg BUILD_CLINCH_COMMIT=$(git rev-parse HEAD)
+ARG BUILD_CLINCH_COMMIT
 RUN cargo build --locked --profile production --bin clinch --features s3,sql
 
 FROM debian:bookworm-slim

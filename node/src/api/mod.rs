@@ -50,7 +50,7 @@ use clinch_raft::RaftDispatcher;
 use clinch_seams::NodeRng;
 use clinch_storage::Engine;
 pub(crate) use overview::Overview;
-use status::{Advertised, Others, Traffic};
+use status::{Advertised, Others, Releases, Traffic};
 
 /// After the store of this node has failed, pending calls may still be answered by other nodes for this time. It is
 /// longer than an election, and shorter than the time that a stopping gateway waits for pending requests.
@@ -93,6 +93,7 @@ pub(crate) struct NodeBackend {
     pub(crate) heartbeat: Duration,
     pub(crate) others: Mutex<Others>,
     pub(crate) overview: Overview,
+    pub(crate) releases: Releases,
     pub(crate) traffic: Traffic,
     pub(crate) advertised: Advertised,
     pub(crate) backups: Arc<Backups>,
@@ -474,7 +475,9 @@ impl Backend for NodeBackend {
 
     fn prepare_status(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            let state = self.control.state();
             tokio::join!(
+                self.releases.learn(state.as_deref(), &self.transport),
                 self.learn_owners(),
                 self.control.glance(),
                 self.learn_certificate_ends()

@@ -38,7 +38,7 @@ use crate::telemetry::log_filter;
 #[derive(Debug, Parser)]
 #[command(
     name = "clinch",
-    version,
+    version = crate::platform::release::VERSION,
     propagate_version = true,
     disable_help_subcommand = true,
     after_help = "Examples:\n  \

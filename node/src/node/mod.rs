@@ -40,7 +40,7 @@ use self::opening::open_storage;
 use crate::api::access::certificates::Certificates;
 use crate::api::access::follow::{self, Follower};
 use crate::api::access::reload::Reload;
-use crate::api::status::{Advertised, Traffic};
+use crate::api::status::{Advertised, Releases, Traffic};
 use crate::api::{NAMESPACES_MAX, NodeBackend};
 use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
@@ -184,7 +184,7 @@ impl Node {
         dispatcher.put_raft(raft.clone());
         let (mut silent, mut is_answered) = (BTreeSet::new(), false);
         if restarted {
-            // The node has forgotten which leases it granted before the restart. They must expire before it may vote.
+            // openraft renews the leases of the stored votes, but the data may be an older copy. So all leases must expire first.
             // Meanwhile the other nodes report what they know about this one.
             note_stage("it asks the other nodes what they know about it");
             let (seeds, lease) = (&config.cluster.join, config.raft.lease());
@@ -331,6 +331,7 @@ impl Node {
             heartbeat,
             others: Mutex::default(),
             overview: crate::api::Overview::new(dispatcher.clone()),
+            releases: Releases::new(config.node),
             traffic: Traffic::default(),
             backups,
             advertised: Advertised::new(config.advertised()),

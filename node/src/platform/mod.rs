@@ -6,6 +6,7 @@
 #[cfg(feature = "mimalloc")]
 pub(crate) mod allocator;
 pub(crate) mod open_files;
+pub(crate) mod release;
 pub(crate) mod signals;
 
 use std::fmt;

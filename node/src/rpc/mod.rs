@@ -32,6 +32,7 @@ use tokio::time::Instant;
 
 use crate::control::{Control, Removed};
 use crate::driver::{ListTo, NodeCalls, RemoteCall, ShardHandle};
+use crate::platform::release::Release;
 use access::AccessReport;
 use clinch_raft::{RaftDispatcher, kinds, respond};
 use clinch_seams::Tasks;
@@ -366,6 +367,7 @@ impl Handler for Dispatcher {
                 }
             }
             kinds::STATUS => respond(inbound, &Incarnation(self.incarnation.load(Ordering::Relaxed))),
+            kinds::RELEASE => respond(inbound, &Release::own()),
             kinds::SILENT => match self.parts.load().raft.as_ref() {
                 Some(raft) => respond(inbound, &raft.silent(self.here.node, self.here.heartbeat)),
                 None => refuse_while_starting(inbound),

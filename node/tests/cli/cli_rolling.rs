@@ -1,11 +1,12 @@
 //! Restarts each node in turn, like an upgrade, while clients call through the other nodes.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::cli_support::{PATIENCE, program};
+use crate::cli_support::{PATIENCE, program, text};
 use clinch::cli::actors::Counter;
 use clinch::cli::local::{LocalCluster, LocalOptions};
 use clinch_client::{Client, Cluster, HttpClient};
@@ -54,9 +55,9 @@ impl Door {
     }
 }
 
-/// The counter that all callers increment while this node is restarted.
-fn shared_by(restarted: NodeId) -> String {
-    format!("shared-{restarted}")
+/// The counter that all callers increment during this restart.
+fn shared_by(restart: usize) -> String {
+    format!("shared-{restart}")
 }
 
 /// The load while one node is restarted.
@@ -76,9 +77,9 @@ struct Calls {
 }
 
 impl Load {
-    fn begin(cluster: &LocalCluster, client: &Client, restarted: NodeId) -> Self {
+    fn begin(cluster: &LocalCluster, client: &Client, restarted: NodeId, restart: usize) -> Self {
         let mut load = Self {
-            shared: shared_by(restarted),
+            shared: shared_by(restart),
             stop: Arc::default(),
             answered: Vec::new(),
             callers: JoinSet::new(),
@@ -89,14 +90,14 @@ impl Load {
                 let http = cluster.http(node).unwrap();
                 load.call(
                     Door::Http(Box::new(http)),
-                    format!("{restarted}-http-{node}-{number}"),
+                    format!("{restart}-http-{node}-{number}"),
                 );
             }
         }
         for number in 0..CALLERS {
             load.call(
                 Door::Client(client.cluster().clone()),
-                format!("{restarted}-rust-{number}"),
+                format!("{restart}-rust-{number}"),
             );
         }
         load
@@ -245,7 +246,61 @@ async fn settled(cluster: &LocalCluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_node_restarts_in_turn_and_no_call_fails_is_lost_or_waits_for_an_election() {
+    restart_in_turn(&[program(), program()]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a check before a release: RELEASED_PROGRAM names the program of the last one"]
+async fn rolling_upgrade_and_the_way_back_fail_no_call() {
+    let released = PathBuf::from(std::env::var_os("RELEASED_PROGRAM").expect("RELEASED_PROGRAM is set"));
+    restart_in_turn(&[&released, program(), &released]).await;
+}
+
+/// Waits until a node of this build reports for each node what its program says with `--version`.
+async fn shows_releases(cluster: &LocalCluster, at: NodeId, programs: &[&Path]) {
+    let version = |program: &&Path| {
+        std::process::Command::new(program)
+            .arg("--version")
+            .output()
+            .unwrap()
+            .stdout
+    };
+    let expected: Vec<String> = programs.iter().map(|program| text(&version(program))).collect();
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let status = cluster
+            .http(at)
+            .unwrap()
+            .request(http::Method::GET, "/cluster", None)
+            .await
+            .unwrap();
+        let shown = status["nodes"].as_array().unwrap().iter().map(|node| {
+            match (
+                node["release"].as_str().unwrap_or("-"),
+                node["commit"].as_str().unwrap_or("unknown"),
+            ) {
+                ("0.1.0", _) => "clinch 0.1.0\n".to_owned(),
+                (release, commit) => format!("clinch {release} (commit {commit})\n"),
+            }
+        });
+        if shown.eq(expected.iter().cloned()) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{expected:?} are not in {status}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Starts three nodes with the first program, and restarts them in turn with each further one.
+async fn restart_in_turn(programs: &[&Path]) {
     let dir = tempfile::tempdir().unwrap();
+    let installed = dir.path().join("clinch");
+    let install = |program: &Path| {
+        let _absent = std::fs::remove_file(&installed);
+        std::os::unix::fs::symlink(program, &installed).unwrap();
+    };
+    install(programs[0]);
+    let mut running = [programs[0]; 3];
     let lease = LEASE.as_millis();
     let raft = format!(
         "raft.heartbeat-ms = 200\nraft.election-min-ms = {}\nraft.election-max-ms = {lease}",
@@ -253,24 +308,27 @@ async fn each_node_restarts_in_turn_and_no_call_fails_is_lost_or_waits_for_an_el
     );
     let cluster = LocalCluster::start(LocalOptions {
         settings: toml::from_str(&raft).unwrap(),
-        ..LocalOptions::new(dir.path().join("c"), program())
+        ..LocalOptions::new(dir.path().join("c"), installed.clone())
     })
     .await
     .unwrap();
     cluster.wait_ready(PATIENCE).await.unwrap();
     let client = cluster.client().await.unwrap();
     let mut counts = BTreeMap::new();
-    for node in cluster.nodes() {
+    for restart in 0..3 * (programs.len() - 1) {
+        let (node, next) = (cluster.nodes()[restart % 3], programs[1 + restart / 3]);
+        install(next);
+        running[restart % 3] = next;
         settled(&cluster).await;
         let (last, heard) = watch::channel(None);
         let mut listeners = JoinSet::new();
         for (at, gateway) in cluster.gateways() {
             if at != node {
-                let listener = Listener::open(&gateway, &shared_by(node)).await;
+                let listener = Listener::open(&gateway, &shared_by(restart)).await;
                 listeners.spawn(listener.hears(heard.clone()));
             }
         }
-        let mut load = Load::begin(&cluster, &client, node);
+        let mut load = Load::begin(&cluster, &client, node, restart);
         load.more(CALLS).await;
         let asked = Instant::now();
         cluster.stop(node).await.unwrap();
@@ -289,9 +347,12 @@ async fn each_node_restarts_in_turn_and_no_call_fails_is_lost_or_waits_for_an_el
         assert!(longest < LEASE, "a call took {longest:?}");
         let log = std::fs::read_to_string(cluster.log(node)).unwrap();
         assert!(log.contains("all shards are handed over"), "{log}");
+        if next == program() {
+            shows_releases(&cluster, node, &running).await;
+        }
         last.send_replace(Some(count));
         listeners.join_all().await;
-        counts.insert(shared_by(node), count);
+        counts.insert(shared_by(restart), count);
     }
     for (key, count) in counts {
         for node in cluster.nodes() {

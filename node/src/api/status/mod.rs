@@ -4,6 +4,7 @@
 
 mod advertised;
 pub(crate) mod notes;
+mod releases;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use clinch_types::{CallError, Epoch, NodeId, RouteMap, ShardId, codec, kind, pla
 use serde_json::{Value, json};
 
 pub(crate) use self::advertised::Advertised;
+pub(crate) use self::releases::Releases;
 pub(crate) use self::traffic::Traffic;
 use super::{NodeBackend, backup, gives_up};
 use crate::driver::group_of;
@@ -249,10 +251,11 @@ impl NodeBackend {
         let nodes: Vec<Value> = state
             .real_nodes()
             .map(|n| {
+                let (release, commit) = self.releases.of(n).map(|known| (known.version, known.commit)).unzip();
                 json!({
                     "id": n.id, "state": shown(n), "incarnation": n.incarnation, "address": n.address,
                     "gateway": n.gateway, "zone": n.zone, "region": n.region, "codeVersion": n.code_version,
-                    "capacity": n.capacity,
+                    "capacity": n.capacity, "release": release, "commit": commit,
                     "replicas": state.shards_on(n.id).filter(|shard| !state.is_shard_given_up(*shard)).count(),
                     "owned": owned.values().filter(|(owner, _)| *owner == n.id).count(),
                 })

@@ -58,8 +58,8 @@ pub(crate) async fn shards(args: &ShardsArgs) -> Outcome {
     })
 }
 
-/// The `nodes` or `shards` of a cluster as a table of these fields. With several regions, the last column is the region.
-fn table_of(cluster: &Value, list: &str, id: &str, fields: &[&str]) -> String {
+/// The `nodes` or `shards` of a cluster as a table of these fields. With several regions, the region follows, and then `last`.
+fn table_of(cluster: &Value, list: &str, id: &str, fields: &[&str], last: &[&str]) -> String {
     let regions = Some(items(&cluster["regions"])).filter(|regions| regions.len() > 1);
     let row = |item: &Value| {
         let region = regions.map(|regions| {
@@ -70,10 +70,11 @@ fn table_of(cluster: &Value, list: &str, id: &str, fields: &[&str]) -> String {
                 .map_or(&Value::Null, |region| &region["name"])
         });
         let values = ["id"].iter().chain(fields).map(|field| &item[field]);
-        values.chain(region).map(cell).collect()
+        let last = last.iter().map(|field| &item[field]);
+        values.chain(region).chain(last).map(cell).collect()
     };
     let heads = [id].into_iter().chain(fields.iter().copied());
-    let heads = heads.chain(regions.map(|_| "region"));
+    let heads = heads.chain(regions.map(|_| "region")).chain(last.iter().copied());
     let heads: Vec<String> = heads.map(str::to_uppercase).collect();
     let heads: Vec<&str> = heads.iter().map(String::as_str).collect();
     table(&heads, &items(&cluster[list]).iter().map(row).collect::<Vec<_>>())
@@ -111,7 +112,7 @@ fn status_text(cluster: &Value) -> String {
     format!(
         "{}\n\n{}",
         lines.join("\n"),
-        table_of(cluster, "nodes", "node", &fields)
+        table_of(cluster, "nodes", "node", &fields, &["release", "commit"])
     )
 }
 
@@ -142,7 +143,7 @@ fn owners_text(cluster: &Value) -> String {
 
 fn shards_text(cluster: &Value) -> String {
     let fields = ["owner", "epoch", "preferred", "replicas", "voters"];
-    table_of(cluster, "shards", "shard", &fields)
+    table_of(cluster, "shards", "shard", &fields, &[])
 }
 
 #[cfg(test)]
@@ -155,7 +156,7 @@ mod tests {
         let cluster = json!({
             "node": 1, "formed": true, "cluster": "c", "name": "shop", "version": 7,
             "nodes": [{"id": 1, "state": "up", "owned": 1, "replicas": 2, "zone": "", "incarnation": 3,
-                       "gateway": "http://a", "address": "a:1"}],
+                       "gateway": "http://a", "address": "a:1", "release": "0.1.1", "commit": "c0ffee"}],
             "shards": [{"id": 0, "owner": 1, "epoch": 2, "replicas": [1, 2], "voters": [1, 2], "preferred": 1},
                        {"id": 1, "owner": null, "epoch": null, "replicas": [1], "voters": [], "preferred": null}],
         });
@@ -180,7 +181,10 @@ mod tests {
             "{text}"
         );
         assert!(text.contains("\nwithout region eu, calls go on"), "{text}");
-        assert!(text.contains("REGION\n") && text.ends_with(" eu"), "{text}");
+        assert!(
+            text.contains("REGION  RELEASE  COMMIT\n") && text.ends_with(" eu      0.1.1    c0ffee"),
+            "{text}"
+        );
         assert!(shards_text(&regions).ends_with(" us"), "{text}");
         let text = shards_text(&cluster);
         assert!(

@@ -1,0 +1,36 @@
+//! The release of Clinch in this program. `build.rs` finds its commit.
+
+use clinch_types::codec::{Decode, Encode};
+
+/// What `--version` prints after the name of the program.
+pub(crate) const VERSION: &str = concat!(
+    env!("CARGO_PKG_VERSION"),
+    " (commit ",
+    env!("RELEASE_COMMIT"),
+    ")"
+);
+
+/// The release that a node runs: the answer to the request `RELEASE`.
+#[derive(Debug, Clone, Encode, Decode)]
+pub(crate) struct Release {
+    pub(crate) version: String,
+    pub(crate) commit: Option<String>,
+}
+
+impl Release {
+    pub(crate) fn own() -> Self {
+        let commit = env!("RELEASE_COMMIT");
+        Self {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: (commit != "unknown").then(|| commit.to_owned()),
+        }
+    }
+
+    /// The release of a node that does not know the request. The first three releases share one version.
+    pub(crate) fn early() -> Self {
+        Self {
+            version: "0.1.0".to_owned(),
+            commit: None,
+        }
+    }
+}
