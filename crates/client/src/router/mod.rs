@@ -18,6 +18,7 @@ mod routes;
 mod unreachable;
 
 use std::future::Future;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -74,6 +75,7 @@ struct Inner {
     renewed: RwLock<Option<Instant>>,
     order: CallOrder,
     feeds: Feeds,
+    remote_calls: AtomicU64,
 }
 
 impl Router {
@@ -114,6 +116,7 @@ impl Router {
                 renewed: RwLock::new(None),
                 order: CallOrder::default(),
                 feeds: Feeds::default(),
+                remote_calls: AtomicU64::new(0),
             }),
         }
     }
@@ -121,6 +124,12 @@ impl Router {
     /// The current routes.
     pub fn routes(&self) -> Arc<RouteMap> {
         self.inner.known.routes()
+    }
+
+    /// How many calls this router has sent to other nodes, retries included. For tests.
+    #[doc(hidden)]
+    pub fn remote_calls(&self) -> u64 {
+        self.inner.remote_calls.load(Ordering::Relaxed)
     }
 
     /// The last known owner of a shard.
@@ -228,6 +237,7 @@ impl Router {
         body: Bytes,
         left: Duration,
     ) -> Result<T, Failure> {
+        self.inner.remote_calls.fetch_add(1, Ordering::Relaxed);
         let answer = self
             .inner
             .transport

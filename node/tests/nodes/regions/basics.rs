@@ -145,6 +145,11 @@ pub(crate) async fn increment(cluster: &Cluster, key: &str) -> i64 {
     counter.increment(1).await.expect("no call fails")
 }
 
+/// How many calls a node has sent to other regions: each region has one node.
+pub(crate) fn far_calls(node: &Cluster) -> u64 {
+    node.router().remote_calls()
+}
+
 /// Waits until a call takes less than a round trip between the regions.
 async fn is_near(cluster: &Cluster) {
     eventually("a call stays in its region", || async {

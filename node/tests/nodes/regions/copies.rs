@@ -6,9 +6,8 @@ use clinch::StorageEngine;
 use clinch::{Cluster, Consistency, SystemClock};
 use clinch_types::{Clock as _, RegionId};
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
-use super::basics::{ROUND_TRIP, World, increment, unpack};
+use super::basics::{World, far_calls, increment, unpack};
 use super::homes::two_regions;
 use crate::common::{Counter, PATIENCE, eventually};
 
@@ -70,14 +69,14 @@ async fn a_copy_in_another_region_answers_reads_that_may_be_old() {
     us.get::<Counter>("k0").destroy().await.unwrap();
     caught_up(&world).await;
     for key in keys().skip(1) {
-        let begun = Instant::now();
+        let before = far_calls(&eu);
         let counter = eu.get::<Counter>(&key);
         assert_eq!(counter.get_count().consistency(old()).await.unwrap(), 2, "{key}");
-        assert!(begun.elapsed() < ROUND_TRIP, "{key} is read in its own region");
+        assert_eq!(far_calls(&eu), before, "{key} is read in its own region");
         assert_eq!(counter.get_count().await.unwrap(), 2);
     }
     let id = us.get::<Counter>("new").existing().resolve().await.unwrap();
-    let begun = Instant::now();
+    let before = far_calls(&eu);
     assert_eq!(
         eu.get_by_id::<Counter>(id)
             .get_count()
@@ -86,7 +85,7 @@ async fn a_copy_in_another_region_answers_reads_that_may_be_old() {
             .unwrap(),
         1
     );
-    assert!(begun.elapsed() < ROUND_TRIP, "also by id");
+    assert_eq!(far_calls(&eu), before, "also by id");
     let gone = eu
         .get::<Counter>("k0")
         .existing()
@@ -100,10 +99,10 @@ async fn a_copy_in_another_region_answers_reads_that_may_be_old() {
         .await;
     assert_eq!(status, 200, "{answer}");
     eventually("reads go to the actor", || async {
-        let begun = Instant::now();
+        let before = far_calls(&eu);
         let read = eu.get::<Counter>("k1").get_count().consistency(old()).await;
         assert_eq!(read.unwrap(), 2);
-        begun.elapsed() >= ROUND_TRIP
+        far_calls(&eu) > before
     })
     .await;
 }
@@ -265,16 +264,13 @@ async fn a_copy_opens_whole(engine: StorageEngine) {
     caught_up(&world).await;
     for number in 0..10_i64 {
         let shop = eu.in_namespace("shop").raw("counter", format!("c{number}"));
-        let begun = Instant::now();
+        let before = far_calls(&eu);
         let copied = shop
             .action::<i64>("getCount", ())
             .consistency(old())
             .await
             .unwrap();
-        assert!(
-            begun.elapsed() < ROUND_TRIP,
-            "counter {number} is read from the copy"
-        );
+        assert_eq!(far_calls(&eu), before, "counter {number} is read from the copy");
         assert_eq!(copied, number + 1, "counter {number}");
         assert_eq!(shop.action::<i64>("increment", (1,)).await.unwrap(), number + 2);
         let count = eu

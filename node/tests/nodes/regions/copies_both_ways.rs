@@ -6,9 +6,8 @@ use clinch::{Client, ClientConfig, Cluster, SystemClock};
 use clinch_transport::{CertBundle, PeerId};
 use clinch_types::Clock as _;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
-use super::basics::{ROUND_TRIP, World, counters, increment};
+use super::basics::{World, counters, far_calls, increment};
 use super::copies::{add_to_all, keys, old};
 use crate::common::{Counter, TestCluster, eventually};
 
@@ -98,9 +97,9 @@ async fn live_on(lost: usize, left: usize) {
         (here.get::<Counter>("k1"), 2),
         (here.get_by_id::<Counter>(guest), 1),
     ] {
-        let begun = Instant::now();
+        let before = far_calls(&here);
         assert_eq!(counter.get_count().consistency(old()).await.unwrap(), count);
-        assert!(begun.elapsed() < ROUND_TRIP, "the copy answers");
+        assert_eq!(far_calls(&here), before, "the copy answers");
     }
     // This client learns of the loss later than the nodes.
     let identity = CertBundle::load(&world.cluster.certs(), &PeerId::Client("test".into())).unwrap();

@@ -12,7 +12,7 @@ use clinch_types::{ActorId, CallRequest, RegionId, RequestId, SessionId, Target}
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::basics::{ROUND_TRIP, World, counters, increment};
+use super::basics::{World, counters, far_calls, increment};
 use crate::common::{Counter, RawClient, TestCluster, eventually, request_for};
 
 const EU: RegionId = RegionId(0);
@@ -65,9 +65,9 @@ async fn g2_a_key_is_one_actor_in_all_regions() {
     );
     assert_eq!((home(&eu, "mine").await, home(&us, "yours").await), (US, EU));
     for (cluster, key) in [(&us, "mine"), (&eu, "yours")] {
-        let begun = Instant::now();
+        let before = far_calls(cluster);
         increment(cluster, key).await;
-        assert!(begun.elapsed() < ROUND_TRIP, "{key} took {:?}", begun.elapsed());
+        assert_eq!(far_calls(cluster), before, "{key} is called in its region");
     }
 }
 
@@ -333,13 +333,9 @@ async fn g2_g5_an_actor_moves_with_all_that_it_has_while_it_is_called() {
         sum,
         "each call counts once"
     );
-    let begun = Instant::now();
+    let before = far_calls(&us);
     increment(&us, "nomad").await;
-    assert!(
-        begun.elapsed() < ROUND_TRIP,
-        "it is near now: {:?}",
-        begun.elapsed()
-    );
+    assert_eq!(far_calls(&us), before, "it is near now");
     // An actor can decide to move by itself. What the turn has changed stays.
     us.get::<Counter>("nomad").go_to("eu".into()).await.unwrap();
     eventually("it has moved", || async {
