@@ -30,17 +30,13 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
       - name: Install Rust and nextest
         run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
           cargo install --locked cargo-nextest --version 0.9.143
-      - name: Install what needs root
-        run: |
-          sudo apt-get update -qq
-          sudo apt-get install -qq -y --no-install-recommends nginx haproxy nftables
-          sudo apt-get install -qq -y --no-install-recommends promtool || sudo apt-get install -qq -y --no-install-recommends prometheus
-          # Without user namespaces, the tests of hosts and of full disks are skipped.
-          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Allow user namespaces, for the tests of hosts and of full disks
+        run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - name: Run the gate
         run: |
           export TMPDIR="$RUNNER_TEMP"

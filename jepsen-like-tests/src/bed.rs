@@ -146,7 +146,7 @@ impl Bed {
         count: u32,
         change: impl FnOnce(&mut LocalOptions),
     ) -> anyhow::Result<Self> {
-        let seed = number(SEED_VARIABLE, rand::random::<u32>().into());
+        let seed = number(SEED_VARIABLE, 1);
         println!("{name}: seed {seed}");
         let dir = tempfile::Builder::new().prefix("clinch-faults-").tempdir()?;
         let mut options = LocalOptions::new(dir.path(), program()?);

@@ -109,6 +109,7 @@ fn test(root: &Path) -> Result<Outcome> {
     } else {
         &["test"]
     };
+    needs::check_programs()?;
     let skipped = needs::unmet(root)?;
     // Cargo's default test targets. Naming targets would build the examples as tests, and some tests run them as programs.
     let mut args = tested(runner, &["--no-fail-fast", "--", "--include-ignored"]);

@@ -8,6 +8,7 @@ mod gate;
 mod needs;
 mod package;
 mod packages;
+mod pins;
 mod run;
 mod tidy;
 
@@ -23,7 +24,7 @@ Usage: cargo xtask <command>
 
   check [--only STEP]... [--skip STEP]...   run the checks that need only Rust, and print the time of each step
   gate [--only SUITE]... [--skip SUITE]...  run all that a change must pass, and print the totals; also needs Node.js, Python,
-       [--spent SECONDS]                    Chromium, and what .ci/run installs. --spent shortens the budget of time
+       [--spent SECONDS]                    Chromium, and what .ci/tools installs. --spent shortens the budget of time
   fix                                       format the code and apply clippy's automatic fixes
   tidy                                      check only the repository rules: crate dependencies, file lengths, words
   fuzz [PART] [--seconds N] [--keep]        fuzz each decoder whose name contains PART for N seconds (default 10); failing
@@ -31,7 +32,7 @@ Usage: cargo xtask <command>
   package [--program FILE] [--out DIR]      build the program with the profile production, and make a Debian package and an
           [--version VERSION]               archive in DIR (default target/dist). --program takes one that is already built
 
-Steps of check, in order: fmt, tidy, clippy, test, sim, doctest, doc, deny (licences), advisories.
+Steps of check, in order: fmt, tidy, clippy, test, sim, doctest, doc, deny (licences, pinned versions), advisories.
 advisories needs the network and cargo-deny, and runs only when named with --only.
 test skips the tests whose needs this machine does not meet, and lists them with the reason.
 

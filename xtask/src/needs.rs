@@ -76,6 +76,18 @@ const NEEDS: [(&str, Probe); 10] = [
     ),
 ];
 
+/// Programs that many tests run, beside the base utilities of Linux. The README names them.
+const PROGRAMS: [&str; 4] = ["bash", "curl", "git", "tar"];
+
+/// Fails before the long build if one of [`PROGRAMS`] is missing.
+pub(crate) fn check_programs() -> Result<()> {
+    for program in PROGRAMS {
+        let started = Command::new(program).arg("--version").output();
+        started.with_context(|| format!("the tests need the program {program}: install it"))?;
+    }
+    Ok(())
+}
+
 /// A test with `#[ignore]`.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Ignored {
@@ -163,6 +175,16 @@ mod tests {
             found,
             [("listens", "needs IPv6"), ("lasts", "a soak"), ("is_silent", "")]
         );
+    }
+
+    #[test]
+    fn readme_names_the_programs_that_the_tests_need() {
+        for program in PROGRAMS {
+            assert!(
+                include_str!("../../README.md").contains(&format!("`{program}`")),
+                "{program}"
+            );
+        }
     }
 
     #[test]

@@ -118,6 +118,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     let problems: Vec<String> = packages
         .iter()
         .filter_map(|package| rules.problem(package))
+        .chain(crate::pins::problems(packages))
         .collect();
     for problem in &problems {
         println!("error: {problem}");

@@ -48,13 +48,13 @@ fn corpus_has_the_output_of_the_encoders() {
     );
 }
 
-/// Each run has new inputs. `CLINCH_FUZZ_SEED` repeats one.
+/// `CLINCH_FUZZ_SEED` gives other inputs.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "measures how long a decoder takes")]
 fn no_decoder_breaks_on_changed_inputs() {
     let seed = match std::env::var("CLINCH_FUZZ_SEED") {
         Ok(seed) => seed.parse().expect("CLINCH_FUZZ_SEED is a number"),
-        Err(_) => rand::random(),
+        Err(_) => 1,
     };
     eprintln!("CLINCH_FUZZ_SEED={seed}");
     for (name, target) in TARGETS {

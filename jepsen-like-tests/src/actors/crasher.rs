@@ -58,8 +58,8 @@ fn endless(depth: u64) -> u64 {
 /// Blocks the thread until the system ends the process, as it does when memory runs out.
 fn killed() -> u64 {
     std::thread::sleep(std::time::Duration::from_millis(2500));
-    let end = std::process::Command::new("kill")
-        .args(["-9", &std::process::id().to_string()])
+    let end = std::process::Command::new("sh")
+        .args(["-c", "kill -9 $PPID"])
         .status();
     panic!("the process still runs: {end:?}")
 }

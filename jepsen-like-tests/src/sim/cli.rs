@@ -348,7 +348,7 @@ fn names(faults: &[Fault]) -> String {
     clippy::disallowed_methods,
     reason = "new seeds must differ in each run, so they need the real time"
 )]
-pub(super) fn fresh_seed() -> anyhow::Result<u64> {
+fn fresh_seed() -> anyhow::Result<u64> {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?;
     Ok(since.as_secs() * 1000)
 }

@@ -10,7 +10,7 @@ use super::planted::Score;
 const RATES: &str = include_str!("../../corpus/rates.txt");
 /// Minimum detection rate of a required bug, in percent of the seeds.
 const SHARE_MIN: u64 = 10;
-/// Maximum probability that a correct simulator misses a required bug. With a quarter of the bugs each day, a check fails
+/// Maximum probability that a correct simulator misses a required bug. With a quarter of the bugs, a check fails
 /// without a reason with a probability below 1 in 1,000.
 const MISS_MAX: f64 = 5e-5;
 /// Maximum number of seeds for one required bug.
@@ -43,9 +43,17 @@ impl Demand {
 }
 
 /// Decides how a check tries this bug.
-pub(super) fn demand(bug: &str) -> Demand {
+///
+/// # Errors
+/// When its rate was never measured.
+pub(super) fn demand(bug: &str) -> anyhow::Result<Demand> {
     let (caught, tried) = rate(RATES, bug);
-    demand_of(caught, tried)
+    anyhow::ensure!(
+        (1..=tried).contains(&caught),
+        "the planted bug {bug} has no row with a detection in jepsen-like-tests/corpus/rates.txt: measure it with \
+         `jepsen-like-tests planted --only {bug}`, and add its name and the two numbers"
+    );
+    Ok(demand_of(caught, tried))
 }
 
 fn rate(rates: &str, bug: &str) -> (u64, u64) {
@@ -139,6 +147,14 @@ mod tests {
         // Without any knowledge, the next seed detects the bug with a probability of one half.
         assert!((miss(0, 0, 1) - 0.5).abs() < 1e-12);
         assert!((miss(1, 1, 1) - 1.0 / 3.0).abs() < 1e-12);
+    }
+
+    #[test]
+    fn every_planted_bug_has_a_rate() {
+        for bug in crate::sim::bugs::BUGS {
+            demand(bug.name).unwrap();
+        }
+        assert!(demand("new").unwrap_err().to_string().contains("--only new"));
     }
 
     #[test]

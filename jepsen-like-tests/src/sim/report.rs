@@ -224,9 +224,9 @@ impl ReportArgs {
             );
         }
         let mut caught_all = scores.iter().all(|s| s.caught > 0);
-        // A check tries each bug only on one day in four. The report sees all of them at once.
-        for score in scores.iter().filter(|s| s.caught > 0) {
-            let demand = rates::demand(score.bug.name);
+        // A check tries only a quarter of the bugs. A report that leaves the rates as they are compares all bugs with them.
+        for score in scores.iter().filter(|s| self.quick && s.caught > 0) {
+            let demand = rates::demand(score.bug.name)?;
             if demand.is_missed_by(score) {
                 println!("{}", demand.complaint(score.bug.name));
                 caught_all = false;

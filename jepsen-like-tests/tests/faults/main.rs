@@ -1,6 +1,6 @@
 //! Fault tests with real processes: the guarantees hold while nodes are killed and paused under load.
 //!
-//! `CLINCH_SEED` repeats the random choices of a run, but not its timing. `CLINCH_KILL_ROUNDS` and
+//! `CLINCH_SEED` decides the random choices of a run, but not its timing. `CLINCH_KILL_ROUNDS` and
 //! `CLINCH_FAILOVER_KILLS` make a run longer. `TESTED_PROGRAM` tests another program.
 //! Not here: power cuts. After `kill -9` the page cache still has writes that are not synced, so only the simulation
 //! and the power cut tests can detect a missing sync.

@@ -161,7 +161,7 @@ pub(super) static SUITES: [Suite; 18] = [
     },
     Suite {
         name: "sim",
-        about: "the simulator: fresh seeds, the corpus, planted bugs",
+        about: "the simulator: seeds from a hash of the sources, the corpus, planted bugs",
         lane: Lane::Idle,
         uses_build: true,
         run: simulator,

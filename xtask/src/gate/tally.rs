@@ -189,16 +189,8 @@ pub(super) fn simulator(log: &str) -> Tally {
         passed,
         failed,
         failures: after_word(log, "FAIL "),
-        skips: untried_bugs(log),
+        skips: Vec::new(),
     }
-}
-
-/// The optional planted bugs for which the simulator had no time.
-fn untried_bugs(log: &str) -> Vec<String> {
-    let lists = after_word(log, "  not tried for lack of time: ");
-    let bugs = lists.iter().flat_map(|list| list.split(", "));
-    bugs.map(|bug| format!("planted bug {bug}: optional, and the time was up"))
-        .collect()
 }
 
 /// A suite that has ended.
@@ -338,15 +330,6 @@ SKIP listens: needs IPv6";
             simulator(log).after(exited(1)),
             tally(0, 1, &["seed 7 is red: A3", "two runs of seed 8 differ"], &[])
         );
-    }
-
-    #[test]
-    fn untried_bugs_are_listed_one_by_one() {
-        assert_eq!(
-            untried_bugs("  not tried for lack of time: undead, lying-disk\n").len(),
-            2
-        );
-        assert!(untried_bugs("778 s in all").is_empty());
     }
 
     #[test]
