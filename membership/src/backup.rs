@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use clinch_types::{RegionId, ShardId, WallMs};
 
+use crate::layout::LAYOUT_7_NOTE;
 use crate::state::{RUNNERS_NOTE, ShardPlacement};
 use crate::{ClusterState, Command, TokenKind, TokenRecord};
 
@@ -59,7 +60,9 @@ impl ClusterState {
         let shards = self.shards_to_back_up(without).into_iter();
         saved.shards = shards.map(|shard| (shard, nowhere.clone())).collect();
         saved.nodes.clear();
-        saved.tokens.retain(|id, _| id == RUNNERS_NOTE);
+        saved
+            .tokens
+            .retain(|id, _| id == RUNNERS_NOTE || id == LAYOUT_7_NOTE);
         (saved.cluster, saved.version, saved.restore) = (self.origin(), 0, None);
         saved
     }

@@ -220,11 +220,13 @@ pub enum Rejected {
     },
     /// The node cannot read the layout that the cluster has, or is to get.
     #[error(
-        "node {node} runs an earlier release, which cannot read layout 6: start it with the release of the other nodes"
+        "node {node} runs an earlier release, which cannot read layout {layout}: start it with the release of the other nodes"
     )]
     EarlierRelease {
         /// The node.
         node: NodeId,
+        /// The layout.
+        layout: u8,
     },
     /// Earlier releases could not read the state after this command.
     #[error(

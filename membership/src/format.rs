@@ -22,6 +22,8 @@ const REGIONS: u8 = 3;
 const COPIES: u8 = 4;
 /// The format of a state with [`Access`] or [`Restore`].
 const ALL: u8 = 5;
+/// The format of the state in a backup with layout 7. It has the fields of [`ALL`]. Its number keeps earlier releases from restoring it.
+const SAVED_WITH_LAYOUT_7: u8 = 6;
 
 /// The fields of format 1, in their order.
 type Fields = (
@@ -55,8 +57,10 @@ impl ClusterState {
             &self.namespaces,
             &self.tokens,
         );
-        if self.needs_format_5() {
-            let mut bytes = vec![ALL];
+        // Only the state in a backup has no nodes.
+        let is_saved = self.has_layout_7() && self.nodes.is_empty();
+        if is_saved || self.needs_format_5() {
+            let mut bytes = vec![if is_saved { SAVED_WITH_LAYOUT_7 } else { ALL }];
             let all = (fields, &self.regions, &self.copies, &self.access, &self.restore);
             codec::encode_into(&all, &mut bytes)?;
             return Ok(bytes);
@@ -81,7 +85,7 @@ impl ClusterState {
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let (mut access, mut restore): (Access, Option<Restore>) = Default::default();
         let (fields, regions, copies): (Fields, Regions, Copies) = match bytes.split_first() {
-            Some((&ALL, body)) => {
+            Some((&(ALL | SAVED_WITH_LAYOUT_7), body)) => {
                 let (fields, regions, copies);
                 (fields, regions, copies, access, restore) = codec::decode_body(body)?;
                 (fields, regions, copies)

@@ -40,7 +40,7 @@ pub use command::{Command, Desired, Rejected, Setting};
 pub use copies::Copies;
 pub use detector::{Detector, DetectorConfig};
 pub use given_up::Losses;
-pub use layout::{KNOWS_LAYOUT_6, LAYOUT_NEWEST};
+pub use layout::{KNOWS_LAYOUT_6, KNOWS_LAYOUT_7, LAYOUT_NEWEST};
 pub use node::{NodeRecord, NodeState};
 pub use placement::{Placement, PlacementInput, PlacementNode, place};
 pub use regions::{RegionRecord, RegionView, Regions};

@@ -1,6 +1,8 @@
-//! A cluster has layout 6 only while all of its nodes can read it.
+//! A cluster has a layout only while all of its nodes can read it.
 
-use clinch_membership::{ClusterState, Command, KNOWS_LAYOUT_6, NodeRecord, NodeState, Rejected, Settings};
+use clinch_membership::{
+    ClusterState, Command, KNOWS_LAYOUT_6, KNOWS_LAYOUT_7, NodeRecord, NodeState, Rejected, Settings,
+};
 use clinch_types::{ClusterId, Incarnation, NodeId, RegionId, WallMs};
 
 fn join(id: u64, incarnation: u64, is_new_release: bool) -> Command {
@@ -25,7 +27,12 @@ fn join(id: u64, incarnation: u64, is_new_release: bool) -> Command {
 
 #[test]
 fn layout_6_waits_for_the_last_node_and_then_keeps_earlier_releases_out() {
-    let earlier = |id| Err(Rejected::EarlierRelease { node: NodeId(id) });
+    let earlier = |id| {
+        Err(Rejected::EarlierRelease {
+            node: NodeId(id),
+            layout: 6,
+        })
+    };
     let raise = || Command::set_layout_6(WallMs(2));
     let state = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
     let state = state
@@ -40,4 +47,35 @@ fn layout_6_waits_for_the_last_node_and_then_keeps_earlier_releases_out() {
     assert_eq!(state.apply(join(2, 3, false)), earlier(2));
     let id = "layout-6".to_owned();
     assert!(state.apply(Command::RemoveToken { id }).unwrap().has_layout_6());
+}
+
+#[test]
+fn layout_7_includes_6_and_keeps_the_third_release_from_the_cluster_and_its_backups() {
+    let earlier = |id| {
+        Err(Rejected::EarlierRelease {
+            node: NodeId(id),
+            layout: 7,
+        })
+    };
+    let raise = || Command::set_layout_7(WallMs(2));
+    let state = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
+    let state = state.apply(join(1, 1, true)).unwrap();
+    assert_eq!(state.apply(raise()), earlier(1));
+
+    let mut record = state.nodes[&NodeId(1)].clone();
+    record.incarnation = Incarnation(2);
+    record.actor_types.push(KNOWS_LAYOUT_7.to_owned());
+    let state = state
+        .apply(Command::Join { record })
+        .unwrap()
+        .apply(raise())
+        .unwrap();
+    assert!(state.has_layout_6());
+    assert_eq!(state.apply(join(2, 1, true)), earlier(2));
+    let id = "layout-7".to_owned();
+    assert_eq!(state.apply(Command::RemoveToken { id }).unwrap().layout(), 7);
+
+    let saved = state.for_backup(&Default::default()).encode().unwrap();
+    assert_eq!(saved[0], 6, "the third release reads the formats up to 5");
+    assert_eq!(ClusterState::decode(&saved).unwrap().layout(), 7);
 }

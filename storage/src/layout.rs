@@ -18,6 +18,8 @@ pub(crate) const FILE: &str = "layout";
 /// The layout with patches of states and pages of SQL databases. It says nothing about splits, regions and copies, so a word after it
 /// names the [`Layout`], as in `6 regions`.
 const SIX: &str = "6";
+/// The layout with further kinds of records, such as the answers to calls with idempotency keys. It has the words of [`SIX`].
+const SEVEN: &str = "7";
 
 /// Held while the file is changed: the storage changes the number, and the state store adds words.
 static CHANGING: Mutex<()> = Mutex::new(());
@@ -50,7 +52,7 @@ pub(crate) fn is_known(text: &str) -> bool {
     let mut words = text.split_whitespace();
     let is_format = |word: &str| StoreFormat::ALL.iter().any(|format| format.word() == word);
     match words.next() {
-        Some(SIX) => words.all(|word| is_format(word) || Layout::named(word).is_some()),
+        Some(SIX | SEVEN) => words.all(|word| is_format(word) || Layout::named(word).is_some()),
         number => number.and_then(Layout::numbered).is_some() && words.all(is_format),
     }
 }
@@ -108,7 +110,7 @@ impl Layout {
     const ALL: [Self; 4] = [Self::Ordinary, Self::Split, Self::Regions, Self::Copies];
 
     /// The numbers of all layouts, for people.
-    pub(crate) const KNOWN: &str = "2, 3, 4, 5 and 6, also with `redb`, `large-values` or `runners`";
+    pub(crate) const KNOWN: &str = "2, 3, 4, 5, 6 and 7, also with `redb`, `large-values` or `runners`";
 
     /// The number in the file.
     pub(crate) fn number(self) -> &'static str {
@@ -120,7 +122,7 @@ impl Layout {
         }
     }
 
-    /// The word in a file that has the number [`SIX`].
+    /// The word in a file that has the number [`SIX`] or [`SEVEN`].
     fn word(self) -> Option<&'static str> {
         match self {
             Self::Ordinary => None,
@@ -152,7 +154,7 @@ impl Layout {
 
     /// Puts this layout into the words of the file.
     fn put(self, words: &mut Vec<String>) {
-        if words[0] != SIX {
+        if !matches!(words[0].as_str(), SIX | SEVEN) {
             return self.number().clone_into(&mut words[0]);
         }
         words.retain(|word| Self::named(word).is_none());
@@ -215,9 +217,21 @@ impl Storage {
     /// # Errors
     /// When the disk fails.
     pub fn mark_layout_6(&self) -> io::Result<()> {
+        self.raise_number(SIX)
+    }
+
+    /// Keeps releases away that do not know the records of layout 7. Durable on return. Blocks.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn mark_layout_7(&self) -> io::Result<()> {
+        self.raise_number(SEVEN)
+    }
+
+    fn raise_number(&self, number: &str) -> io::Result<()> {
         change(&*self.core.disk, |words| {
             let layout = Layout::of(words);
-            SIX.clone_into(&mut words[0]);
+            words[0] = number.max(&words[0]).to_owned();
             layout.put(words);
         })
     }

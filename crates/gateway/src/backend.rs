@@ -527,11 +527,11 @@ pub trait Backend: Send + Sync + 'static {
         unsupported(text)
     }
 
-    /// Gives the cluster the newest layout. Returns when the cluster has recorded it.
+    /// Gives the cluster this layout, unless it has a later one. Returns when the cluster has recorded it.
     ///
     /// # Errors
     /// When a node does not answer or runs an earlier release, or the cluster cannot decide.
-    fn raise_layout(&self) -> BoxFuture<'_, Result<(), ActorError>> {
+    fn raise_layout(&self, _layout: u8) -> BoxFuture<'_, Result<(), ActorError>> {
         unsupported("setting the layout is not supported here")
     }
 

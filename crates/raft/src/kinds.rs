@@ -78,3 +78,5 @@ pub const ACCESS: u8 = 73;
 pub const OVERVIEW: u8 = 74;
 /// Ask which release the node runs. Releases before 0.1.1 refuse this kind.
 pub const RELEASE: u8 = 75;
+/// The same as [`CAN_LAYOUT_6`], for layout 7. Releases before 0.1.1 refuse this kind.
+pub const CAN_LAYOUT_7: u8 = 77;

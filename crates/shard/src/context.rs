@@ -61,6 +61,8 @@ pub struct Context {
     pub removed_namespaces: Box<dyn Fn(u64) -> Option<RemovedNamespaces> + Send + Sync>,
     /// Returns whether the cluster has layout 6, so that patches of states and pages of SQL databases may be written.
     pub has_layout_6: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Returns whether the cluster has layout 7, so that its records may be written. A new owner may learn it later than the one before.
+    pub has_layout_7: Box<dyn Fn() -> bool + Send + Sync>,
     /// Returns since when the cluster runs what is due: 0 unless it was restored. `None` while it is quiet after a restore.
     pub resumed: Box<dyn Fn() -> Option<WallMs> + Send + Sync>,
     /// Returns the replicas of the shard.

@@ -507,10 +507,10 @@ impl Backend for NodeBackend {
         Box::pin(async move { set.await.map_err(refused) })
     }
 
-    fn raise_layout(&self) -> BoxFuture<'_, Result<(), ActorError>> {
+    fn raise_layout(&self, layout: u8) -> BoxFuture<'_, Result<(), ActorError>> {
         Box::pin(async move {
             self.control
-                .set_layout_6(self.clock.wall())
+                .set_layout(layout, self.clock.wall())
                 .await
                 .map_err(refused)
         })

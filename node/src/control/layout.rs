@@ -1,6 +1,6 @@
 //! Raises the layout of the cluster, and marks data directories with it.
 //!
-//! Invariant: the cluster state gets layout 6 only after each node has kept earlier releases away from its data directory.
+//! Invariant: the cluster state gets a layout only after each node has kept earlier releases away from its data directory.
 //! Not here: refusing nodes of earlier releases (`clinch-membership`), the marks for regions and copies (`regions`).
 
 use std::io;
@@ -13,23 +13,26 @@ use clinch_types::WallMs;
 use super::{CHANGE_MAX, Control, ControlError};
 
 impl Control {
-    /// Gives the cluster layout 6. Returns when the cluster has recorded it.
-    pub(crate) async fn set_layout_6(&self, now: WallMs) -> Result<(), ControlError> {
-        const WHAT: &str = "the cluster cannot get layout 6";
+    /// Gives the cluster layout 6 or 7, unless it has that or a later one. Returns when the cluster has recorded it.
+    pub(crate) async fn set_layout(&self, layout: u8, now: WallMs) -> Result<(), ControlError> {
+        let what = format!("the cluster cannot get layout {layout}");
         let state = self.state();
         let state = state
             .ok_or_else(|| ControlError::Unavailable("this node is not part of a cluster yet".into()))?;
-        if state.has_layout_6() {
+        if state.layout() >= layout {
             return Ok(());
         }
-        let command = Command::set_layout_6(now);
+        let (command, can) = match layout {
+            6 => (Command::set_layout_6(now), kinds::CAN_LAYOUT_6),
+            _ => (Command::set_layout_7(now), kinds::CAN_LAYOUT_7),
+        };
         let checked = state.apply(command.clone());
-        checked.map_err(|why| ControlError::Rejected(format!("{WHAT}: {why}")))?;
+        let raised = checked.map_err(|why| ControlError::Rejected(format!("{what}: {why}")))?;
         // The first question has no effect. So if a node cannot answer, the others can still go back to an earlier release.
-        for question in [kinds::STATUS, kinds::CAN_LAYOUT_6] {
-            self.ask_all(&state, question, WHAT).await?;
+        for question in [kinds::STATUS, can] {
+            self.ask_all(&state, question, &what).await?;
         }
-        let marked = self.inner.storage.mark_layout_6();
+        let marked = mark_layout(&self.inner.storage, &raised);
         marked.map_err(|error| ControlError::Unavailable(format!("the disk of this node fails: {error}")))?;
         self.propose(command, CHANGE_MAX).await
     }
@@ -38,7 +41,9 @@ impl Control {
 /// Marks a data directory for what a cluster state has, before the node uses that state. A node that has lost its disk, or has an older
 /// one from a backup, is not asked again. Without the mark, it would create actors of pinned namespaces in the first region.
 pub(crate) fn mark_layout(storage: &Storage, state: &ClusterState) -> io::Result<()> {
-    if state.has_layout_6() {
+    if state.has_layout_7() {
+        storage.mark_layout_7()?;
+    } else if state.has_layout_6() {
         storage.mark_layout_6()?;
     }
     if state.has_runners() {

@@ -203,6 +203,10 @@ impl LocalReplicas {
             has_layout_6: Box::new(move || {
                 states.borrow().as_deref().is_some_and(ClusterState::has_layout_6)
             }),
+            has_layout_7: {
+                let states = self.control.watch();
+                Box::new(move || states.borrow().as_deref().is_some_and(ClusterState::has_layout_7))
+            },
             resumed: Box::new(move || restore.borrow().as_deref().and_then(ClusterState::resumed)),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             continue_trace,

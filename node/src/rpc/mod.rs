@@ -358,14 +358,16 @@ impl Handler for Dispatcher {
                     None => refuse_while_starting(inbound),
                 }
             }
-            kinds::CAN_REGIONS | kinds::CAN_COPIES | kinds::CAN_COPY_BOTH_WAYS | kinds::CAN_LAYOUT_6 => {
-                match self.parts.load().storage.clone() {
-                    Some(storage) => self
-                        .tasks
-                        .spawn_until_stop(regions::confirm_support(storage, inbound)),
-                    None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
-                }
-            }
+            kinds::CAN_REGIONS
+            | kinds::CAN_COPIES
+            | kinds::CAN_COPY_BOTH_WAYS
+            | kinds::CAN_LAYOUT_6
+            | kinds::CAN_LAYOUT_7 => match self.parts.load().storage.clone() {
+                Some(storage) => self
+                    .tasks
+                    .spawn_until_stop(regions::confirm_support(storage, inbound)),
+                None => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
+            },
             kinds::STATUS => respond(inbound, &Incarnation(self.incarnation.load(Ordering::Relaxed))),
             kinds::RELEASE => respond(inbound, &Release::own()),
             kinds::SILENT => match self.parts.load().raft.as_ref() {

@@ -105,6 +105,7 @@ pub(crate) async fn confirm_support(storage: Storage, inbound: Inbound) {
     let marked = match inbound.kind {
         kinds::CAN_REGIONS => storage.mark_regions(),
         kinds::CAN_LAYOUT_6 => storage.mark_layout_6(),
+        kinds::CAN_LAYOUT_7 => storage.mark_layout_7(),
         _ => storage.mark_copies(),
     };
     match marked {

@@ -119,7 +119,7 @@ fn a_data_directory_with_tokens_opens_closed_and_whole() {
 }
 
 #[test]
-fn a_cluster_of_an_earlier_release_gets_layout_6_only_by_the_command() {
+fn a_cluster_of_an_earlier_release_gets_a_layout_only_by_the_command() {
     let (dir, node, gateway) = start("split.tar.gz", None);
     let layout = || std::fs::read_to_string(dir.path().join("d/data/layout")).unwrap();
     let say = |number: u32| {
@@ -135,7 +135,12 @@ fn a_cluster_of_an_earlier_release_gets_layout_6_only_by_the_command() {
         stdout_of(&["set", "layout", "6", "--gateway", &gateway]);
     }
     assert_eq!(layout(), "6 splits");
-    (5..10).for_each(say);
+    (5..8).for_each(say);
+    for number in ["7", "6"] {
+        stdout_of(&["set", "layout", number, "--gateway", &gateway]);
+        assert_eq!(layout(), "7 splits");
+    }
+    (8..10).for_each(say);
     let history = call(&gateway, &["chatRoom", "long", "history"]);
     assert_eq!(history.matches("message").count(), 1000);
 

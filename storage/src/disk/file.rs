@@ -324,13 +324,14 @@ mod tests {
             "5 large-values redb",
             "6",
             "6 copies redb",
+            "7 splits runners",
         ] {
             std::fs::write(dir.path().join(layout::FILE), layout).unwrap();
             drop(FileDisk::open(dir.path()).expect("its own, in a cluster with splits, regions or copies"));
         }
         std::fs::create_dir(dir.path().join("log")).unwrap();
         for (written, found) in [
-            (Some("7"), "layout 7"),
+            (Some("8"), "layout 8"),
             (Some("5 regions"), "layout 5 regions"),
             (Some("2 other"), "layout 2 other"),
             (None, "layout 1"),
@@ -342,7 +343,7 @@ mod tests {
             }
             let error = FileDisk::open(dir.path()).unwrap_err().to_string();
             assert!(
-                error.contains(found) && error.contains("2, 3, 4, 5 and 6"),
+                error.contains(found) && error.contains("2, 3, 4, 5, 6 and 7"),
                 "{error}"
             );
         }

@@ -73,4 +73,7 @@ async fn layout_6_keeps_the_mark_for_splits_and_implies_no_regions() {
         (layout().as_str(), again.may_have_regions()),
         ("6 copies runners", true)
     );
+    again.mark_layout_7().unwrap();
+    again.mark_layout_6().unwrap();
+    assert_eq!(layout(), "7 copies runners", "the number never falls");
 }

@@ -61,6 +61,7 @@ struct Inner {
     /// What the shard knows of the regions.
     homes: Mutex<Arc<Homes>>,
     has_layout_6: AtomicBool,
+    has_layout_7: AtomicBool,
     /// As [`Context::resumed`].
     resumed: Mutex<Option<WallMs>>,
     /// What the shard knows of removed namespaces.
@@ -145,6 +146,7 @@ impl Engine {
             region,
             homes: Mutex::default(),
             has_layout_6: AtomicBool::new(true),
+            has_layout_7: AtomicBool::new(true),
             resumed: Mutex::new(Some(WallMs(0))),
             removed: Mutex::default(),
             peer: Mutex::new(None),
@@ -207,6 +209,10 @@ impl Engine {
                 Box::new(move || *engine.0.resumed.lock())
             },
             has_layout_6: Box::new(move || layout.0.has_layout_6.load(Ordering::Relaxed)),
+            has_layout_7: {
+                let engine = self.clone();
+                Box::new(move || engine.0.has_layout_7.load(Ordering::Relaxed))
+            },
             replicas: Box::new(|| Replicas {
                 up: vec![(NodeId(1), Duration::MAX)],
                 all: 1,
@@ -268,6 +274,11 @@ impl Engine {
     /// Makes the cluster quiet, as after a restore, or resumes it. The next ownership knows it.
     pub fn set_quiet(&self, is_quiet: bool) {
         *self.0.resumed.lock() = (!is_quiet).then(|| self.0.clock.wall());
+    }
+
+    /// Says whether the cluster has layout 7. It has, unless this is called.
+    pub fn set_layout_7(&self, has: bool) {
+        self.0.has_layout_7.store(has, Ordering::Relaxed);
     }
 
     /// Says whether the cluster has layout 6. It has, unless this is called.

@@ -280,7 +280,7 @@ impl NodeBackend {
             "version": state.version, "nodes": nodes, "shards": shards, "problem": self.raft.doubts().explanation(),
             "regions": self.regions_seen(state), "control": self.votes_seen(state), "replicas": state.settings.replicas,
             "backup": state.last_backup().map(|at| json!({ "at": at })), "restore": backup::restore_seen(state),
-            "layout": if state.has_layout_6() { 6 } else { 5 },
+            "layout": state.layout(),
             "engine": self.engine.map(|engine| engine.to_string()),
         })
     }

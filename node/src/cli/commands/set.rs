@@ -44,8 +44,9 @@ enum SetCommand {
     },
     /// Let a cluster of an earlier release use the newest format of data
     #[command(
-        after_help = "Layout 6 stores only the changes of large states, and allows SQL. All nodes must be up and run this release. \
-                      Afterwards no earlier release opens their data. New clusters begin with layout 6.\n\nExample:\n  clinch set layout 6"
+        after_help = "Layout 6 stores only the changes of large states, and allows SQL. Layout 7 includes it, and stores \
+                      the answers to calls with an Idempotency-Key. All nodes must be up and run this release. \
+                      Afterwards no earlier release opens their data. New clusters begin with layout 7.\n\nExample:\n  clinch set layout 7"
     )]
     Layout {
         /// Number of the layout

@@ -42,14 +42,14 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
 }
 
 async fn set_layout(gateway: &Gateway, layout: i64) -> Result<Response, HttpError> {
-    if layout != i64::from(LAYOUT_NEWEST) {
+    let Ok(number @ 6..=LAYOUT_NEWEST) = u8::try_from(layout) else {
         let text = format!(
-            "layout is {layout}: choose {LAYOUT_NEWEST}, the newest one. A cluster never goes back to an earlier layout"
+            "layout is {layout}: choose 6, or {LAYOUT_NEWEST}, the newest one. A cluster never goes back to an earlier layout"
         );
         return Err(HttpError::invalid_input(text));
-    }
+    };
     let _permit = gateway.admit()?;
-    gateway.backend.raise_layout().await?;
+    gateway.backend.raise_layout(number).await?;
     Ok(audit::with_details(
         json_of(&json!({ "layout": layout })),
         format!("layout={layout}"),
