@@ -24,9 +24,9 @@ async function call(page, action, args) {
 }
 
 export default {
-	async "the timeline of a workflow is shown, and its run is cancelled and retried"(browser) {
+	async "the timeline of a workflow that waits without end is shown, and its run is cancelled and retried"(browser) {
 		const id = await made("purchase", "lamp");
-		await ask("POST", `gateway/${id}/action/start`, { args: [3_600_000] });
+		await ask("POST", `gateway/${id}/action/start`, { args: [Number.MAX_SAFE_INTEGER] });
 		const reaches = async (state, last) => {
 			const until = Date.now() + PATIENCE_MS;
 			for (;;) {
@@ -42,7 +42,7 @@ export default {
 			await page.part("Workflows").getByRole("button", { name: label }).click();
 			await page.page.getByRole("dialog").getByRole("button", { name: confirmed }).click();
 		};
-		await page.row("approval").filter({ hasText: "waiting" }).waitFor();
+		await page.row("approval").filter({ hasText: "waiting" }).filter({ hasText: "until after the year 275000" }).waitFor();
 		await press("Cancel the run", "Cancel the run");
 		await reaches("cancelled", "release");
 		await page.page.getByRole("button", { name: "Refresh" }).click();

@@ -40,10 +40,20 @@ export function ago(ms) {
 	return ms > 0 ? `${span} ago` : `in ${span}`;
 }
 
-/** @param {number} ms Since 1970. A schedule may be due after the last day that `Date` knows. */
-export const exactly = (ms) => new Date(Math.min(Number(ms), 8e15)).toISOString().replace("T", " ").replace("Z", " UTC");
+/**
+ * The gateway writes a large integer as a marker and a text.
+ * @param {unknown} value
+ */
+export const numberOf = (value) => Number(Array.isArray(value) ? value[1] : value);
 
-/** @param {number} ms */
+/** @param {unknown} ms Since 1970. A schedule or a wait may end after the last day that `Date` knows. */
+export function exactly(ms) {
+	const date = new Date(numberOf(ms));
+	if (Number.isNaN(date.getTime())) return numberOf(ms) > 0 ? "after the year 275000" : UNKNOWN;
+	return date.toISOString().replace("T", " ").replace("Z", " UTC");
+}
+
+/** @param {unknown} ms */
 export const time = (ms) => exactly(ms).replace(/\.\d+/, "");
 
 /** @param {unknown} value */

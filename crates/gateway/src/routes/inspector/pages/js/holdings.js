@@ -1,7 +1,7 @@
 // What an actor has and the inspector only shows: its schedules and its connections.
 
 import { card, code, el, empty, faint, patch, pill } from "./dom.js";
-import { ago, counted, duration, listed, plain, time, whole } from "./format.js";
+import { ago, counted, duration, listed, numberOf, plain, time, whole } from "./format.js";
 
 /** @typedef {import("./types.js").Part} Part */
 
@@ -11,12 +11,6 @@ import { ago, counted, duration, listed, plain, time, whole } from "./format.js"
  * @param {import("./types.js").Child[]} items
  */
 export const itemList = (label, items) => el("ul", { class: "items", tabindex: 0, "aria-label": label }, items.map((item) => el("li", {}, item)));
-
-/**
- * The gateway writes a large integer as a marker and a text.
- * @param {unknown} value
- */
-const numberOf = (value) => Number(Array.isArray(value) ? value[1] : value);
 
 /** @param {any} schedule */
 function scheduleOf({ name, action, args, dueMs, repeats, runs }) {
