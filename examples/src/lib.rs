@@ -13,6 +13,7 @@
 //! | `tenant` | an SQLite database in each actor |
 //! | `mirror_sqlite` | every change of the state in an external database, in order and once |
 //! | `axum_app` | a node inside a web application |
+//! | `own_routes` | all commands of `clinch`, with an asynchronous set-up and HTTP routes of the program |
 //! | `chat` | a chat room in a browser page: raw HTTP and raw WebSockets of one actor |
 //! | `agent` | an agent that streams a model's answer piece by piece |
 //!
@@ -53,6 +54,8 @@ mod guides {
     /// Has no Rust code: `node/tests/cli` reads such files.
     #[doc = include_str!("../../docs/guide/settings.md")]
     struct Settings;
+    #[doc = include_str!("../../docs/guide/embedding.md")]
+    struct Embedding;
     /// Has no Rust code: `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/access.md")]
     struct Access;

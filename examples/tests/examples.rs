@@ -299,3 +299,58 @@ async fn a_program_of_ones_own_serves_its_own_actors() {
     );
     node.kill().await.expect("it runs");
 }
+
+#[tokio::test]
+async fn an_app_has_its_set_up_and_routes_and_keeps_commands_settings_and_reloads() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let config = clinch::NodeConfig::embedded(dir.path()).expect("certificates");
+    let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
+    let (address, listen) = (free.expect("a port").to_string(), config.listen);
+    let file = format!(
+        "node = 1\ndata-dir = 'data'\ncert-dir = 'certs'\nlisten = '{listen}'\ngateway = ['{address}']\n\
+         cluster = {{ bootstrap = true, replicas = 1, shards = 1 }}\n"
+    );
+    let write = |name, text: &str| std::fs::write(dir.path().join(name), text).expect("writable");
+    let command = |args: &str| {
+        let mut command = program("own_routes");
+        command.args(args.split(' ')).current_dir(dir.path());
+        command
+    };
+    let run = async |args: &str| {
+        timeout(PATIENCE, command(args).output())
+            .await
+            .expect("an end")
+            .expect("it starts")
+    };
+    write("node.toml", &file);
+    assert!(
+        run("config check node.toml").await.status.success(),
+        "it needs no set-up"
+    );
+    for args in ["start --config node.toml", "dev"] {
+        let failed = run(args).await;
+        assert_eq!(failed.status.code(), Some(1));
+        assert!(String::from_utf8_lossy(&failed.stderr).contains("has failed: price.txt"));
+    }
+
+    write("price.txt", "5");
+    let mut app = command("start --config node.toml")
+        .stderr(Stdio::null())
+        .spawn()
+        .expect("it starts");
+    let ready = async {
+        while TcpStream::connect(&address).await.is_err()
+            || !http(&address, "GET /ready").await.contains("200 OK")
+        {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(PATIENCE, ready).await.expect("ready in time");
+    assert!(http(&address, "GET /").await.ends_with("each item costs 5"));
+    assert!(http(&address, "POST /bills/ada").await.ends_with("\n5"));
+    write("node.toml", &format!("{file}auth = 'tokens'"));
+    assert!(run(&format!("reload --gateway {address}")).await.status.success());
+    assert!(http(&address, "GET /cluster").await.contains("401 Unauthorized"));
+    assert!(http(&address, "POST /bills/ada").await.ends_with("\n10"));
+    app.kill().await.expect("it ends");
+}

@@ -30,7 +30,8 @@
 //! |---|---|
 //! | define an actor | [`macro@actor`], and [`Ctx`] for its KV storage, schedules, queues and events |
 //! | give a program the commands `dev`, `up` and `start` | [`cli::main_with`] |
-//! | run a node in a test or inside a program | [`RunNode`], [`NodeConfig`], [`Tuning`] |
+//! | add asynchronous set-up and HTTP routes to such a program | [`cli::App`] |
+//! | run a node in a test or inside a program | [`RunNode`], [`Settings`], [`NodeConfig`], [`Tuning`] |
 //! | call actors | [`Cluster`], from a [`Node`] or a [`Client`]; [`HttpClient`] through a gateway |
 //!
 //! # Features
@@ -87,7 +88,7 @@ pub use clinch_actor::{
 #[cfg(feature = "typescript")]
 pub use clinch_actor::{TypeScriptError, WideIntegers, ts_rs};
 pub use clinch_client::{Client, ClientConfig, Cluster, HttpClient, Trust, gateway_url};
-pub use clinch_gateway::Network;
+pub use clinch_gateway::{GatewayConfig, Network};
 pub use clinch_raft::RaftConfig;
 pub use clinch_shard::{EventBatch, EventHub, EventStream, ProposerConfig};
 pub use clinch_transport::{CertBundle, PeerId};
@@ -95,6 +96,8 @@ pub use clinch_types::{
     ActorError, ActorId, ActorInfo, CallError, CallMeta, Epoch, Key, KeyError, NodeId, Reaction, RegionId,
     RequestId, SessionId, ShardId, Version, WallMs,
 };
+pub use config::file::Settings;
+pub use config::tokens::{Sha256, TokenKind};
 pub use config::tuning::{
     Auth, ClusterTuning, HttpTuning, MovesTuning, RaftTuning, RunnersTuning, StorageEngine, StorageTuning,
     Tuning,

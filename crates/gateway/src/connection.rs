@@ -7,13 +7,14 @@
 
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use axum::extract::ConnectInfo;
 use axum::extract::Request;
 use axum::response::Response;
 use clinch_types::{CallError, code};
@@ -240,13 +241,16 @@ impl Shared {
         if client.is_limited() {
             request.extensions_mut().insert(client.clone());
         }
-        if audit::may_apply(&request) {
+        if audit::may_apply(&request) || self.routes.app_for(&request).is_some() {
             let (peer, trusted) = &self.from;
             let sender = match proxies::is_trusted(trusted, *peer) {
                 true => proxies::client_of(trusted, *peer, request.headers()),
                 false => *peer,
             };
             request.extensions_mut().insert(audit::Sender(sender));
+            request
+                .extensions_mut()
+                .insert(ConnectInfo(SocketAddr::new(sender, 0)));
         }
         let request = drain_body::drained(request, &self.context.tracker);
         let pending = self.requests.begin();

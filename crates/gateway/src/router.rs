@@ -31,6 +31,7 @@ use crate::limits::backlog::{Backlogs, Streamed};
 use crate::limits::per_address::Client;
 use crate::routes::actor::{action, manager, queue, raw, status, stored};
 use crate::routes::admin::{self, backups, copies, namespaces, nodes, overview, regions, settings, shards};
+use crate::routes::app::AppRoutes;
 use crate::routes::runners::pools;
 use crate::routes::{inspector, node, runners};
 use crate::state::{ConnectionContext, Gateway};
@@ -57,6 +58,7 @@ pub struct Routes {
     router: Router,
     /// Answers POST requests without the layers of the router. These only matter for other methods, such as HEAD.
     gateway: Option<Arc<Gateway>>,
+    app: Option<Arc<AppRoutes>>,
     /// The routes that answer in place of these, once they are set.
     later: Option<Arc<SetOnce<Routes>>>,
 }
@@ -74,8 +76,21 @@ impl Routes {
         Self {
             router,
             gateway: Some(gateway),
+            app: None,
             later: None,
         }
+    }
+
+    /// Gives a program's router the paths that the gateway does not use. Without a router they get 503, for a node that starts.
+    #[must_use]
+    pub fn with_app(self, router: Option<Router>) -> Self {
+        let app = Some(Arc::new(AppRoutes::new(router)));
+        Self { app, ..self }
+    }
+
+    /// The routes of the program, if the request is for them.
+    pub(crate) fn app_for<B>(&self, request: &http::Request<B>) -> Option<&AppRoutes> {
+        self.app.as_deref().filter(|app| app.take(request))
     }
 
     /// These routes until `later` is set, and then those, also on connections that are open. So a node answers while it starts.
@@ -103,12 +118,16 @@ impl Routes {
     }
 
     fn answer_now(&self, request: Request) -> impl Future<Output = Response> {
-        match &self.gateway {
-            Some(gateway) if request.method() == Method::POST => Either::Left(answer(gateway, request)),
+        match (&self.gateway, self.app_for(&request)) {
+            (Some(gateway), Some(app)) => Either::Right(app.answer(gateway, request).boxed()),
+            (Some(gateway), None) if request.method() == Method::POST => {
+                Either::Left(answer(gateway, request))
+            }
             // A router is always ready.
             _ => Either::Right(
-                Box::pin(tower::Service::call(&mut self.router.clone(), request))
-                    .map(|Ok(response)| response),
+                tower::Service::call(&mut self.router.clone(), request)
+                    .map(|Ok(response)| response)
+                    .boxed(),
             ),
         }
     }
@@ -119,6 +138,7 @@ impl From<Router> for Routes {
         Self {
             router,
             gateway: None,
+            app: None,
             later: None,
         }
     }

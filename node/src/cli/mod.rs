@@ -8,6 +8,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod actors;
+mod app;
 mod ask;
 mod backup;
 mod check;
@@ -28,6 +29,7 @@ use clap::{Parser, Subcommand};
 use clinch_actor::Registry;
 
 pub use crate::config::file::load as load_config;
+pub use app::App;
 use commands::{cert, config, dev, namespaces, nodes, regions, runners, set, shard, start, status, up};
 use exit::{Outcome, ResultExt as _};
 
@@ -95,7 +97,7 @@ pub fn main() -> ExitCode {
 }
 
 /// Runs all commands of `clinch` in your own program. `dev`, `up` and `start` serve the actors of `registry`; `demo`
-/// uses its own counter. An invalid registry ends the program with exit code 2.
+/// uses its own counter. An invalid registry ends the program with exit code 2. [`App`] also takes a set-up and HTTP routes.
 ///
 /// ```no_run
 /// # use clinch::prelude::*;
@@ -108,6 +110,10 @@ pub fn main() -> ExitCode {
 /// }
 /// ```
 pub fn main_with(registry: Registry) -> ExitCode {
+    App::new(registry).main()
+}
+
+fn main_of(app: App) -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
@@ -117,11 +123,12 @@ pub fn main_with(registry: Registry) -> ExitCode {
             return ExitCode::from(code);
         }
     };
-    match registry
+    match app
+        .registry
         .check()
         .map_err(anyhow::Error::new)
         .usage()
-        .and_then(|()| run(cli.command, registry))
+        .and_then(|()| run(cli.command, app))
     {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -131,7 +138,7 @@ pub fn main_with(registry: Registry) -> ExitCode {
     }
 }
 
-fn run(command: Command, registry: Registry) -> Outcome {
+fn run(command: Command, app: App) -> Outcome {
     let spans = observe::begin(match &command {
         Command::Start(_) => log_filter::DEFAULT,
         Command::Dev(args) if args.verbose => log_filter::DEFAULT,
@@ -143,14 +150,14 @@ fn run(command: Command, registry: Registry) -> Outcome {
     let outcome = runtime.block_on(spans.around(async {
         match command {
             Command::New(args) => new::run(&args),
-            Command::Dev(args) => Box::pin(dev::run(args, registry)).await,
+            Command::Dev(args) => Box::pin(dev::run(args, app)).await,
             Command::Up(args) => Box::pin(up::run(args)).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,
-            Command::Start(args) => Box::pin(start::run(args, registry)).await,
+            Command::Start(args) => Box::pin(start::run(args, app)).await,
             Command::Config(args) => config::run(&args),
             Command::Status(args) => status::status(&args).await,
             Command::Shards(args) => status::shards(&args).await,
-            Command::Actors(args) => commands::actors::run(&args, &registry).await,
+            Command::Actors(args) => commands::actors::run(&args, &app.registry).await,
             Command::Namespaces(args) => namespaces::run(&args).await,
             Command::Tokens(args) => commands::tokens::run(&args).await,
             Command::Runner(args) => runner::run(&args).await,
@@ -170,7 +177,7 @@ fn run(command: Command, registry: Registry) -> Outcome {
             Command::Doctor(args) => doctor::run(args).await,
             Command::Completions(args) => commands::completions::run(&args),
             #[cfg(feature = "typescript")]
-            Command::Typescript(args) => commands::typescript::run(&args, &registry),
+            Command::Typescript(args) => commands::typescript::run(&args, &app.registry),
         }
     }));
     // Remaining tasks, like a DNS lookup or the closing of a connection, must not delay the exit.

@@ -1,17 +1,13 @@
 //! The log of the program, and the export of the spans of turns to an OpenTelemetry collector.
 
-use std::io;
-
 use clinch_types::text;
-use tracing::{Level, Metadata};
-use tracing_subscriber::filter::{FilterExt as _, LevelFilter, filter_fn};
-use tracing_subscriber::layer::{Filter, SubscriberExt as _};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, Layer as _};
 
 use super::exit::{Outcome, ResultExt as _};
 use super::terminal::say;
-use crate::telemetry::log_filter;
+use crate::telemetry::{log, log_filter};
 
 /// The variable with the filter of the log, as in `CLINCH_LOG=debug` or `CLINCH_LOG=info,openraft=debug`.
 const LOG_VARIABLE: &str = "CLINCH_LOG";
@@ -30,13 +26,7 @@ pub(super) struct Spans {
 pub(super) fn begin(default: &str) -> Outcome<Spans> {
     let typed = std::env::var_os(LOG_VARIABLE).unwrap_or_default();
     let (filter, doubt) = filter(&typed.to_string_lossy(), default).usage()?;
-    let colours = io::IsTerminal::is_terminal(&io::stderr());
-    let log = tracing_subscriber::fmt::layer()
-        .with_writer(move || Log { colours })
-        .with_ansi(colours)
-        // These errors are printed with a macro that panics when the reader of stderr has ended.
-        .log_internal_errors(false)
-        .with_filter(log_filter::replaceable(filter).and(shows_no_data()));
+    let log = log::layer(filter);
     if let Some(doubt) = doubt {
         say(&doubt);
     }
@@ -54,14 +44,6 @@ pub(super) fn begin(default: &str) -> Outcome<Spans> {
     })
 }
 
-/// Excludes trace events of the state store: they contain the written data, including secrets of the cluster.
-fn shows_no_data<S>() -> impl Filter<S> {
-    let harmless =
-        |event: &Metadata<'_>| *event.level() != Level::TRACE || !event.target().starts_with("sled");
-    // The level is limited by the other filter.
-    filter_fn(harmless).with_max_level_hint(LevelFilter::TRACE)
-}
-
 /// Parses the text of the variable to a filter, with a warning if the text may be a mistake.
 fn filter(typed: &str, default: &str) -> anyhow::Result<(EnvFilter, Option<String>)> {
     let bare = match text::setting(typed) {
@@ -76,27 +58,6 @@ fn filter(typed: &str, default: &str) -> anyhow::Result<(EnvFilter, Option<Strin
     })?;
     let doubt = log_filter::doubt(bare).map(|doubt| format!("{LOG_VARIABLE}: {doubt}"));
     Ok((filter, doubt))
-}
-
-/// Writes the log to stderr. Each event is one line. A write error is ignored, so that the program continues when the
-/// reader of stderr has ended.
-struct Log {
-    /// Whether the log is coloured. Then escape characters are kept; those in text of users are removed before.
-    colours: bool,
-}
-
-impl io::Write for Log {
-    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(event);
-        let line = text.trim_end_matches('\n');
-        let shown = text::visible_but(line, |c| c == '\t' || c == '\u{1b}' && self.colours);
-        let _ = writeln!(io::stderr().lock(), "{shown}");
-        Ok(event.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 impl Spans {

@@ -21,7 +21,8 @@ pub struct Tuning {
     pub region: Option<String>,
     /// When the gateway requires tokens. Default: [`Auth::Auto`].
     pub auth: Auth,
-    /// The filter of the log, as in `info,openraft=debug`. Only the commands use it. Default: empty, which means `info`.
+    /// The filter of the log, as in `info,openraft=debug`. A program with its own subscriber of `tracing` keeps its own filter.
+    /// Default: empty, which means `info`.
     pub log: String,
     /// Additional settings of the section `cluster`.
     pub cluster: ClusterTuning,

@@ -7,17 +7,18 @@ use clinch_actor::Registry;
 use clinch_seams::Tasks;
 
 use super::Node;
-use super::listeners::Listeners;
+use super::listeners::{Listeners, MakeRoutes};
 use super::local::LocalNode;
 use super::region_name::Named;
 use super::shutdown::is_removal;
-use crate::api::access::reload::Source;
 use crate::api::auth::Tokens;
 use crate::api::starting::Starting;
 use crate::config::NodeConfig;
+use crate::config::file::Settings;
 use crate::config::tuning::Tuning;
 use crate::platform::Platform;
 use crate::platform::signals::{AskedBy, Signals};
+use crate::telemetry::log;
 use crate::telemetry::scrape::Metrics;
 use crate::telemetry::start_stage::{Stage, note_stage};
 
@@ -25,6 +26,15 @@ use crate::telemetry::start_stage::{Stage, note_stage};
 pub trait RunNode {
     /// A node with this configuration and these actor types.
     fn node(self, config: NodeConfig) -> NodeBuilder;
+
+    /// A node with all settings of a file, and these actor types. A reload reads the file again.
+    fn node_from(self, settings: Settings) -> NodeBuilder
+    where
+        Self: Sized,
+    {
+        let builder = self.node(settings.node.clone());
+        NodeBuilder { settings, ..builder }
+    }
 
     /// Starts a single node without a configuration, for tests. It has a real disk and a real log. Its data are deleted
     /// when the node ends.
@@ -45,10 +55,10 @@ impl RunNode for Registry {
     fn node(self, config: NodeConfig) -> NodeBuilder {
         NodeBuilder {
             registry: self,
-            config,
+            settings: Settings::of_config(config),
             tuning: Tuning::default(),
             platform: Platform::default(),
-            source: None,
+            routes: None,
         }
     }
 
@@ -64,14 +74,15 @@ impl RunNode for Registry {
 /// A node before its start.
 pub struct NodeBuilder {
     registry: Registry,
-    config: NodeConfig,
+    settings: Settings,
+    /// What the program has given to [`NodeBuilder::tuning`].
     tuning: Tuning,
     platform: Platform,
-    source: Option<Source>,
+    routes: Option<MakeRoutes>,
 }
 
 impl NodeBuilder {
-    /// Sets the settings that are not part of [`NodeConfig`].
+    /// Sets the settings that are not part of [`NodeConfig`]. One that has its default here keeps the value of the node's file.
     #[must_use]
     pub fn tuning(mut self, tuning: Tuning) -> Self {
         self.tuning = tuning;
@@ -85,9 +96,20 @@ impl NodeBuilder {
         self
     }
 
-    /// Says where a reload finds the settings. Without this, it reads only the certificates.
-    pub(crate) fn reloading(mut self, source: Source) -> Self {
-        self.source = Some(source);
+    /// Serves the program's own `axum` router on the addresses of the gateway. `make` is called once, at the end of the start. The
+    /// routers of several calls are merged.
+    ///
+    /// The router gets all paths whose first segment the gateway does not use. TLS and the limits for connections and client
+    /// addresses apply to it. Tokens and `http.allowed-origins` do not.
+    #[must_use]
+    pub fn routes(
+        mut self,
+        make: impl FnOnce(&Node) -> clinch_gateway::Router + Send + Sync + 'static,
+    ) -> Self {
+        self.routes = Some(match self.routes {
+            Some(earlier) => Box::new(|node| earlier(node).merge(make(node))),
+            None => Box::new(make),
+        });
         self
     }
 
@@ -99,25 +121,32 @@ impl NodeBuilder {
     /// does not admit the node.
     pub async fn start(mut self) -> anyhow::Result<Node> {
         self.registry.check()?;
-        self.config = self.config.validate_with(&self.tuning)?;
-        self.tuning = self.tuning.validate()?;
+        self.settings.tune(&self.tuning)?;
+        // Not validated: what that normalises would count as a change of the program.
+        let source = self.settings.clone();
+        self.settings = self.settings.validate()?;
+        let Settings {
+            node: config, tuning, ..
+        } = &self.settings;
+        if source.has_file() {
+            log::obey(&tuning.log)?;
+        }
         let (stage, door) = (Stage::default(), Tasks::default());
         let closes_gateways = door.stop().clone().drop_guard();
         let starting = Starting {
             stage: stage.clone(),
             tokens: Tokens::new(
-                self.config.tokens.clone(),
-                self.config.requires_tokens(&self.tuning),
+                config.tokens.clone(),
+                config.requires_tokens(tuning),
                 self.platform.clock.clone(),
             ),
             registry: self.registry.clone(),
             metrics: Metrics::of_process()?,
         };
         let clock = self.platform.clock.clone();
-        let gateways = Listeners::open(&self.config, &self.tuning, starting, clock, door.clone())?;
-        let source = self.source.take();
+        let gateways = Listeners::open(config, tuning, starting, self.routes.take(), clock, door.clone())?;
         let started = stage.follow(Box::pin(self.start_behind(gateways))).await;
-        if let (Ok(node), Some(source)) = (&started, source) {
+        if let Ok(node) = &started {
             node.parts.backend.reload.read_from(source);
         }
         match started {
@@ -129,7 +158,7 @@ impl NodeBuilder {
     }
 
     async fn start_behind(self, gateways: Listeners) -> anyhow::Result<Node> {
-        let (mut config, tuning) = (self.config, self.tuning);
+        let (mut config, tuning) = (self.settings.node, self.settings.tuning);
         let Some(name) = &tuning.region else {
             return Node::start(Arc::new(config), &tuning, self.registry, self.platform, gateways).await;
         };
@@ -146,7 +175,7 @@ impl NodeBuilder {
 
     /// Starts the node and runs it until a signal stops the process (SIGINT, SIGTERM, or SIGHUP of a terminal that
     /// closes) or the store fails. After SIGTERM it first waits as [`Node::announce_stop`] does, unless a second signal comes.
-    /// SIGUSR1 makes it read its certificates again.
+    /// SIGUSR1 makes it read its file and its certificates again.
     ///
     /// # Errors
     /// As [`NodeBuilder::start`], and the fatal error of a running node.

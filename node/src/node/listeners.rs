@@ -7,14 +7,13 @@ use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use clinch_gateway::{Routes, Tls};
+use clinch_gateway::{Router, Routes, Tls};
 use clinch_seams::Tasks;
 use clinch_types::Clock;
 use socket2::{Domain, Socket, Type};
 use tokio::sync::SetOnce;
 
-use super::certificates;
-use crate::api::NodeBackend;
+use super::{Node, certificates};
 use crate::api::auth::Tokens;
 use crate::api::starting::Starting;
 use crate::config::NodeConfig;
@@ -23,10 +22,14 @@ use crate::config::tuning::Tuning;
 /// Connections that the system holds until the gateway accepts them.
 const BACKLOG: i32 = 1024;
 
+/// Makes the program's own routes.
+pub(crate) type MakeRoutes = Box<dyn FnOnce(&Node) -> Router + Send + Sync>;
+
 /// The gateways of a node that starts.
 pub(crate) struct Listeners {
-    addresses: Vec<SocketAddr>,
-    tasks: Tasks,
+    pub(super) addresses: Vec<SocketAddr>,
+    pub(super) tasks: Tasks,
+    app: Option<MakeRoutes>,
     /// The routes of the running node.
     routes: Arc<SetOnce<Routes>>,
     /// What the gateways check tokens with, from the start on.
@@ -42,6 +45,7 @@ impl Listeners {
         config: &NodeConfig,
         tuning: &Tuning,
         starting: Starting,
+        app: Option<MakeRoutes>,
         clock: Arc<dyn Clock>,
         tasks: Tasks,
     ) -> anyhow::Result<Self> {
@@ -61,7 +65,10 @@ impl Listeners {
             if let Some(tls) = tls.clone() {
                 tasks.spawn_until_stop(certificates::watch(tls, clock));
             }
-            let first = Routes::new(Arc::new(starting), http.clone()).until(routes.clone());
+            let mut first = Routes::new(Arc::new(starting), http.clone()).until(routes.clone());
+            if app.is_some() {
+                first = first.with_app(None);
+            }
             let proxies = tuning.http.trusted_proxies.clone();
             let (stop, tracker) = (tasks.stop().clone(), tasks.tracker().clone());
             tasks.spawn(clinch_gateway::serve_behind(
@@ -77,17 +84,21 @@ impl Listeners {
         Ok(Self {
             addresses,
             tasks,
+            app,
             routes,
             tokens,
             tls,
         })
     }
 
-    /// Answers with the running node from now on. Returns the addresses and the tasks of the gateways.
-    pub(crate) fn serve(self, config: &NodeConfig, backend: &Arc<NodeBackend>) -> (Vec<SocketAddr>, Tasks) {
+    /// Answers with the running node from now on.
+    pub(crate) fn serve(self, node: &Node) {
+        let mut routes = Routes::new(node.parts.backend.clone(), node.http.clone());
+        if let Some(make) = self.app {
+            routes = routes.with_app(Some(make(node)));
+        }
         // This is the only place that sets them.
-        let _first = self.routes.set(Routes::new(backend.clone(), config.http.clone()));
-        (self.addresses, self.tasks)
+        let _first = self.routes.set(routes);
     }
 }
 

@@ -339,8 +339,6 @@ impl Node {
         if is_answered {
             follow::until_heard(&control, config.node, start).await;
         }
-        let (gateways, door) = gateways.serve(&config, &backend);
-        ends_failed_start.disarm();
         if config.advertise.is_some() {
             let node = backend.clone();
             work.spawn_until_stop(async move { node.advertised.watch(&node.transport).await });
@@ -352,7 +350,7 @@ impl Node {
         work.spawn_until_stop(async move { upkeep.keep_metrics().await });
         let watch = backend.clone();
         work.spawn_until_stop(async move { watch.watch_nodes().await });
-        tracing::info!(node = %config.node, %address, ?gateways, incarnation = %identity.incarnation, "node started");
+        tracing::info!(node = %config.node, %address, gateways = ?gateways.addresses, incarnation = %identity.incarnation, "node started");
         let id = config.node;
         let parts = Parts {
             cluster,
@@ -367,17 +365,20 @@ impl Node {
             shutdown,
             refused,
         };
-        Ok(Self {
+        let node = Self {
             id,
             parts,
-            gateways,
+            gateways: gateways.addresses.clone(),
             http: config.http.clone(),
             stop_delay: Duration::from_millis(tuning.http.stop_delay_ms),
             address,
-            door,
+            door: gateways.tasks.clone(),
             work,
             network,
-        })
+        };
+        gateways.serve(&node);
+        ends_failed_start.disarm();
+        Ok(node)
     }
 
     /// The id of this node.
@@ -392,6 +393,16 @@ impl Node {
     /// A client of the cluster, to call actors.
     pub fn cluster(&self) -> &Cluster {
         &self.parts.cluster
+    }
+
+    /// The value of this type that [`Registry::data`] has added.
+    pub fn data<T: Send + Sync + 'static>(&self) -> Option<Arc<T>> {
+        self.parts
+            .backend
+            .registry
+            .data_of(TypeId::of::<T>())?
+            .downcast()
+            .ok()
     }
 
     /// The committed events of actors that this node owns.

@@ -1,7 +1,7 @@
 //! The filter of the log of a node, which a reload replaces.
 //!
 //! Invariant: audit lines pass every filter that does not name them.
-//! Not here: the log itself (`cli::observe`). A program with a log of its own keeps its filter.
+//! Not here: the log itself (`log`). A program with a log of its own keeps its filter.
 
 use std::sync::OnceLock;
 
@@ -19,7 +19,7 @@ const PARTS: [&str; 8] = [
     "clinch", "openraft", "quinn", "rustls", "hyper", "sled", "tokio", "axum",
 ];
 
-/// Replaces the filter of this process, if a command has set up the log.
+/// Replaces the filter of this process, if Clinch has set up the log.
 static HANDLE: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
 /// Reads the filter of a node.
@@ -61,6 +61,11 @@ pub(crate) fn replaceable(filter: EnvFilter) -> reload::Layer<EnvFilter, Registr
     // A process has one log.
     let _first = HANDLE.set(handle);
     layer
+}
+
+/// Whether Clinch has set up the log of this process.
+pub(crate) fn is_replaceable() -> bool {
+    HANDLE.get().is_some()
 }
 
 /// Uses this filter from now on.

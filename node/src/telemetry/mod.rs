@@ -1,5 +1,6 @@
 //! What a node reports about its work: metrics, spans, and the stage of its start.
 
+pub(crate) mod log;
 pub(crate) mod log_filter;
 pub(crate) mod metric_names;
 #[cfg(feature = "otlp")]

@@ -12,6 +12,7 @@ mod cli_commands;
 mod cli_demo;
 mod cli_dev;
 mod cli_doctor;
+mod cli_embedded;
 mod cli_growth;
 mod cli_guides;
 mod cli_hosts;
@@ -19,6 +20,8 @@ mod cli_http;
 mod cli_https;
 mod cli_losses;
 mod cli_machines;
+#[cfg(feature = "sql")]
+mod cli_migrations;
 mod cli_monitoring;
 mod cli_new;
 #[cfg(feature = "otlp")]

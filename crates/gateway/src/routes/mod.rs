@@ -4,6 +4,7 @@
 
 pub(crate) mod actor;
 pub(crate) mod admin;
+pub(crate) mod app;
 pub(crate) mod inspector;
 pub(crate) mod node;
 mod openapi;

@@ -18,9 +18,6 @@ use crate::config::file::{ParseError, Settings};
 use crate::config::tuning::Tuning;
 use crate::telemetry::log_filter;
 
-/// Reads and validates the settings in the same way as the start of the node.
-pub(crate) type Source = Box<dyn Fn() -> anyhow::Result<Settings> + Send + Sync>;
-
 const ORIGINS: &str = "http.allowed-origins";
 
 /// The settings that a reload applies.
@@ -46,8 +43,8 @@ pub(super) struct Reloaded {
 
 /// The parts of a node that a reload changes.
 pub(crate) struct Reload {
-    /// Not set for a node without a file.
-    source: OnceLock<Source>,
+    /// The settings with which the node was started. They know their file.
+    source: OnceLock<Settings>,
     /// The settings in use, by their full names. The lock makes reloads run one at a time.
     in_use: Mutex<BTreeMap<String, Value>>,
     pub(crate) certificates: Certificates,
@@ -65,10 +62,7 @@ impl Reload {
         tokens: Tokens,
         pace: Pace,
     ) -> Self {
-        let settings = Settings {
-            node: config.clone(),
-            tuning: tuning.clone(),
-        };
+        let settings = Settings::new(config.clone(), tuning.clone());
         Self {
             source: OnceLock::new(),
             in_use: Mutex::new(by_name(&settings)),
@@ -80,7 +74,7 @@ impl Reload {
     }
 
     /// Says where the settings come from.
-    pub(crate) fn read_from(&self, source: Source) {
+    pub(crate) fn read_from(&self, source: Settings) {
         let _first = self.source.set(source);
     }
 
@@ -134,7 +128,7 @@ impl Reload {
 
     fn apply(&self) -> anyhow::Result<Reloaded> {
         let (mut in_use, mut reloaded) = (self.in_use.lock(), Reloaded::default());
-        let settings = self.source.get().map(|read| read()).transpose()?;
+        let settings = self.source.get().and_then(Settings::reread).transpose()?;
         // A start only warns of them. So those that are in use do not stop a reload.
         if let Some(new) = &settings
             && by_name(new).get(ORIGINS) != in_use.get(ORIGINS)
@@ -160,7 +154,7 @@ impl Reload {
         let Some((settings, filter)) = settings.zip(filter) else {
             return Ok(reloaded);
         };
-        let Settings { node, tuning } = &settings;
+        let Settings { node, tuning, .. } = &settings;
         let would_open = self.tokens.are_required() && !node.requires_tokens(tuning);
         let switches_tls = self.certificates.has_gateway() != node.http.cert.is_some();
         for (name, value) in by_name(&settings) {
@@ -168,7 +162,8 @@ impl Reload {
                 continue;
             }
             let waits = switches_tls && matches!(name.as_str(), "http.cert" | "http.key")
-                || would_open && name == "auth";
+                || would_open && name == "auth"
+                || name == "log" && !log_filter::is_replaceable();
             if APPLIED.contains(&name.as_str()) && !waits {
                 in_use.insert(name.clone(), value);
                 reloaded.applied.push(name);

@@ -7,18 +7,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use clinch_actor::Registry;
 use clinch_types::NodeId;
 use toml::{Table, Value};
 
 use crate::cli::exit::{Outcome, ResultExt as _};
-use crate::cli::local;
 use crate::cli::runner::{Program, Supervisor};
 use crate::cli::terminal::{announce, say};
+use crate::cli::{App, local};
 use crate::config::file as config_file;
 use crate::node::certificates;
 use crate::platform::signals::Signals;
-use crate::{NodeConfig, RunNode as _};
+use crate::{NodeConfig, Settings, Tuning};
 
 /// Timeout for the node to become ready. It does not wait for other nodes, but reads its data first.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -53,7 +52,7 @@ pub(crate) struct Args {
     program: Program,
 }
 
-pub(crate) async fn run(args: Args, registry: Registry) -> Outcome {
+pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
     let mut signals = Signals::listen()?;
     let dir = std::path::absolute(&args.dir)?;
     local::claim(&dir, local::Kind::Dev).usage()?;
@@ -62,16 +61,15 @@ pub(crate) async fn run(args: Args, registry: Registry) -> Outcome {
     certificates::ensure_node(&certs, &ca, NodeId(1))?;
     certificates::ensure_client(&certs, &ca, local::CLIENT)?;
     let config = config(&dir, &args)?;
-    let registry = match args.program.is_given() {
-        true => crate::cli::actors::without_examples(registry),
-        false => registry,
+    if args.program.is_given() {
+        app.registry = crate::cli::actors::without_examples(app.registry);
+    }
+    let mut names: Vec<String> = app.registry.types().map(|t| t.name().to_owned()).collect();
+    let start = async {
+        let node = app.node(Settings::new(config, Tuning::default())).await?;
+        Outcome::Ok(node.start().await?)
     };
-    let mut names: Vec<String> = registry.types().map(|t| t.name().to_owned()).collect();
-    let Some(node) = signals
-        .unless_stopped(registry.node(config).start())
-        .await?
-        .transpose()?
-    else {
+    let Some(node) = signals.unless_stopped(start).await?.transpose()? else {
         return Ok(());
     };
     let gateway = url(node.gateways(), false).map(|url| (node.id(), url));

@@ -64,7 +64,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 }
 
 async fn recover(args: &RecoverArgs) -> Outcome {
-    let Settings { node: config, tuning } = config_file::load_all(&args.config).usage()?;
+    let Settings {
+        node: config, tuning, ..
+    } = Settings::load(&args.config).usage()?;
     let config = config
         .validate_with(&tuning)
         .with_context(|| args.config.display().to_string())

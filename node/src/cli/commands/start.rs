@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use clinch_actor::Registry;
 use clinch_transport::DelayedSockets;
 use clinch_types::text;
 
-use crate::RunNode as _;
-use crate::cli::actors;
 use crate::cli::commands::config_check;
 use crate::cli::exit::{Failure, Kind, Outcome, ResultExt as _};
+use crate::cli::{App, actors};
 use crate::config::file::{self as config_file, Settings};
 use crate::node::shutdown::{is_refusal, is_removal};
 use crate::platform::Platform;
@@ -59,38 +57,41 @@ pub(crate) struct Args {
     far_ms: u64,
 }
 
-pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
+pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
     let mut signals = Signals::listen()?;
     let (file, join) = (args.config, args.join);
     let read = move || {
-        let mut settings = config_file::load_all(&file)?;
+        let mut settings = Settings::load(&file)?;
         if !join.is_empty() {
             settings.node.cluster.join = join
                 .iter()
                 .map(|address| text::setting(address).to_owned())
                 .collect();
         }
-        settings.validate().with_context(|| file.display().to_string())
+        settings
+            .clone()
+            .validate()
+            .with_context(|| file.display().to_string())?;
+        anyhow::Ok(settings)
     };
     let Some(loaded) = signals.unless_stopped(async { read() }).await? else {
         return Ok(());
     };
-    let Settings { node: config, tuning } = loaded.usage()?;
+    let settings = loaded.usage()?;
+    let (config, tuning) = (&settings.node, &settings.tuning);
     // Before the filter is replaced, because it would hide this warning.
     if let Some(doubt) = log_filter::doubt(&tuning.log) {
         tracing::warn!("log: {doubt}");
     }
     log_filter::replace(log_filter::parse(&tuning.log).usage()?);
-    for doubt in config_check::doubts(&config) {
+    for doubt in config_check::doubts(config) {
         tracing::warn!("{doubt}");
     }
-    let registry = if args.example_actors {
-        actors::registry()
+    if args.example_actors {
+        app = App::new(actors::registry());
     } else if args.with_runners {
-        actors::without_examples(own)
-    } else {
-        own
-    };
+        app.registry = actors::without_examples(app.registry);
+    }
     let mut platform = Platform::default();
     if !args.far.is_empty() {
         let (far, round_trip) = (args.far.into_iter().collect(), Duration::from_millis(args.far_ms));
@@ -102,12 +103,10 @@ pub(crate) async fn run(args: Args, own: Registry) -> Outcome {
         ));
     }
     let id = config.node;
-    let node = registry
-        .node(config)
-        .tuning(tuning)
-        .platform(platform)
-        .reloading(Box::new(read));
-    node.run_until(signals).await.map_err(|error| {
+    let Some(node) = signals.unless_stopped(app.node(settings)).await?.transpose()? else {
+        return Ok(());
+    };
+    node.platform(platform).run_until(signals).await.map_err(|error| {
         let kind = match format!("{error:#}") {
             reason if is_removal(id, &reason) => Kind::Removed,
             reason if is_refusal(&reason) => Kind::Refused(args.refused_exit_code),

@@ -216,7 +216,7 @@ fn gateway_of(config: &NodeConfig) -> Option<String> {
 fn examine_config(path: &Path) -> (Option<Settings>, Vec<Finding>) {
     const ABOUT: &str = "configuration";
     let shown = path.display();
-    let settings = match config_file::load_all(path) {
+    let settings = match Settings::load(path) {
         Ok(settings) => settings,
         Err(error) => {
             let mistake = error

@@ -3,11 +3,13 @@
 #[cfg(test)]
 mod any_text;
 mod errors;
+mod origin;
 mod paths;
 mod variables;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::Context;
 use clinch_types::text;
@@ -17,6 +19,7 @@ use crate::telemetry::log_filter;
 use crate::{NodeConfig, Tuning};
 use errors::convert;
 pub(crate) use errors::{ParseError, parse};
+use origin::Origin;
 pub(crate) use paths::argument as path_argument;
 use variables::{Kind, OVERRIDES, variable};
 pub(crate) use variables::{variables_help, warn_of_unread};
@@ -57,14 +60,44 @@ pub(crate) fn merge(under: &mut Table, over: &Table) {
     }
 }
 
-/// The settings of a node, from its file and the variables.
+/// All settings of a node, from its file and the variables. [`RunNode::node_from`](crate::RunNode::node_from) starts a node with them.
+///
+/// A program may change the fields before that. Its changes also hold after a reload.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Settings {
-    pub(crate) node: NodeConfig,
-    pub(crate) tuning: Tuning,
+#[non_exhaustive]
+pub struct Settings {
+    /// Identity, addresses, tokens and limits.
+    pub node: NodeConfig,
+    /// The other settings, such as `auth` and `storage.engine`.
+    pub tuning: Tuning,
+    origin: Option<Arc<Origin>>,
 }
 
 impl Settings {
+    /// Reads a configuration file and applies the `CLINCH_*` variables of this process. Relative paths in the file are relative to its
+    /// folder. The values are validated when the node starts.
+    ///
+    /// # Errors
+    /// When the file cannot be read, is not valid TOML, has an unknown key or a value of the wrong type.
+    pub fn load(path: impl AsRef<Path>) -> anyhow::Result<Self> {
+        let path = path.as_ref();
+        let settings = read(path).with_context(|| path.display().to_string())?;
+        let origin = Some(Arc::new(Origin::new(
+            std::path::absolute(path)?,
+            settings.clone(),
+        )));
+        Ok(Self { origin, ..settings })
+    }
+
+    /// Settings without a file.
+    pub(crate) fn new(node: NodeConfig, tuning: Tuning) -> Self {
+        Self {
+            node,
+            tuning,
+            origin: None,
+        }
+    }
+
     /// Converts a table to the settings of a node.
     ///
     /// # Errors
@@ -75,6 +108,7 @@ impl Settings {
         Ok(Self {
             tuning: Tuning { region, ..tuning },
             node: convert(table)?,
+            origin: None,
         })
     }
 
@@ -86,6 +120,7 @@ impl Settings {
         Ok(Self {
             node: self.node.validate_with(&self.tuning)?,
             tuning: self.tuning.validate()?,
+            origin: self.origin,
         })
     }
 
@@ -105,21 +140,16 @@ impl Settings {
     }
 }
 
-/// Reads a node's configuration file and applies the `CLINCH_*` variables of this process. Relative paths in the file
-/// are relative to its folder. The result is not validated yet: flags may still change it.
+/// Like [`Settings::load`], but returns only the [`NodeConfig`]. A node that this process starts with that value also obeys the other
+/// settings of the file, and reads the file again at a reload.
 ///
 /// # Errors
-/// When the file cannot be read, is not valid TOML, has an unknown key or a value of the wrong type.
+/// As [`Settings::load`].
 pub fn load(path: &Path) -> anyhow::Result<NodeConfig> {
-    Ok(load_all(path)?.node)
+    Ok(Settings::load(path)?.into_config())
 }
 
-/// Like [`load`], with the settings that are not part of [`NodeConfig`].
-pub(crate) fn load_all(path: &Path) -> anyhow::Result<Settings> {
-    read(path).with_context(|| path.display().to_string())
-}
-
-/// Like [`load_all`], but errors do not name the file.
+/// Like [`Settings::load`], but neither the result nor an error names the file.
 pub(crate) fn read(path: &Path) -> anyhow::Result<Settings> {
     let bytes = std::fs::read(path)?;
     let folder = std::path::absolute(path)?
