@@ -12,6 +12,7 @@ use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::{Batch, Statement};
 
 use crate::file::File;
+use crate::foreign_keys::{self, ForeignKeys};
 use crate::{Access, Changes, Error, Outside, PAGE, rules, values, vfs};
 
 /// KiB of pages that a connection keeps in memory.
@@ -40,6 +41,7 @@ pub struct Connection {
     sqlite: rusqlite::Connection,
     file: Arc<Mutex<File>>,
     is_trusted: Arc<AtomicBool>,
+    keys: ForeignKeys,
     failure: Option<Error>,
 }
 
@@ -79,6 +81,7 @@ impl Connection {
             sqlite: sqlite.map_err(|error| failure.unwrap_or(error.into()))?,
             file,
             is_trusted: Arc::default(),
+            keys: ForeignKeys::default(),
             failure: None,
         };
         connection
@@ -88,6 +91,7 @@ impl Connection {
             &connection.sqlite,
             &connection.file,
             connection.is_trusted.clone(),
+            connection.keys.seen.clone(),
         )?;
         connection.own(&settings)?;
         Ok(connection)
@@ -119,7 +123,13 @@ impl Connection {
     pub fn finish(&mut self) -> Result<Changes, Error> {
         self.failure.clone().map_or(Ok(()), Err)?;
         if !self.sqlite.is_autocommit() {
+            self.turn_on_foreign_keys()?;
+            self.check_foreign_keys()?;
             self.own("COMMIT")?;
+        }
+        // SQLite resets it only at the end of a transaction, and a read has none.
+        if std::mem::take(&mut self.keys.seen.lock().defers) {
+            self.own("PRAGMA defer_foreign_keys = OFF")?;
         }
         Ok(self.file.lock().detach())
     }
@@ -129,7 +139,17 @@ impl Connection {
     /// # Errors
     /// Those of the statement and of `each`.
     pub fn run(&mut self, sql: &str, parameters: &Value, each: EachRow<'_>) -> Result<Ran, Error> {
-        self.statements(|this| this.step(&mut *this.sqlite.prepare_cached(sql)?, parameters, each))
+        self.statements(|this| {
+            let (mut statement, request) = this.keys.watch(|| this.sqlite.prepare_cached(sql))?;
+            let ran = this.keys.around(&this.sqlite, request, || {
+                this.step(&mut statement, parameters, each)
+            });
+            // The authorizer does not see a statement that comes from the cache.
+            if statement.parameter_count() == 0 && foreign_keys::may_request(sql) {
+                statement.discard();
+            }
+            ran
+        })
     }
 
     /// Runs several statements until one fails. Each that has parameters gets these. `each` gets the rows of all.
@@ -140,13 +160,15 @@ impl Connection {
     pub fn run_all(&mut self, sql: &str, parameters: &Value, each: EachRow<'_>) -> Result<Ran, Error> {
         self.statements(|this| {
             let (mut all, mut batch) = (Ran::default(), Batch::new(&this.sqlite, sql));
-            while let Some(mut statement) = batch.next()? {
+            while let (Some(mut statement), request) = this.keys.watch(|| batch.next())? {
                 let own = if statement.parameter_count() > 0 {
                     parameters
                 } else {
                     &Value::Null
                 };
-                let ran = this.step(&mut statement, own, each)?;
+                let ran = this
+                    .keys
+                    .around(&this.sqlite, request, || this.step(&mut statement, own, each))?;
                 all = Ran {
                     changed: all.changed + ran.changed,
                     ..ran
@@ -159,6 +181,14 @@ impl Connection {
     /// The rowid of the row that was last inserted in this transaction, or 0.
     pub fn last_insert_id(&self) -> i64 {
         self.sqlite.last_insert_rowid()
+    }
+
+    pub(crate) fn turn_on_foreign_keys(&self) -> Result<(), Error> {
+        self.keys.turn_on(&self.sqlite)
+    }
+
+    pub(crate) fn check_foreign_keys(&mut self) -> Result<(), Error> {
+        self.guarded(|this| this.keys.check(&this.sqlite))
     }
 
     /// Runs statements of this crate, for which the rules do not hold.

@@ -6,6 +6,7 @@
 mod connection;
 mod error;
 mod file;
+mod foreign_keys;
 mod idle;
 mod migrations;
 mod rules;
@@ -17,7 +18,7 @@ pub use connection::{Connection, EachRow, Ran};
 pub use error::Error;
 pub use file::{Access, Changes, Outside};
 pub use idle::Slot;
-pub use migrations::try_migrations;
+pub use migrations::{Snapshot, try_migrations, try_migrations_on};
 
 /// Bytes of a page.
 pub const PAGE: usize = 4096;

@@ -10,11 +10,13 @@ use rusqlite::config::DbConfig;
 use rusqlite::functions::FunctionFlags;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
+use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ffi};
 
 use crate::VALUE_MAX;
 use crate::file::File;
-use crate::migrations::TABLE;
+use crate::foreign_keys::{Request, Seen};
+use crate::migrations::{COMPATIBLE, TABLE};
 
 /// For the error of a statement that breaks a rule.
 pub(crate) const DENIED: &str = "each turn is one transaction, so use SAVEPOINT in place of BEGIN, COMMIT and ROLLBACK. ATTACH, VACUUM, \
@@ -58,14 +60,15 @@ pub(crate) fn impose(
     sqlite: &Connection,
     file: &Arc<Mutex<File>>,
     is_trusted: Arc<AtomicBool>,
+    seen: Arc<Mutex<Seen>>,
 ) -> rusqlite::Result<()> {
     sqlite.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
     sqlite.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_MAX as i32)?;
     sqlite.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
     sqlite.authorizer(Some(move |context: AuthContext<'_>| {
-        match is_trusted.load(Ordering::Relaxed) || allows(&context) {
+        match is_trusted.load(Ordering::Relaxed) {
             true => Authorization::Allow,
-            false => Authorization::Deny,
+            false => authorize(&context, &mut seen.lock()),
         }
     }));
     let watched = file.clone();
@@ -86,7 +89,7 @@ pub(crate) fn impose(
     // `abs` fails for the smallest integer.
     sqlite.create_scalar_function("random", 0, flags, move |_| Ok((number() as i64).max(-i64::MAX)))?;
     sqlite.create_scalar_function("randomblob", 1, flags, move |call| {
-        let len = call.get::<f64>(0).unwrap_or(1.0).max(1.0) as usize;
+        let len = length(call.get_raw(0)).max(1);
         if len > VALUE_MAX {
             return Err(rusqlite::Error::SqliteFailure(
                 ffi::Error::new(ffi::SQLITE_TOOBIG),
@@ -98,9 +101,58 @@ pub(crate) fn impose(
     })
 }
 
+/// A value as a length, converted as SQLite converts to an integer: a text counts up to its first character that is no digit.
+fn length(value: ValueRef<'_>) -> usize {
+    match value {
+        ValueRef::Null => 0,
+        ValueRef::Integer(number) => number.max(0) as usize,
+        ValueRef::Real(number) => number as usize,
+        ValueRef::Text(text) | ValueRef::Blob(text) => {
+            let text = text.trim_ascii_start();
+            let digits = text
+                .strip_prefix(b"+")
+                .unwrap_or(text)
+                .iter()
+                .take_while(|byte| byte.is_ascii_digit());
+            digits.fold(0, |sum: usize, digit| {
+                sum.saturating_mul(10).saturating_add((digit - b'0').into())
+            })
+        }
+    }
+}
+
+fn authorize(context: &AuthContext<'_>, seen: &mut Seen) -> Authorization {
+    match context.action {
+        AuthAction::Pragma {
+            pragma_name,
+            pragma_value: Some(value),
+        } if pragma_name.eq_ignore_ascii_case("foreign_keys") => {
+            let on = is_among(&["on", "yes", "true", "1"], value);
+            if on || is_among(&["off", "no", "false", "0"], value) {
+                seen.request = Some(Request::Enforce(on));
+                return Authorization::Ignore;
+            }
+        }
+        AuthAction::Pragma { pragma_name, .. } => {
+            seen.defers |= pragma_name.eq_ignore_ascii_case("defer_foreign_keys")
+        }
+        AuthAction::DropTable { table_name } => {
+            seen.request = Some(Request::DropTable(table_name.to_owned()))
+        }
+        _ => {}
+    }
+    match allows(context) {
+        true => Authorization::Allow,
+        false => Authorization::Deny,
+    }
+}
+
+fn is_among(names: &[&str], name: &str) -> bool {
+    names.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
 fn allows(context: &AuthContext<'_>) -> bool {
     use AuthAction as A;
-    let is_among = |names: &[&str], name: &str| names.iter().any(|known| known.eq_ignore_ascii_case(name));
     match context.action {
         A::Attach { .. }
         | A::Detach { .. }
@@ -117,7 +169,7 @@ fn allows(context: &AuthContext<'_>) -> bool {
         | A::Delete { table_name }
         | A::DropTable { table_name }
         | A::AlterTable { table_name, .. }
-        | A::CreateTrigger { table_name, .. } => !table_name.eq_ignore_ascii_case(TABLE),
+        | A::CreateTrigger { table_name, .. } => !is_among(&[TABLE, COMPATIBLE], table_name),
         A::Pragma {
             pragma_name,
             pragma_value,

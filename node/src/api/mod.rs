@@ -468,7 +468,10 @@ impl Backend for NodeBackend {
 
     fn status(&self) -> Value {
         match self.control.state() {
-            Some(state) => self.with_access(&state, self.with_absences(&state, self.seen(&state))),
+            Some(state) => self.with_access(
+                &state,
+                self.with_absences(&state, status::cannot_wake::shown(self, self.seen(&state))),
+            ),
             None => json!({ "node": self.node, "formed": false }),
         }
     }
@@ -479,6 +482,7 @@ impl Backend for NodeBackend {
             tokio::join!(
                 self.releases.learn(state.as_deref(), &self.transport),
                 self.learn_owners(),
+                status::cannot_wake::learn(self),
                 self.control.glance(),
                 self.learn_certificate_ends()
             );

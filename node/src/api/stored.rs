@@ -11,7 +11,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use clinch_gateway::Backend as _;
 use clinch_shard::stored::{Blob, StoredPage, StoredQuery, to_cbor};
-use clinch_types::{ActorError, ActorId, CallError, CallOp, Homes, RouteMap, ShardId, Slot, code, group};
+use clinch_types::{
+    ActorError, ActorId, CallError, CallOp, Homes, RegionId, RouteMap, ShardId, Slot, code, group,
+};
 use serde_json::{Value, json};
 
 use super::{NodeBackend, invalid};
@@ -26,6 +28,9 @@ impl NodeBackend {
         without_code: bool,
         cursor: Option<String>,
     ) -> Result<Value, ActorError> {
+        if let Some(database) = cursor.as_deref().and_then(parse_database_cursor) {
+            return self.database_page(namespace, database).await;
+        }
         let (first, after) = cursor.as_deref().map_or(Ok((ShardId(0), None)), parse_cursor)?;
         self.until_formed(PAGE_TIMEOUT)
             .await
@@ -41,6 +46,7 @@ impl NodeBackend {
             namespace,
             without_code,
             after: after.filter(|_| shard == first),
+            database: None,
         };
         let page = self.page_of(shard, &query).await?;
         let cursor = match &page.next {
@@ -48,6 +54,44 @@ impl NodeBackend {
             None => format!("{}.", shard.0 + 1),
         };
         Ok(json!({ "actors": page.actors, "cursor": cursor }))
+    }
+
+    /// One actor with pages of its database, or none if it does not exist.
+    async fn database_page(
+        &self,
+        namespace: Option<String>,
+        (id, first): (ActorId, u32),
+    ) -> Result<Value, ActorError> {
+        let query = StoredQuery {
+            namespace,
+            database: Some((id, first)),
+            ..StoredQuery::default()
+        };
+        let op = CallOp::Stored {
+            request: to_cbor(&query),
+        };
+        // An actor that has moved keeps the region of its creation in its id. So each region is asked.
+        let (_, homes) = self.router.maps();
+        let namespaces = query
+            .namespace
+            .clone()
+            .map_or_else(|| self.namespaces(), |only| vec![only]);
+        for region in regions_of(&homes, &namespaces) {
+            let (slot, home) = (
+                ActorId::new(region, id.slot(), 0),
+                homes.are_several().then_some(region),
+            );
+            let reply = self.router.ask_owner(slot, op.clone(), home, PAGE_TIMEOUT).await;
+            let reply = reply.map_err(CallError::into_actor_error)?;
+            let page: StoredPage = ciborium::from_reader(&reply.output[..]).map_err(|error| {
+                let (shard, reason) = (reply.meta.shard, format!("the answer cannot be decoded: {error}"));
+                CallError::Unavailable { shard, reason }.into_actor_error()
+            })?;
+            if !page.actors.is_empty() {
+                return Ok(json!({ "actors": page.actors, "cursor": null }));
+            }
+        }
+        Ok(json!({ "actors": [], "cursor": null }))
     }
 
     /// Asks by the last slot of the shard, which leaves it with each split. So if the shard answers, this node knows its splits.
@@ -87,14 +131,22 @@ impl NodeBackend {
 
 /// The shards that may have actors of these namespaces.
 fn shards_of(map: &RouteMap, homes: &Homes, namespaces: &[String]) -> BTreeSet<ShardId> {
-    let regions: BTreeSet<_> = namespaces
-        .iter()
-        .flat_map(|name| homes.regions_of(name))
-        .collect();
-    let living = regions.into_iter().filter(|region| !homes.is_given_up(*region));
-    living
+    regions_of(homes, namespaces)
+        .into_iter()
         .flat_map(|region| (0..Slot::COUNT).filter_map(move |slot| homes.shard_in(map, region, Slot(slot))))
         .collect()
+}
+
+/// The regions that may have actors of these namespaces.
+fn regions_of(homes: &Homes, namespaces: &[String]) -> BTreeSet<RegionId> {
+    let regions = namespaces.iter().flat_map(|name| homes.regions_of(name));
+    regions.filter(|region| !homes.is_given_up(*region)).collect()
+}
+
+/// Reads `sql.ACTOR.PAGE`.
+fn parse_database_cursor(cursor: &str) -> Option<(ActorId, u32)> {
+    let (id, first) = cursor.strip_prefix("sql.")?.split_once('.')?;
+    Some((id.parse().ok()?, first.parse().ok().filter(|first| *first > 0)?))
 }
 
 fn parse_cursor(cursor: &str) -> Result<(ShardId, Option<Blob>), ActorError> {

@@ -17,7 +17,7 @@ mod task;
 use std::sync::Arc;
 
 use clinch_raft::{respond, respond_to};
-use clinch_shard::overview::ShardReport;
+use clinch_shard::overview::{CannotWake, ShardReport};
 use clinch_shard::{Changes, CopyPart, DiscardStep, RemoteCaller, ReplyTo};
 use clinch_storage::GroupId;
 use clinch_transport::{Inbound, Responder};
@@ -59,6 +59,8 @@ pub(crate) enum ShardMsg {
     List { request: ListRequest, reply: ListTo },
     /// Report for the overview. `reply` is dropped unless this node owns the shard.
     Report { reply: oneshot::Sender<ShardReport> },
+    /// As `Report`, for the actors that cannot wake.
+    CannotWake { reply: oneshot::Sender<CannotWake> },
     /// Transfer the leadership to the node `to`, without failing a call. With `leaving`, the current owner is about to
     /// stop, and first puts actors to sleep, as with `Rest`.
     HandOff { to: NodeId, leaving: bool },

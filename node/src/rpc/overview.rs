@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_raft::respond;
-use clinch_shard::overview::{CallsReport, ShardReport};
+use clinch_shard::overview::{CallsReport, CannotWake, ShardReport};
 use clinch_transport::{Inbound, PeerId, Refusal, RefusalCode};
 use clinch_types::{Incarnation, codec};
 use tokio::sync::oneshot;
@@ -22,6 +22,8 @@ const SHARD_MAX: Duration = Duration::from_millis(400);
 pub(crate) enum OverviewRequest {
     /// → [`NodeReport`].
     Report,
+    /// → [`CannotWake`].
+    CannotWake,
 }
 
 /// See the module.
@@ -38,13 +40,27 @@ pub(crate) struct NodeReport {
 impl Dispatcher {
     pub(crate) async fn report(&self) -> NodeReport {
         let counted = self.calls.began.elapsed();
-        let shards = futures_util::future::join_all(self.shards().into_iter().map(report_of)).await;
+        let shards = self.ask_owned(|reply| ShardMsg::Report { reply }).await;
         NodeReport {
             incarnation: self.incarnation(),
             counted,
             calls: self.calls.report(),
-            shards: shards.into_iter().flatten().collect(),
+            shards,
         }
+    }
+
+    pub(crate) async fn cannot_wake(&self) -> CannotWake {
+        let shards = self.ask_owned(|reply| ShardMsg::CannotWake { reply }).await;
+        shards.into_iter().sum()
+    }
+
+    async fn ask_owned<T>(&self, question: fn(oneshot::Sender<T>) -> ShardMsg) -> Vec<T> {
+        let asked = self.shards().into_iter().map(|shard| report_of(shard, question));
+        futures_util::future::join_all(asked)
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     pub(super) fn serve_overview(&self, inbound: Inbound) {
@@ -58,6 +74,9 @@ impl Dispatcher {
             (Ok(OverviewRequest::Report), Some(me)) => self
                 .tasks
                 .spawn_until_stop(async move { respond(inbound, &me.report().await) }),
+            (Ok(OverviewRequest::CannotWake), Some(me)) => self
+                .tasks
+                .spawn_until_stop(async move { respond(inbound, &me.cannot_wake().await) }),
             (Err(error), _) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
             (_, None) => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
         }
@@ -65,10 +84,10 @@ impl Dispatcher {
 }
 
 /// `None` if this node does not own the shard, or its task is late.
-async fn report_of(shard: ShardHandle) -> Option<ShardReport> {
+async fn report_of<T>(shard: ShardHandle, question: fn(oneshot::Sender<T>) -> ShardMsg) -> Option<T> {
     let (reply, report) = oneshot::channel();
     let asked = async {
-        shard.send(ShardMsg::Report { reply }).await.ok()?;
+        shard.send(question(reply)).await.ok()?;
         report.await.ok()
     };
     tokio::time::timeout(SHARD_MAX, asked).await.ok()?

@@ -51,7 +51,7 @@ struct Gone {
 #[clinch::actor(name = "gone")]
 impl Gone {}
 
-async fn start(registry: Registry, dir: &std::path::Path) -> (Node, String) {
+pub(crate) async fn start(registry: Registry, dir: &std::path::Path) -> (Node, String) {
     let mut config = NodeConfig::embedded(dir).unwrap();
     config.gateway = vec!["127.0.0.1:0".parse().unwrap()];
     let node = registry.node(config).start().await.unwrap();
@@ -302,4 +302,28 @@ fn state_of_megabytes_is_replaced_from_a_file_with_a_byte_order_mark_and_shown()
     room("state", &["--replace", file.to_str().unwrap()]);
     let shown: Value = serde_json::from_str(&room("state", &[])).unwrap();
     assert!(shown["messages"] == messages);
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Wide(u128);
+
+#[clinch::actor(name = "wide")]
+impl Wide {}
+
+#[test]
+fn state_replace_keeps_every_digit_of_an_integer() {
+    let (runtime, dir) = (
+        tokio::runtime::Runtime::new().unwrap(),
+        tempfile::tempdir().unwrap(),
+    );
+    let (node, gateway) = runtime.block_on(start(Registry::new().actor::<Wide>(), dir.path()));
+    runtime
+        .block_on(node.cluster().get::<Wide>("a").resolve())
+        .unwrap();
+    let (file, digits) = (dir.path().join("state.json"), "123456789012345678901234567891");
+    std::fs::write(&file, digits).unwrap();
+    let state = ["actors", "state", "wide", "a", "--gateway", &gateway];
+    stdout_of(&[&state[..], &["--replace", file.to_str().unwrap()]].concat());
+    assert!(stdout_of(&state).contains(digits));
+    runtime.block_on(node.stop());
 }

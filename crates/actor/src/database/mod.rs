@@ -9,8 +9,11 @@ mod pages;
 mod request;
 #[cfg(feature = "sql")]
 mod sql;
+mod trial;
 
 use std::sync::Arc;
+
+use clinch_types::WallMs;
 
 use crate::{BoxFuture, Error, Turn};
 
@@ -22,6 +25,7 @@ pub use self::request::{SqlRequest, SqlStatement};
 pub use self::sql::Sql;
 #[cfg(feature = "sql")]
 pub(crate) use self::sql::{Migrations, Session};
+pub use self::trial::{TrialError, TrialPages};
 
 /// The SQL of an actor type, as a node runs it.
 pub trait Schema: Send + Sync + 'static {
@@ -32,6 +36,11 @@ pub trait Schema: Send + Sync + 'static {
     /// # Errors
     /// Names the migration that fails.
     fn check(&self) -> Result<(), String>;
+    /// Runs the migrations that a stored database lacks, and drops their changes. It may grow to `bytes_max`.
+    ///
+    /// # Errors
+    /// As [`Schema::migrate`].
+    fn try_on(&self, pages: Arc<dyn TrialPages>, bytes_max: usize, now: WallMs) -> Result<(), TrialError>;
     /// Allows SQL in a turn that is about to run. Call it where the effects of turns are written, so that none is half written.
     fn enter(&self, turn: &Turn);
     /// Runs the migrations that the database lacks.

@@ -24,6 +24,10 @@ impl WakeFailures {
         self.all.get(&id)
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = (ActorId, &Crash)> {
+        self.all.iter().map(|(id, crash)| (*id, crash))
+    }
+
     /// The actor is healthy again, or is gone.
     pub(crate) fn forget(&mut self, id: ActorId) {
         self.all.remove(&id);

@@ -4,6 +4,7 @@
 //! clock.
 //! Not here: adding up the shards of a node and the nodes of a cluster (crate `clinch`).
 
+mod cannot_wake;
 pub(crate) mod census;
 mod counts;
 mod hot;
@@ -12,6 +13,7 @@ mod latency;
 use bincode::{Decode, Encode};
 use clinch_types::{Epoch, ShardId};
 
+pub use self::cannot_wake::CannotWake;
 pub(crate) use self::counts::Mark;
 pub use self::counts::{CallCounts, CallsReport, EndedCall, Failure, SlowCall, TYPES_MAX, TypeCalls};
 pub use self::hot::{HotActor, Load};

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::Shard;
 use crate::diagnostics::misreads::Misread;
 use crate::diagnostics::warnings;
+use crate::overview::CannotWake;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::stored::{self, PageReader};
 use crate::{PendingCall, Running};
@@ -36,6 +37,22 @@ impl Shard {
             Some(crash) if !activation.life.is_running() => ActorStatus::BackingOff(crash.clone()),
             _ => ActorStatus::Running,
         }
+    }
+
+    /// The actors whose last attempt to wake has failed.
+    pub fn cannot_wake(&self) -> CannotWake {
+        let mut all = CannotWake::default();
+        for (id, crash) in self.diagnostics.wake_failures.all() {
+            if matches!(self.status(id), ActorStatus::Crashed(_) | ActorStatus::Starting)
+                && !self.given().contains(id.slot())
+                && let Ok(Some(record)) = self.commit.get(&keys::record(id))
+                && let Ok(record) = codec::decode::<ActorRecord>(&record)
+                && self.serving().not_served(&record.namespace).is_none()
+            {
+                all.add(id, record, crash);
+            }
+        }
+        all
     }
 
     /// Answers a look.
@@ -136,6 +153,7 @@ impl Shard {
             serving: self.serving(),
             registry: &self.context.registry,
             state_in_memory: &|id| self.actors.contains(&id).then(|| self.base(id).ok()?)?,
+            version_in_memory: &|id| Some(self.actors.get(&id)?.version),
         };
         let result = reader.read(query)?.map(|page| CallReply {
             meta: self.call_meta(ActorId::default(), Version::default(), false),

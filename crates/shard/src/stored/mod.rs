@@ -25,6 +25,9 @@ pub struct StoredQuery {
     pub without_code: bool,
     /// The [`StoredPage::next`] of the previous page.
     pub after: Option<Blob>,
+    /// Only this actor, with the pages of its database from this number on.
+    #[serde(default)]
+    pub database: Option<(ActorId, u32)>,
 }
 
 /// A page of the actors of one shard, ordered by id. It may be empty although others follow. TypeScript actors are left out.
@@ -53,6 +56,25 @@ pub struct StoredActor {
     pub schedules: Vec<StoredSchedule>,
     /// Keys and values of its KV entries whose keys begin with 0xFF and `w`: the records of its workflows.
     pub workflows: Vec<(Blob, Blob)>,
+    /// Its SQL database, which may be empty. It comes with the state, except from an earlier release.
+    #[serde(default)]
+    pub database: Option<StoredDatabase>,
+}
+
+/// Pages of a database in one answer, unless the database ends first.
+pub const DATABASE_PAGES: u32 = 256;
+
+/// A stored SQL database.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredDatabase {
+    /// The number of its pages.
+    pub count: u32,
+    /// The hash of the migrations that have run.
+    pub schema: u64,
+    /// With `pages`: the version of the actor. Pages of one version are of one moment.
+    pub version: u64,
+    /// The packed pages that [`StoredQuery::database`] asks for. A missing one is empty.
+    pub pages: Vec<Blob>,
 }
 
 /// A stored state.

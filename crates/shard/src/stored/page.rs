@@ -9,9 +9,12 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use clinch_actor::Registry;
-use clinch_types::{ActorError, ActorId, CallError, Grant, code, codec, group, hosted, limit};
+use clinch_types::{ActorError, ActorId, CallError, Grant, Version, code, codec, group, hosted, limit};
 
-use super::{Blob, StoredActor, StoredPage, StoredQuery, StoredSchedule, StoredValue};
+use super::{
+    Blob, DATABASE_PAGES, StoredActor, StoredDatabase, StoredPage, StoredQuery, StoredSchedule, StoredValue,
+};
+use crate::durable::pages::{self, Head};
 use crate::regions::copies::Serving;
 use crate::store::commit::Commit;
 use crate::store::keys::{self, ActorRecord, KV_PREFIX};
@@ -38,6 +41,8 @@ pub(crate) struct PageReader<'a> {
     pub(crate) registry: &'a Registry,
     /// The code version and the state of an awake actor. The store may be behind.
     pub(crate) state_in_memory: &'a dyn Fn(ActorId) -> Option<(u32, Bytes)>,
+    /// The version of an awake actor.
+    pub(crate) version_in_memory: &'a dyn Fn(ActorId) -> Option<Version>,
 }
 
 #[derive(Default)]
@@ -85,10 +90,11 @@ impl PageReader<'_> {
         } else {
             limit!("stored.actors", ACTORS_MAX)
         };
-        let rows = self
-            .serving
-            .commit
-            .scan(first.as_ref().map(Vec::as_slice), all.end(), max)?;
+        let commit = self.serving.commit;
+        let rows = match query.database.map(|(id, _)| keys::record(id)) {
+            Some(key) => Vec::from_iter(commit.get(&key)?.map(|record| (key.into(), record))),
+            None => commit.scan(first.as_ref().map(Vec::as_slice), all.end(), max)?,
+        };
         let mut page = StoredPage {
             actors: Vec::new(),
             next: rows.get(max - 1).map(|(key, _)| Blob(key.clone())),
@@ -114,7 +120,13 @@ impl PageReader<'_> {
                 state: None,
                 schedules: Vec::new(),
                 workflows: Vec::new(),
+                database: None,
             };
+            if let Some((_, first)) = query.database {
+                actor.database = Some(self.database(actor.id, Some(first))?);
+                (page.actors, page.next) = (vec![actor], None);
+                break;
+            }
             room = room.saturating_sub(ROW_COST + actor.key.len());
             let after = after.filter(|after| after[1..KV_PREFIX] == key[1..]);
             let stopped_at = match query.without_code {
@@ -152,6 +164,7 @@ impl PageReader<'_> {
             let state = self.state(id)?;
             *room = room.saturating_sub(state.cbor.as_ref().map_or(0, |cbor| cbor.0.len()));
             actor.state = Some(state);
+            actor.database = Some(self.database(id, None)?);
         }
         let in_workflows = after.filter(|after| RecordKind::Kv.has(after));
         let (commit, schedules, workflows) = (
@@ -179,6 +192,27 @@ impl PageReader<'_> {
                 .push((Blob(key.slice(KV_PREFIX..)), Blob(value.clone())));
             Ok(key.len() + value.len())
         })
+    }
+
+    /// The database of an actor, with pages if `first` is given.
+    fn database(&self, id: ActorId, first: Option<u32>) -> io::Result<StoredDatabase> {
+        let store = self.serving.commit.store();
+        let head = Head::read(store, id)?.shown();
+        let mut database = StoredDatabase {
+            count: head.count,
+            schema: head.schema,
+            ..StoredDatabase::default()
+        };
+        if let Some(first) = first {
+            let stored = states::read_head(store, id)?.map(|state| state.version);
+            database.version = (self.version_in_memory)(id).or(stored).unwrap_or_default().0;
+            for number in (first..=head.count).take(DATABASE_PAGES as usize) {
+                database
+                    .pages
+                    .push(Blob(pages::read(store, id, &head, number)?.unwrap_or_default()));
+            }
+        }
+        Ok(database)
     }
 
     fn state(&self, id: ActorId) -> io::Result<StoredValue> {

@@ -3,6 +3,7 @@
 //! Not here: the routes (gateway), calls and listings (`super`).
 
 mod advertised;
+pub(super) mod cannot_wake;
 pub(crate) mod notes;
 mod releases;
 mod traffic;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_membership::{ClusterState, NodeRecord, NodeState, ShardPlacement};
 use clinch_raft::kinds;
+use clinch_shard::overview::CannotWake;
 use clinch_storage::GroupId;
 use clinch_transport::{Class, TransportError};
 use clinch_types::{CallError, Epoch, NodeId, RouteMap, ShardId, codec, kind, planted};
@@ -45,6 +47,7 @@ pub(crate) struct Others {
     answering: Option<BTreeSet<NodeId>>,
     /// The groups with a replica here whose leaders reach no majority.
     stuck: BTreeSet<u32>,
+    cannot_wake: CannotWake,
 }
 
 impl NodeBackend {

@@ -83,6 +83,7 @@ pub(crate) fn listed(cluster: &Value) -> Vec<Note> {
     notes.extend(lacking(cluster));
     notes.extend(split(&cluster["split"]));
     notes.extend(of_certificates(cluster));
+    notes.extend(cannot_wake(cluster));
     notes.extend(items(&cluster["removing"]).iter().map(|name| {
         Note::new(
             format!("namespace {} is being removed", cell(name)),
@@ -97,6 +98,25 @@ pub(crate) fn listed(cluster: &Value) -> Vec<Note> {
             .map(|found| Note::new(found.to_owned(), "")),
     );
     notes
+}
+
+/// The note about actors that cannot wake. It names the first three.
+pub(crate) fn cannot_wake(cluster: &Value) -> Option<Note> {
+    let report = &cluster["cannotWake"];
+    let count = report["count"].as_u64().filter(|count| *count > 0)? as usize;
+    let named = items(&report["actors"]).iter().take(3).map(|actor| {
+        let [name, key, namespace, error] =
+            ["name", "key", "namespace", "error"].map(|field| cell(&actor[field]));
+        format!("{name} {key} in namespace {namespace} with {error}")
+    });
+    let mut named: Vec<String> = named.collect();
+    if count > named.len() {
+        named.push(format!("{} more", count - named.len()));
+    }
+    Some(Note::new(
+        format!("{} cannot wake ({})", counted(count, "actor"), named.join("; ")),
+        "a call of the actor or the log shows the cause. `clinch actors check` finds all whose data do not fit the code",
+    ))
 }
 
 /// The notes about certificates that expire soon.

@@ -1,8 +1,9 @@
 //! `clinch actors check`: says what this program would misread of the actors that a running cluster has stored.
 //!
-//! Invariant: it sends only `GET` requests that wake no actor. It holds one page, one actor and a bounded report in memory.
+//! Invariant: it writes nothing and wakes no actor. It holds one page, one actor and a bounded report in memory.
 //! Not here: reading the pages (`api::stored`).
 
+mod database;
 mod judge;
 pub(super) mod pages;
 mod report;
@@ -22,7 +23,7 @@ use super::exit::{Failure, Outcome};
 use super::remote::Common;
 use super::terminal::print;
 
-/// Say which stored states, schedules and workflows this program would misread
+/// Say which stored states, schedules, workflows and databases this program would misread
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Example:\n  clinch actors check --gateway http://10.0.0.1:6420\n\n\
@@ -40,7 +41,7 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     let (client, namespace) = (args.common.remote.client()?, args.namespace.as_deref());
     let mut report = Report::default();
-    match check_all(Pages::of_contents(&client, namespace), registry, &mut report).await {
+    match check_all(&client, namespace, registry, &mut report).await {
         Ok(()) => {}
         Err(error) if pages::is_of_earlier_release(&error) => {
             let why = match error.is(group::GUARD, code::NOT_SUPPORTED) {
@@ -67,13 +68,24 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     report.failure().map_or(Ok(()), |text| Err(Failure::failed(text)))
 }
 
-async fn check_all(mut pages: Pages<'_>, registry: &Registry, report: &mut Report) -> Result<(), ActorError> {
+async fn check_all(
+    client: &HttpClient,
+    namespace: Option<&str>,
+    registry: &Registry,
+    report: &mut Report,
+) -> Result<(), ActorError> {
+    let mut pages = Pages::of_contents(client, namespace);
     let mut judge = Judge { registry, report };
     // The last actor, whose rows may go on in the next page.
     let mut open: Option<StoredActor> = None;
     while let Some(page) = pages.next().await? {
         for mut actor in page {
             judge.state_and_schedules(&actor);
+            if let Some(kind) = registry.get(&actor.name)
+                && let Some(problem) = database::problem(client, &**kind, &actor).await
+            {
+                judge.report.add(&actor.name, &problem, Example::of(&actor));
+            }
             match &mut open {
                 Some(open) if open.id == actor.id && actor.state.is_none() => {
                     open.workflows.append(&mut actor.workflows);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clinch_client::{HttpClient, percent_encode};
 use clinch_shard::stored::StoredActor;
-use clinch_types::{ActorError, code, group};
+use clinch_types::{ActorError, ActorId, code, group};
 use http::Method;
 use serde::Deserialize;
 
@@ -41,6 +41,14 @@ impl<'a> Pages<'a> {
             client,
             query,
             cursor,
+        }
+    }
+
+    /// One actor, with the pages of its database from the number `first` on.
+    pub(super) fn of_database(client: &'a HttpClient, namespace: &str, id: ActorId, first: u32) -> Self {
+        Self {
+            cursor: Some(format!("sql.{id}.{first}")),
+            ..Self::of_contents(client, Some(namespace))
         }
     }
 

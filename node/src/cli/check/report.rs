@@ -18,6 +18,8 @@ const EXAMPLES_MAX: usize = 3;
 const CAUSES_MAX: usize = 32;
 /// Characters that are kept of what was found. It may quote a stored value.
 const FOUND_MAX: usize = 400;
+/// The code of the only finding that is no fault of the program.
+const UNCHECKED_DATABASE: &str = "unchecked-database";
 
 /// What this program would misread of one actor.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +37,9 @@ pub(super) enum Problem {
     IgnoresArguments(String, String),
     /// Why the run of a workflow would be parked.
     Parks(String),
+    /// Why the SQL migrations do not fit the database.
+    Migration(String),
+    UncheckedDatabase(String),
 }
 
 impl Problem {
@@ -90,6 +95,16 @@ impl Problem {
                 format!("a schedule of {action:?} would fire without {what}"),
                 "keep arguments until their schedules are gone, and give a renamed field `#[serde(alias)]`".into(),
             ),
+            Self::Migration(why) => (
+                "sql-migration",
+                format!("the actor would not wake: {why}"),
+                "keep each migration that has run, with its text. If a new one fails, correct it or the rows before you deploy".into(),
+            ),
+            Self::UncheckedDatabase(why) => (
+                UNCHECKED_DATABASE,
+                format!("the migrations were not tried on the database: {why}"),
+                "check again when the cause is gone. For an earlier release, first upgrade Clinch with your migrations unchanged".into(),
+            ),
             Self::Parks(why) => (
                 "parked-run",
                 format!("a run would be parked: {why}"),
@@ -103,7 +118,7 @@ impl Problem {
 
     /// Whether its text may quote stored values, which differ from actor to actor.
     fn quotes_values(&self) -> bool {
-        matches!(self, Self::Undecodable(_) | Self::Misfit(_))
+        matches!(self, Self::Undecodable(_) | Self::Misfit(_) | Self::Migration(_))
     }
 }
 
@@ -187,11 +202,13 @@ impl Report {
 
     /// Why the check has failed, if it has.
     pub(super) fn failure(&self) -> Option<String> {
-        match self.findings().count() {
-            0 => self
-                .unchecked
-                .as_ref()
-                .map(|_| "the check is not complete".to_owned()),
+        let is_complete = self.unchecked.is_none() && self.findings.is_empty();
+        match self
+            .findings()
+            .filter(|finding| finding.code != UNCHECKED_DATABASE)
+            .count()
+        {
+            0 => (!is_complete).then(|| "the check is not complete".to_owned()),
             findings => Some(format!(
                 "this program would misread stored data: {}",
                 counted(findings as u64, "finding")

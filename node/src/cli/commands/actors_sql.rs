@@ -3,13 +3,14 @@
 //! Invariant: without `--write` the request goes to a route that cannot write. An export replaces its file only when it is complete.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clinch_actor::database::PAGE;
-use clinch_client::percent_encode;
+use clinch_client::{HttpClient, percent_encode};
 use clinch_types::text::visible;
 use clinch_types::{Key, code, group};
 use http::Method;
@@ -197,12 +198,31 @@ async fn export(args: &Args, key: &[String], target: &Path) -> Outcome {
     let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
     let file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new("."))).map_err(unwritable)?;
     let (client, path) = (args.common.remote.client()?, args.path(key, "export")?);
+    let count = copy_pages(&client, &path, file.as_file(), unwritable).await?;
+    let bytes = u64::from(count) * PAGE as u64;
+    file.as_file().set_len(bytes).map_err(unwritable)?;
+    file.as_file().sync_all().map_err(unwritable)?;
+    file.persist(target).map_err(|failed| unwritable(failed.error))?;
+    print(&if args.common.json {
+        json!({ "file": target.display().to_string(), "bytes": bytes }).to_string()
+    } else {
+        format!("{} has the database, {bytes} bytes", target.display())
+    })
+}
+
+/// Writes the pages of one moment to a file, by the steps of the export route at `path`. Returns their number.
+pub(in crate::cli) async fn copy_pages(
+    client: &HttpClient,
+    path: &str,
+    file: &File,
+    unwritable: impl Fn(std::io::Error) -> Failure,
+) -> Outcome<u32> {
     let (mut last, mut lacking) = (Step::default(), BTreeSet::new());
     let (mut beginnings, mut stalls) = (0, 0);
     while last.watch.is_empty() || !lacking.is_empty() {
         let pages: Vec<_> = lacking.iter().take(STEP_PAGES).collect();
         let body = json!({ "watch": last.watch, "generation": last.generation, "pages": pages });
-        let step = client.request(Method::POST, &path, Some(&body)).await?;
+        let step = client.request(Method::POST, path, Some(&body)).await?;
         let step: Step = serde_json::from_value(step).map_err(not_understood)?;
         let lacked = lacking.len();
         if step.watch != last.watch {
@@ -215,9 +235,7 @@ async fn export(args: &Args, key: &[String], target: &Path) -> Outcome {
                 STANDARD.decode(page).map_err(not_understood)?,
                 u64::from(number.saturating_sub(1)),
             );
-            file.as_file()
-                .write_all_at(&page, at * PAGE as u64)
-                .map_err(unwritable)?;
+            file.write_all_at(&page, at * PAGE as u64).map_err(&unwritable)?;
             lacking.remove(number);
         }
         stalls += u32::from(lacking.len() >= lacked);
@@ -228,15 +246,7 @@ async fn export(args: &Args, key: &[String], target: &Path) -> Outcome {
         }
         last = step;
     }
-    let bytes = u64::from(last.count) * PAGE as u64;
-    file.as_file().set_len(bytes).map_err(unwritable)?;
-    file.as_file().sync_all().map_err(unwritable)?;
-    file.persist(target).map_err(|failed| unwritable(failed.error))?;
-    print(&if args.common.json {
-        json!({ "file": target.display().to_string(), "bytes": bytes }).to_string()
-    } else {
-        format!("{} has the database, {bytes} bytes", target.display())
-    })
+    Ok(last.count)
 }
 
 fn not_understood(error: impl std::fmt::Display) -> Failure {

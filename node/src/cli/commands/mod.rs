@@ -2,7 +2,7 @@
 
 mod actor_state;
 pub(crate) mod actors;
-mod actors_sql;
+pub(super) mod actors_sql;
 pub(crate) mod cert;
 pub(crate) mod completions;
 pub(crate) mod config;

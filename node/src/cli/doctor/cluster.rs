@@ -96,6 +96,8 @@ pub(super) async fn examine(
             findings.extend(notes.map(|note| Finding::warn("regions", note.found, note.advice)));
             let notes = status_notes::of_certificates(&answer.body).into_iter();
             findings.extend(notes.map(|note| Finding::warn("certificates", note.found, note.advice)));
+            let note = status_notes::cannot_wake(&answer.body);
+            findings.extend(note.map(|note| Finding::warn("actors", note.found, note.advice)));
             findings.extend(clocks(gateway, &answer.body, reach).await);
             findings.extend(super::runners::examine(gateway, token, reach).await);
             findings.extend(super::types::examine(gateway, token, reach).await);

@@ -526,6 +526,11 @@ impl ShardTask {
                     drop(reply.send(owner.report()));
                 }
             }
+            ShardMsg::CannotWake { reply } => {
+                if let Role::Owner { owner, .. } = &self.role {
+                    drop(reply.send(owner.cannot_wake()));
+                }
+            }
             ShardMsg::HandOff { to, leaving } => self.begin_hand_over(to, leaving),
             ShardMsg::Copy { begun } => self.begin_copy(begun),
             ShardMsg::GiveAway(request) => self.begin_give_away(*request),

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use ciborium::Value;
-use clinch_types::{group, hash_128, limits};
+use clinch_sql::{Error as SqlError, Snapshot};
+use clinch_types::{WallMs, group, hash_128, limits};
 use serde::Serialize;
 
 use super::{Session, check_result, session};
-use crate::database::{Schema, SqlStatement};
+use crate::database::{PAGE, Schema, SqlStatement, TrialError, TrialPages};
 use crate::{BoxFuture, Error, Turn, encode};
 
 /// The migrations of an actor type, each with its hash.
@@ -51,6 +52,24 @@ impl Schema for Migrations {
 
     fn check(&self) -> Result<(), String> {
         clinch_sql::try_migrations(&self.list).map_err(|error| error.to_string())
+    }
+
+    fn try_on(&self, pages: Arc<dyn TrialPages>, bytes_max: usize, now: WallMs) -> Result<(), TrialError> {
+        let timed = pages.clone();
+        let database = Snapshot {
+            count: pages.count(),
+            count_max: (bytes_max / PAGE) as u32,
+            now_ms: now.0,
+            page: Box::new(move |number| pages.page(number)),
+            goes_on: Box::new(move || timed.goes_on()),
+        };
+        clinch_sql::try_migrations_on(database, &self.list).map_err(|error| match error {
+            SqlError::Storage(why) => TrialError::Unread(why),
+            SqlError::Full => TrialError::Refused(format!(
+                "the migrations need more than {bytes_max} bytes (`sql_max`)"
+            )),
+            error => TrialError::Refused(error.to_string()),
+        })
     }
 
     fn enter(&self, turn: &Turn) {

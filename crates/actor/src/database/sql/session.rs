@@ -102,13 +102,15 @@ pub(super) fn migrate(turn: &Turn, migrations: &[(&str, i64)], hash: u64) -> Res
     let session = session.as_mut().ok_or_else(|| refusal(turn))?;
     let limit = turn.life.actor_type().options().migrate_timeout;
     let (mut connection, head) = session.connect(turn, Some(turn.began + limit))?;
-    connection
+    let is_level = connection
         .migrate(migrations)
         .map_err(|error| explain(turn, error))?;
     // The hooks that follow have their own time.
     let deadline = turn.deadline.unwrap_or(turn.began + limit);
     connection.continue_with(Arc::new(OfTurn::new(turn, head, deadline)));
-    session.open = Some((connection, PageHead { schema: hash, ..head }));
+    // A database that is ahead keeps its own hash.
+    let schema = if is_level { hash } else { head.schema };
+    session.open = Some((connection, PageHead { schema, ..head }));
     Ok(())
 }
 

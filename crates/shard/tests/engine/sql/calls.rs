@@ -290,3 +290,24 @@ async fn sql_read_waits_for_the_commit_of_the_rows_that_it_saw() {
     written.await.unwrap();
     assert_eq!(base.counts().await.unwrap(), [1; 3]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn sql_randomblob_converts_its_length_as_sqlite_does() {
+    let ((_engine, base), plain) = (start(), rusqlite::Connection::open_in_memory().unwrap());
+    for length in [
+        "16",
+        "'16'",
+        "' +7 bytes'",
+        "'2e3'",
+        "'-4'",
+        "'x'",
+        "x'3132'",
+        "3.9",
+        "-1",
+        "NULL",
+    ] {
+        let sql = format!("SELECT length(randomblob({length}))");
+        let expected: i64 = plain.query_row(&sql, (), |row| row.get(0)).unwrap();
+        assert_eq!(value(&base, &sql).await, expected.into(), "{length}");
+    }
+}

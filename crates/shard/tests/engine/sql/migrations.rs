@@ -121,3 +121,71 @@ async fn sql_needs_layout_6() {
     engine.set_layout_6(true);
     assert_sound(&base).await;
 }
+
+const MARKED: &str = "/* clinch:backward-compatible */ ALTER TABLE notes ADD COLUMN at";
+const UNMARKED: &str = "ALTER TABLE notes ADD COLUMN other";
+release!(Marked, sql = [CREATE, MARKED]);
+release!(Later, sql = [CREATE, MARKED, UNMARKED]);
+release!(
+    Latest,
+    sql = [
+        CREATE,
+        MARKED,
+        UNMARKED,
+        "\n /* clinch:backward-compatible */ CREATE INDEX i ON notes (at)"
+    ]
+);
+release!(
+    Misspelt,
+    sql = [CREATE, "-- clinch: backwards-compatible\nSELECT 1"]
+);
+
+#[tokio::test(start_paused = true)]
+async fn sql_migrations_that_are_marked_allow_a_roll_back() {
+    let engine = Engine::start(Registry::new());
+    for _ in 0..2 {
+        assert_eq!(width_with::<Marked>(&engine).await.unwrap(), (2, 2));
+        assert_eq!(width_with::<First>(&engine).await.unwrap(), (2, 2));
+    }
+    assert_eq!(code(width_with::<Edited>(&engine).await), "sql.migration");
+    assert_eq!(code(width_with::<Second>(&engine).await), "sql.migration");
+    assert_eq!(width_with::<Latest>(&engine).await.unwrap(), (2, 3));
+    assert_eq!(width_with::<Later>(&engine).await.unwrap(), (2, 3));
+    let error = width_with::<First>(&engine).await.unwrap_err();
+    assert!(error.message().contains("Migration 3 is not marked"), "{error}");
+    let error = Registry::new().actor::<Misspelt>().check().unwrap_err();
+    assert!(error.to_string().contains("must begin with exactly"), "{error}");
+}
+
+const OWNED: &str = "CREATE TABLE owners (id INTEGER PRIMARY KEY); INSERT INTO owners VALUES (1), (2);
+    CREATE TABLE notes (text, owner DEFAULT 1 REFERENCES owners ON DELETE CASCADE); INSERT INTO notes VALUES ('', 2)";
+const COPY: &str =
+    "CREATE TABLE next (id INTEGER PRIMARY KEY CHECK (id > 0)); INSERT INTO next SELECT * FROM owners";
+const DROP: &str = "DROP TABLE owners";
+const RENAME: &str = "ALTER TABLE next RENAME TO owners";
+release!(Owned, sql = [OWNED]);
+release!(
+    Lossy,
+    sql = [OWNED, COPY, "DELETE FROM next WHERE id = 1", DROP, RENAME]
+);
+release!(Rebuilt, sql = [OWNED, COPY, DROP, RENAME]);
+release!(
+    Pruned,
+    sql = [
+        OWNED,
+        COPY,
+        DROP,
+        RENAME,
+        "PRAGMA foreign_keys = OFF; REPLACE INTO owners VALUES (1)",
+        "DELETE FROM owners WHERE id = 2"
+    ]
+);
+
+#[tokio::test(start_paused = true)]
+async fn sql_migrations_rebuild_a_table_without_losing_its_children() {
+    let engine = Engine::start(Registry::new());
+    assert_eq!(width_with::<Owned>(&engine).await.unwrap(), (3, 2));
+    assert_eq!(code(width_with::<Lossy>(&engine).await), "sql.migration");
+    assert_eq!(width_with::<Rebuilt>(&engine).await.unwrap(), (3, 2));
+    assert_eq!(width_with::<Pruned>(&engine).await.unwrap(), (2, 2));
+}

@@ -1,0 +1,60 @@
+//! The actors that cannot wake, as `GET /cluster` shows them.
+//!
+//! Invariant: the size of a report does not grow with the number of actors.
+
+use bincode::{Decode, Encode};
+use clinch_types::{ActorId, Crash, hosted};
+use serde::Serialize;
+
+use crate::store::keys::ActorRecord;
+
+/// Actors that a report names.
+const NAMED_MAX: usize = 20;
+
+/// The report of some shards.
+#[derive(Debug, Clone, Default, Encode, Decode, Serialize)]
+pub struct CannotWake {
+    count: u64,
+    /// Those that have failed for the longest time.
+    actors: Vec<Named>,
+}
+
+#[derive(Debug, Clone, Encode, Decode, Serialize)]
+struct Named {
+    id: ActorId,
+    namespace: String,
+    name: String,
+    key: String,
+    /// Group and code.
+    error: String,
+    since: u64,
+}
+
+impl CannotWake {
+    pub(crate) fn add(&mut self, id: ActorId, record: ActorRecord, crash: &Crash) {
+        let actors = vec![Named {
+            id,
+            namespace: record.namespace,
+            name: hosted::shown_name(&record.name).to_owned(),
+            key: record.key.to_string(),
+            error: format!("{}.{}", crash.group, crash.code),
+            since: crash.since.0,
+        }];
+        self.merge(Self { count: 1, actors });
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.count = self.count.saturating_add(other.count);
+        self.actors.extend(other.actors);
+        self.actors.sort_by_key(|actor| (actor.since, actor.id));
+        self.actors.truncate(NAMED_MAX);
+    }
+}
+
+impl std::iter::Sum for CannotWake {
+    fn sum<I: Iterator<Item = Self>>(reports: I) -> Self {
+        let mut all = Self::default();
+        reports.for_each(|report| all.merge(report));
+        all
+    }
+}

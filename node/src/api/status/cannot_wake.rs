@@ -1,0 +1,47 @@
+//! Asks all nodes for their actors that cannot wake. A node that is late, or of an earlier release, adds none.
+
+use std::time::Duration;
+
+use clinch_membership::NodeState;
+use clinch_raft::kinds;
+use clinch_shard::overview::CannotWake;
+use clinch_transport::Class;
+use clinch_types::codec;
+use futures_util::future::join_all;
+
+use crate::api::NodeBackend;
+use crate::rpc::overview::OverviewRequest;
+
+/// How long the status of the cluster waits for a node.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
+
+/// Keeps the answers for the next status.
+pub(in crate::api) async fn learn(backend: &NodeBackend) {
+    let (Some(state), transport) = (backend.control.state(), &backend.transport) else {
+        return;
+    };
+    let mut asked = Vec::new();
+    for node in state.real_nodes().filter(|node| node.id != backend.node) {
+        if transport.is_up(node.id) || node.state == NodeState::Up && !transport.is_far(node.id) {
+            asked.push(async move {
+                let request = codec::encode(&OverviewRequest::CannotWake).ok()?;
+                let answer = transport.call(
+                    node.id,
+                    Class::Action,
+                    kinds::OVERVIEW,
+                    request.into(),
+                    ANSWER_MAX,
+                );
+                codec::decode::<CannotWake>(&answer.await.ok()?).ok()
+            });
+        }
+    }
+    let (own, others) = tokio::join!(backend.overview.dispatcher.cannot_wake(), join_all(asked));
+    backend.others.lock().cannot_wake = others.into_iter().flatten().chain([own]).sum();
+}
+
+/// Adds them to `GET /cluster`.
+pub(in crate::api) fn shown(backend: &NodeBackend, mut cluster: serde_json::Value) -> serde_json::Value {
+    cluster["cannotWake"] = serde_json::json!(backend.others.lock().cannot_wake);
+    cluster
+}
