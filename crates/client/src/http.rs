@@ -121,6 +121,19 @@ impl HttpClient {
         self.send(method, path, body).await
     }
 
+    /// As [`HttpClient::request`], with the body as JSON text. Its integers keep all their digits.
+    ///
+    /// # Errors
+    /// As [`HttpClient::request`].
+    pub async fn request_with_text(
+        &self,
+        method: Method,
+        path: &str,
+        body: String,
+    ) -> Result<Value, ActorError> {
+        self.send(method, path, body.into()).await
+    }
+
     async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<Value, ActorError> {
         let changes = !method.is_safe();
         let answer = self.exchange(method, path, body).await;

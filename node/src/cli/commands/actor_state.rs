@@ -7,7 +7,8 @@ use clinch_client::percent_encode;
 use clinch_types::Key;
 use clinch_types::text::visible;
 use http::Method;
-use serde_json::{Value, json};
+use serde::de::IgnoredAny;
+use serde_json::json;
 
 use crate::cli::exit::{Failure, Outcome, ResultExt as _};
 use crate::cli::remote::Common;
@@ -28,6 +29,9 @@ pub(crate) struct Args {
     /// Replace the state with the JSON in this file; - is standard input
     #[arg(long, value_name = "FILE")]
     replace: Option<PathBuf>,
+    /// Also replace the state of a TypeScript actor that has a Map, a Set, a Date or the like, which JSON cannot carry
+    #[arg(long, requires = "replace")]
+    force: bool,
     /// The namespace of the actor
     #[arg(long, default_value = "default")]
     namespace: String,
@@ -54,8 +58,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     };
     let path = format!("/gateway/{}/inspector/state", percent_encode(id));
     if let Some(state) = new {
+        let path = if args.force { path + "?force=true" } else { path };
         client
-            .request(Method::PATCH, &path, Some(&json!({ "state": state })))
+            .request_with_text(Method::PATCH, &path, format!(r#"{{"state":{state}}}"#))
             .await?;
         return print(&match args.common.json {
             true => json!({ "replaced": id }).to_string(),
@@ -72,7 +77,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     })
 }
 
-fn read(file: &Path) -> Outcome<Value> {
+/// The JSON of a file, as text: parsing would round integers beyond 64 bits.
+fn read(file: &Path) -> Outcome<String> {
     let bytes = match file == Path::new("-") {
         true => std::io::stdin().lock().bytes().collect(),
         false => std::fs::read(file),
@@ -80,5 +86,7 @@ fn read(file: &Path) -> Outcome<Value> {
     let refused = |why: String| Failure::usage(format!("--replace {}: {why}", file.display()));
     let bytes = bytes.map_err(|error| refused(error.to_string()))?;
     let text = clinch_types::text::decode(&bytes).map_err(|error| refused(error.to_string()))?;
-    serde_json::from_str(text).map_err(|error| refused(format!("this is not JSON: {error}")))
+    serde_json::from_str::<IgnoredAny>(text)
+        .map_err(|error| refused(format!("this is not JSON: {error}")))?;
+    Ok(text.to_owned())
 }

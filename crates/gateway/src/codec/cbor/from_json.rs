@@ -23,8 +23,9 @@ pub(crate) fn read<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
 pub(crate) fn convert(json: &[u8], writer: Writer) -> serde_json::Result<Vec<u8>> {
     mending(json, |json| {
         let mut out = Vec::with_capacity(json.len());
-        let mut deserializer = serde_json::Deserializer::from_slice(json);
         let numbers = &mut Numbers::of(json, writer);
+        let masked = numbers.masked(json);
+        let mut deserializer = serde_json::Deserializer::from_slice(&masked);
         Item {
             out: &mut out,
             numbers,
@@ -41,11 +42,13 @@ pub(crate) fn convert(json: &[u8], writer: Writer) -> serde_json::Result<Vec<u8>
 /// What `serde_json` says; also when the value is no object, or has the member twice.
 pub(crate) fn convert_member(json: &[u8], name: &str, writer: Writer) -> serde_json::Result<Option<Vec<u8>>> {
     mending(json, |json| {
-        let mut deserializer = serde_json::Deserializer::from_slice(json);
+        let numbers = Numbers::of(json, writer);
+        let masked = numbers.masked(json);
+        let mut deserializer = serde_json::Deserializer::from_slice(&masked);
         let member = Member {
             name,
             len: json.len(),
-            numbers: Numbers::of(json, writer),
+            numbers,
         };
         let found = member.deserialize(&mut deserializer)?;
         deserializer.end()?;
@@ -294,6 +297,37 @@ mod tests {
         );
         let long = "9".repeat(3000);
         assert!(super::convert(long.as_bytes(), Writer::Any).is_err());
+    }
+
+    #[test]
+    fn integers_beyond_the_largest_float_keep_every_digit_up_to_8192_bits() {
+        for digits in [308, 309, 2466].map(|len| "9".repeat(len)) {
+            let body = format!(r#"{{"x":{digits},"args":[{digits},"{digits}",-{digits},7,"\ud83d"]}}"#);
+            let mut out = Vec::new();
+            json::write(
+                &convert_member(body.as_bytes(), "args").unwrap().unwrap(),
+                &mut out,
+            )
+            .unwrap();
+            let expected = json!([
+                ["$BigInt", digits],
+                digits,
+                ["$BigInt", format!("-{digits}")],
+                7,
+                "\u{fffd}"
+            ]);
+            assert_eq!(serde_json::from_slice::<Value>(&out).unwrap(), expected);
+            convert(body.as_bytes()).unwrap();
+            for wrong in [
+                format!("0{digits}"),
+                format!("{digits}9.5"),
+                format!("[{digits} 1]"),
+            ] {
+                convert(wrong.as_bytes()).unwrap_err();
+            }
+        }
+        let error = convert("9".repeat(2467).as_bytes()).unwrap_err().to_string();
+        assert!(error.contains("1024"), "{error}");
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! JSON texts that the JSON library would refuse or change although they have a meaning: with a byte order mark, with
 //! unpaired surrogates, with integers beyond 2^53.
 
+use std::borrow::Cow;
 use std::str;
 
 use super::bignum::from_decimal;
@@ -8,6 +9,8 @@ use super::{CborError, SAFE_MAX};
 
 /// An integer with at least as many digits may be beyond 2^53.
 const LONG: usize = 16;
+/// An integer with at least as many digits may be beyond the largest float.
+const HUGE: usize = 309;
 /// Some editors on Windows write this in front of a text.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
@@ -69,6 +72,26 @@ impl<'j> Numbers<'j> {
         let has_long = runs.any(|digits| digits.len() >= LONG);
         let rest = if has_long { json } else { &[] };
         Self { rest, writer }
+    }
+
+    /// The text for the JSON library, which refuses an integer beyond the largest float. Each is replaced by a zero and blanks, so that
+    /// errors keep their columns. Call it before the first number is read.
+    pub(super) fn masked(&self, json: &'j [u8]) -> Cow<'j, [u8]> {
+        let (mut masked, mut numbers) = (Cow::Borrowed(json), Self { ..*self });
+        while !numbers.rest.is_empty() {
+            let number = numbers.next();
+            let digits = number.strip_prefix('-').unwrap_or(number);
+            if digits.len() >= HUGE
+                && !digits.starts_with('0')
+                && digits.bytes().all(|byte| byte.is_ascii_digit())
+            {
+                let end = json.len() - numbers.rest.len();
+                let place = &mut masked.to_mut()[end - digits.len()..end];
+                place.fill(b' ');
+                place[0] = b'0';
+            }
+        }
+        masked
     }
 
     /// Advances to the next number, and writes it if it is an integer that a float would round.
