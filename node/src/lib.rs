@@ -92,6 +92,7 @@ pub use clinch_gateway::{GatewayConfig, Network};
 pub use clinch_raft::RaftConfig;
 pub use clinch_shard::{EventBatch, EventHub, EventStream, ProposerConfig};
 pub use clinch_transport::{CertBundle, PeerId};
+pub use clinch_types::keyed::Idempotency;
 pub use clinch_types::{
     ActorError, ActorId, ActorInfo, CallError, CallMeta, Epoch, Key, KeyError, NodeId, Reaction, RegionId,
     RequestId, SessionId, ShardId, Version, WallMs,

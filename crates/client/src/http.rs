@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_actor::{Error, RawHandle};
+use clinch_types::keyed::{Idempotency, KEY_HEADER, RESULT_HEADER};
 use clinch_types::{ActorError, Key, Target, code, group};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
@@ -41,6 +42,8 @@ pub struct HttpClient {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
     /// Whether a request has changed something, if all requests belong to one operation.
     has_changed: Option<Arc<AtomicBool>>,
+    /// The idempotency key and what became of it, in a client for one call.
+    keyed: Option<Arc<(String, std::sync::OnceLock<Idempotency>)>>,
 }
 
 impl std::fmt::Debug for HttpClient {
@@ -75,6 +78,7 @@ impl HttpClient {
             timeout,
             client,
             has_changed: None,
+            keyed: None,
         }
     }
 
@@ -213,6 +217,9 @@ impl HttpClient {
                 .header("authorization", format!("Bearer {token}").into_bytes())
                 .header("x-rivet-token", token.as_bytes());
         }
+        if let Some((key, _)) = self.keyed.as_deref() {
+            request = request.header(KEY_HEADER, key.as_bytes());
+        }
         let mut request = request
             .header("content-type", content_type)
             .body(Full::new(body))
@@ -225,6 +232,11 @@ impl HttpClient {
                 .await
                 .map_err(|error| with_tls_advice(with_cause(&error)))?;
             let status = response.status();
+            if let (Some((_, result)), Some(name)) =
+                (self.keyed.as_deref(), response.headers().get(RESULT_HEADER))
+            {
+                result.get_or_init(|| Idempotency::named(name.as_bytes()).unwrap_or(Idempotency::Ignored));
+            }
             let body = Limited::new(response.into_body(), ANSWER_MAX).collect().await;
             Ok((status, body.map_err(|error| with_cause(&*error))?.to_bytes()))
         };
@@ -267,6 +279,32 @@ impl HttpClient {
         let body = Bytes::from(format!("{{\"args\":{args}}}"));
         let answer = self.send(Method::POST, &path, body).await?;
         Ok(answer.get("output").cloned().unwrap_or(Value::Null))
+    }
+
+    /// As [`HttpClient::call_with_text`], with an idempotency key: a repetition gets the first answer. Also returns what became of the key.
+    ///
+    /// # Errors
+    /// As [`HttpClient::request`]. `actor.key_reused` if the actor has had another call with this idempotency key.
+    pub async fn call_idempotent(
+        &self,
+        name: &str,
+        key: &[String],
+        action: &str,
+        args: &str,
+        idempotency_key: &str,
+    ) -> Result<(Value, Idempotency), ActorError> {
+        if idempotency_key.chars().any(char::is_control) {
+            let message =
+                format!("the idempotency key {idempotency_key:?} has a control character: use a random UUID");
+            return Err(ActorError::new(group::ACTOR, code::INVALID_REQUEST, message));
+        }
+        let keyed = Arc::new((idempotency_key.to_owned(), std::sync::OnceLock::new()));
+        let client = Self {
+            keyed: Some(keyed.clone()),
+            ..self.clone()
+        };
+        let output = client.call_with_text(name, key, action, args).await?;
+        Ok((output, keyed.1.get().copied().unwrap_or(Idempotency::Ignored)))
     }
 }
 

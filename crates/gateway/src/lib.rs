@@ -30,6 +30,7 @@ mod connection;
 pub mod fuzzing;
 mod hosted;
 mod http;
+mod idempotency;
 mod lapse;
 mod limits;
 mod metric_names;

@@ -14,6 +14,7 @@
 //! - `tunnel`: one request or WebSocket between a gateway and the node of a runner;
 //! - `socket`: a runner at its node;
 //! - `callers`: the side of the gateway, which finds or starts the actor;
+//! - `keyed`: calls with an idempotency key;
 //! - `serverless`: runners that connect when they are asked to;
 //! - `runners`: all of these on one node.
 //!
@@ -21,6 +22,7 @@
 
 mod callers;
 mod directory;
+mod keyed;
 mod pools;
 mod protocol;
 mod runners;

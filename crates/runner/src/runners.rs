@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::callers::{Names, Places, Request, Sleepers};
 use crate::directory::{Directory, Gossip, List, RunnerInfo};
+use crate::keyed::KeysInUse;
 use crate::pools::{PoolCache, PoolChange, Pools, Serverless, check_pool_name};
 use crate::protocol::{Close, TunnelId};
 use crate::serverless::Web;
@@ -37,6 +38,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn has_runners(&self) -> bool;
     /// Records that, if all nodes know runners.
     fn admit_runners(&self) -> BoxFuture<'_, Result<(), ActorError>>;
+    /// Whether the cluster has layout 7, as far as this node knows. All nodes then know idempotency keys.
+    fn has_layout_7(&self) -> bool;
     /// Whether any node has a Rust actor type of this name.
     fn has_rust_type(&self, name: &str) -> bool;
     /// Whether an operator has drained this node.
@@ -88,6 +91,7 @@ pub struct Runners {
     pub(crate) pools: PoolCache,
     pub(crate) sockets: Sockets,
     pub(crate) links: Links,
+    pub(crate) keys_in_use: KeysInUse,
     pub(crate) names: Names,
     pub(crate) places: Places,
     pub(crate) sleepers: Sleepers,
@@ -130,6 +134,7 @@ impl Runners {
             gossip: Gossip::default(),
             sockets: Sockets::default(),
             links: Links::default(),
+            keys_in_use: KeysInUse::default(),
             names: Names::default(),
             places: Places::default(),
             sleepers: Sleepers::default(),
@@ -293,7 +298,7 @@ impl Runners {
         self.stopping.cancel();
         if self.sockets.drain(|_| true, Leaving::Stopping) {
             self.sockets.publish(&self.directory);
-            while self.sockets.actors() > 0 {
+            while self.sockets.actors() > 0 || !self.keys_in_use.is_empty() {
                 tokio::time::sleep(STOP_LOOK).await;
             }
             self.sockets.close_all(&Close::new(

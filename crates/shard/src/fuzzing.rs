@@ -44,6 +44,7 @@ pub fn rows(bytes: &[u8]) -> String {
             again::<ConnRecord>(&value)
         ),
         Some(RecordKind::Answer) => dedup(key, &value),
+        Some(RecordKind::KeyedAnswer) => again::<crate::store::keyed::KeyedRecord>(&value),
         Some(RecordKind::Events) => format!(
             "{}; {}",
             found(conn_records::parse_events(key)),

@@ -4,6 +4,7 @@
 
 use bincode::{Decode, Encode};
 
+use crate::keyed::{Keyed, KeyedOp, Step};
 use crate::{
     ActorId, ConnId, ConnKind, Door, Epoch, HomingSlot, HttpBody, HttpRequest, Key, RegionId, RequestId,
     ShardId, Slot, Version, WallMs, limits, slot_of,
@@ -231,6 +232,8 @@ pub enum CallOp {
         /// What to do, as CBOR.
         request: Vec<u8>,
     },
+    /// An operation with an idempotency key. Releases before 0.1.1 cannot read it.
+    Keyed(Box<Keyed>),
 }
 
 impl CallOp {
@@ -263,6 +266,14 @@ impl CallOp {
                     HttpBody::Streamed { .. } => Ok(()),
                 }
             }
+            Self::Keyed(keyed) => match &keyed.op {
+                KeyedOp::Action { name, args } => check_action(name, args),
+                KeyedOp::Push { queue, body, .. } => check_push(queue, body),
+                KeyedOp::Step(Step::End(_, Some(Ok(output)))) => {
+                    over("answer", output.len(), limits::KEYED_ANSWER_MAX)
+                }
+                KeyedOp::Step(_) => Ok(()),
+            },
             Self::ReplaceState { state } => over("state", state.len(), limits::STATE_MAX),
             Self::Stored { request } | Self::Sql { request } => {
                 over("request", request.len(), limits::INPUT_MAX)
@@ -359,20 +370,7 @@ impl CallRequest {
         use crate::ActorError as E;
         self.target.check()?;
         if let CallOp::Action { name, args } = &self.op {
-            if name.len() > limits::ACTION_NAME_MAX {
-                return Err(E::too_long("action name", name.len(), limits::ACTION_NAME_MAX));
-            }
-            if args.len() > limits::ARGS_MAX {
-                return Err(E::new(
-                    crate::group::MESSAGE,
-                    crate::code::INCOMING_TOO_LONG,
-                    format!(
-                        "arguments have {} bytes, at most {} are allowed",
-                        args.len(),
-                        limits::ARGS_MAX
-                    ),
-                ));
-            }
+            check_action(name, args)?;
         }
         if let Some(len) = self.params.as_ref().map(Vec::len)
             && len > limits::PARAMS_MAX
@@ -384,26 +382,51 @@ impl CallRequest {
         }
         self.op.check_others()?;
         if let CallOp::Push { queue, body, .. } = &self.op {
-            if queue.is_empty() || queue.len() > limits::QUEUE_NAME_MAX {
-                return Err(E::too_long("queue name", queue.len(), limits::QUEUE_NAME_MAX));
-            }
-            if body.len() > limits::QUEUE_MESSAGE_MAX {
-                return Err(E::new(
-                    crate::group::QUEUE,
-                    crate::code::MESSAGE_TOO_LARGE,
-                    format!(
-                        "queue message has {} bytes, at most {} are allowed",
-                        body.len(),
-                        limits::QUEUE_MESSAGE_MAX
-                    ),
-                ));
-            }
+            check_push(queue, body)?;
         }
         if self.chain.len() > limits::CHAIN_MAX {
             return Err(E::too_long("call chain", self.chain.len(), limits::CHAIN_MAX));
         }
         Ok(())
     }
+}
+
+fn check_action(name: &str, args: &[u8]) -> Result<(), crate::ActorError> {
+    use crate::ActorError as E;
+    if name.len() > limits::ACTION_NAME_MAX {
+        return Err(E::too_long("action name", name.len(), limits::ACTION_NAME_MAX));
+    }
+    if args.len() > limits::ARGS_MAX {
+        return Err(E::new(
+            crate::group::MESSAGE,
+            crate::code::INCOMING_TOO_LONG,
+            format!(
+                "arguments have {} bytes, at most {} are allowed",
+                args.len(),
+                limits::ARGS_MAX
+            ),
+        ));
+    }
+    Ok(())
+}
+
+fn check_push(queue: &str, body: &[u8]) -> Result<(), crate::ActorError> {
+    use crate::ActorError as E;
+    if queue.is_empty() || queue.len() > limits::QUEUE_NAME_MAX {
+        return Err(E::too_long("queue name", queue.len(), limits::QUEUE_NAME_MAX));
+    }
+    if body.len() > limits::QUEUE_MESSAGE_MAX {
+        return Err(E::new(
+            crate::group::QUEUE,
+            crate::code::MESSAGE_TOO_LARGE,
+            format!(
+                "queue message has {} bytes, at most {} are allowed",
+                body.len(),
+                limits::QUEUE_MESSAGE_MAX
+            ),
+        ));
+    }
+    Ok(())
 }
 
 /// The position of a reply in the actor's history. A checker can verify a history with it in one pass.

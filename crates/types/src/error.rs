@@ -46,6 +46,10 @@ pub mod code {
     pub const TIMED_OUT: &str = "timed_out";
     /// The key is in use.
     pub const DUPLICATE_KEY: &str = "duplicate_key";
+    /// The idempotency key belongs to another call of this actor.
+    pub const KEY_REUSED: &str = "key_reused";
+    /// The first call with this idempotency key was cut off, and may have taken effect.
+    pub const OUTCOME_UNKNOWN: &str = "outcome_unknown";
     /// A call chain returned to an actor that waits for it.
     pub const DEADLOCK: &str = "deadlock";
     /// A bounded queue is full.

@@ -11,6 +11,11 @@ pub const POOLS: &str = "@@pools";
 /// The action that passes a call on to a hosted actor.
 pub const CALL: &str = "@call";
 
+const ARRAY: u8 = 0x80;
+// Both with a length of 32 bits.
+const TEXT: u8 = 0x7a;
+const BYTES: u8 = 0x5a;
+
 /// The name under which a hosted actor is stored.
 pub fn stored_name(name: &str) -> String {
     [PREFIX, name].concat()
@@ -28,10 +33,6 @@ pub fn is_hosted(stored: &str) -> bool {
 
 /// The CBOR of arguments: a text if there is one, and bytes.
 pub fn arguments(text: Option<&str>, bytes: &[u8]) -> Vec<u8> {
-    const ARRAY: u8 = 0x80;
-    // Both with a length of 32 bits.
-    const TEXT: u8 = 0x7a;
-    const BYTES: u8 = 0x5a;
     let mut out = Vec::with_capacity(bytes.len() + 16);
     out.push(ARRAY + 1 + u8::from(text.is_some()));
     let text = text.map(|text| (TEXT, text.as_bytes()));
@@ -41,4 +42,20 @@ pub fn arguments(text: Option<&str>, bytes: &[u8]) -> Vec<u8> {
         out.extend_from_slice(content);
     }
     out
+}
+
+/// The text in [`arguments`].
+pub fn text_in(arguments: &[u8]) -> Option<&str> {
+    let (len, rest) = arguments.strip_prefix(&[ARRAY + 2, TEXT])?.split_first_chunk()?;
+    str::from_utf8(rest.get(..u32::from_be_bytes(*len) as usize)?).ok()
+}
+
+/// Adds an idempotency key to the [`arguments`] of a [`CALL`].
+pub fn add_key(arguments: &mut Vec<u8>, key: &str) {
+    if text_in(arguments).is_some() {
+        arguments[0] += 1;
+        arguments.push(TEXT);
+        arguments.extend_from_slice(&(key.len() as u32).to_be_bytes());
+        arguments.extend_from_slice(key.as_bytes());
+    }
 }

@@ -14,6 +14,7 @@ pub mod hosted;
 mod ids;
 mod info;
 mod key;
+pub mod keyed;
 pub mod kind;
 pub mod limits;
 pub mod pem;

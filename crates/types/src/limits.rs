@@ -16,6 +16,8 @@ pub const INPUT_MAX: usize = 4 << 20;
 pub const ARGS_MAX: usize = 1 << 20;
 /// Maximum size of an encoded reply, in bytes.
 pub const REPLY_MAX: usize = 1 << 20;
+/// Bytes of a response of a TypeScript actor that is recorded for an idempotency key, with its headers.
+pub const KEYED_ANSWER_MAX: usize = 2 << 20;
 /// Maximum size of an encoded state, in bytes.
 pub const STATE_MAX: usize = 8 << 20;
 /// Encoded state size at which a warning is logged, in bytes.

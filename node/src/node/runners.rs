@@ -64,6 +64,10 @@ impl ClusterView for RunnersInCluster {
         self.control.state().is_some_and(is_drained)
     }
 
+    fn has_layout_7(&self) -> bool {
+        self.control.state().is_some_and(|state| state.has_layout_7())
+    }
+
     fn has_rust_type(&self, name: &str) -> bool {
         self.control
             .state()

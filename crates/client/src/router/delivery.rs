@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_actor::OutgoingCall;
+use clinch_types::keyed::{self, Idempotency};
 use clinch_types::{
     CallError, CallOp, CallReply, CallRequest, HomingSlot, NodeId, PlainCall, ShardId, Slot, kind, planted,
 };
 use tokio::time::Instant;
 
 use super::call::Patience;
-use super::failure::Failure;
+use super::failure::{Failure, NOT_SUPPORTED};
 use super::ordering::Place;
 use super::regions::homes::Search;
 use super::request::{Prepared, To, encode, encode_for, kind_for};
@@ -44,7 +45,7 @@ impl Router {
             Some(local) => local.call(request.clone(), deadline).await.map_err(Failure::from),
             None => {
                 let left = deadline.saturating_duration_since(now);
-                self.remote(node, kind_for(shard, request), encode_for(shard, request), left)
+                self.call_node((shard, node), request, encode_for(shard, request), left)
                     .await
             }
         };
@@ -82,6 +83,42 @@ impl Router {
                 .await
             }
         }
+    }
+
+    /// One attempt at another node. `body` is the encoded request.
+    async fn call_node(
+        &self,
+        (shard, node): (ShardId, NodeId),
+        request: &CallRequest,
+        body: Bytes,
+        left: Duration,
+    ) -> Attempt {
+        let kind = kind_for(shard, request);
+        let (body, is_http) = match (self.remote(node, kind, body, left).await, &request.op) {
+            // A node of an earlier release knows a key only by the request id. Its cluster has no other records of keys.
+            (Err(failure), CallOp::Keyed(keyed)) if failure.reason == NOT_SUPPORTED => {
+                let op = keyed.op.clone().into_plain().map_err(|_| failure)?;
+                (
+                    encode_for(
+                        shard,
+                        &CallRequest {
+                            op,
+                            ..request.clone()
+                        },
+                    ),
+                    keyed.key.is_http,
+                )
+            }
+            (attempt, _) => return attempt,
+        };
+        let mut result = match self.remote(node, kind, body, left).await {
+            Err(failure) if !matches!(failure.error, CallError::Failed(_)) => return Err(failure),
+            attempt => attempt.map_err(|failure| failure.error),
+        };
+        if is_http {
+            keyed::attach(&mut result, Idempotency::Ignored);
+        }
+        result.map_err(Failure::from)
     }
 
     /// The shard and the node of the first attempt, if the call needs no search.
@@ -203,7 +240,7 @@ impl Router {
                     return answer;
                 }
                 let left = deadline.saturating_duration_since(Instant::now());
-                self.remote(node, kind, body, left).await
+                self.call_node((shard, node), request, body, left).await
             }
         })
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::{
-    CallError, CallOp, CallRequest, Grant, HomingSlot, NodeId, RegionId, RequestId, SessionId, ShardId,
-    Target, codec, hash_128, kind, planted,
+    CallError, CallOp, CallRequest, Grant, HomingSlot, NodeId, RegionId, ShardId, Target, codec, keyed, kind,
+    planted,
 };
 
 use super::call::Patience;
@@ -31,7 +31,9 @@ impl From<RoutedCall> for Prepared {
             .idempotency_key
             .as_deref()
             .filter(|_| !planted!("key-ignored"));
-        let own = call.request.or_else(|| Some((idempotent(&call.target, key?), 0)));
+        let own = call
+            .request
+            .or_else(|| Some((keyed::request_id(&call.target, key?), 0)));
         let (request, acked_below) = own.unwrap_or_default();
         // An actor that waits for another region would keep its own callers waiting.
         let patience = match Patience::of(call.is_patient) {
@@ -45,7 +47,7 @@ impl From<RoutedCall> for Prepared {
                 acked_below,
                 long_dedup: call.idempotency_key.is_some() || call.request.is_some(),
                 target: call.target,
-                op: call.op,
+                op: keyed::wrap(call.op, key),
                 if_active: call.if_active,
                 consistency: call.consistency,
                 chain: call.chain,
@@ -145,19 +147,4 @@ pub(crate) fn encode<T: codec::Encode>(value: &T) -> Bytes {
     codec::encode(value)
         .expect("a checked request is below the frame limit")
         .into()
-}
-
-/// The request id for a user's idempotency key. The same actor and key give the same id in every process.
-fn idempotent(target: &Target, key: &str) -> RequestId {
-    let actor = match target {
-        Target::Id(id) => id.to_string(),
-        Target::Key {
-            namespace, name, key, ..
-        } => format!("{namespace}\0{name}\0{key}"),
-    };
-    let digest = hash_128(&[b"idempotency-key", actor.as_bytes(), key.as_bytes()]);
-    RequestId {
-        session: SessionId(digest),
-        seq: 1,
-    }
 }

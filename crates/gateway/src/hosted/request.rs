@@ -7,6 +7,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use bytes::Bytes;
 use clinch_runner::Upload;
+use clinch_types::keyed::Idempotency;
 use clinch_types::{ActorError, HttpBody, HttpReply, code, group, limits};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::request::Parts;
@@ -18,6 +19,7 @@ use crate::http::address::{Address, shown};
 use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
 use crate::http::flow::Flow;
+use crate::idempotency::{self, RequestKey};
 use crate::limits::per_actor;
 use crate::routes::actor::raw;
 use crate::state::Gateway;
@@ -90,6 +92,14 @@ async fn pass(
             )
         }
     };
+    let key = match (&body, address.kind()) {
+        (Upload::Whole(body), "action" | "queue") if parts.method == http::Method::POST => {
+            RequestKey::of(gateway, &parts.headers).map(|key| key.for_call(address.path.as_bytes(), body))
+        }
+        _ => None,
+    };
+    // Unless the node of the runner says otherwise.
+    let idempotency = key.is_some().then_some(Idempotency::Ignored);
     let method = parts.method.as_str().to_owned();
     let request = clinch_runner::Request {
         method,
@@ -98,7 +108,7 @@ async fn pass(
         body,
     };
     let (timeout, began) = (gateway.config.call_timeout(), tokio::time::Instant::now());
-    let answered = hosted.runners.request(&hosted.actor, request, timeout);
+    let answered = hosted.runners.request(&hosted.actor, request, key, timeout);
     let answered = match address.kind() {
         // Such a sender may wait until its message is processed.
         "queue" => {
@@ -117,7 +127,7 @@ async fn pass(
         began.elapsed(),
         &answered,
     );
-    respond(&parts, answered?, permit)
+    idempotency::tell(Ok(respond(&parts, answered?, permit)?), idempotency)
 }
 
 /// The body of a raw request: whole if it is short and there at once.

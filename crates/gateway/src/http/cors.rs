@@ -36,8 +36,9 @@ const HEADERS: HeaderValue = HeaderValue::from_static(
 /// A day. Without it a browser sends a pre-flight request before every action.
 const MAX_AGE: HeaderValue = HeaderValue::from_static("86400");
 /// Headers that a page may read. In requests with credentials `*` is a literal name, so the headers are listed as well.
-const EXPOSED: HeaderValue =
-    HeaderValue::from_static("*, x-rivet-ray-id, x-rivet-error, retry-after, x-clinch-turn");
+const EXPOSED: HeaderValue = HeaderValue::from_static(
+    "*, x-rivet-ray-id, x-rivet-error, retry-after, x-clinch-turn, x-clinch-idempotency",
+);
 /// How the origin of the page relates to the gateway, as the browser says.
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 const TRUE: HeaderValue = HeaderValue::from_static("true");

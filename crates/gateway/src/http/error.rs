@@ -6,6 +6,7 @@
 
 use axum::body::Body;
 use axum::response::Response;
+use clinch_types::keyed::Idempotency;
 use clinch_types::{ActorError, CallError, code, group};
 use http::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use http::{StatusCode, header};
@@ -29,6 +30,7 @@ pub(crate) struct HttpError {
     error: ActorError,
     /// The methods of the route, for `405 Method Not Allowed`.
     allow: Option<&'static str>,
+    idempotency: Option<Idempotency>,
 }
 
 impl HttpError {
@@ -95,6 +97,11 @@ impl HttpError {
         self
     }
 
+    /// Sets what became of the idempotency key of the request.
+    pub(crate) fn with_idempotency(self, idempotency: Option<Idempotency>) -> Self {
+        Self { idempotency, ..self }
+    }
+
     pub(crate) fn status(&self) -> StatusCode {
         self.status
     }
@@ -158,6 +165,7 @@ impl HttpError {
         if let Ok(name) = HeaderValue::from_bytes(name.as_bytes()) {
             headers.insert(ERROR, name);
         }
+        crate::idempotency::add_header(headers, self.idempotency);
         if let Some(allow) = self.allow {
             headers.insert(ALLOW, HeaderValue::from_static(allow));
         }
@@ -180,6 +188,7 @@ impl From<ActorError> for HttpError {
             status: status_of(&error.group, &error.code),
             error,
             allow: None,
+            idempotency: None,
         }
     }
 }
@@ -238,7 +247,8 @@ fn status_of(group: &str, code: &str) -> StatusCode {
         | ("handler", _) => StatusCode::NOT_FOUND,
         ("actor", "action_timed_out") | ("message", "incoming_timed_out") => StatusCode::REQUEST_TIMEOUT,
         (_, "method_not_allowed") => StatusCode::METHOD_NOT_ALLOWED,
-        ("actor", "not_active" | "deadlock") => StatusCode::CONFLICT,
+        ("actor", "not_active" | "deadlock" | code::OUTCOME_UNKNOWN) => StatusCode::CONFLICT,
+        ("actor", code::KEY_REUSED) => StatusCode::UNPROCESSABLE_ENTITY,
         ("actor", "overloaded" | "starting" | "stopping" | "restarting") => StatusCode::SERVICE_UNAVAILABLE,
         (
             "guard",

@@ -203,7 +203,8 @@ impl Memory {
                 };
                 codec::encode(&reply).expect("it fits a frame")
             }
-            CallOp::Stored { .. }
+            CallOp::Keyed(_)
+            | CallOp::Stored { .. }
             | CallOp::Sql { .. }
             | CallOp::Move { .. }
             | CallOp::Receive { .. }

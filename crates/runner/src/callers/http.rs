@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use clinch_types::keyed::CallKey;
 use clinch_types::{ActorError, ActorId, CallError, code, group, limits};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
@@ -139,7 +140,8 @@ fn unexpected(down: Result<Down, CallError>) -> CallError {
 }
 
 impl Runners {
-    /// Sends a request to an actor, and starts the actor if it does not run. `timeout` holds until the response begins.
+    /// Sends a request to an actor, and starts the actor if it does not run. `timeout` holds until the response begins. If
+    /// the key counts, the response says so in a header.
     ///
     /// # Errors
     /// [`CallError::Perhaps`] if the request may have reached the actor.
@@ -147,6 +149,7 @@ impl Runners {
         self: &Arc<Self>,
         actor: &HostedActor,
         request: Request,
+        key: Option<CallKey>,
         timeout: Duration,
     ) -> Result<Response, CallError> {
         let Request {
@@ -160,14 +163,18 @@ impl Runners {
             Upload::Streamed(upload) => (None, Some(upload)),
         };
         let deadline = tokio::time::Instant::now() + timeout;
-        let purpose = Purpose::Request(
-            RequestHead {
-                method,
-                path,
-                headers,
-            },
-            body,
-        );
+        let head = RequestHead {
+            method,
+            path,
+            headers,
+        };
+        let purpose = match (key, body) {
+            // The owner passes the key of a Rust program on only with that layout.
+            (Some(key), Some(body)) if !key.is_http || self.cluster.has_layout_7() => {
+                Purpose::Keyed(Box::new(key), head, body)
+            }
+            (_, body) => Purpose::Request(head, body),
+        };
         let opened = self.call(actor, purpose).open(None, timeout).await?;
         let Opened {
             actor, tunnel, first, ..
@@ -213,10 +220,16 @@ impl Runners {
         actor: &HostedActor,
         name: &str,
         args: &[u8],
+        key: Option<String>,
         timeout: Duration,
     ) -> Result<Vec<u8>, CallError> {
         let request = (self.codec.request)(name, args)?;
-        let mut response = Box::pin(self.request(actor, request, timeout)).await?;
+        let (has_key, key) = (key.is_some(), key.map(|key| CallKey::of_action(key, name)));
+        let mut response = Box::pin(self.request(actor, request, key, timeout)).await?;
+        if has_key {
+            // The node of the runner has converted it, to record it.
+            return Ok(response.body);
+        }
         while let Some(chunks) = &mut response.chunks
             && response.body.len() <= limits::REPLY_MAX
             && let Some(chunk) = chunks.next().await

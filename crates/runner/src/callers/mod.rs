@@ -19,7 +19,7 @@ pub(crate) use self::names::Names;
 pub(crate) use self::websocket::Sleepers;
 pub use self::websocket::{ActorSocket, SocketEvent};
 use crate::directory::Wanted;
-use crate::protocol::TunnelId;
+use crate::protocol::{ResponseHead, TunnelId};
 use crate::runners::Runners;
 use crate::storage::messages::{Change, Found, Query};
 use crate::storage::{SocketId, change, query};
@@ -127,6 +127,8 @@ enum Located {
     At(Whereabouts, Option<u32>),
     /// Look again; this is the reason so far.
     Wait(String),
+    /// The idempotency key has this response.
+    Recorded(ActorId, ResponseHead),
     Done,
 }
 
@@ -175,6 +177,15 @@ impl Call<'_> {
             };
             let reason = match located {
                 Located::Done => return Ok(None),
+                Located::Recorded(actor, head) => {
+                    let (id, first) = (runners.draw_tunnel(), Down::Response(head));
+                    return Ok(Some(Opened {
+                        actor,
+                        id,
+                        tunnel: Tunnel::ended(id),
+                        first,
+                    }));
+                }
                 Located::Wait(reason) => reason,
                 Located::At(at, last) => {
                     let id = id.unwrap_or_else(|| runners.draw_tunnel());
@@ -243,6 +254,11 @@ impl Call<'_> {
 
     async fn locate(&mut self) -> Result<Located, CallError> {
         let (runners, actor) = (self.runners, self.actor);
+        if let Purpose::Keyed(key, ..) = &self.purpose
+            && let Some((id, head)) = crate::keyed::recorded(&runners.router, actor.target(), key).await?
+        {
+            return Ok(Located::Recorded(id, head));
+        }
         let (id, found): (_, Found) = query(&runners.router, actor.target(), Query::Locate)
             .await
             .map_err(not_executed)?;
@@ -301,7 +317,7 @@ impl Call<'_> {
 }
 
 /// The error of a step before the call has reached a runner.
-fn not_executed(error: CallError) -> CallError {
+pub(crate) fn not_executed(error: CallError) -> CallError {
     match error {
         CallError::Perhaps { reason } => {
             ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, reason).into()

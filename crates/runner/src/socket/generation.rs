@@ -15,6 +15,7 @@ use super::queue::{Held, Queue, Step};
 use super::tunnels::{Tunnels, restarting};
 use super::{Leaving, lost_after};
 use crate::callers::start_failed;
+use crate::keyed::KeyedCall;
 use crate::protocol::{Close, Event, KvOp, Protocol, SqliteOp, StopReason, ToRunner, TunnelId};
 use crate::storage::messages::{Claimed, FencedChange};
 use crate::storage::{Hibernating, Outcome, Sqlite, Store, StoreError};
@@ -306,6 +307,16 @@ impl Generation<'_> {
             (Purpose::Resume, Phase::Running | Phase::Finishing) => self.tunnels.resume(downlink),
             (Purpose::Start, Phase::Running) => downlink.send(Down::Done),
             (Purpose::Request(head, body), Phase::Running) => self.tunnels.request(downlink, head, body),
+            // A plain runner may lose the keyed call's effect after its answer. An HTTP client is told that the key was ignored.
+            (Purpose::Keyed(key, head, body), Phase::Running)
+                if key.is_http && !self.actor.socket.info.is_durable =>
+            {
+                self.tunnels.request(downlink, head, Some(body));
+            }
+            (Purpose::Keyed(key, head, body), Phase::Running) => {
+                let (runners, store, key) = (self.actor.socket.runners.clone(), self.store.clone(), *key);
+                KeyedCall { runners, store, key }.spawn(head, body, downlink);
+            }
             (Purpose::WebSocket { path, headers }, Phase::Running) => {
                 self.tunnels.websocket(downlink, path, headers)
             }

@@ -1,7 +1,7 @@
 //! Calls from Rust to a hosted actor. They go to its storage actor, which passes them on to the runner.
 //!
 //! Invariant: a call reaches the runner at most once. The action runs again after a change of owner, so it first commits a mark with its
-//! request id. The mark is deleted when the shard has surely recorded the answer.
+//! request id. The mark is deleted when the shard has surely recorded the answer. A call with an idempotency key needs no mark (`keyed`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -46,13 +46,17 @@ impl Finished {
 pub(super) async fn call(c: Ctx<Record>, mut args: Args) -> Result<Vec<u8>, Error> {
     refuse_clients(&c)?;
     let action: String = args.take("action")?;
-    let Any(ciborium::Value::Bytes(args)) = args.take("arguments")? else {
+    let Any(ciborium::Value::Bytes(arguments)) = args.take("arguments")? else {
         return Err(Error::internal(
             "the arguments for a TypeScript actor are not bytes",
         ));
     };
     let runners = Runners::of(&c).ok_or_else(|| Error::internal("the node is stopping"))?;
     let actor = HostedActor::by_id(c.id(), c.namespace(), hosted::shown_name(c.name()));
+    if let key @ Some(_) = args.take("idempotency key")? {
+        let result = runners.action(&actor, &action, &arguments, key, CALL_MAX).await;
+        return result.map_err(|error| without_runner(&error).unwrap_or_else(|| error.into()));
+    }
     let mark = call_mark(c.request_id());
     let key = mark.clone();
     let is_first = c.try_update(move |_, c| {
@@ -61,18 +65,25 @@ pub(super) async fn call(c: Ctx<Record>, mut args: Args) -> Result<Vec<u8>, Erro
         c.kv().put_bytes(key, Vec::new()).map(|()| is_first)
     });
     let result = match is_first.await? {
-        true => runners.action(&actor, &action, &args, CALL_MAX).await,
+        true => runners.action(&actor, &action, &arguments, None, CALL_MAX).await,
         false => Err(CallError::Perhaps {
             reason: format!("the owner of the actor changed while `{action}` ran"),
         }),
     };
-    if let Err(CallError::Failed(error)) = &result
-        && error.is(group::GUARD, NO_RUNNER)
-    {
+    if let Some(error) = result.as_ref().err().and_then(without_runner) {
         c.try_update(move |_, c| c.kv().delete(mark)).await?;
-        // After this code, a one-way call is sent again later.
-        return Err(Error::new(group::ACTOR, code::NOT_REGISTERED, &error.message));
+        return Err(error);
     }
     c.vars().finished.0.lock().push_back((Instant::now(), mark));
     result.map_err(Error::from)
+}
+
+/// The error of a call that has found no runner. After its code, a one-way call is sent again later.
+fn without_runner(error: &CallError) -> Option<Error> {
+    match error {
+        CallError::Failed(error) if error.is(group::GUARD, NO_RUNNER) => {
+            Some(Error::new(group::ACTOR, code::NOT_REGISTERED, &error.message))
+        }
+        _ => None,
+    }
 }

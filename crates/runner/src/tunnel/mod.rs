@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bincode::{Decode, Encode};
+use clinch_types::keyed::CallKey;
 use clinch_types::{ActorId, CallError, NodeId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -48,6 +49,8 @@ pub(crate) enum Purpose {
     Start,
     MoveAway,
     Destroy,
+    /// An action or a message with an idempotency key, and its body. Only with layout 7.
+    Keyed(Box<CallKey>, RequestHead, Vec<u8>),
 }
 
 /// From the gateway.
@@ -209,6 +212,15 @@ enum UpTo {
 }
 
 impl Tunnel {
+    /// One that has ended, for an answer that needed none.
+    pub(crate) fn ended(id: TunnelId) -> Self {
+        Self {
+            id,
+            up: None,
+            down: mpsc::unbounded_channel().1,
+        }
+    }
+
     /// # Errors
     /// Why nothing was sent.
     pub(crate) async fn open(

@@ -3,11 +3,12 @@
 //! Invariant: a call with a request number is in `pending` from its admission until its answer leaves. A retry in that time joins
 //! the pending call and is not executed.
 //! The folder also has the tables of recorded answers (`dedup`) and of rejected queue messages (`rejections`), where answers go (`reply`),
-//! the epochs that they name (`epochs`), and reads that need no turn (`stale`).
+//! the epochs that they name (`epochs`), idempotency keys (`keyed`), and reads that need no turn (`stale`).
 //! Not here: finding the actor of a call (`crate::shard::admission`).
 
 pub(crate) mod dedup;
 pub(crate) mod epochs;
+pub(crate) mod keyed;
 pub(crate) mod rejections;
 pub(crate) mod reply;
 pub(crate) mod stale;
@@ -15,7 +16,10 @@ pub(crate) mod stale;
 use std::io;
 use std::sync::Arc;
 
-use clinch_types::{ActorError, ActorId, CallError, CallReply, RequestId, SessionId, WallMs, codec, planted};
+use clinch_types::keyed::Progress;
+use clinch_types::{
+    ActorError, ActorId, CallError, CallReply, RequestId, SessionId, WallMs, codec, group, planted,
+};
 
 use crate::calls::dedup::{Dedup, Known};
 use crate::calls::rejections::{RejectionRecord, Rejections};
@@ -33,6 +37,8 @@ const GARBAGE_MAX: usize = 4096;
 pub(crate) struct Calls {
     dedup: Dedup,
     rejections: Rejections,
+    pub(crate) keyed: keyed::Running,
+    pub(crate) expiry: keyed::Expiry,
     /// Calls that are admitted and not answered. The value holds further callers of the same request.
     pending: SeededMap<RequestId, Vec<ReplyTo>>,
 }
@@ -47,6 +53,12 @@ pub(crate) enum Admission {
     Known { seq: u64, answer: Release },
     /// It is a late retry: the caller has acknowledged the answer.
     Settled(ReplyTo),
+}
+
+/// The error for [`Admission::Settled`].
+pub(crate) fn settled(id: RequestId) -> CallError {
+    let message = format!("request {id} was answered and acknowledged before");
+    ActorError::new(group::GUARD, "request_settled", message).into()
 }
 
 impl Calls {
@@ -119,8 +131,17 @@ impl Calls {
         Admission::Run(reply)
     }
 
+    /// Whether [`Calls::admit`] would take this request for a retry.
+    fn knows(&mut self, (id, acked_below): (RequestId, u64)) -> bool {
+        self.dedup.acknowledge(id.session, acked_below);
+        self.pending.contains_key(&id)
+            || self.rejections.look(id).is_some()
+            || self.dedup.look(id) != Known::New
+    }
+
     /// The answer of a request leaves. Returns further callers that wait for it.
     pub(crate) fn answered(&mut self, request: RequestId) -> Vec<ReplyTo> {
+        self.keyed.answered(request);
         match request.seq {
             0 => Vec::new(),
             _ => self.pending.remove(&request).unwrap_or_default(),
@@ -147,6 +168,10 @@ impl Calls {
     ) {
         if request.seq == 0 {
             return;
+        }
+        if long && self.keyed.has(request) {
+            let progress = Progress::Ended(Ok(reply.output.clone()));
+            return self.keyed.record(commit, request, reply.meta, progress);
         }
         let record = DedupRecord {
             at: now,

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use clinch_actor::{Answered, Body, Error, Spawn, Turn};
+use clinch_types::keyed::{self, Idempotency};
 use clinch_types::{CallError, CallReply, CallRequest, ConnId, RequestId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -26,6 +27,8 @@ pub enum ReplyTo {
     Local(oneshot::Sender<Result<CallReply, CallError>>),
     /// To a gateway, which passes it on over a connection.
     Conn(ConnId, Box<ReplyTo>),
+    /// To a gateway, which tells its client what became of the idempotency key.
+    Keyed(Idempotency, Box<ReplyTo>),
     /// To the sender of a raw HTTP request. Bodies are streamed beside the answer.
     Exchange(Box<HttpSeat>),
 }
@@ -60,12 +63,16 @@ impl ReplyTo {
     }
 
     /// Sends the answer.
-    pub fn send(self, result: Result<CallReply, CallError>) {
+    pub fn send(self, mut result: Result<CallReply, CallError>) {
         match self {
             Self::Remote(caller) => caller.answer(result),
             // The caller may have gone. What is committed stays committed.
             Self::Local(sender) => drop(sender.send(result)),
             Self::Conn(_, inner) => inner.send(result),
+            Self::Keyed(idempotency, inner) => {
+                keyed::attach(&mut result, idempotency);
+                inner.send(result);
+            }
             Self::Exchange(seat) => {
                 let HttpSeat { answer, reply, .. } = *seat;
                 drop(reply.send(result.map(|result| (result, answer))));
@@ -77,7 +84,7 @@ impl ReplyTo {
     pub(crate) fn take_body(&mut self) -> Option<Body> {
         match self {
             Self::Exchange(seat) => seat.body.take(),
-            Self::Remote(_) | Self::Local(_) | Self::Conn(..) => None,
+            Self::Remote(_) | Self::Local(_) | Self::Conn(..) | Self::Keyed(..) => None,
         }
     }
 

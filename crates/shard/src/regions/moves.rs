@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::PendingCall;
 use crate::calls::epochs::Epochs;
 use crate::store::commit::Commit;
+use crate::store::keyed;
 use crate::store::keys::{self, ActorRecord, DedupRecord, KeyHash};
 use crate::store::kinds::{OnMove, RecordKind};
 use crate::store::records::Prefix;
@@ -24,6 +25,8 @@ use crate::store::records::Prefix;
 pub(crate) const BYTES_MAX: usize = 8 << 20;
 /// Maximum number of its records.
 pub(crate) const ROWS_MAX: usize = 20_000;
+/// Records of idempotency keys that are read at once. Each may have a MiB.
+const KEYED_AT_ONCE: usize = 64;
 /// How long the old region lists an actor that has left: longer than a list takes to ask all regions.
 const LISTED_FOR: Duration = Duration::from_secs(3);
 
@@ -218,6 +221,18 @@ pub(crate) fn rows_at(
             {
                 rows.push((schedule, value.to_vec()));
             }
+            rows.push((key.to_vec(), value.to_vec()));
+        }
+    }
+    let range = Prefix::of(at(&keyed::prefix(id.slot(), hash)));
+    let (mut after, mut bytes) = (None::<bytes::Bytes>, 0);
+    while bytes <= BYTES_MAX {
+        let start = after.as_deref().map_or(range.start(), std::ops::Bound::Excluded);
+        let page = commit.scan(start, range.end(), KEYED_AT_ONCE)?;
+        let Some((last, _)) = page.last() else { break };
+        after = Some(last.clone());
+        for (key, value) in page {
+            bytes += key.len() + value.len();
             rows.push((key.to_vec(), value.to_vec()));
         }
     }

@@ -16,6 +16,7 @@ use super::counting::mark;
 use super::repair::Repair;
 use super::{Prefetched, Shard};
 use crate::calls::Admission;
+use crate::calls::keyed::Arrived;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{PendingCall, ReplyTo, Work};
 
@@ -31,7 +32,7 @@ impl Shard {
     /// Admits one call.
     pub(super) fn admit(
         &mut self,
-        request: Box<CallRequest>,
+        mut request: Box<CallRequest>,
         found: Prefetched,
         deadline: Instant,
         reply: ReplyTo,
@@ -47,19 +48,16 @@ impl Shard {
             return reply.send(Err(error.into()));
         }
         let reply = reply.over(&request);
+        let keyed = Arrived::take(&mut request);
         let id = request.request;
         let reply = match self.calls.admit(id, request.acked_below, reply) {
             Admission::Run(reply) => reply,
             Admission::Joined => return,
             Admission::Known { seq, answer } => return self.commit.after(seq, answer),
-            Admission::Settled(reply) => {
-                let message = format!("request {id} was answered and acknowledged before");
-                let settled = ActorError::new(group::GUARD, "request_settled", message);
-                return reply.send(Err(settled.into()));
-            }
+            Admission::Settled(reply) => return reply.send(Err(crate::calls::settled(id))),
         };
         fp!("owner.admitted");
-        if let Err(error) = self.dispatch(request, found, deadline, reply) {
+        if let Err(error) = self.dispatch(request, keyed, found, deadline, reply) {
             self.commit.unreadable(&error);
         }
     }
@@ -68,6 +66,7 @@ impl Shard {
     fn dispatch(
         &mut self,
         mut request: Box<CallRequest>,
+        keyed: Option<Box<Arrived>>,
         found: Prefetched,
         deadline: Instant,
         reply: ReplyTo,
@@ -75,7 +74,7 @@ impl Shard {
         let call = PendingCall::of(&mut request, self.clock.now(), deadline, reply);
         let CallRequest {
             target,
-            op,
+            mut op,
             if_active,
             homing: HomingSlot(homing),
             ..
@@ -91,9 +90,15 @@ impl Shard {
         // The id in a call with records only leads to this shard. No region with a promoted copy of this one knows it.
         let is_arrival = matches!((&op, &target), (CallOp::Receive { .. }, Target::Id(id)) if id.region() == self.context.region);
         let homing = homing.filter(|_| !is_arrival);
-        let Some(call) = self.redirect_to_home(&target, (&op, if_active), homing, call)? else {
+        let Some(mut call) = self.redirect_to_home(&target, (&op, if_active), homing, call)? else {
             return Ok(());
         };
+        if keyed.is_some() || call.long_dedup {
+            match self.keys().admit(keyed, &target, &mut op, call)? {
+                Some(admitted) => call = admitted,
+                None => return Ok(()),
+            }
+        }
         let Some((op, call)) = self.handle_conn_op(op, call)? else {
             return Ok(());
         };

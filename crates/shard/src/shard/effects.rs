@@ -225,6 +225,9 @@ impl Shard {
                 meta: self.call_meta(id, version, call.created),
                 output,
             };
+            if call.long_dedup && self.calls.keyed.has_updated(call.request) {
+                return self.commit_answer(id, call, reply);
+            }
             return self.answer_after(seq, call, Ok(reply));
         }
         if self.may_hold(id, &left.effects) {
@@ -256,7 +259,7 @@ impl Shard {
                 self.diagnostics.turns.failed(noted, error.group(), error.code());
                 let seq = self.actors.get(&id).map_or(0, |s| s.seen());
                 let error = self.explain(id, call.request, &error);
-                self.answer_after(seq, call, Err(error));
+                self.answer_failed(id, seq, call, error);
             }
         }
     }
@@ -330,7 +333,27 @@ impl Shard {
     /// Answers an interleaved action, and records the answer for deduplication, although the action wrote nothing itself.
     pub(super) fn commit_answer(&mut self, id: ActorId, call: PendingCall, reply: CallReply) {
         let release = self.recorded(call, reply);
-        self.commit.end_with(id, release);
+        match self.commit.has_pending() {
+            true => self.commit.end_with(id, release),
+            // A call without a request id has no record.
+            false => self.commit.after(self.commit.horizon(), release),
+        }
+    }
+
+    /// Answers an action that has failed without holding the state. Its updates stay, so its idempotency key may need the error.
+    pub(super) fn answer_failed(
+        &mut self,
+        id: ActorId,
+        seq: u64,
+        call: PendingCall,
+        error: clinch_types::CallError,
+    ) {
+        let meta = self.call_meta(id, self.version_of(id), call.created);
+        let recorded = self
+            .calls
+            .keyed
+            .failed(&mut self.commit, call.request, meta, &error);
+        self.answer_after(recorded.unwrap_or(seq), call, Err(error));
     }
 
     /// Records an answer for retries, in the batch that has the effects of the call. Returns it, to leave with that batch.
@@ -449,6 +472,7 @@ impl Shard {
         }
         let destroy = left.effects.destroy;
         self.write_turn(id, left, None);
+        self.calls.keyed.updated(turn.request);
         self.commit.end_with(id, release);
         self.begin_spawns(id, turn, true);
         if destroy {

@@ -12,6 +12,7 @@ use clinch_types::ActorId;
 use tokio::sync::oneshot;
 
 use super::Shard;
+use crate::calls::keyed::Keys;
 use crate::connections::Connections;
 use crate::regions::copies::{Copies, CopiesState, CopyPart, DiscardStep, Serving};
 use crate::split::splitting::Splitter;
@@ -56,6 +57,18 @@ impl Shard {
             state: &self.copies,
             commit: &self.commit,
             context: &self.context,
+        }
+    }
+
+    pub(super) fn keys(&mut self) -> Keys<'_> {
+        Keys {
+            context: &self.context,
+            epoch: self.epoch,
+            commit: &mut self.commit,
+            calls: &mut self.calls,
+            actors: &self.actors,
+            moves: &self.moves,
+            copies: &self.copies,
         }
     }
 

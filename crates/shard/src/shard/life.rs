@@ -345,6 +345,10 @@ impl Shard {
         call: Option<PendingCall>,
         output: Vec<u8>,
     ) {
+        let (meta, now) = (self.call_meta(id, version, false), self.context.clock.wall());
+        if let Err(error) = self.calls.keyed.destroyed(&mut self.commit, hash, meta, now) {
+            self.commit.unreadable(&error);
+        }
         self.delete_single_records(id, hash, OnDestroy::DeleteFirst);
         self.schedules.remove_all(&mut self.commit, id);
         if let Some(deliveries) = self.connections().drop_conns_of(id, is_lossy) {

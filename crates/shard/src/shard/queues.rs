@@ -6,10 +6,12 @@
 use std::time::Duration;
 
 use clinch_actor::{Error, MessageId, Settle};
+use clinch_types::keyed::Progress;
 use clinch_types::{ActorId, CallError, CallReply, Version, Wait, code, group, planted};
 use tokio::time::Instant;
 
 use super::Shard;
+use crate::calls::keyed;
 use crate::durable::queue_waiters::QueueWaiter;
 use crate::durable::queues::{NewMessage, Settled};
 use crate::{PendingCall, Release};
@@ -62,6 +64,10 @@ impl Shard {
         let number = queue_counts.push(&mut self.commit, id, message, self.context.clock.wall());
         self.actors.changes_beside(&self.commit, id);
         if waits {
+            let meta = self.call_meta(id, self.version_of(id), call.created);
+            self.calls
+                .keyed
+                .record(&mut self.commit, request, meta, Progress::Begun(0));
             self.queue_waiters.add(request, sender(call));
             return self.commit.end(id);
         }
@@ -111,10 +117,17 @@ impl Shard {
             return;
         };
         let Settled { waiter, result } = settled;
+        let meta = self.call_meta(id, self.version_of(id), false);
+        let actor = self.actors.get(&id).filter(|_| waiter.1);
+        let has_key = actor.is_some_and(|actor| {
+            keyed::settled(&mut self.commit, &actor.meta, waiter.0, (meta, now), &result)
+        });
         let now = self.clock.steady();
         let result = match result {
+            result if has_key => result
+                .map(|output| CallReply { meta, output })
+                .map_err(CallError::Failed),
             Ok(output) => {
-                let meta = self.call_meta(id, self.version_of(id), false);
                 let reply = CallReply { meta, output };
                 self.calls.record(&mut self.commit, waiter, &reply, now);
                 Ok(reply)

@@ -30,6 +30,13 @@ impl Shard {
             // A send that waits may have taken effect before the cut.
             self.calls.expire(&mut self.commit, self.clock.steady());
         }
+        if let Err(error) = self
+            .calls
+            .expiry
+            .step(&self.context, &mut self.commit, self.clock.steady())
+        {
+            self.commit.unreadable(&error);
+        }
         self.purge();
         self.tidy_pages();
         self.splitter().clear_given();

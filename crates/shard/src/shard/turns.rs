@@ -543,7 +543,7 @@ impl Shard {
             }
             Err(error) => {
                 self.diagnostics.turns.refused(noted, &error);
-                self.answer_after(seq, call, Err(error));
+                self.answer_failed(id, seq, call, error);
             }
         }
     }

@@ -80,6 +80,8 @@ record_kinds! {
     PurgeMark = b'X',
     /// Session, number: the recorded answer to a request. Number 0 has the floor of the session.
     Answer = b'D',
+    /// Slot, hash as for [`Self::Directory`], hash of an idempotency key: how far that call is. Or slot, id: the key of a destroyed actor.
+    KeyedAnswer = b'k',
     /// Session, number: the rejection of a queue message whose sender waits.
     Rejection = b'R',
     /// Hash of a turn, epoch: a note that the turn ended the process of its owner.
@@ -151,6 +153,8 @@ pub(crate) enum OnMove {
     SendOne,
     /// All under the id of the actor are sent, and deleted here.
     SendAll,
+    /// All under the key of the actor are sent, and deleted here. They do not count towards the limit of records.
+    SendByKey,
     /// It is sent with its [`RecordKind::ScheduleIndex`], and deleted here.
     SendWithIndex,
     /// As [`Self::SendAll`], unless the connections have to be closed. They do not count towards the limit of records.
@@ -250,7 +254,7 @@ impl RecordKind {
             | Self::Promoted => Owner::Actor,
             Self::Schedule => Owner::ActorAfterTime,
             Self::Directory => Owner::ActorInValue,
-            Self::Home | Self::MoveInByKey => Owner::Key,
+            Self::Home | Self::MoveInByKey | Self::KeyedAnswer => Owner::Key,
             Self::Answer | Self::Rejection => Owner::Caller,
             Self::Copy => Owner::Original,
             Self::Crash | Self::CopyMark | Self::DiscardMark | Self::GivenSlots => Owner::Shard,
@@ -288,6 +292,7 @@ impl RecordKind {
             | Self::CopyMark
             | Self::Promoted
             | Self::DiscardMark
+            | Self::KeyedAnswer
             | Self::GivenSlots => OnDestroy::Keep,
         }
     }
@@ -304,6 +309,7 @@ impl RecordKind {
             | Self::ScheduleIndex
             | Self::QueueMessage
             | Self::ScheduleRun => OnMove::SendAll,
+            Self::KeyedAnswer => OnMove::SendByKey,
             Self::Schedule => OnMove::SendWithIndex,
             Self::Connection | Self::DisconnectMark | Self::Events => OnMove::SendWithConnections,
             Self::Answer | Self::Home | Self::EpochOffset => OnMove::Rewrite,
@@ -342,6 +348,7 @@ impl RecordKind {
             | Self::ScheduleRun
             | Self::Send
             | Self::Answer
+            | Self::KeyedAnswer
             | Self::EpochOffset => true,
             // Clients connect again after a promotion.
             Self::Connection | Self::DisconnectMark | Self::Events => false,
@@ -393,6 +400,7 @@ impl RecordKind {
             | Self::CopyMark
             | Self::Promoted
             | Self::DiscardMark
+            | Self::KeyedAnswer
             | Self::GivenSlots => OnCompare::Ignore,
         }
     }
@@ -421,7 +429,9 @@ impl RecordKind {
             | Self::MoveOut
             | Self::MoveIn => OnDiscard::DeleteAll,
             Self::Directory | Self::Schedule => OnDiscard::DeleteWithOther,
-            Self::Actor | Self::Answer | Self::Promoted | Self::DiscardMark => OnDiscard::OwnPart,
+            Self::Actor | Self::Answer | Self::KeyedAnswer | Self::Promoted | Self::DiscardMark => {
+                OnDiscard::OwnPart
+            }
             Self::Rejection
             | Self::Crash
             | Self::Home
@@ -461,6 +471,7 @@ impl RecordKind {
             | Self::MoveIn
             | Self::MoveInByKey
             | Self::Copy
+            | Self::KeyedAnswer
             | Self::Promoted => OnSplit::FollowSlot,
             Self::Answer => OnSplit::ShareAnswers,
             Self::Rejection | Self::Crash | Self::CopyMark | Self::DiscardMark => OnSplit::Share,

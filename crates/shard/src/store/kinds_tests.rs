@@ -8,10 +8,10 @@ fn letters(kinds: impl Iterator<Item = RecordKind>) -> String {
 
 #[test]
 fn record_kinds_keep_their_letters() {
-    assert_eq!(letters(RecordKind::all()), "AKSsBWVdpqITQHOCLEXDRFPMUJNZYybxG");
+    assert_eq!(letters(RecordKind::all()), "AKSsBWVdpqITQHOCLEXDkRFPMUJNZYybxG");
     assert_eq!(
         letters(RecordKind::in_key_order()),
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZbdpqsxy"
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZbdkpqsxy"
     );
     for kind in RecordKind::all() {
         assert_eq!(RecordKind::of(kind.prefix()), Some(kind));
@@ -46,7 +46,7 @@ fn record_kinds_that_are_moved_or_compared_are_copied() {
     for kind in RecordKind::all() {
         let is_moved = matches!(
             kind.on_move(),
-            OnMove::SendOne | OnMove::SendAll | OnMove::SendWithIndex
+            OnMove::SendOne | OnMove::SendAll | OnMove::SendWithIndex | OnMove::SendByKey
         );
         let is_compared = kind.on_compare() != OnCompare::Ignore;
         assert!(kind.is_copied() || !(is_moved || is_compared), "{kind:?}");

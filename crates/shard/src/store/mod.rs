@@ -9,6 +9,7 @@ pub(crate) mod commit;
 pub(crate) mod config;
 mod directory;
 pub(crate) mod fault;
+pub(crate) mod keyed;
 pub(crate) mod keys;
 pub(crate) mod kinds;
 #[cfg(test)]

@@ -4,6 +4,7 @@
 
 use clinch_types::{ActorId, Slot, codec};
 
+use super::keyed::KeyedRecord;
 use super::keys::{self, DedupRecord};
 use super::kinds::{Owner, RecordKind};
 
@@ -47,6 +48,8 @@ pub(crate) fn answered_by(record: &[u8]) -> Option<ActorId> {
 pub(crate) fn owner_of(key: &[u8], value: &[u8]) -> Option<ActorId> {
     if RecordKind::Answer.has(key) {
         answered_by(value)
+    } else if RecordKind::KeyedAnswer.has(key) {
+        KeyedRecord::read(value).ok().map(|record| record.meta.actor)
     } else {
         actor_of(key, value)
     }

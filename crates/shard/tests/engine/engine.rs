@@ -20,7 +20,7 @@ use clinch_shard::{
 use clinch_storage::{Batch, BatchBuilder, GroupId, GroupReader, MemoryGroup};
 use clinch_types::{
     ActorId, CallError, CallOp, CallReply, CallRequest, Clock, ClusterId, Epoch, Homes, Homing, HomingSlot,
-    NodeId, Reaction, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs, hash_128,
+    NodeId, Reaction, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs, keyed,
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -515,10 +515,7 @@ impl Engine {
         let (request, acked_below) = match (&call.request, &call.idempotency_key) {
             (Some(own), _) => (own.id, own.acked_below),
             (None, _) if is_poll => Default::default(),
-            (None, Some(key)) => {
-                let session = SessionId(hash_128(&[key.as_bytes()]));
-                (RequestId { session, seq: 1 }, 0)
-            }
+            (None, Some(key)) => (keyed::request_id(&call.target, key), 0),
             (None, None) => {
                 let seq = self.0.calls.fetch_add(1, Ordering::Relaxed) + 1;
                 let session = SessionId(1 + u128::from(self.0.region.0));
@@ -530,7 +527,7 @@ impl Engine {
             acked_below,
             long_dedup: call.idempotency_key.is_some() || call.request.is_some(),
             target: call.target,
-            op: call.op,
+            op: keyed::wrap(call.op, call.idempotency_key.as_deref()),
             if_active: call.if_active,
             consistency: call.consistency,
             chain: call.chain,

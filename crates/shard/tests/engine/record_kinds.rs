@@ -65,6 +65,7 @@ fn role(kind: RecordKind) -> Role {
         | K::ScheduleIndex
         | K::Schedule
         | K::QueueMessage
+        | K::KeyedAnswer
         | K::ScheduleRun => Role::Data,
         K::Connection | K::DisconnectMark | K::Events => Role::Connection,
         K::Send | K::EpochOffset | K::Answer => Role::OfRegion,
@@ -190,7 +191,7 @@ impl Scene {
         let id = old.get::<Full>("a").resolve().await.unwrap();
         move_actor(id, &old, &home, HOME).await;
         let actor = home.get_by_id::<Full>(id);
-        actor.fill().await.unwrap();
+        actor.fill().idempotency_key("fill").await.unwrap();
         tokio::time::sleep(Duration::from_secs(121)).await;
         for _ in 0..2 {
             let socket = Socket::open(&home, &target("full", "a"), "user").await.unwrap();
@@ -278,7 +279,7 @@ impl Scene {
         tokio::time::sleep(SETTLE).await;
         assert_eq!(
             self.kinds_in(&self.home),
-            [RecordKind::Answer].into(),
+            [RecordKind::Answer, RecordKind::KeyedAnswer].into(),
             "left by the destruction"
         );
     }

@@ -3,6 +3,7 @@
 use clap::Subcommand;
 use clinch_actor::Registry;
 use clinch_client::percent_encode;
+use clinch_types::keyed::Idempotency;
 use clinch_types::text::visible;
 use clinch_types::{ActorId, Clock as _, Key, code, group, limits};
 use http::Method;
@@ -65,6 +66,9 @@ enum ActorsCommand {
         /// Pool of runners in which a TypeScript actor is created
         #[arg(long, value_name = "NAME", default_value = "default")]
         pool: String,
+        /// A random text; a repetition with the same one gets the first answer, for 24 hours
+        #[arg(long, value_name = "TEXT")]
+        idempotency_key: Option<String>,
         #[command(flatten)]
         common: Common,
     },
@@ -158,8 +162,9 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
             name,
             rest,
             pool,
+            idempotency_key,
             common,
-        } => call(common, name, rest, pool).await,
+        } => call(common, name, rest, pool, idempotency_key.as_deref()).await,
         ActorsCommand::Sql(args) => super::actors_sql::run(args).await,
         ActorsCommand::Move { id, region, common } => {
             let (namespace, name) = (percent_encode(&common.namespace), percent_encode(region));
@@ -244,14 +249,32 @@ async fn get(common: &Common, name: &str, key: &[String]) -> Outcome {
     }
 }
 
-async fn call(common: &Common, name: &str, rest: &[String], pool: &str) -> Outcome {
+async fn call(
+    common: &Common,
+    name: &str,
+    rest: &[String],
+    pool: &str,
+    idempotency_key: Option<&str>,
+) -> Outcome {
     let (key, action, args) = split_call(rest)?;
     let client = common
         .remote
         .client()?
         .in_namespace(&common.namespace)
         .in_pool(pool);
-    let output = client.call_with_text(name, key, action, args).await;
+    let output = match idempotency_key {
+        None => client.call_with_text(name, key, action, args).await,
+        Some(text) => {
+            let answer = client.call_idempotent(name, key, action, args, text).await;
+            if matches!(answer, Ok((_, Idempotency::Ignored))) {
+                say(
+                    "the idempotency key was ignored, so a repetition would run again: keys need `clinch set layout 7`, and a Rust \
+                     actor with the default durability or a durable runner",
+                );
+            }
+            answer.map(|(output, _)| output)
+        }
+    };
     let output = output.map_err(|mut error| {
         let has_args = rest.len() > key.len() + 1;
         if error.is(group::ACTOR, code::ACTION_NOT_FOUND) && !has_args {

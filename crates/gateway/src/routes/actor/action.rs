@@ -19,6 +19,7 @@ use crate::http::address::Address;
 use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::{BINARY, JSON, respond};
+use crate::idempotency::{self, RequestKey};
 use crate::limits::per_actor;
 use crate::state::Gateway;
 
@@ -39,6 +40,7 @@ pub(crate) fn answer(
     let encoding = call::encoding_of(&parts.headers)?;
     let modern = call::undoes_markers(&address.who, &parts.headers);
     let mut call = call::of_request(gateway, &parts.headers, address.who, address.token)?;
+    let key = RequestKey::of(gateway, &parts.headers);
     let (writer, extensions) = (call::writer_of(&parts.headers), parts.extensions);
     Ok(async move {
         let body = gateway.bodies.read(body, ACTION_MAX).await?;
@@ -47,11 +49,14 @@ pub(crate) fn answer(
         drop(body);
         call.op = CallOp::Action { name, args };
         let began = tokio::time::Instant::now();
-        let reply = call::send(gateway, call).await;
+        let _permit = gateway.admit()?;
+        let (reply, idempotency) = idempotency::send(gateway, call, key).await;
         gateway.metrics.action_seconds.record(began.elapsed());
-        let reply = reply?;
-        per_actor::note_id(&extensions, reply.meta.actor);
-        encode(encoding, version, modern, &reply)
+        let response = reply.and_then(|reply| {
+            per_actor::note_id(&extensions, reply.meta.actor);
+            encode(encoding, version, modern, &reply)
+        });
+        idempotency::tell(response, idempotency)
     })
 }
 

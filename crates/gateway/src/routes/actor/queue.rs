@@ -17,6 +17,7 @@ use crate::http::address::Address;
 use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::{BINARY, JSON, json_of, respond};
+use crate::idempotency::{self, RequestKey};
 use crate::limits::per_actor;
 use crate::state::Gateway;
 
@@ -67,22 +68,26 @@ pub(crate) async fn answer(
     } else {
         gateway.admit()?
     };
-    let reply = match call::with_timeout(call.timeout, gateway.backend.call(call)).await {
+    let (reply, idempotency) =
+        idempotency::send(gateway, call, RequestKey::of(gateway, &parts.headers)).await;
+    let tell = |response| idempotency::tell(response, idempotency);
+    let reply = match reply {
         Err(error) if error.error().is(group::QUEUE, code::TIMED_OUT) => {
-            return encode(encoding, message.version, modern, "timedOut", None);
+            return tell(encode(encoding, message.version, modern, "timedOut", None));
         }
-        reply => reply?,
+        Err(error) => return tell(Err(error)),
+        Ok(reply) => reply,
     };
     per_actor::note_id(&parts.extensions, reply.meta.actor);
     let response = Some(reply.output).filter(|_| message.wait);
     let response = response.filter(|output| !matches!(output[..], [] | [NULL] | [UNDEFINED]));
-    encode(
+    tell(encode(
         encoding,
         message.version,
         modern,
         "completed",
         response.as_deref(),
-    )
+    ))
 }
 
 fn decode(encoding: Encoding, writer: Writer, bytes: &[u8]) -> Result<Message, HttpError> {

@@ -16,6 +16,7 @@ use super::PromotedActor;
 use super::state::Copies;
 use crate::Release;
 use crate::regions::moves::Moves;
+use crate::store::keyed::KeyedRecord;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::{OnDiscard, RecordKind};
 use crate::store::owners::answered_by;
@@ -30,7 +31,7 @@ const ROWS_AT_ONCE: usize = 64;
 /// The parts of a deletion, in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum Discard {
-    /// Recorded answers of old actors.
+    /// Recorded answers of old actors, and then those for idempotency keys.
     Answers,
     /// Old actors, with all that they have.
     Actors,
@@ -121,6 +122,7 @@ impl Copies<'_> {
 
     fn discard_some(&mut self, step: &mut DiscardStep, moves: &mut Moves) -> io::Result<()> {
         let kind = match step.part {
+            Discard::Answers if RecordKind::KeyedAnswer.has(&step.after) => RecordKind::KeyedAnswer,
             Discard::Answers => RecordKind::Answer,
             Discard::Actors => RecordKind::Actor,
             Discard::Taken => RecordKind::Promoted,
@@ -152,6 +154,7 @@ impl Copies<'_> {
                     let promoted: PromotedActor = codec::decode(value).map_err(io::Error::other)?;
                     promoted.namespace == step.namespace
                 }
+                _ if kind == RecordKind::KeyedAnswer => KeyedRecord::read(value)?.namespace == step.namespace,
                 Discard::Answers => match answered_by(value) {
                     Some(id) => self.is_in(id, &step.namespace)?,
                     None => false,
@@ -174,6 +177,9 @@ impl Copies<'_> {
             step.after = key.to_vec();
         }
         step.is_done = rows.last().is_none_or(|(key, _)| !kind.has(key));
+        if step.is_done && kind == RecordKind::Answer {
+            (step.is_done, step.after) = (false, RecordKind::KeyedAnswer.prefix().to_vec());
+        }
         Ok(())
     }
 

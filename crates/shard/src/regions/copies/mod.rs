@@ -34,6 +34,7 @@ use clinch_storage::{Batch, GroupReader, Write};
 use clinch_types::{ActorId, ShardId, WallMs, codec};
 
 use crate::split::slots::given_slots;
+use crate::store::keyed::KeyedRecord;
 use crate::store::keys::{self, ActorRecord};
 use crate::store::kinds::RecordKind;
 use crate::store::owners::owner_of;
@@ -216,6 +217,17 @@ impl<'a> CopyFilter<'a> {
             // A deletion does not say whose record it was. The copy knows whether it has it, and forgets old answers by itself.
             (RecordKind::Directory, None) => return Ok(true),
             (RecordKind::Answer, None) => return Ok(false),
+            (RecordKind::KeyedAnswer, None) => {
+                return Ok(keys::slot_in_key(key).is_some_and(|slot| self.wanted.slots.contains(slot)));
+            }
+            (RecordKind::KeyedAnswer, Some(value))
+                if !self
+                    .wanted
+                    .namespaces
+                    .contains(&KeyedRecord::read(value)?.namespace) =>
+            {
+                return Ok(false);
+            }
             (_, value) => owner_of(key, value.map_or(&[], |value| value)),
         };
         let Some(id) = id.filter(|id| self.wanted.slots.contains(id.slot())) else {

@@ -274,8 +274,11 @@ impl Shard {
         };
         let (to, note) = (outgoing.to, outgoing.note);
         let mut rows = moves::rows_at(&self.commit, id, KeyHash(note.hash), <[u8]>::to_vec)?;
-        // Events that wait for connections count only with their bytes: a busy actor always has many.
-        let count = rows.len();
+        // Events that wait for connections count only with their bytes: a busy actor always has many. So do idempotency keys.
+        let count = rows
+            .iter()
+            .filter(|(key, _)| !RecordKind::KeyedAnswer.has(key))
+            .count();
         rows.extend(conn_rows(&self.commit, id)?);
         // The floors do not count towards the limits: the application cannot delete them.
         let floors = self.calls.floors_of(id, self.context.clock.wall())?;
@@ -299,7 +302,7 @@ impl Shard {
             _ => {
                 let text = format!(
                     "it has more than {BYTES_MAX} bytes or {ROWS_MAX} records, with the recorded answers to its calls: delete what it \
-                     does not need"
+                     does not need. Answers for idempotency keys are deleted after 25 hours"
                 );
                 self.give_up_move(id, &text);
                 return Ok(());
