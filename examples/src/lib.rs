@@ -44,6 +44,9 @@ mod guides {
     /// Has no Rust code: `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/http.md")]
     struct Http;
+    /// Has no Rust code: `.ci/runners` runs its retry loops.
+    #[doc = include_str!("../../docs/guide/idempotency.md")]
+    struct Idempotency;
     #[doc = include_str!("../../docs/guide/typescript.md")]
     struct TypeScript;
     #[doc = include_str!("../../docs/guide/runners.md")]

@@ -16,6 +16,15 @@ impl Report {
         c.hosted("counter", key).action("increment", (1,)).await
     }
 
+    /// As `count`, but once for each event, however often that is reported.
+    #[action]
+    async fn count_once(c: &Ctx<Self>, key: String, event: String) -> Result<i64> {
+        c.hosted("counter", key)
+            .action("increment", (1,))
+            .idempotency_key(event)
+            .await
+    }
+
     /// TypeScript calls this with `c.client().report.getOrCreate(["a"]).rename("…")`.
     #[action]
     async fn rename(&mut self, title: String) -> String {

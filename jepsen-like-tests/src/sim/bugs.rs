@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 81] = [
+pub const BUGS: [Bug; 82] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -85,6 +85,10 @@ pub const BUGS: [Bug; 81] = [
     bug(
         "key-ignored",
         "a call under a user's own key is sent under a new request id each time it is made",
+    ),
+    bug(
+        "keyed-answer-not-stored",
+        "the answer for an idempotency key is not written with its turn",
     ),
     bug(
         "unsure-is-no",

@@ -13,6 +13,8 @@
 //!
 //! `layout-6.tar.gz` has a state that is a base and patches, an SQL database, and a workflow that waits. `tokens.tar.gz` is the same
 //! with a token, and so with format 5 of the cluster state. `backup.tar.gz` is a backup of that: `cli_backups.rs` restores it.
+//!
+//! `layout-7.tar.gz` has the answers for idempotency keys: of a counter, of a destroyed one, and of a message that waits in its queue.
 
 use std::path::Path;
 use std::process::Command;
@@ -100,6 +102,38 @@ pub(crate) fn has_the_actors_of_layout_6(gateway: &str) {
     wait_until("the purchase is shipped", || {
         (call(&["purchase", "p", "steps"]) == r#"["reserve","charge","ship"]"#).then_some(())
     });
+}
+
+#[test]
+fn a_data_directory_with_layout_7_opens_with_its_idempotency_keys() {
+    for engine in ENGINES {
+        let (_dir, _node, gateway) = start("layout-7.tar.gz", engine);
+        assert_eq!(
+            call(
+                &gateway,
+                &["counter", "a", "increment", "[5]", "--idempotency-key", "k"]
+            ),
+            "5"
+        );
+        assert_eq!(call(&gateway, &["counter", "a", "getCount"]), "6");
+        let repeat = |path: &str, body| {
+            curl(&[
+                &format!("{gateway}/gateway/{path}"),
+                "-H",
+                "Idempotency-Key: k",
+                "-d",
+                body,
+            ])
+        };
+        let destroyed = repeat(
+            "0000018f505936f60b46a336ff758eff/action/increment",
+            r#"{"args":[7]}"#,
+        );
+        assert_eq!(destroyed, (200, r#"{"output":7}"#.to_owned()));
+        let queue = format!("queueWorker/queue/nobodys?{MAKE}=w");
+        assert_eq!(repeat(&queue, r#"{"body":2,"wait":true,"timeout":1}"#).0, 422);
+        assert_eq!(repeat(&queue, r#"{"body":1,"wait":true,"timeout":1}"#).0, 200);
+    }
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod cli_guides;
 mod cli_hosts;
 mod cli_http;
 mod cli_https;
+mod cli_idempotency;
 mod cli_losses;
 mod cli_machines;
 #[cfg(feature = "sql")]

@@ -1,4 +1,4 @@
-// Scenarios with real runners: kills, moves, regions, the parts of an actor, and tenants. See README.md.
+// Scenarios with real runners: kills, keys, moves, regions, the parts of an actor, and tenants. See README.md.
 //   node scenarios.mjs --clinch FILE --dir DIR [--port N] [--filter REGEX] [--kills N] [--transaction-mib N] [--jobs N] [--all] [--list]
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
@@ -7,6 +7,7 @@ import { Cluster } from "./lib/cluster.mjs";
 import { Ledger } from "./lib/ledger.mjs";
 import dev from "./scenarios/dev.mjs";
 import { orders, withRust } from "./scenarios/examples.mjs";
+import keys from "./scenarios/keys.mjs";
 import kills from "./scenarios/kills.mjs";
 import moves from "./scenarios/moves.mjs";
 import parts from "./scenarios/parts.mjs";

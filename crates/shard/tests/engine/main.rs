@@ -7,6 +7,7 @@ mod connections;
 mod destroying;
 mod durability;
 mod guarantees;
+mod idempotency_keys;
 mod internal_errors;
 mod large_states;
 mod lifecycle;
