@@ -2,8 +2,11 @@
 
 import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
+import { inspect } from "node:util";
 import { actor, queue, setup, UserError } from "rivetkit";
+import { db } from "rivetkit/db";
 import { workflow } from "rivetkit/workflow";
+import { perform } from "./test-programs.mjs";
 
 const at = (c, place) => console.log(`at ${place} ${c.key[0]}`);
 const outside = (c) => fetch(`${process.env.RIVET_ENDPOINT}/outside/${c.key[0]}`);
@@ -224,8 +227,104 @@ const steps = actor({
   actions: { read: (c) => c.state.count },
 });
 
+/** Changes an object that is in its state, without going through `c.state`. */
+const changeKept = (c) => ++c.vars.kept.count;
+
+const keeping = actor({
+  state: {},
+  createVars: () => ({}),
+  options: { stateSaveInterval: 60_000 },
+  onWake(c) {
+    c.state.filler = c.key[0].includes("large") ? Array(5000).fill(0) : [];
+    c.state.kept = c.vars.kept = { count: c.state.kept?.count ?? 0 };
+  },
+  actions: {
+    read: (c) => c.state.kept.count,
+    change: changeKept,
+    broadcast: (c) => c.broadcast("event", changeKept(c)),
+  },
+});
+
+const keepingSteps = actor({
+  state: { kept: { count: 0 } },
+  createVars: () => ({}),
+  queues: { jobs: queue() },
+  options: { stateSaveInterval: 60_000 },
+  run: workflow(async (flow) => {
+    await flow.queue.next("job");
+    await flow.step("keep", async (c) => void (c.state.kept = c.vars.kept = { count: 0 }));
+    await flow.step("change", async (c) => changeKept(c));
+    await flow.step("die", awaitKill);
+  }),
+  actions: { read: (c) => c.state.kept.count },
+});
+
+const items = db({
+  onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS items (n UNIQUE, note)"),
+  warnOnManualTransactions: false,
+});
+
+/** Runs statements. At `PAUSE` it waits for the action `proceed`. */
+async function runSql(c, statements) {
+  for (const statement of statements) {
+    at(c, statement);
+    if (statement === "PAUSE") await new Promise((resolve) => (c.vars.proceed = resolve));
+    else await c.db.execute(statement);
+  }
+}
+
+const table = actor({
+  db: items,
+  createVars: () => ({}),
+  onWebSocket(c, socket) {
+    socket.addEventListener("message", ({ data }) => runSql(c, data.split(";")).catch(() => at(c, "error")));
+    socket.send("ready");
+  },
+  actions: {
+    read: async (c) => (await c.db.execute("SELECT total(n) AS n FROM items"))[0].n + Number(await c.kv.get("n")),
+    sql: (c, ...statements) => runSql(c, statements),
+    sqlInBackground: (c, ...statements) => void runSql(c, statements),
+    proceed: (c) => c.vars.proceed(),
+    put: (c, n) => (at(c, "put"), c.kv.put("n", `${n}`)),
+    async cancelInTransaction(c) {
+      const id = await c.schedule.after(600_000, "read");
+      await c.db.execute("BEGIN");
+      await c.schedule.cancel(id);
+      await c.saveState({ immediate: true });
+      await c.db.execute("COMMIT");
+      return c.schedule.list();
+    },
+    plan: (c) => c.schedule.after(50, "dieAndInsert"),
+    async dieAndInsert(c) {
+      await awaitKill(c);
+      await c.db.execute("INSERT INTO items (n) VALUES (1)");
+    },
+  },
+});
+
+const interpreter = actor({
+  state: { count: 0, items: [], inners: [], visits: 0 },
+  db: items,
+  createVars: () => ({}),
+  // A save by RivetKit's timer would change the results of a plain runner.
+  options: { stateSaveInterval: 3_600_000, noSleep: true },
+  actions: {
+    perform: (c, steps) => perform(c, steps, { fetch: outside, call: () => c.client().callee.getOrCreate(["of all"]).read() }),
+    visit: (c) => void c.state.visits++,
+    async save(c) {
+      c.state.visits++;
+      await c.saveState({ immediate: true });
+    },
+    read: async (c) => [inspect([c.state.items, c.state.inners.map(Object.entries), c.state.count], { depth: 9 }), await c.db.execute("SELECT rowid, * FROM items"), await c.kv.get("key")],
+  },
+});
+
 setup({
   use: {
+    keeping,
+    keepingSteps,
+    table,
+    interpreter,
     probe,
     hibernating,
     creating,

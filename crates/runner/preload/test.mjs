@@ -4,7 +4,13 @@
 //   PROGRAM=/path/to/clinch RIVETKIT=/folder/with/node_modules PORT=21000 node test.mjs [WORDS]
 //
 // It uses the TCP ports PORT and PORT + 1, and the UDP port PORT + 1000. With WORDS, only the tests
-// whose name has them run. VERBOSE=1 shows what the processes print.
+// whose name matches that pattern run. Other variables:
+//
+//   RUNTIME    the program `bun` or `deno`, for the runners; default: this Node.js
+//   VERSION    of RivetKit; default: 3.0.0
+//   SEED       of the first random program; default: 0
+//   PROGRAMS   their number; default: 11, one for each kind of last edit
+//   VERBOSE=1  shows what the processes print
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -15,20 +21,23 @@ import os from "node:os";
 import path from "node:path";
 import readline from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
+import { programOf } from "./test-programs.mjs";
 import { Relay } from "./test-relay.mjs";
 
-const { PROGRAM, RIVETKIT, VERBOSE } = process.env;
+const { PROGRAM, RIVETKIT, RUNTIME, VERBOSE, VERSION = "3.0.0", SEED = 0, PROGRAMS = 11 } = process.env;
 if (!PROGRAM || !RIVETKIT) throw new Error("Set PROGRAM and RIVETKIT; see the top of test.mjs.");
 const PORT = Number(process.env.PORT ?? 21000);
 /** How long an output gets to come early. */
 const EARLY_MS = 400;
 /** The same after a refusal. RivetKit needs up to a second to try a save again. */
 const REFUSED_MS = 2500;
-const TEST_MS = 12_000;
+const TEST_MS = 40_000;
 /** How long a process gets to start or to end. The whole run has no limit of its own. */
 const PROCESS_MS = 30_000;
 
 process.env.RIVET_LOG_LEVEL ??= "silent";
+// RivetKit would make one for each failed statement, which is slow.
+delete process.env.RUST_BACKTRACE;
 const require = createRequire(path.resolve(RIVETKIT, "index.js"));
 const client = require("rivetkit/client").createClient({ endpoint: `http://127.0.0.1:${PORT}` });
 const relay = new Relay(require("ws"), PORT).setMaxListeners(0);
@@ -61,8 +70,10 @@ function start(command, args, env = {}) {
 }
 
 function startRunner(options, env = {}) {
-  return start(process.execPath, ["actors.mjs"], {
-    NODE_OPTIONS: options,
+  const preloads = options.replaceAll("--import=", "--preload=").split(" ").filter(Boolean);
+  const flags = RUNTIME?.endsWith("deno") ? ["run", "--allow-all", ...preloads] : RUNTIME ? preloads : [];
+  return start(RUNTIME ?? process.execPath, [...flags, "test-actors.mjs"], {
+    NODE_OPTIONS: RUNTIME ? "" : options,
     RIVET_ENDPOINT: `http://127.0.0.1:${PORT + 1}`,
     RIVET_RUN_SERVICES: "0",
     ...env,
@@ -85,8 +96,12 @@ async function kill(child) {
 }
 
 async function startCluster() {
-  fs.symlinkSync(path.resolve(RIVETKIT, "node_modules"), path.join(folder, "node_modules"));
-  fs.copyFileSync(new URL("test-actors.mjs", import.meta.url), path.join(folder, "actors.mjs"));
+  fs.mkdirSync(path.join(folder, "node_modules"));
+  fs.symlinkSync(path.resolve(RIVETKIT, `node_modules/rivetkit-${VERSION}`), path.join(folder, "node_modules/rivetkit"));
+  fs.writeFileSync(path.join(folder, "package.json"), "{}");
+  for (const file of ["test-actors.mjs", "test-programs.mjs"]) {
+    fs.copyFileSync(new URL(file, import.meta.url), path.join(folder, file));
+  }
   const ports = ["--port", `${PORT}`, "--listen-port", `${PORT + 1000}`];
   const node = start(path.resolve(PROGRAM), ["dev", "--dir", "data", ...ports, "--json"]);
   const ended = node.ended.then(() => assert.fail(`Clinch ended: ${node.lines.join("\n")}`));
@@ -111,7 +126,7 @@ const reaches = (place, key) => line((text) => text === `at ${place} ${key}`);
 // ---- Running tests ----
 
 const results = { passed: 0, failed: 0 };
-const isChosen = (name) => name.includes(process.argv[2] ?? "");
+const isChosen = (name) => new RegExp(process.argv[2] ?? "").test(name);
 
 function limited(promise, ms = TEST_MS, problem = () => "no result") {
   const late = delay(ms).then(() => assert.fail(`after ${ms} ms, ${problem()}`));
@@ -177,13 +192,13 @@ async function rawSocket(handle) {
 // Each of these prepares an actor. It returns the actor's id, and a function that causes a change
 // and resolves when an output that follows the change has arrived.
 
-const answerOf = (action) => async (key) => {
-  const { handle, id } = await open("probe", key);
+const answerOf = (action, type = "probe") => async (key) => {
+  const { handle, id } = await open(type, key);
   return { id, cause: () => handle[action]() };
 };
 
-const eventOf = (action) => async (key) => {
-  const { handle, id } = await open("probe", key);
+const eventOf = (action, type = "probe") => async (key) => {
+  const { handle, id } = await open(type, key);
   const { conn, event } = await connect(handle);
   return { id, cause: () => (conn[action]().catch(ignore), event) };
 };
@@ -224,6 +239,9 @@ const afterWake = (arrival) => async (key) => {
 
 const outputs = {
   answer: answerOf("change"),
+  "answer after a change of a kept object": answerOf("change", "keeping"),
+  "broadcast after a change of a kept object": eventOf("broadcast", "keeping"),
+  "broadcast after a change of a kept object in a large state": eventOf("broadcast", "keeping"),
   "answer after onBeforeActionResponse": answerOf("changeLater"),
   "answer after a put that is not awaited": answerOf("put"),
   "answer after a schedule that is not awaited": answerOf("schedule"),
@@ -349,6 +367,11 @@ const behaviour = {
     for (let i = 0; i < 5; i++) await Promise.all([handle.read(), handle.fetchOnly()]);
     assert.equal(relay.commits(id), before);
   },
+  async "reads of a large state commit nothing"(key) {
+    const { handle, id } = await open("keeping", key);
+    relay.hold(id);
+    assert.equal(await handle.read(), 0);
+  },
   async "concurrent calls share commits"(key) {
     const { handle, id } = await open("probe", key);
     const { conn } = await connect(handle);
@@ -396,6 +419,9 @@ const behaviour = {
     const [, count] = await Promise.all([handle.callInOwnTransaction(), handle.change()]);
     assert.ok(count > 1);
   },
+  async "a cancellation and a save within a transaction do not wait for it"(key) {
+    assert.deepEqual(await (await open("table", key)).handle.cancelInTransaction(), []);
+  },
   async "a call leaves no key and no table"(key) {
     const { handle } = await openWithCallee(key);
     await handle.callOnly();
@@ -438,8 +464,33 @@ const messageUntilKill = (type, body, durable, plain) => async (key) => {
   return countOf(handle, durable, plain);
 };
 
+const insert = (n) => `INSERT INTO items (n) VALUES (${n})`;
+
+const insertAfterError = (begin) => async (key) => {
+  const { handle } = await open("table", key);
+  await assert.rejects(handle.sql(begin, insert(10), insert(10)));
+  await handle.sql(insert(1));
+  return countOf(handle, 1, 0);
+};
+
+const insertAfter = (pragma) => async (key) => {
+  const { handle } = await open("table", key);
+  // RivetKit 3.0.0 refuses it.
+  await handle.sql(`PRAGMA ${pragma}`).catch(ignore);
+  await handle.sql(insert(1), insert(2));
+  return countOf(handle, 3);
+};
+
 /** These end with other counts on a plain runner, which loses the work. */
 const losses = {
+  async "answered change of a kept object"(key) {
+    const { handle } = await open("keeping", key);
+    await handle.change();
+    return countOf(handle, 1, 0);
+  },
+  "insert after an error behind BEGIN": insertAfterError("BEGIN"),
+  "insert after an error behind SAVEPOINT": insertAfterError("-- a comment\nSAVEPOINT one"),
+  "insert after an error in a script": insertAfterError(`SELECT 1; BEGIN; ${insert(20)}; ${insert(20)}; COMMIT`),
   async "answered change"(key) {
     const { handle } = await open("probe", key);
     await handle.change();
@@ -475,6 +526,44 @@ const losses = {
 
 const kills = {
   ...losses,
+  "step of a workflow that changes a kept object": messageUntilKill("keepingSteps", "work", 1),
+  "insert with synchronous off": insertAfter("synchronous = OFF"),
+  "insert with a write-ahead log": insertAfter("journal_mode = WAL"),
+  "insert without a journal": insertAfter("journal_mode = OFF"),
+  "insert with a journal in memory": insertAfter("journal_mode = MEMORY; PRAGMA synchronous = 0"),
+  async "writes during the transaction of another call, which rolls back"(key) {
+    const { handle } = await open("table", key);
+    const calls = [handle.sql("BEGIN", insert(10), "PAUSE", "ROLLBACK")];
+    await reaches("PAUSE", key);
+    calls.push(handle.sql(insert(1)), handle.put(2));
+    await Promise.all([reaches(insert(1), key), reaches("put", key)]);
+    await Promise.all([handle.proceed(), ...calls]);
+    return countOf(handle, 3);
+  },
+  async "insert after a call that returns inside a transaction"(key) {
+    const { handle } = await open("table", key);
+    await assert.rejects(handle.sql("SAVEPOINT one", insert(10)), { code: "transaction_left_open", message: /5 s.*db\.transaction/ });
+    await handle.sql(insert(1));
+    return countOf(handle, 1);
+  },
+  async "insert after a call of a listener that fails inside a transaction"(key) {
+    const { handle } = await open("table", key);
+    (await rawSocket(handle)).send(`BEGIN;${insert(10)};${insert(10)}`);
+    await reaches("error", key);
+    await handle.sql(insert(1));
+    return countOf(handle, 1);
+  },
+  async "transaction that outlasts its call"(key) {
+    const { handle } = await open("table", key);
+    await handle.sqlInBackground("BEGIN", insert(1), insert(2), "COMMIT");
+    return countOf(handle, 3);
+  },
+  async "running schedule after a change of temp_store"(key) {
+    const { handle } = await open("table", key);
+    await handle.sql("PRAGMA temp_store = DEFAULT", "PRAGMA temp_store = MEMORY");
+    await Promise.all([reaches("kill", key), handle.plan()]);
+    return countOf(handle, 1);
+  },
   "completable message in work": messageUntilKill("completing", "die", 1),
   "step of a workflow": messageUntilKill("steps", "work", 2),
   async "cancelled schedule"(key) {
@@ -498,6 +587,47 @@ const kills = {
     };
   },
 };
+
+/** Runs the program of a seed. Returns its actor, all its results, and its last answered data. */
+async function runProgram(seed, kind) {
+  const handle = client.interpreter.getOrCreate([`${kind} ${seed}`]);
+  // RivetKit makes the first save at once, and the next one after its interval.
+  await limited(handle.save());
+  const [actions, results] = [programOf(seed), []];
+  for (const steps of actions) {
+    // The save for another caller comes at any moment.
+    const other = steps !== actions.at(-1) && handle.visit();
+    results.push((await limited(Promise.all([handle.perform(steps).catch((error) => error.code), other])))[0]);
+  }
+  return { handle, results, data: await limited(handle.read()) };
+}
+
+const nameOf = (seed) => `random program ${seed}`;
+
+/** Runs the chosen random programs, a few at a time. Returns the runs by their seeds. */
+async function runPrograms(kind) {
+  const seeds = Array.from({ length: Number(PROGRAMS) }, (_, index) => Number(SEED) + index);
+  const waiting = seeds.filter((seed) => isChosen(`durable, after a kill: ${nameOf(seed)}`)).values();
+  const runs = new Map();
+  const work = async () => {
+    for (const seed of waiting) await runs.set(seed, runProgram(seed, kind)).get(seed).catch(ignore);
+  };
+  await Promise.all([work(), work(), work()]);
+  return runs;
+}
+
+/** Runs them on the durable runner, and returns them as cases for its kill. */
+async function comparePrograms(plainRuns) {
+  const cases = {};
+  for (const [seed, run] of await runPrograms("durable")) {
+    cases[nameOf(seed)] = async () => {
+      const [{ handle, results, data }, plain] = [await run, await plainRuns.get(seed)];
+      assert.deepEqual([results, data], [plain.results, plain.data]);
+      return async () => assert.deepEqual(await handle.read(), data);
+    };
+  }
+  return cases;
+}
 
 /** Prepares all cases, replaces the runner, and checks them. */
 async function testKills(prefix, cases, runner, options) {
@@ -558,6 +688,7 @@ async function main() {
   await test("plain: is not listed as durable", async () =>
     assert.ok(!(await isListedAsDurable())));
   await testAll("plain, comes early", outputs, comesEarly);
+  const plainRuns = await runPrograms("plain");
   await testKills("plain, lost in a kill", losses, plain, "");
 
   // Loaded twice, as when one `clinch runner` starts another.
@@ -567,7 +698,7 @@ async function main() {
   await testAll("durable, waits", { ...outputs, ...outputsThatRivetKitHolds }, waitsForCommit);
   await testAll("durable", behaviour, (body, key) => body(key));
   await testAll("durable, not after a refusal", Object.fromEntries(refused), neverComes);
-  await testKills("durable, after a kill", kills, durable, PRELOAD);
+  await testKills("durable, after a kill", { ...kills, ...(await comparePrograms(plainRuns)) }, durable, PRELOAD);
 }
 
 function finish(problem) {
