@@ -39,5 +39,9 @@ pub use runners::{ActionCodec, ClusterView, Parts, Runners};
 pub use socket::{Connecting, MESSAGE_MAX};
 pub use storage::{DEFAULT_POOL, creation_input};
 
+/// What a user must know when a runner connects without the preload.
+pub const PLAIN_WARNING: &str = "a runner is not durable: a crash can lose answered changes of `c.state`. It needs the preload of \
+    `clinch runner -- COMMAND`, and RivetKit 2.3.19 or 3.0.0 on Node.js, Bun or Deno";
+
 /// The module that makes a runner durable, for `node --import`.
 pub const PRELOAD: &str = include_str!("../preload/durable.mjs");

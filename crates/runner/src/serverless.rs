@@ -254,7 +254,7 @@ impl Runners {
         (pool, to): (&str, &Serverless),
     ) -> Result<(), String> {
         let start = store
-            .start_command(claimed)
+            .start_command(claimed, Protocol::V8)
             .await
             .map_err(|error| error.to_string())?;
         let at = Checkpoint {

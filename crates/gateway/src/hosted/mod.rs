@@ -7,6 +7,7 @@
 pub(crate) mod counting;
 mod from_rust;
 mod request;
+mod state_edit;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

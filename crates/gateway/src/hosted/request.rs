@@ -12,6 +12,7 @@ use clinch_types::{ActorError, HttpBody, HttpReply, code, group, limits};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::request::Parts;
 
+use super::state_edit::StateEdit;
 use super::{Hosted, counting, headers_of, path_of};
 use crate::backend::StreamBody;
 use crate::call;
@@ -62,6 +63,16 @@ pub(crate) async fn inspect(
         hosted.runners.inspector_token(&hosted.actor),
     );
     let token = token.await?.unwrap_or_default();
+    let is_forced = address.query.split('&').any(|pair| pair == "force=true");
+    if request.method() == http::Method::PATCH && address.path == "/inspector/state" && !is_forced {
+        let _permit = gateway.admit()?;
+        let edit = StateEdit {
+            hosted: &hosted,
+            token: &token,
+            timeout: gateway.config.call_timeout(),
+        };
+        Box::pin(edit.check()).await?;
+    }
     pass(gateway, request, address, &hosted, Some(token)).await
 }
 

@@ -22,7 +22,7 @@ use crate::directory::Wanted;
 use crate::protocol::{ResponseHead, TunnelId};
 use crate::runners::Runners;
 use crate::storage::messages::{Change, Found, Query};
-use crate::storage::{SocketId, change, query};
+use crate::storage::{Fence, OldData, SocketId, Store, change, query};
 use crate::tunnel::{Down, Open, Purpose, Tunnel};
 
 /// The code of a call that has found no runner, in the group `guard`.
@@ -132,6 +132,9 @@ enum Located {
     Done,
 }
 
+/// The code of [`start_failed`].
+pub(crate) const START_FAILED: &str = "actor_wake_retries_exceeded";
+
 /// The error for callers. As with an action, they get the text of a `UserError`, but not that of another exception.
 pub(crate) fn start_failed(name: &str, message: &str) -> CallError {
     // RivetKit writes the steps of the start before the code and the text of the error.
@@ -143,7 +146,7 @@ pub(crate) fn start_failed(name: &str, message: &str) -> CallError {
         false => cause,
     };
     let message = format!("the actor {name:?} could not start: {message}");
-    ActorError::new(group::GUARD, "actor_wake_retries_exceeded", message).into()
+    ActorError::new(group::GUARD, START_FAILED, message).into()
 }
 
 /// One call, over all its attempts.
@@ -398,6 +401,27 @@ impl Runners {
         let (_, token): (_, Option<Vec<u8>>) =
             query(&self.router, actor.target(), Query::InspectorToken).await?;
         Ok(token.and_then(|token| String::from_utf8(token).ok()))
+    }
+
+    /// The saved state of a running actor as CBOR, if its RivetKit keeps that in a KV entry. Later versions keep it in a table.
+    ///
+    /// # Errors
+    /// As any call, and if the actor has just stopped.
+    pub async fn state_in_kv(&self, actor: &HostedActor) -> Result<Option<Vec<u8>>, CallError> {
+        let (id, found): (_, Found) = query(&self.router, actor.target(), Query::Locate).await?;
+        let Some(place) = found.place else { return Ok(None) };
+        let store = Store {
+            router: self.router.clone(),
+            id,
+            fence: Fence {
+                socket: place.socket,
+                generation: found.generation,
+            },
+        };
+        OldData(&store).state().await.map_err(|error| {
+            let message = format!("the state cannot be read: {error}");
+            ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message).into()
+        })
     }
 
     /// Waits until an actor without a caller can be started, and until it is its turn.

@@ -21,6 +21,12 @@ pub(crate) struct Wanted<'a> {
 }
 
 impl RunnerInfo {
+    /// The version of its RivetKit, as far as the stored data differ. An actor cannot go back to an earlier one.
+    fn data_format(&self) -> Option<(u32, u32)> {
+        let mut numbers = self.rivetkit.as_ref()?.split('.').map(|part| part.parse().ok());
+        Some((numbers.next()??, numbers.next()??).min((2, 3)))
+    }
+
     /// Whether a generation of such an actor may be started on it.
     pub(crate) fn takes(&self, namespace: &str, pool: &str, name: &str) -> bool {
         let is_open =
@@ -30,7 +36,8 @@ impl RunnerInfo {
 }
 
 impl Wanted<'_> {
-    /// In the region of the actor if possible, then on a node that is not drained, then with the highest version, then with the fewest actors.
+    /// In the region of the actor if possible, then on a node that is not drained, then with the highest version, then with the latest
+    /// format of data, then with the fewest actors.
     pub(super) fn best<'r>(
         &self,
         runners: impl Iterator<Item = &'r mut RunnerInfo>,
@@ -45,6 +52,7 @@ impl Wanted<'_> {
                 runner.region != self.region,
                 runner.status == RunnerStatus::Reserve,
                 Reverse(runner.version),
+                Reverse(runner.data_format()),
                 load,
             )
         })

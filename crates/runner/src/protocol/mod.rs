@@ -11,6 +11,8 @@ mod write;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::read::state_in_entry;
+
 /// A version of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Protocol {

@@ -6,6 +6,15 @@ use super::{
     SqliteOp, SqliteRequest, TunnelId,
 };
 
+/// The state in the KV entry of RivetKit up to 2.2.1. Before it are a version, the input, and whether the actor was created.
+pub(crate) fn state_in_entry(entry: &[u8]) -> Result<Vec<u8>, Malformed> {
+    let r = &mut Reader(entry);
+    r.u16()?;
+    r.optional(Reader::slice)?;
+    r.bool()?;
+    r.data()
+}
+
 impl FromRunner {
     pub(crate) fn decode(protocol: Protocol, bytes: &[u8]) -> Result<Self, Malformed> {
         let r = &mut Reader(bytes);

@@ -9,7 +9,7 @@ use futures_util::{Sink, Stream, StreamExt as _};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{Leaving, Socket, lost_after, session};
+use super::{Leaving, STOP_MAX, Socket, lost_after, session};
 use crate::directory::{RunnerInfo, RunnerStatus};
 use crate::pools::{PoolChange, check_pool_name};
 use crate::protocol::{Close, FromRunner, Protocol, ToRunner};
@@ -20,8 +20,6 @@ use crate::storage::SocketId;
 const DURABLE: &str = "clinch.durable";
 /// Timeout for the first message of a runner.
 const HELLO_MAX: Duration = Duration::from_secs(10);
-/// How long a runner may take to stop after a signal.
-const STOP_MAX: Duration = Duration::from_secs(30);
 /// Most runners of one node, and of one namespace there.
 const RUNNERS_MAX: usize = 1024;
 const RUNNERS_OF_NAMESPACE_MAX: usize = 256;
@@ -239,6 +237,9 @@ impl Listed {
             durable = info.is_durable,
             "a runner has connected"
         );
+        if !info.is_durable {
+            tracing::warn!(runner, namespace, pool, "{}", crate::PLAIN_WARNING);
+        }
         for name in info.names.iter().filter(|name| runners.is_own_type(name)) {
             tracing::warn!(
                 runner,

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::actor::{Actor, Work};
 use super::queue::{Held, Queue, Step};
 use super::tunnels::{Tunnels, restarting};
-use super::{Leaving, lost_after};
+use super::{Leaving, STOP_MAX, lost_after};
 use crate::callers::start_failed;
 use crate::keyed::KeyedCall;
 use crate::protocol::{Close, Event, KvOp, Protocol, SqliteOp, StopReason, ToRunner, TunnelId};
@@ -24,9 +24,8 @@ use crate::tunnel::{Down, Downlink, Purpose, Up};
 /// The indexes of the two commands of a generation.
 const START_INDEX: i64 = 1;
 pub(super) const STOP_INDEX: i64 = 2;
-/// Timeouts for the runner to report that the actor runs, and that it has stopped.
+/// Timeout for the runner to report that the actor runs.
 const START_MAX: Duration = Duration::from_secs(60);
-const STOP_MAX: Duration = Duration::from_secs(60);
 /// How long running requests may delay a stop: one that the cluster wants, and one that the actor wants. Its requests may wait for that.
 const MOVE_WAIT: Duration = Duration::from_secs(10);
 const SLEEP_WAIT: Duration = Duration::from_secs(1);
@@ -124,8 +123,14 @@ impl Generation<'_> {
         let (steps, queued) = mpsc::unbounded_channel();
         let serving = async {
             let steps = steps;
-            if let Err(error) = Box::pin(generation.begin(claimed, beginning, &steps)).await {
-                drop(failure.set(error));
+            match Box::pin(generation.begin(claimed, beginning, &steps)).await {
+                Ok(()) => {}
+                Err(StoreError::Refused(reason)) => {
+                    // The runner has not heard of it. Its first caller gets the reason.
+                    Box::pin(generation.take(first, &steps)).await;
+                    return End::GivenUp(Some(reason));
+                }
+                Err(error) => drop(failure.set(error)),
             }
             generation.serve(first, works, &steps, &failure).await
         };
@@ -142,7 +147,12 @@ impl Generation<'_> {
         self.flush(steps).await;
         match beginning {
             Beginning::Start => {
-                let start = self.store.start_command(&claimed).await?;
+                let start = self
+                    .store
+                    .start_command(&claimed, self.actor.socket.protocol)
+                    .await?;
+                // Converting a large database takes a while.
+                self.deadline = Some(Instant::now() + START_MAX);
                 self.actor
                     .socket
                     .send(&ToRunner::Start(self.at(START_INDEX), start))

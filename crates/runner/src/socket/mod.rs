@@ -37,6 +37,10 @@ use crate::tunnel::{Down, Downlink, Open};
 /// Bytes of one message of a runner.
 pub const MESSAGE_MAX: usize = 32 << 20;
 
+/// The longest that an actor may take to stop, and a runner after a signal. RivetKit itself ends each actor after its grace period,
+/// which it does not tell.
+const STOP_MAX: Duration = Duration::from_secs(60 * 60);
+
 /// How long a runner keeps its actors without a socket, and how long the cluster waits for it to come back. A durable runner has
 /// nothing that a caller has seen and that is not saved.
 pub(crate) const fn lost_after(is_durable: bool) -> Duration {

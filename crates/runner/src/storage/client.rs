@@ -8,8 +8,8 @@ use clinch_types::{ActorError, ActorId, CallError, CallOp, Target, code, codec, 
 use super::actor::{READ, WRITE};
 use super::messages::{Change, Claimed, FencedChange, FencedQuery, Query};
 use super::record::Fence;
-use super::{ERRORS, REPLACED};
-use crate::protocol::Start;
+use super::{ERRORS, OldData, REPLACED};
+use crate::protocol::{Protocol, Start};
 
 /// How long a request of a generation waits for an owner. A runner gives up after 30 s, and one error closes its database.
 const PATIENCE: Duration = Duration::from_secs(25);
@@ -124,8 +124,13 @@ impl Store {
         self.query(FencedQuery::Confirm).await
     }
 
-    /// The command that starts the generation.
-    pub(crate) async fn start_command(&self, claimed: &Claimed) -> Result<Start, StoreError> {
+    /// The command that starts the generation, after its data have been made to fit the runner.
+    pub(crate) async fn start_command(
+        &self,
+        claimed: &Claimed,
+        protocol: Protocol,
+    ) -> Result<Start, StoreError> {
+        Box::pin(OldData(self).prepare(protocol)).await?;
         let mut input = claimed.input_bytes.map(|_| Vec::new());
         if let (Some(input), Some(bytes)) = (&mut input, claimed.input_bytes) {
             for piece in 0..bytes.div_ceil(limits::KV_VALUE_MAX as u32) {

@@ -7,11 +7,14 @@
 //! | `FF` `s`, number | a page of a large commit |
 //! | `FF` `i`, number | a piece of the input |
 //! | `FF` `r`, request id | mark: a call from Rust may have reached the runner |
+//! | `FF` `u` | mark: the pages, if there are any, continue the entries of RivetKit up to 2.2.1 |
 
 use clinch_types::RequestId;
 
 /// The end of the runner's keys. Those of RivetKit begin with a small number.
 pub(crate) const RUNNER_END: u8 = 0xff;
+
+pub(super) const UPGRADED: [u8; 2] = [RUNNER_END, b'u'];
 
 /// A kind of numbered entries.
 #[derive(Debug, Clone, Copy)]

@@ -55,7 +55,7 @@ impl Store {
         }
     }
 
-    async fn get(&self, mut keys: &[Vec<u8>]) -> Result<Vec<KvPair>, StoreError> {
+    pub(super) async fn get(&self, mut keys: &[Vec<u8>]) -> Result<Vec<KvPair>, StoreError> {
         let mut found = Found::default();
         while !keys.is_empty() {
             let asked = &keys[..keys.len().min(KEYS_AT_ONCE)];

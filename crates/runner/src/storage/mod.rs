@@ -14,12 +14,14 @@ pub(crate) mod messages;
 mod record;
 mod sqlite;
 mod supervisor;
+mod upgrade;
 
 pub(crate) use self::actor::{READ, WRITE, answer, request};
 pub(crate) use self::client::{Store, StoreError, ask, change, query};
 pub use self::input::{DEFAULT_POOL, creation_input};
 pub(crate) use self::record::{Fence, Hibernating, Outcome, Place, Record, SocketId};
 pub(crate) use self::sqlite::Sqlite;
+pub(crate) use self::upgrade::OldData;
 
 /// The group of the errors of storage actors.
 const ERRORS: &str = "runner";

@@ -18,6 +18,8 @@ const REQUEST_PAGES_MAX: usize = 4096;
 const READ_AHEAD: u32 = 64;
 /// Bytes of the pages of one transaction.
 const TRANSACTION_MAX: u64 = 256 << 20;
+/// The bytes of page 1 that are 1 for a rollback journal, and 2 for a write-ahead log.
+pub(super) const JOURNAL_MODE: std::ops::Range<usize> = 18..20;
 
 /// See the module.
 pub(crate) struct Sqlite {
@@ -120,6 +122,16 @@ impl Sqlite {
         }
     }
 
+    /// Adds pages to the first commit, which has no limit of size.
+    pub(super) async fn stage_first(&mut self, pages: Vec<Page>) -> Result<(), StoreError> {
+        self.write_stage(Some(0), pieces(pages)?).await
+    }
+
+    pub(super) async fn finish_first(&mut self, size: u32) -> Result<(), StoreError> {
+        self.commit(FencedChange::Finish { head: Some(0), size }).await?;
+        self.tidy().await
+    }
+
     fn take_stage(&mut self, txid: u64) -> Result<Stage, StoreError> {
         let stage = self.stage.take().filter(|stage| stage.head + 1 == txid);
         stage.ok_or_else(|| StoreError::Refused(format!("transaction {txid} has not begun")))
@@ -185,6 +197,29 @@ impl Sqlite {
     }
 }
 
+/// RivetKit commits some settings with which it can never open the database again.
+fn check_header(page: &[u8]) -> Result<(), StoreError> {
+    let Some([high, low, ..]) = page.strip_prefix(b"SQLite format 3\0") else {
+        return Ok(());
+    };
+    let size = match u16::from_be_bytes([*high, *low]) {
+        1 => 1 << 16,
+        size => usize::from(size),
+    };
+    let problem = if size != PAGE {
+        format!(
+            "pages of {size} bytes, and RivetKit opens only those of {PAGE}: keep `PRAGMA page_size` at that"
+        )
+    } else if page[JOURNAL_MODE].contains(&2) {
+        "a write-ahead log, which RivetKit cannot open: remove `PRAGMA journal_mode = WAL`".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(StoreError::Refused(format!(
+        "the SQL database would have {problem}"
+    )))
+}
+
 /// The pages in their stored form, in parts that fit a call.
 fn pieces(pages: Vec<Page>) -> Result<Vec<Vec<Page>>, StoreError> {
     let (mut pieces, mut bytes) = (Vec::<Vec<Page>>::new(), 0);
@@ -195,6 +230,9 @@ fn pieces(pages: Vec<Page>) -> Result<Vec<Vec<Page>>, StoreError> {
                 page.len()
             );
             return Err(StoreError::Refused(message));
+        }
+        if number == 1 {
+            check_header(&page)?;
         }
         let packed = pack(&page);
         // Also an empty page has a key, and a turn has a limit for those.

@@ -1,4 +1,4 @@
-// Scenarios with real runners: kills, keys, moves, regions, the parts of an actor, and tenants. See README.md.
+// Scenarios with real runners: kills, keys, moves, upgrades, regions, the parts of an actor, and tenants. See README.md.
 //   node scenarios.mjs --clinch FILE --dir DIR [--port N] [--filter REGEX] [--kills N] [--transaction-mib N] [--jobs N] [--all] [--list]
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
@@ -11,9 +11,11 @@ import keys from "./scenarios/keys.mjs";
 import kills from "./scenarios/kills.mjs";
 import moves from "./scenarios/moves.mjs";
 import parts from "./scenarios/parts.mjs";
+import { starts, stops } from "./scenarios/processes.mjs";
 import regions from "./scenarios/regions.mjs";
 import tenants from "./scenarios/tenants.mjs";
 import up from "./scenarios/up.mjs";
+import upgrades from "./scenarios/upgrades.mjs";
 
 const { values: opt } = parseArgs({
 	options: {
@@ -23,7 +25,7 @@ const { values: opt } = parseArgs({
 		filter: { type: "string", default: "" },
 		kills: { type: "string", default: "2" },
 		"transaction-mib": { type: "string", default: "8" },
-		jobs: { type: "string", default: "3" },
+		jobs: { type: "string", default: "4" },
 		all: { type: "boolean", default: false },
 		list: { type: "boolean", default: false },
 	},
@@ -37,6 +39,7 @@ process.on("unhandledRejection", () => {});
 class Scenario {
 	kills = Number(opt.kills);
 	transactionBytes = Number(opt["transaction-mib"]) << 20;
+	isThorough = opt.all;
 	cleanups = [];
 
 	constructor(cluster) {
@@ -100,7 +103,7 @@ async function runGroup(group, job) {
 }
 
 // The longest first.
-const groups = [moves, kills, up, parts, regions, dev, tenants, orders, withRust];
+const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, dev, tenants, orders, withRust];
 const score = new Score();
 if (opt.list) {
 	for (const { name } of groups.flatMap(chosen)) console.log(name);

@@ -145,7 +145,7 @@ impl Process {
     }
 
     /// As [`Process::stop`], for all processes of its group.
-    pub(crate) async fn stop_group(&self, patience: Duration) {
+    pub(crate) async fn stop_group(&self, patience: impl Future<Output = ()>) {
         use rustix::process::Signal;
         if self.exited().is_some() {
             return;
@@ -160,12 +160,13 @@ impl Process {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        if tokio::time::timeout(patience, ended).await.is_err() {
-            tracing::warn!(
-                pid = self.pid,
-                "a runner did not stop within {patience:?}: killing it"
-            );
-            self.signal_group(Signal::KILL);
+        tokio::select! {
+            biased;
+            () = ended => {}
+            () = patience => {
+                tracing::warn!(pid = self.pid, "a runner did not stop in time: killing it");
+                self.signal_group(Signal::KILL);
+            }
         }
     }
 

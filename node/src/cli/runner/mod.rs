@@ -2,12 +2,12 @@
 
 mod check;
 mod supervisor;
+mod variables;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use base64::Engine as _;
 use clinch_types::text;
 
 pub(super) use self::supervisor::Supervisor;
@@ -72,10 +72,8 @@ impl Program {
             ));
         };
         let mut command = Command::new(program);
-        command
-            .args(arguments)
-            .env("RIVET_ENDPOINT", endpoint)
-            .env("RIVET_RUN_SERVICES", "0");
+        command.args(arguments).env("RIVET_ENDPOINT", endpoint);
+        variables::forbid_other_engine(&mut command);
         if std::env::var_os("RIVET_PUBLIC_ENDPOINT").is_none() {
             // Browsers get this one, so it has no token.
             let (scheme, rest) = endpoint.split_once("://").unwrap_or(("http", endpoint));
@@ -83,13 +81,7 @@ impl Program {
             command.env("RIVET_PUBLIC_ENDPOINT", format!("{scheme}://{rest}"));
         }
         if !self.no_preload {
-            // As a URL it needs no file, which another user could replace.
-            // The name keeps that URL out of stack traces.
-            let preload = format!("{}//# sourceURL=clinch-preload.mjs", clinch_runner::PRELOAD);
-            let preload = base64::engine::general_purpose::STANDARD.encode(preload);
-            let mut options = OsString::from(format!("--import=data:text/javascript;base64,{preload} "));
-            options.push(std::env::var_os("NODE_OPTIONS").unwrap_or_default());
-            command.env("NODE_OPTIONS", options);
+            variables::add_preload(&mut command);
         }
         Ok(command)
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clinch_client::HttpClient;
 use clinch_types::NodeId;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{FutureExt as _, join_all, try_join, try_join_all};
 use http::Method;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -24,7 +24,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(20);
 const LOOK: Duration = Duration::from_millis(50);
 /// Time between two checks whether the node of a runner runs.
 const NODE_LOOK: Duration = Duration::from_secs(1);
-/// How long a runner may take to stop its actors.
+/// How long a runner may take to end, besides the grace periods of its actors.
 const STOP_MAX: Duration = Duration::from_secs(35);
 
 /// See the module.
@@ -182,7 +182,8 @@ impl Supervisor {
 
     /// Restarts each process that fails. Ends only with an error.
     pub(crate) async fn watch(&self) -> Outcome {
-        try_join_all(self.runners.iter().map(|runner| self.restart(runner))).await?;
+        let restarts = try_join_all(self.runners.iter().map(|runner| self.restart(runner)));
+        try_join(restarts, self.warn_of_plain_runners().map(Ok)).await?;
         std::future::pending().await
     }
 
@@ -235,6 +236,47 @@ impl Supervisor {
                 .iter()
                 .filter_map(|runner| runner.process.lock().take()),
         );
-        join_all(processes.iter().map(|process| process.stop_group(STOP_MAX))).await;
+        join_all(
+            processes
+                .iter()
+                .map(|process| process.stop_group(self.patience())),
+        )
+        .await;
+    }
+
+    /// Returns when the runners have had enough time to end.
+    async fn patience(&self) {
+        let is_stopping = |runner: &Value| runner["status"] == "draining" && runner["actors"] != 0;
+        tokio::time::sleep(NODE_LOOK).await;
+        while self.listed().await.iter().flatten().any(is_stopping) {
+            tokio::time::sleep(NODE_LOOK).await;
+        }
+        tokio::time::sleep(STOP_MAX).await;
+    }
+
+    /// The connected runners. A gateway with tokens does not say.
+    async fn listed(&self) -> Option<Vec<Value>> {
+        for runner in &self.runners {
+            let client = HttpClient::new(&runner.gateway, None, CONNECT_MAX);
+            if let Ok(listed) = client.request(Method::GET, "/runners", None).await {
+                return listed["runners"].as_array().cloned();
+            }
+        }
+        None
+    }
+
+    /// Warns if the first runners that connect should be durable and are not. A serverless one connects with the first call.
+    async fn warn_of_plain_runners(&self) {
+        while !self.program.no_preload
+            && let Some(listed) = self.listed().await
+        {
+            if listed.iter().any(|runner| runner["durable"] == false) {
+                say(&format!("warning: {}", clinch_runner::PLAIN_WARNING));
+            }
+            if !listed.is_empty() {
+                return;
+            }
+            tokio::time::sleep(PAUSE_MAX).await;
+        }
     }
 }

@@ -54,9 +54,9 @@ class Process {
 }
 
 /** The command of a runner. */
-export function program({ rivetkit = "3.0.0", actors = "scenarios", serverless } = {}) {
+export function program({ rivetkit = "3.0.0", actors = "scenarios", serverless, runtime = [process.execPath] } = {}) {
 	const server = join(import.meta.dirname, "../server.mjs");
-	return [process.execPath, server, "--rivetkit", rivetkit, "--actors", actors, ...(serverless ? ["--serverless", String(serverless)] : [])];
+	return [...runtime, server, "--rivetkit", rivetkit, "--actors", actors, ...(serverless ? ["--serverless", String(serverless)] : [])];
 }
 
 export class Cluster {
@@ -153,14 +153,25 @@ export class Cluster {
 		node.isStarting = false;
 	}
 
-	/** `clinch runner` at a node. Returns when all nodes list it; it then has its `key`. */
-	async startRunner(node, { rivetkit, actors, variables, namespace = "default", token, pool } = {}) {
-		const list = (gateway) => gateway.with({ namespace, token }).runners();
-		const known = (await list(node.gateway)).map(({ key }) => key);
+	/** What a process has printed. */
+	log(name) {
+		return readFileSync(join(this.dir, `${name}.log`), "utf8");
+	}
+
+	/** `clinch runner` at a node. Further options are those of `program`. */
+	spawnRunner(node, { variables, namespace = "default", token, pool, isPlain, ...rest }) {
 		const options = ["--endpoint", node.gateway.url, "--namespace", namespace, ...(token ? ["--token", token] : []), ...(pool ? ["--pool", pool] : [])];
-		const child = this.#spawn(`runner-${this.runners.length}`, ["runner", ...options, "--", ...program({ rivetkit, actors })], { variables });
-		const runner = { node, process: new Process(child.pid) };
-		this.runners.push(runner);
+		const log = `runner-${this.runners.length}`;
+		const child = this.#spawn(log, ["runner", ...options, ...(isPlain ? ["--no-preload"] : []), "--", ...program(rest)], { variables });
+		this.runners.push({ node, log, process: new Process(child.pid) });
+		return this.runners.at(-1);
+	}
+
+	/** The same, but returns when all nodes list the runner; it then has its `key`. */
+	async startRunner(node, options = {}) {
+		const list = (gateway) => gateway.with({ namespace: options.namespace, token: options.token }).runners();
+		const known = (await list(node.gateway)).map(({ key }) => key);
+		const runner = this.spawnRunner(node, options);
 		const isNew = (listed) => listed.node === node.id && !known.includes(listed.key);
 		runner.key = (await until("the new runner in the list", async () => (await list(node.gateway)).find(isNew))).key;
 		for (const gateway of this.gateways) {
