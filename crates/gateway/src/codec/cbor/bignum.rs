@@ -32,9 +32,6 @@ pub(crate) fn from_decimal(text: &str, out: &mut Vec<u8>) -> Result<(), CborErro
     }
     let negative = negative && digits.bytes().any(|b| b != b'0');
     let magnitude = &magnitude[magnitude.iter().take_while(|&&b| b == 0).count()..];
-    if magnitude.len() > BYTES_MAX {
-        return Err(CborError::Bignum { len: magnitude.len() });
-    }
     if magnitude.len() <= 8 {
         let mut wide = [0; 8];
         wide[8 - magnitude.len()..].copy_from_slice(magnitude);

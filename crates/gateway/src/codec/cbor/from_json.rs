@@ -326,7 +326,7 @@ mod tests {
                 convert(wrong.as_bytes()).unwrap_err();
             }
         }
-        let error = convert("9".repeat(2467).as_bytes()).unwrap_err().to_string();
+        let error = convert("9".repeat(2468).as_bytes()).unwrap_err().to_string();
         assert!(error.contains("1024"), "{error}");
     }
 
