@@ -482,3 +482,19 @@ tests:
         eval_time: 40m
         exp_samples:
           - {labels: '{alertname="ClinchQuiet"}', value: 1}
+
+  - name: sends wait during a short roll-back, and later one fails
+    interval: 1m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x40}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x40}
+      - {series: 'clinch_sends_undelivered{cluster="shop", status="waiting", cause="actor.action_not_found"}', values: 40x5 0x35}
+      - {series: 'clinch_sends_undelivered{cluster="shop", status="failed", cause="user.closed"}', values: 0x20 1x20}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="ClinchSendsUndelivered"}', value: 1}

@@ -161,3 +161,12 @@ groups:
         annotations:
           summary: The cluster is being restored, or is restored and not resumed. Its schedules and workflows wait.
           runbook: docs/guide/runbook.md#clinchquiet
+
+      - alert: ClinchSendsUndelivered
+        expr: sum by (cluster, status, target, action, cause) (clinch_sends_undelivered) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} {{ $labels.status }} sends of {{ $labels.action }} to {{ $labels.target }}: {{ $labels.cause }}."
+          runbook: docs/guide/runbook.md#clinchsendsundelivered

@@ -33,6 +33,8 @@ mod guides {
     struct Schedules;
     #[doc = include_str!("../../docs/guide/queues.md")]
     struct Queues;
+    #[doc = include_str!("../../docs/guide/sends.md")]
+    struct Sends;
     #[doc = include_str!("../../docs/guide/workflows.md")]
     struct Workflows;
     #[doc = include_str!("../../docs/guide/changes.md")]

@@ -21,7 +21,7 @@ use crate::workload::Calls;
 /// The variable with another program to test, for instance one with a planted bug. Default: the program in the target
 /// folder.
 pub const PROGRAM_VARIABLE: &str = "TESTED_PROGRAM";
-/// The variable with the seed of a run. Default: a random seed.
+/// The variable with the seed of a run. Default: 1.
 pub const SEED_VARIABLE: &str = "CLINCH_SEED";
 /// Timeout for a cluster to become ready.
 pub const READY_MAX: Duration = Duration::from_secs(60);

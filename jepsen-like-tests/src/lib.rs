@@ -8,6 +8,7 @@
 //! Not here: the product's own tests, and starting processes (`clinch::cli::local`).
 
 pub mod actors;
+pub mod bank;
 pub mod bed;
 pub mod checkers;
 pub mod doors;

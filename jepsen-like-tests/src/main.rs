@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use clinch::cli::actors::Counter;
 use jepsen_like_tests::actors::{Account, Crasher, Subject};
+use jepsen_like_tests::bank::{self, Release};
 use jepsen_like_tests::power::PowerArgs;
 use jepsen_like_tests::real::{RealArgs, SERVE};
 use jepsen_like_tests::sim::check::CheckArgs;
@@ -40,6 +41,14 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    if let Some(file) = std::env::var_os(bank::DEPLOYED) {
+        let release = if std::path::Path::new(&file).exists() {
+            Release::New
+        } else {
+            Release::Old
+        };
+        return clinch::cli::main_with(release.registry());
+    }
     if std::env::var_os(SERVE).is_some() {
         let registry = clinch::Registry::new().actor::<Counter>().actor::<Crasher>();
         return clinch::cli::main_with(registry.actor::<Subject>().actor::<Account>());

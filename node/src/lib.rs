@@ -81,7 +81,7 @@ pub use clinch_actor::{
     Result, RunOutcome, RunRecord, ScheduleEntry, ScheduleId, ShardedKey, Timing, actor, decode, encode,
     http, serve_request,
 };
-pub use clinch_actor::{AsMapKey, Items, KvIter, List, Map, MapKey, MapPrefix};
+pub use clinch_actor::{AsMapKey, FailedSend, Items, KvIter, List, Map, MapKey, MapPrefix};
 pub use clinch_actor::{
     Flow, FlowCall, FlowEntry, FlowHandle, FlowHistory, FlowStatus, Receive, Step, StepCall, Winner,
 };

@@ -131,6 +131,12 @@ impl Error {
         self.reaction() == Reaction::SameRequest
     }
 
+    /// Whether a send, a schedule or an operation of a workflow that gets this error waits, and is tried again.
+    #[doc(hidden)]
+    pub fn delays_work(&self) -> bool {
+        clinch_types::delays_work(&self.0.view)
+    }
+
     /// How a caller should react.
     pub fn reaction(&self) -> Reaction {
         match &self.0.class {

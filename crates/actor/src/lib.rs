@@ -25,6 +25,7 @@ pub use context::effects::{
     Audience, ConnOp, EFFECTS_MAX, Effects, EventOut, FireInfo, RunOutcome, RunRecord, ScheduleEntry,
     ScheduleId, ScheduleIdError, ScheduleOp, SendOut,
 };
+pub use context::failed_send::{FailedSend, SEND_FAILED, action_of_send, is_internal_action};
 pub use context::kv::{KV_LIST_MAX, Kv, KvEntry};
 pub use context::kv_iter::KvIter;
 pub use context::life::{Life, LifeTask};
@@ -116,6 +117,7 @@ macro_rules! __sql {
 pub mod __private {
     pub use crate::__sql as sql;
     pub use crate::__typescript as typescript;
+    pub use crate::context::failed_send::{FailedSend, SEND_FAILED};
     pub use clinch_types::{Key, KeyError, RegionId};
     pub use serde::Serialize;
 

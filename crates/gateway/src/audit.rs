@@ -64,7 +64,9 @@ pub(crate) fn may_apply<B>(request: &http::Request<B>) -> bool {
 
 fn is_administrative(path: &str) -> bool {
     match path.split('/').nth(1).unwrap_or_default() {
-        "actors" => path.ends_with("/move"),
+        "actors" => ["/move", "/pause", "/resume"]
+            .iter()
+            .any(|change| path.ends_with(change)),
         first => ADMINISTRATIVE.contains(&first),
     }
 }

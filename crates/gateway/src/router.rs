@@ -261,6 +261,7 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
         regions::PATH => Box::pin(regions::answer(gateway, request)),
         settings::PATH => Box::pin(settings::answer(gateway, request)),
         stored::PATH => Box::pin(stored::answer(gateway, request)),
+        path if admin::sends::PATHS.contains(&path) => Box::pin(admin::sends::answer(gateway, request)),
         path if backups::PATHS.contains(&path) => Box::pin(backups::answer(gateway, request)),
         path if path.starts_with("/actors") => Box::pin(manager::answer(gateway, request)),
         path if admin::access::has(path) => Box::pin(admin::access::answer(gateway, request)),

@@ -1,4 +1,4 @@
-//! Hooks of connections and raw requests: the statements that add them to the table.
+//! Hooks of connections, raw requests and sends: the statements that add them to the table.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -54,6 +54,17 @@ pub(crate) fn hook(name: &str, method: &Method, actor: &Type, krate: &Path) -> O
                     let #frame: #ty = __frame;
                     let (): () = #value;
                     ::core::result::Result::Ok(())
+                }));
+            }
+        }
+        "on_send_failed" => {
+            let (send, ty) = argument?;
+            quote! {
+                let __spec = __spec.exclusive(#krate::__private::SEND_FAILED, |__state, __ctx, __args| ::std::boxed::Box::pin(async move {
+                    let __send = #krate::__private::FailedSend::of_notice(__args)?;
+                    let #send: #ty = ::core::clone::Clone::clone(&__send);
+                    let (): () = #value;
+                    __send.reply()
                 }));
             }
         }

@@ -43,7 +43,8 @@ use syn::parse_macro_input;
 /// Hooks, in the order of an actor's life: `create(c, input) -> Self`, `on_create(&mut self, c, input)`, `vars(&self,
 /// c) -> Vars`, `on_wake(&mut self, c)`, `run(c: Ctx<Self>)`. With every action: `on_state_change(&self, c)` and
 /// `before_action_response(&self, c, action: &str, output: Any) -> Any`. At the end: `on_sleep` or `on_destroy` (`&mut
-/// self, c`). For states of older versions: `migrate(from: u32, bytes: &[u8]) -> Self`. Every hook may return a
+/// self, c`). For states of older versions: `migrate(from: u32, bytes: &[u8]) -> Self`. After a send has
+/// failed for good: `on_send_failed(&mut self, c, send: FailedSend)`. Every hook may return a
 /// `Result`. `run` is `async`; the others may be, except `migrate`, `on_state_change` and `before_action_response`.
 #[proc_macro_attribute]
 pub fn actor(attr: TokenStream, item: TokenStream) -> TokenStream {

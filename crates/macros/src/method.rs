@@ -6,7 +6,7 @@ use syn::{Attribute, FnArg, Ident, ImplItemFn, LitStr, Pat, ReturnType, Signatur
 use crate::names::{camel_case, camel_case_of, check_wire_name};
 
 /// All hooks, in the order of an actor's life.
-pub(crate) const HOOKS: [&str; 19] = [
+pub(crate) const HOOKS: [&str; 20] = [
     "create",
     "on_create",
     "vars",
@@ -23,6 +23,7 @@ pub(crate) const HOOKS: [&str; 19] = [
     "on_disconnect",
     "on_state_change",
     "before_action_response",
+    "on_send_failed",
     "on_sleep",
     "on_destroy",
     "migrate",
@@ -194,7 +195,12 @@ impl Method {
                  context and input may be left out, it may return a `Result`"
                     .to_owned(),
             ),
-            "on_create" => Ok(()),
+            "on_send_failed" if self.receiver == Receiver::None || self.params.len() != 1 => fail(
+                "the hook `on_send_failed` is `async fn on_send_failed(&mut self, c: &Ctx<Self>, send: FailedSend)`, \
+                 the context may be left out, it may return a `Result<()>`"
+                    .to_owned(),
+            ),
+            "on_create" | "on_send_failed" => Ok(()),
             other if self.receiver == Receiver::None || !self.params.is_empty() => fail(format!(
                 "the hook `{other}` is `async fn {other}(&mut self, c: &Ctx<Self>)`, \
                  the context may be left out, it may return a `Result<()>`"

@@ -57,6 +57,7 @@ pub fn rows(bytes: &[u8]) -> String {
         ),
         Some(RecordKind::ScheduleRun) => run(key, &value),
         Some(RecordKind::Send) => format!("{}; {}", ended(records::number(key)), again::<SendRecord>(&value)),
+        Some(RecordKind::FailedSend) => again::<crate::sends::stored::FailedRecord>(&value),
         Some(RecordKind::QueueMessage) => format!(
             "{}; {}",
             found(records::parse_message(key)),

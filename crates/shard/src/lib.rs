@@ -11,7 +11,8 @@
 //! | `shard` | [`Shard`] and the rules of a turn. Only this folder sees its fields |
 //! | `calls` | pending calls, deduplication, replies, stale reads |
 //! | `runtime` | activations, and running user code |
-//! | `durable` | what an actor keeps beside its state: KV, pages of SQL, queues, schedules, outbox |
+//! | `durable` | what an actor keeps beside its state: KV, pages of SQL, queues, schedules, pauses |
+//! | `sends` | the outbox and its limit, failed sends |
 //! | `connections` | connections, subscriptions, delivery |
 //! | `regions` | homes, moves and copies |
 //! | `split` | a shard's part in its split |
@@ -39,6 +40,7 @@ pub mod overview;
 mod regions;
 mod runtime;
 mod seeded_map;
+mod sends;
 mod shard;
 mod split;
 mod store;

@@ -234,6 +234,17 @@ pub enum CallOp {
     },
     /// An operation with an idempotency key. Releases before 0.1.1 cannot read it.
     Keyed(Box<Keyed>),
+    /// Lists, retries or drops the sends of a shard that have not arrived. The target only leads to the shard. The releases before layout
+    /// 7 cannot read this operation and the next one.
+    Sends {
+        /// A [`SendsQuery`](crate::sends::SendsQuery) as CBOR. The output is a [`SendsPage`](crate::sends::SendsPage).
+        request: Vec<u8>,
+    },
+    /// Pauses or resumes the actor with this id. The output is empty.
+    Pause {
+        /// Whether the pause begins.
+        on: bool,
+    },
 }
 
 impl CallOp {
@@ -275,7 +286,7 @@ impl CallOp {
                 KeyedOp::Step(_) => Ok(()),
             },
             Self::ReplaceState { state } => over("state", state.len(), limits::STATE_MAX),
-            Self::Stored { request } | Self::Sql { request } => {
+            Self::Stored { request } | Self::Sql { request } | Self::Sends { request } => {
                 over("request", request.len(), limits::INPUT_MAX)
             }
             Self::Action { .. }
@@ -289,6 +300,7 @@ impl CallOp {
             | Self::ClearQueues
             | Self::Look
             | Self::Move { .. }
+            | Self::Pause { .. }
             | Self::Receive { .. }
             | Self::Disconnect { .. } => Ok(()),
             Self::Turns { limit, .. } => {

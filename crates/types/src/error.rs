@@ -88,6 +88,14 @@ pub mod code {
     pub const FULL: &str = "full";
     /// A hook ran longer than its time limit.
     pub const HOOK_TIMED_OUT: &str = "hook_timed_out";
+    /// Too many sends of the actor have not arrived.
+    pub const OUTBOX_FULL: &str = "outbox_full";
+    /// The action of a send cannot begin now, for the reason in the message.
+    pub const NOT_READY: &str = "not_ready";
+    /// A turn got an error that would only delay it, but it cannot be repeated: it has had effects that no roll-back undoes.
+    pub const PARTLY_DONE: &str = "partly_done";
+    /// An operator has paused the actor.
+    pub const PAUSED: &str = "paused";
     /// The client lacks permission.
     pub const FORBIDDEN: &str = "forbidden";
     /// The token is unknown. Clients then request a new one from their application.

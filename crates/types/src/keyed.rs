@@ -14,6 +14,8 @@ use crate::{
 pub const KEY_HEADER: &str = "idempotency-key";
 /// The header of a response that has the [`Idempotency::name`].
 pub const RESULT_HEADER: &str = "x-clinch-idempotency";
+/// Begins the keys that the steps of workflows give their calls.
+pub const OF_STEP: &str = "$step-";
 /// Bytes of a key in a header.
 const HEADER_KEY_MAX: usize = 255;
 
@@ -155,6 +157,14 @@ pub fn wrap(op: CallOp, key: Option<&str>) -> CallOp {
         is_http: false,
     };
     key.wrap(op)
+}
+
+/// The opposite of [`wrap`].
+pub fn unwrap(op: CallOp) -> CallOp {
+    match op {
+        CallOp::Keyed(keyed) => keyed.op.into_plain().unwrap_or(CallOp::Look),
+        plain => plain,
+    }
 }
 
 /// An operation with an idempotency key.

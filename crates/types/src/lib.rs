@@ -8,6 +8,7 @@ mod call;
 mod clock;
 pub mod codec;
 mod conn;
+mod engine_error;
 mod error;
 mod homes;
 pub mod hosted;
@@ -21,6 +22,7 @@ pub mod pem;
 mod plain;
 pub mod probe;
 mod route;
+pub mod sends;
 mod step_aside;
 pub mod text;
 mod turns;
@@ -30,6 +32,7 @@ pub use clock::{Clock, WallMs};
 pub use conn::{
     ConnId, ConnIdError, ConnItem, ConnKind, ConnReply, Door, HttpBody, HttpReply, HttpRequest, Polled,
 };
+pub use engine_error::delays_work;
 pub use error::{ActorError, CallError, Reaction, code, group};
 pub use homes::{CopiesSlot, Grant, Homes, Homing, HomingSlot};
 pub use ids::{

@@ -83,6 +83,8 @@ fn a_status_has_a_number_that_stays() {
 #[test]
 fn looks_are_written_as_they_always_will_be() {
     assert_eq!(written(&CallOp::Look), [1, 14]);
+    assert_eq!(written(&CallOp::Sends { request: vec![7] }), [1, 22, 1, 7]);
+    assert_eq!(written(&CallOp::Pause { on: true }), [1, 23, 1]);
     let turns = CallOp::Turns {
         from: WallMs(1),
         to: WallMs(2),
@@ -152,5 +154,45 @@ fn turns_are_written_as_they_always_will_be() {
         (TurnOutcome::TimedOut, 3),
     ] {
         assert_eq!(written(&outcome), [1, number]);
+    }
+}
+
+#[test]
+fn keyed_operations_keep_their_bytes() {
+    use clinch_types::keyed::{CallKey, KeyedOp, Step};
+    let (name, content) = (|| "a".to_owned(), || vec![0x80]);
+    let wait = clinch_types::Wait::Done;
+    for (op, bytes) in [
+        (
+            KeyedOp::Action {
+                name: name(),
+                args: content(),
+            },
+            &[0, 1, b'a', 1, 0x80][..],
+        ),
+        (
+            KeyedOp::Push {
+                queue: name(),
+                body: content(),
+                wait,
+            },
+            &[1, 1, b'a', 1, 0x80, 1],
+        ),
+        (KeyedOp::Step(Step::Look), &[2, 0]),
+        (KeyedOp::Step(Step::Begin(7)), &[2, 1, 7]),
+        (
+            KeyedOp::Step(Step::End(7, Some(Ok(content())))),
+            &[2, 2, 7, 1, 0, 1, 0x80],
+        ),
+    ] {
+        let key = CallKey {
+            text: "k".into(),
+            fingerprint: 9,
+            is_http: true,
+        };
+        assert_eq!(
+            codec::encode(&key.with(op)).unwrap(),
+            [&[1, 21, 1, b'k', 9, 1], bytes].concat()
+        );
     }
 }

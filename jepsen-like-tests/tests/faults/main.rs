@@ -5,6 +5,7 @@
 //! Not here: power cuts. After `kill -9` the page cache still has writes that are not synced, so only the simulation
 //! and the power cut tests can detect a missing sync.
 
+mod bank;
 mod crashing_call;
 mod elastic;
 mod failover;

@@ -10,6 +10,7 @@ mod inspector_tokens;
 mod listing;
 mod overview;
 mod regions;
+pub(crate) mod sends;
 pub(crate) mod starting;
 pub(crate) mod status;
 mod stored;
@@ -282,7 +283,7 @@ impl Backend for NodeBackend {
         let actions = kind.map(|kind| {
             kind.actions()
                 .iter()
-                .filter(|action| !clinch_actor::is_workflow_action(action.name))
+                .filter(|action| !clinch_actor::is_internal_action(action.name))
                 .map(|action| action.name.to_owned())
                 .collect()
         });

@@ -14,12 +14,13 @@ use clinch_shard::stored::{Blob, StoredPage, StoredQuery, to_cbor};
 use clinch_types::{
     ActorError, ActorId, CallError, CallOp, Homes, RegionId, RouteMap, ShardId, Slot, code, group,
 };
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{NodeBackend, invalid};
 
 /// Timeout of one page.
-const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const PAGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl NodeBackend {
     pub(super) async fn stored_page(
@@ -48,7 +49,8 @@ impl NodeBackend {
             after: after.filter(|_| shard == first),
             database: None,
         };
-        let page = self.page_of(shard, &query).await?;
+        let request = to_cbor(&query);
+        let page: StoredPage = self.page_of(shard, CallOp::Stored { request }).await?;
         let cursor = match &page.next {
             Some(next) => format!("{}.{}", shard.0, URL_SAFE_NO_PAD.encode(&next.0)),
             None => format!("{}.", shard.0 + 1),
@@ -95,7 +97,11 @@ impl NodeBackend {
     }
 
     /// Asks by the last slot of the shard, which leaves it with each split. So if the shard answers, this node knows its splits.
-    async fn page_of(&self, shard: ShardId, query: &StoredQuery) -> Result<StoredPage, ActorError> {
+    pub(super) async fn page_of<P: DeserializeOwned>(
+        &self,
+        shard: ShardId,
+        op: CallOp,
+    ) -> Result<P, ActorError> {
         let unavailable = |reason: String| CallError::Unavailable { shard, reason }.into_actor_error();
         for _ in 0..3 {
             let (map, homes) = self.router.maps();
@@ -103,13 +109,9 @@ impl NodeBackend {
             let Some(slot) = homes.slots_of_shard(&map, shard).last() else {
                 break;
             };
-            let (id, request) = (ActorId::new(region, slot, 0), to_cbor(query));
+            let id = ActorId::new(region, slot, 0);
             let home = homes.are_several().then_some(region);
-            match self
-                .router
-                .ask_owner(id, CallOp::Stored { request }, home, PAGE_TIMEOUT)
-                .await
-            {
+            match self.router.ask_owner(id, op.clone(), home, PAGE_TIMEOUT).await {
                 Ok(reply) if reply.meta.shard == shard => {
                     let page = ciborium::from_reader(&reply.output[..]);
                     return page
@@ -121,7 +123,7 @@ impl NodeBackend {
                     return Err(ActorError::new(group::GUARD, code::NOT_SUPPORTED, message));
                 }
                 // The call has no effect.
-                Err(CallError::Perhaps { reason }) => return Err(unavailable(reason)),
+                Err(CallError::Perhaps { reason }) if op.is_look() => return Err(unavailable(reason)),
                 Err(error) => return Err(error.into_actor_error()),
             }
         }
@@ -130,7 +132,7 @@ impl NodeBackend {
 }
 
 /// The shards that may have actors of these namespaces.
-fn shards_of(map: &RouteMap, homes: &Homes, namespaces: &[String]) -> BTreeSet<ShardId> {
+pub(super) fn shards_of(map: &RouteMap, homes: &Homes, namespaces: &[String]) -> BTreeSet<ShardId> {
     regions_of(homes, namespaces)
         .into_iter()
         .flat_map(|region| (0..Slot::COUNT).filter_map(move |slot| homes.shard_in(map, region, Slot(slot))))

@@ -350,6 +350,11 @@ impl Simulation {
         self.world.is_on(self.nodes[node].machine)
     }
 
+    /// Sets the actors of the nodes that start from now on, as a deploy or a roll-back does.
+    pub fn deploy(&mut self, registry: Registry) {
+        self.registry = registry;
+    }
+
     /// Starts a node that is off.
     ///
     /// # Errors

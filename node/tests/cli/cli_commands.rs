@@ -36,6 +36,8 @@ fn every_command_has_help_with_an_example() {
         &["tokens", "ls"],
         &["tokens", "revoke"],
         &["namespaces", "rm"],
+        &["actors", "pause"],
+        &["sends", "drop"],
         &["reload"],
         &["doctor"],
         &["completions"],

@@ -214,6 +214,12 @@ impl<A> Ctx<A> {
         self.turn.life.stop()
     }
 
+    /// Whether the turn belongs to a send.
+    #[doc(hidden)]
+    pub fn is_sent(&self) -> bool {
+        self.turn.is_sent()
+    }
+
     pub(crate) fn turn(&self) -> &Arc<Turn> {
         &self.turn
     }
@@ -433,11 +439,8 @@ impl<A: Actor> Ctx<A> {
             turn.verdict("the update")?;
             Ok(Box::new(value) as Box<dyn Any + Send>)
         });
-        let value = self
-            .turn
-            .host
-            .update_state(self.id(), self.turn.clone(), boxed)
-            .await?;
+        let update = self.turn.host.update_state(self.id(), self.turn.clone(), boxed);
+        let value = self.turn.lasting(update).await?;
         Ok(*downcast::<R>(value)?)
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod conn;
 pub(crate) mod ctx;
 pub(crate) mod effects;
+pub(crate) mod failed_send;
 pub(crate) mod kv;
 pub(crate) mod kv_iter;
 pub(crate) mod life;

@@ -83,6 +83,17 @@ pub trait Host: Send + Sync + 'static {
     /// # Errors
     /// When the store cannot be read.
     fn schedules(&self, actor: ActorId) -> Result<Vec<ScheduleEntry>, Error>;
+    /// When one of these schedules is due.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn schedule_due(&self, actor: ActorId, id: ScheduleId) -> Result<Option<WallMs>, Error> {
+        Ok(self
+            .schedules(actor)?
+            .iter()
+            .find(|entry| entry.id == id)
+            .map(|entry| entry.due))
+    }
     /// The messages of one of the actor's queues, in order: only committed ones, or as of the last executed turn.
     ///
     /// # Errors
@@ -227,7 +238,13 @@ struct Ledger {
     drawn: Option<Box<RequestId>>,
     /// The turn is exclusive, but its code may only read.
     only_reads: bool,
-    /// How often the turn has started a workflow, by the hash of actor, name and arguments.
+    /// The turn runs the action of a send, or an update of that action.
+    is_sent: bool,
+    /// Its calls and updates that may have taken effect, and would do so again in a second run.
+    lasting: u32,
+    /// The number of the attempt, if the turn is that of a workflow's step.
+    attempt: Option<u64>,
+    /// How often the turn has made a call whose key is derived, by the hash of actor, name and arguments.
     starts: BTreeMap<u128, u64>,
 }
 
@@ -340,7 +357,7 @@ impl Turn {
             .map_or(self.request, |drawn| *drawn)
     }
 
-    /// Counts one more start of a workflow with this hash, and returns its number.
+    /// Counts one more call with this hash, and returns its number.
     pub(crate) fn count_start(&self, start: u128) -> u64 {
         if self.request == RequestId::default() && self.fire.is_none() {
             // Such work is never repeated under its request id, and it may run for months.
@@ -352,9 +369,9 @@ impl Turn {
         *count
     }
 
-    /// A turn for the same background work, with this request id.
-    pub(crate) fn with_request(&self, request: RequestId) -> Arc<Self> {
-        Self::new(TurnInit {
+    /// A turn for the same background work, for an attempt of the step with this request id.
+    pub(crate) fn for_step(&self, request: RequestId, attempt: u64) -> Arc<Self> {
+        let turn = Self::new(TurnInit {
             actor: self.actor.clone(),
             what: self.what,
             began: self.began,
@@ -367,7 +384,45 @@ impl Turn {
             host: self.host.clone(),
             life: self.life.clone(),
             fire: None,
-        })
+        });
+        turn.ledger.lock().attempt = Some(attempt);
+        turn
+    }
+
+    pub(crate) fn attempt_of_step(&self) -> Option<u64> {
+        self.ledger.lock().attempt
+    }
+
+    /// Notes that the turn belongs to a send.
+    pub fn set_sent(&self) {
+        self.ledger.lock().is_sent = true;
+    }
+
+    /// Whether the turn belongs to a send.
+    pub fn is_sent(&self) -> bool {
+        self.ledger.lock().is_sent
+    }
+
+    /// Whether the turn can run again without repeating a call or an update that may have taken effect.
+    pub fn is_repeatable(&self) -> bool {
+        self.ledger.lock().lasting == 0
+    }
+
+    /// Awaits a call or an update that a roll-back of this turn does not undo.
+    pub(crate) async fn lasting<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let count = |change| {
+            let mut ledger = self.ledger.lock();
+            ledger.lasting = ledger.lasting.saturating_add_signed(change);
+        };
+        count(1);
+        let result = work.await;
+        if result
+            .as_ref()
+            .is_err_and(|error| !error.is(group::GUARD, clinch_types::code::REQUEST_TIMEOUT))
+        {
+            count(-1);
+        }
+        result
     }
 
     /// Sets the client behind this turn, before the turn runs. Only the first call has an effect.

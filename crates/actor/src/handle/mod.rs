@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use clinch_types::{
     ActorId, CallMeta, CallOp, CallReply, ConnId, Consistency, CreateSpec, Door, EncodedTarget, PlainCall,
-    Target, Wait, WallMs, code, group, hosted, limits,
+    Target, Wait, WallMs, code, group, hosted, keyed, limits,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -454,7 +454,12 @@ impl<R> Call<R> {
             Route::Turn(turn) | Route::Me(turn) => turn,
             Route::Outside(_) => return Err(outside("send")),
         };
-        let OutgoingCall { target, op, .. } = *self.call?.full();
+        let OutgoingCall {
+            target,
+            op,
+            idempotency_key,
+            ..
+        } = *self.call?.full();
         match &op {
             CallOp::Action { .. } => {}
             CallOp::Push {
@@ -466,10 +471,12 @@ impl<R> Call<R> {
                 ));
             }
         }
+        let op = keyed::wrap(op, idempotency_key.as_deref());
         turn.record(Effect::Send(SendOut { target, op }))
     }
 
-    /// Runs the action on this same actor after `delay`, exactly once, also after a restart or a move.
+    /// Runs the action on this same actor after `delay`, exactly once, also after a restart or a move. With an idempotency
+    /// key, it adds nothing while a schedule of this action with that key has not fired.
     ///
     /// # Errors
     /// When the handle is not the turn's own (`c.me()`), the action does not take `&mut self`, or the turn's effects
@@ -527,8 +534,19 @@ impl<R> Call<R> {
     }
 
     fn once(self, how: &str, due: impl FnOnce(WallMs) -> WallMs) -> Result<ScheduleId, Error> {
+        let keyed = match &self.call {
+            Ok(Form::Full(call)) => call.idempotency_key.clone(),
+            _ => None,
+        };
         let (turn, action, args, _) = self.own(how)?;
-        let id = ScheduleId(turn.host.random_u128());
+        let id = ScheduleId(match &keyed {
+            Some(key) => clinch_types::hash_128(&[b"schedule-key", action.as_bytes(), key.as_bytes()]),
+            None => turn.host.random_u128(),
+        });
+        let is_firing = turn.fire.as_ref().is_some_and(|fire| fire.id == id);
+        if keyed.is_some() && !is_firing && Schedules::new(&turn).get(id)?.is_some() {
+            return Ok(id);
+        }
         let entry = ScheduleEntry::once(id, due(turn.host.now()), action, args);
         turn.record(Effect::Schedule(ScheduleOp::Put(entry)))?;
         Ok(id)
@@ -609,17 +627,32 @@ impl<R> Call<R> {
         {
             return caller.call_plain(call, timeout);
         }
-        match self.outgoing() {
-            Ok((caller, call)) => caller.call(call),
-            Err(error) => Box::pin(ready(Err(error))),
-        }
+        self.start(|caller, call| caller.call(call))
     }
 
     /// Performs a raw request, with its body if that is streamed.
     pub(crate) fn exchange(self, body: Option<Body>) -> BoxFuture<'static, Result<Answered, Error>> {
-        match self.outgoing() {
-            Ok((caller, call)) => caller.exchange(call, body),
-            Err(error) => Box::pin(ready(Err(error))),
+        self.start(|caller, call| caller.exchange(call, body))
+    }
+
+    /// Starts the call. Its turn notes a call that it could not safely repeat.
+    fn start<T: Send + 'static>(
+        self,
+        carry: impl FnOnce(&dyn Caller, OutgoingCall) -> BoxFuture<'static, Result<T, Error>>,
+    ) -> BoxFuture<'static, Result<T, Error>> {
+        let turn = match &self.route {
+            Route::Turn(turn) | Route::Me(turn) => Some(turn.clone()),
+            Route::Outside(_) => None,
+        };
+        match (self.outgoing(), turn) {
+            (Ok((caller, call)), Some(turn))
+                if call.idempotency_key.is_none() && call.op != CallOp::Resolve =>
+            {
+                let answer = carry(&*caller, call);
+                Box::pin(async move { turn.lasting(answer).await })
+            }
+            (Ok((caller, call)), _) => carry(&*caller, call),
+            (Err(error), _) => Box::pin(ready(Err(error))),
         }
     }
 
@@ -636,6 +669,9 @@ impl<R> Call<R> {
             Route::Outside(caller) => return Ok((caller, call)),
             Route::Turn(turn) | Route::Me(turn) => turn,
         };
+        if call.idempotency_key.is_none() {
+            call.idempotency_key = crate::workflow::call_keys::of_call(&turn, &call);
+        }
         if let Some(deadline) = turn.deadline {
             let left = deadline.saturating_duration_since(tokio::time::Instant::now());
             call.timeout = Some(call.timeout.map_or(left, |timeout| timeout.min(left)));

@@ -18,7 +18,7 @@ use super::run::{Change, Operation, Run, Scope};
 use crate::{BoxFuture, Error, cbor};
 
 /// Polls a future so that its operations belong to `scope`.
-fn poll_in<T>(
+pub(super) fn poll_in<T>(
     run: &Run,
     scope: &Arc<Scope>,
     future: &mut BoxFuture<'_, T>,
@@ -65,6 +65,10 @@ pub(super) async fn race<T>(run: &Arc<Run>, name: &str, branches: [BoxFuture<'_,
             if let Some(branch) = branches[loser].take() {
                 run.discard(branch);
                 let undos = run.state().take_undos(&scopes[loser].prefix);
+                if let (Some(undo), Some(turn)) = (undos.last(), &run.state().turn) {
+                    let (actor, workflow, step) = (turn.actor.id, &*run.workflow, &undo.name);
+                    tracing::warn!(%actor, workflow, race = name, step, "the loser of a race is not undone: `w.deadline` runs its steps of `on_failure`");
+                }
                 drop(undos);
                 run.state().skip(&scopes[loser].prefix);
             }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::operations::bounded;
 use super::records::{self, Failure, Head, History, Kind, Phase, Progress};
 use super::runs::nudge;
-use super::{GROUP, Workflow, view};
+use super::{GROUP, Workflow, ids, view};
 use crate::context::turn::Effect;
 use crate::define::args;
 use crate::{Any, Args, Error, Kv, ScheduleEntry, ScheduleId, ScheduleOp, Turn, cbor};
@@ -76,12 +76,9 @@ pub(super) fn store(turn: &Turn, workflow: &str, mut head: Head) -> Result<Optio
     plan_for(turn, workflow, &head)
 }
 
-fn find<'a>(turn: &'a Turn, name: &str) -> Result<&'a Workflow, Error> {
+fn find(turn: &Turn, name: &str) -> Result<Workflow, Error> {
     let actor_type = turn.life.actor_type();
-    let found = actor_type
-        .workflows()
-        .iter()
-        .find(|workflow| workflow.name == name);
+    let found = Workflow::find(actor_type.workflows(), name);
     found.ok_or_else(|| {
         let message = format!("actor type {} has no workflow {name:?}", actor_type.name());
         Error::new(GROUP, "not_found", message)
@@ -95,13 +92,21 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
     let before = Head::read(turn, name)?;
     if before.as_ref().is_some_and(|head| !head.is_finished()) {
         let message = format!(
-            "{name} has an unfinished run, and an actor has one at a time: await its result, or cancel it"
+            "{name} has an unfinished run, and an actor has one at a time: await its result, cancel it, or give each run an id of its own"
         );
         return Err(Error::new(GROUP, "already_running", message));
     }
     let mut effects = vec![Effect::Kv(records::arguments_key(name), Some(arguments.into()))];
-    if before.is_some() {
-        let old = records::rows_at(turn, &records::record_key(name, ""))?;
+    let replaced = match before {
+        Some(_) => Some(name.to_owned()),
+        None => ids::admit(turn, &workflow)?.inspect(|ended| {
+            effects.extend(
+                [records::head_key(ended), records::arguments_key(ended)].map(|key| Effect::Kv(key, None)),
+            );
+        }),
+    };
+    if let Some(replaced) = replaced {
+        let old = records::rows_at(turn, &records::record_key(&replaced, ""))?;
         effects.extend(old.into_iter().map(|row| Effect::Kv(row.key, None)));
     }
     turn.record_all(effects)?;
@@ -197,13 +202,20 @@ pub(crate) fn command(turn: &Arc<Turn>, mut args: Args) -> Result<Vec<u8>, Error
 /// The action [`RESULT`]. Its reply is a list with the result, or an empty one while the run continues.
 pub(crate) async fn result(turn: Arc<Turn>, mut args: Args) -> Result<Vec<u8>, Error> {
     let (name, run): (String, Option<u64>) = (args.take("workflow")?, args.take("run")?);
-    find(&turn, &name)?;
+    let workflow = find(&turn, &name)?;
     let until =
         tokio::time::Instant::now() + RESULT_WAIT.min(turn.life.actor_type().options().action_timeout / 2);
     let mut is_late = false;
     loop {
         let left = turn.life.runs().left.notified();
         let Some(head) = Head::read(&turn, &name)? else {
+            if run.is_some() && workflow.id().is_some() {
+                return Err(Error::new(
+                    GROUP,
+                    "replaced",
+                    format!("{name} has ended, and its result is no longer kept"),
+                ));
+            }
             return Err(Error::new(
                 GROUP,
                 "not_started",

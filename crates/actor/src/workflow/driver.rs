@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use clinch_types::{Reaction, WallMs, planted};
 
+use super::Workflow;
 use super::control::{self, BUSY_AHEAD, PARKED_AHEAD};
-use super::operations::{Policy, bounded};
-use super::records::{self, Failure, Head, History, Kind, Phase, Record, UNDO};
+use super::operations::bounded;
+use super::records::{self, Failure, Head, History, Phase, Record};
 use super::replay::{Execution, Output};
 use super::run::{Change, Receipt, Run, Wait};
 use super::runs::Slot;
-use super::{Function, Workflow};
 use crate::context::ctx::downcast;
 use crate::context::turn::Effect;
 use crate::{Error, Kv, LifeTask, StateArc, Turn, UpdateState};
@@ -62,7 +62,7 @@ struct Driver {
 
 /// Drives the run of this workflow until it is finished or parked, or its actor stops.
 pub(super) async fn drive(turn: Arc<Turn>, workflow: Workflow, hold: LifeTask) {
-    let Some(slot) = turn.life.runs().enter(workflow.name) else {
+    let Some(slot) = turn.life.runs().enter(&workflow.run) else {
         return;
     };
     let life = turn.life.clone();
@@ -80,9 +80,11 @@ pub(super) async fn drive(turn: Arc<Turn>, workflow: Workflow, hold: LifeTask) {
         () = driver.drive() => return,
     }
     if !life.lost().is_cancelled() && driver.has_work() {
-        let name = driver.workflow.name;
-        let plan = move |turn: &Arc<Turn>| match Head::read(turn, name)? {
-            Some(head) if !head.is_finished() => control::plan(turn, name, turn.now.after(INTERRUPTED_AHEAD)),
+        let name = driver.workflow.run.clone();
+        let plan = move |turn: &Arc<Turn>| match Head::read(turn, &name)? {
+            Some(head) if !head.is_finished() => {
+                control::plan(turn, &name, turn.now.after(INTERRUPTED_AHEAD))
+            }
             _ => Ok(()),
         };
         // This fails if the actor is destroyed or has another owner. That owner wakes it.
@@ -99,14 +101,14 @@ impl Driver {
                 Err(Halt::Parked(_)) => true,
                 Err(Halt::Failed(error)) => {
                     if error.reaction() == Reaction::Final {
-                        let (actor, workflow) = (self.turn.actor.id, self.workflow.name);
+                        let (actor, workflow) = (self.turn.actor.id, &*self.workflow.run);
                         tracing::error!(%actor, workflow, %error, "a workflow cannot continue; it is tried again");
                     }
                     tokio::time::sleep(ERROR_PAUSE).await;
                     continue;
                 }
             };
-            if self.turn.life.runs().leave(self.workflow.name, is_parked) {
+            if self.turn.life.runs().leave(&self.workflow.run, is_parked) {
                 return;
             }
         }
@@ -129,18 +131,14 @@ impl Driver {
     /// Reads the head and the time of the schedule.
     fn read_news(&mut self) -> Result<Option<Head>, Error> {
         self.slot.has_news.store(false, Ordering::Release);
-        let id = control::schedule_id(self.workflow.name);
-        let schedules = self.turn.host.schedules(self.turn.actor.id)?;
-        self.due = schedules
-            .iter()
-            .find(|entry| entry.id == id)
-            .map(|entry| entry.due);
-        Head::read(&self.turn, self.workflow.name)
+        let id = control::schedule_id(&self.workflow.run);
+        self.due = self.turn.host.schedule_due(self.turn.actor.id, id)?;
+        Head::read(&self.turn, &self.workflow.run)
     }
 
     /// Replays the run and continues it to its end. Returns whether it is parked.
     async fn execute(&mut self) -> Result<bool, Halt> {
-        let name = self.workflow.name;
+        let name = &*self.workflow.run.clone();
         let Some(head) = self.read_news()?.filter(|head| !head.is_finished()) else {
             return Ok(false);
         };
@@ -186,7 +184,7 @@ impl Driver {
                 Some(output) => output,
                 None => self.complete(execution, &head).await?,
             };
-            let name = self.workflow.name;
+            let name = &*self.workflow.run.clone();
             match output.and_then(|value| bounded(|| format!("the result of {name}"), value)) {
                 Ok(value) => {
                     return self
@@ -206,7 +204,11 @@ impl Driver {
                 let phase = Phase::Undoing(failure.clone());
                 self.change_head(&head, |head| head.phase = phase).await?;
             }
-            execution.replace(Some(undo_all(execution.run.clone())));
+            let run = execution.run.clone();
+            execution.replace(Some(Box::pin(async move {
+                run.undo("").await;
+                Ok(Vec::new())
+            })));
             execution.run.open(&self.turn);
             self.complete(execution, &head).await??;
         }
@@ -243,8 +245,11 @@ impl Driver {
             }
             let due = self.next_due(&run, is_waiting);
             if !receipts.is_empty() || due.is_some() {
+                let has_update = change.update.is_some();
                 let outcome = match self.commit(&run, head, change, due).await {
                     Ok(()) => Ok(()),
+                    // The update has used up its closure. The next replay makes a new one.
+                    Err(Halt::Failed(error)) if has_update && error.delays_work() => return Err(error.into()),
                     Err(Halt::Failed(error))
                         if error.reaction() == Reaction::Final && !receipts.is_empty() =>
                     {
@@ -296,7 +301,7 @@ impl Driver {
         change: Change,
         due: Option<WallMs>,
     ) -> Result<(), Halt> {
-        let (name, head) = (self.workflow.name, (head.run, head.generation));
+        let (name, head) = (self.workflow.run.clone(), (head.run, head.generation));
         let Change {
             mut puts,
             clears,
@@ -314,6 +319,7 @@ impl Driver {
         };
         let has_update = update.is_some();
         let work = move |state: Option<&mut StateArc>, turn: &Arc<Turn>| {
+            let name = &*name;
             if Head::read(turn, name)?.is_none_or(|now| (now.run, now.generation) != head) {
                 return Ok(None);
             }
@@ -368,13 +374,13 @@ impl Driver {
         head: &Head,
         change: impl FnOnce(&mut Head) + Send + 'static,
     ) -> Result<(), Halt> {
-        let (name, replayed) = (self.workflow.name, head.clone());
+        let (name, replayed) = (self.workflow.run.clone(), head.clone());
         let work = move |turn: &Arc<Turn>| {
-            let Some(mut head) = Head::read(turn, name)?.filter(|now| now.is_same(&replayed)) else {
+            let Some(mut head) = Head::read(turn, &name)?.filter(|now| now.is_same(&replayed)) else {
                 return Ok(None);
             };
             change(&mut head);
-            control::store(turn, name, head).map(Some)
+            control::store(turn, &name, head).map(Some)
         };
         self.due = self.turn.commit_without_state(work).await?.ok_or(Halt::Changed)?;
         Ok(())
@@ -408,18 +414,4 @@ fn take_changes(run: &Run) -> (Change, Vec<Receipt>) {
             }
         }
     }
-}
-
-/// Runs the declared steps of `on_failure`, the last one first.
-fn undo_all(run: Arc<Run>) -> Function {
-    Box::pin(async move {
-        let undos = std::mem::take(&mut run.state().undos);
-        for undo in undos.into_iter().rev() {
-            let path = format!("{UNDO}{}{}", undo.scope.prefix, undo.name);
-            let mut step = run.begin(undo.scope, Kind::Undo, path).await;
-            step.step(Policy::default(), undo.work).await;
-            step.end();
-        }
-        Ok(Vec::new())
-    })
 }

@@ -52,6 +52,11 @@ impl<A> Flow<A> {
         }
     }
 
+    /// The id of this run, if it was started with one.
+    pub fn id(&self) -> Option<&str> {
+        self.run.id.as_deref()
+    }
+
     /// The version of the code with which this run began; inside [`Flow::repeat`], this round.
     pub fn version(&self) -> u32 {
         self.run.state().scope.version
@@ -129,8 +134,20 @@ impl<A> Flow<A> {
         Box::pin(async move { all.await.into_iter().collect() })
     }
 
+    /// Gives a branch this much time. If it has not ended by then, it is dropped, the steps of `on_failure` that it has declared
+    /// run, and the result is `workflow.deadline_exceeded`. Otherwise those steps stay declared.
+    pub fn deadline<'a, T: Send + 'a>(
+        &self,
+        name: impl Into<String>,
+        time: Duration,
+        branch: impl IntoFuture<Output = Result<T, Error>, IntoFuture: Send + 'a>,
+    ) -> BoxFuture<'a, Result<T, Error>> {
+        let (run, name, branch) = (self.run.clone(), name.into(), Box::pin(branch.into_future()));
+        Box::pin(async move { super::deadline::around(&run, &name, time, branch).await })
+    }
+
     /// Runs two branches at once. The first that ends, or that takes a message, wins, also with an error. The loser is dropped,
-    /// together with its steps of `on_failure`. A step of the loser may have had its effect.
+    /// together with its steps of `on_failure`. A step of the loser may have had its effect: for a time limit, use [`Flow::deadline`].
     pub fn race<'a, T: Send + 'a, U: Send + 'a>(
         &self,
         name: impl Into<String>,
@@ -149,7 +166,7 @@ impl<A> Flow<A> {
 
 impl<A: Actor> Flow<A> {
     /// Runs `work` at least once, and records its result once. An error is tried again after a growing pause, ten times in all;
-    /// [`Error::user`] is final. Pass [`Step::key`] to the system that the step calls.
+    /// [`Error::user`] is final. Its calls of actors count once. Pass [`Step::key`] to any other system that it calls.
     pub fn step<'a, T, F, W>(&self, name: impl Into<String>, mut work: F) -> StepCall<'a, T>
     where
         T: Serialize + DeserializeOwned + Send + 'static,
@@ -183,6 +200,7 @@ impl<A: Actor> Flow<A> {
             let work = work(Step::new(attempt));
             Box::pin(async move { work.await.map(|_| cbor::to_vec(&())) })
         });
+        let work = Arc::new(work.into());
         self.run.state().undos.push(Undo { name, scope, work });
     }
 
@@ -245,7 +263,11 @@ fn key_at(attempt: &Attempt, path: &str) -> u128 {
 impl<A: Actor> Step<A> {
     fn new(attempt: Attempt) -> Self {
         let session = SessionId(key_at(&attempt, &attempt.path));
-        let context = Ctx::new(attempt.turn.with_request(RequestId { session, seq: 1 }));
+        let context = Ctx::new(
+            attempt
+                .turn
+                .for_step(RequestId { session, seq: 1 }, attempt.number),
+        );
         Self { context, attempt }
     }
 
@@ -260,10 +282,10 @@ impl<A: Actor> Step<A> {
         let path = [&self.attempt.scope.prefix, name].concat();
         let turn = &self.attempt.turn;
         if matches!(
-            crate::Kv::new(turn).get_bytes(super::records::record_key(self.attempt.workflow, &path)),
+            crate::Kv::new(turn).get_bytes(super::records::record_key(&self.attempt.workflow, &path)),
             Ok(None)
         ) {
-            let (actor, workflow) = (turn.actor.id, self.attempt.workflow);
+            let (actor, workflow) = (turn.actor.id, &*self.attempt.workflow);
             tracing::warn!(%actor, workflow, name, "`key_of` names a step without a record: it was not reached or was cancelled, or the name is wrong");
         }
         format!("{:032x}", key_at(&self.attempt, &path))

@@ -2,6 +2,7 @@
 //!
 //! Not here: what the actor does with these calls (`control`).
 
+use std::fmt::Display;
 use std::future::IntoFuture;
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -35,6 +36,14 @@ pub struct FlowCall<R> {
 }
 
 impl<R> FlowCall<R> {
+    /// Gives the run an id of 1 to 64 bytes. Runs with different ids can be unfinished at the same time.
+    pub fn id(self, id: impl Display) -> Self {
+        Self {
+            workflow: self.workflow.id(id),
+            ..self
+        }
+    }
+
     /// Starts the run when this turn commits. For another actor, and in an action without `self`, the start is sent one way.
     ///
     /// # Errors
@@ -90,6 +99,15 @@ pub struct FlowHandle<R> {
 }
 
 impl<R> FlowHandle<R> {
+    /// The latest run with this id; see [`FlowCall::id`].
+    #[must_use]
+    pub fn id(self, id: impl Display) -> Self {
+        Self {
+            name: super::ids::name_of(&self.name, &id.to_string()),
+            ..self
+        }
+    }
+
     /// A new run with encoded arguments. Generated methods use it.
     pub fn with_encoded(self, arguments: Result<Vec<u8>, Error>) -> FlowCall<R> {
         FlowCall {

@@ -6,10 +6,13 @@
 //! Not here: waking actors, and the mark by which the next owner wakes one (`clinch-shard`).
 
 mod branches;
+pub(crate) mod call_keys;
 pub(crate) mod control;
+mod deadline;
 mod driver;
 pub(crate) mod flow;
 pub(crate) mod handle;
+mod ids;
 mod operations;
 mod records;
 pub(crate) mod replay;
@@ -42,10 +45,12 @@ pub type WorkflowFn<A> = fn(Flow<A>, Args) -> Result<BoxFuture<'static, Result<V
 /// [`WorkflowFn`] without the type of the actor.
 type Begin = dyn Fn(Arc<Run>, Args) -> Result<Function, Error> + Send + Sync;
 
-/// One workflow of an actor type.
+/// One workflow of an actor type, for its run without an id or for one with an id.
 #[derive(Clone)]
 pub struct Workflow {
     name: &'static str,
+    /// The name under which the run is stored (`ids`).
+    run: Arc<str>,
     version: u32,
     begin: Arc<Begin>,
 }
@@ -54,6 +59,7 @@ impl Workflow {
     pub(crate) fn new<A: 'static>(name: &'static str, version: u32, begin: WorkflowFn<A>) -> Self {
         Self {
             name,
+            run: name.into(),
             version,
             begin: Arc::new(move |run, args| begin(Flow::new(run), args)),
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_types::{WallMs, group, planted};
+use clinch_types::{WallMs, code, group, planted};
 use futures_util::FutureExt as _;
 use serde::de::DeserializeOwned;
 
@@ -49,7 +49,7 @@ impl Default for Policy {
 
 /// One attempt of a step.
 pub(super) struct Attempt {
-    pub(super) workflow: &'static str,
+    pub(super) workflow: Arc<str>,
     pub(super) turn: Arc<Turn>,
     pub(super) scope: Arc<Scope>,
     pub(super) path: String,
@@ -119,15 +119,19 @@ impl Operation {
                     }
                     Err(error) => (error, false),
                 },
+                Err(error) if error.delays_work() && !error.is(group::GUARD, code::REQUEST_TIMEOUT) => {
+                    self.record.version = self.record.version.saturating_add(1);
+                    (error, true)
+                }
                 Err(error) => {
-                    let may_repeat =
-                        error.group() != group::USER && self.record.count < policy.attempts.into();
+                    let counted = self.record.count.saturating_sub(self.record.version.into());
+                    let may_repeat = error.group() != group::USER && counted < policy.attempts.into();
                     (error, may_repeat || self.record.kind == Kind::Undo)
                 }
             };
             let (actor, step, attempt) = (turn.actor.id, shown(&self.path), self.record.count);
             if error.group() != group::USER || may_repeat {
-                tracing::warn!(%actor, workflow = self.run.workflow, step, attempt, may_repeat, %error, "a step has failed");
+                tracing::warn!(%actor, workflow = &*self.run.workflow, step, attempt, may_repeat, %error, "a step has failed");
             }
             self.record.error = Some(Failure::of(&error));
             if may_repeat {
@@ -151,7 +155,7 @@ impl Operation {
         work: &mut StepFn<'_>,
     ) -> Result<Result<Vec<u8>, Error>, Error> {
         let attempt = Attempt {
-            workflow: self.run.workflow,
+            workflow: self.run.workflow.clone(),
             turn: turn.clone(),
             scope: self.scope.clone(),
             path: self.path.clone(),
@@ -323,7 +327,7 @@ impl Operation {
         Ok(())
     }
 
-    async fn begin_wait(&mut self, until: Option<WallMs>, inbox: Option<Inbox>) {
+    pub(super) async fn begin_wait(&mut self, until: Option<WallMs>, inbox: Option<Inbox>) {
         self.record.until = until;
         self.note_wait(inbox);
         let change = Change {
@@ -341,7 +345,7 @@ impl Operation {
             .insert(self.path.clone(), Wait { until, inbox });
     }
 
-    async fn wait_for_time(&self, turn: &Turn) {
+    pub(super) async fn wait_for_time(&self, turn: &Turn) {
         self.note_wait(None);
         self.reach(turn, self.record.until).await;
         self.run.state().waits.remove(&self.path);

@@ -6,6 +6,7 @@
 //! | `a` workflow | the arguments, as CBOR |
 //! | `r` workflow, 0, path | [`Record`] |
 //!
+//! For a run with an id, `workflow#id` stands in place of the workflow.
 //! Invariant: these bytes never change. A test fixes them.
 
 use std::collections::BTreeMap;
@@ -165,9 +166,9 @@ pub(super) struct Record {
     pub(super) ended: Option<WallMs>,
     /// The end of the wait or pause.
     pub(super) until: Option<WallMs>,
-    /// The attempts of a step, the finished rounds of a loop, or the winning branch of a race.
+    /// The attempts of a step, the finished rounds of a loop, the winning branch of a race, or 1 for the sleep of a deadline.
     pub(super) count: u64,
-    /// The version of the code with which the current round of a loop began.
+    /// The version of the code with which the current round of a loop began, or the attempts of a step that the engine has delayed.
     pub(super) version: u32,
     /// The result, the message, or the value of a loop, as CBOR. A `receive` that has timed out has none.
     pub(super) value: Option<Vec<u8>>,
@@ -208,12 +209,15 @@ impl History {
         self.records.iter().map(|(path, (record, _))| (path, record))
     }
 
-    pub(super) fn paths_from<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a String> {
-        let from = self
-            .records
-            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        from.map(|(path, _)| path)
-            .take_while(move |path| path.starts_with(prefix))
+    /// The paths that begin with `prefix`, and those of the steps of `on_failure` there.
+    pub(super) fn paths_from<'a>(&'a self, prefix: &str) -> impl Iterator<Item = &'a String> {
+        [prefix.to_owned(), format!("{UNDO}{prefix}")]
+            .into_iter()
+            .flat_map(|prefix| {
+                let from = self.records.range(prefix.clone()..);
+                from.map(|(path, _)| path)
+                    .take_while(move |path| path.starts_with(&prefix))
+            })
     }
 
     pub(super) fn insert(&mut self, path: String, record: Record, encoded_len: usize) {

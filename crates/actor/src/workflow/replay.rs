@@ -17,7 +17,7 @@ use super::{Function, Workflow};
 use crate::{Args, Error, KvEntry};
 
 /// Polls of one replay. Combinators wake themselves a few times; a function that does so for ever waits for something else.
-const POLLS_MAX: usize = 100_000;
+pub(super) const POLLS_MAX: usize = 100_000;
 
 /// The waker of a workflow function.
 #[derive(Default)]
@@ -112,14 +112,15 @@ impl Execution {
         head: &Head,
         arguments: &[u8],
     ) -> Result<Option<Output>, String> {
-        let Workflow { name, version, .. } = *workflow;
+        let (name, version) = (&workflow.run, workflow.version);
         if head.version > version {
             return Err(format!(
                 "{name} began with version {}, but this code has version {version}",
                 head.version
             ));
         }
-        let function = Args::parse(name, arguments).and_then(|args| (workflow.begin)(self.run.clone(), args));
+        let function =
+            Args::parse(workflow.name, arguments).and_then(|args| (workflow.begin)(self.run.clone(), args));
         let function = function
             .map_err(|error| format!("{name} cannot read its recorded arguments: {}", error.message()))?;
         self.replace(Some(function));
@@ -183,7 +184,7 @@ pub(crate) fn problems(workflows: &[Workflow], rows: &[KvEntry]) -> Vec<String> 
             Ok(stored) => stored,
             Err(error) => return Some(format!("{name} cannot be replayed: {error}")),
         };
-        let Some(workflow) = workflows.iter().find(|workflow| workflow.name == name) else {
+        let Some(workflow) = &Workflow::find(workflows, &name) else {
             return Some(unknown(&name));
         };
         let key = records::arguments_key(&name);

@@ -15,7 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use super::Workflow;
-use super::operations::{Inbox, StepFn};
+use super::operations::{Inbox, Policy, StepFn};
 use super::records::{Head, History, INSIDE, Kind, Progress, Record, UNDO, shortened, shown};
 use crate::{Error, QueueOp, StateArc, Turn};
 
@@ -74,10 +74,11 @@ pub(super) struct Wait {
 }
 
 /// A step of `on_failure`.
+#[derive(Clone)]
 pub(super) struct Undo {
     pub(super) name: String,
     pub(super) scope: Arc<Scope>,
-    pub(super) work: StepFn<'static>,
+    pub(super) work: Arc<Mutex<StepFn<'static>>>,
 }
 
 pub(super) struct State {
@@ -138,7 +139,9 @@ impl State {
 
 /// One replay of a run, and what follows it.
 pub(super) struct Run {
-    pub(super) workflow: &'static str,
+    /// The name of the workflow, with the id of the run.
+    pub(super) workflow: Arc<str>,
+    pub(super) id: Option<String>,
     /// The version of the code.
     pub(super) version: u32,
     /// Notified when the schedule may have fired. It follows the wall clock, so after a jump of that it fires before the timers of waits.
@@ -170,7 +173,8 @@ impl Run {
             is_dropping: false,
         };
         Arc::new(Self {
-            workflow: workflow.name,
+            workflow: workflow.run.clone(),
+            id: workflow.id().map(str::to_owned),
             version: workflow.version,
             fired: Notify::new(),
             state: Mutex::new(state),
@@ -209,6 +213,21 @@ impl Run {
         let before = std::mem::replace(&mut self.state().is_dropping, true);
         drop(operations);
         self.state().is_dropping = before;
+    }
+
+    /// Runs the steps of `on_failure` that are declared below `prefix`, the last one first. They stay declared, so that a cancellation
+    /// or an outer deadline continues with the unfinished ones.
+    pub(super) async fn undo(self: &Arc<Self>, prefix: &str) {
+        let undos = self.state().undos.clone();
+        for Undo { name, scope, work } in undos.into_iter().rev() {
+            if scope.prefix.starts_with(prefix) {
+                let path = format!("{UNDO}{}{name}", scope.prefix);
+                let mut step = self.begin(scope, Kind::Undo, path).await;
+                step.step(Policy::default(), Box::new(move |attempt| work.lock()(attempt)))
+                    .await;
+                step.end();
+            }
+        }
     }
 
     /// Notes that the function asks for this name. Returns its path, or why the run must be parked.

@@ -1,4 +1,4 @@
-//! The drivers of one activation: at most one for each workflow.
+//! The drivers of one activation: at most one for each run.
 //!
 //! Invariant: a driver leaves only if no turn has reported a change since it last read its head.
 
@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::records::{Head, Record};
+use super::records::{self, Head, Record};
 use super::run::Run;
 use super::{Workflow, control, driver};
 use crate::{Life, Spawn, Turn};
@@ -17,8 +17,8 @@ use crate::{Life, Spawn, Turn};
 /// The workflows of an awake actor.
 #[derive(Default)]
 pub(crate) struct Runs {
-    drivers: Mutex<BTreeMap<&'static str, Arc<Slot>>>,
-    parked: Mutex<BTreeSet<&'static str>>,
+    drivers: Mutex<BTreeMap<Arc<str>, Arc<Slot>>>,
+    parked: Mutex<BTreeSet<Arc<str>>>,
     /// Notified when a driver leaves.
     pub(super) left: Notify,
 }
@@ -34,10 +34,10 @@ pub(super) struct Slot {
 
 impl Runs {
     /// The slot for a new driver. If the workflow has one, that is told to look at its head.
-    pub(super) fn enter(&self, workflow: &'static str) -> Option<Arc<Slot>> {
+    pub(super) fn enter(&self, workflow: &Arc<str>) -> Option<Arc<Slot>> {
         let mut drivers = self.drivers.lock();
         let Some(slot) = drivers.get(workflow) else {
-            return Some(drivers.entry(workflow).or_default().clone());
+            return Some(drivers.entry(workflow.clone()).or_default().clone());
         };
         slot.has_news.store(true, Ordering::Release);
         slot.news.notify_one();
@@ -45,7 +45,7 @@ impl Runs {
     }
 
     /// Removes the slot of a driver, unless it has news.
-    pub(super) fn leave(&self, workflow: &'static str, is_parked: bool) -> bool {
+    pub(super) fn leave(&self, workflow: &Arc<str>, is_parked: bool) -> bool {
         let mut drivers = self.drivers.lock();
         if drivers
             .get(workflow)
@@ -55,7 +55,7 @@ impl Runs {
         }
         drivers.remove(workflow);
         if is_parked {
-            self.parked.lock().insert(workflow);
+            self.parked.lock().insert(workflow.clone());
         } else {
             self.parked.lock().remove(workflow);
         }
@@ -74,7 +74,7 @@ impl Runs {
     }
 
     pub(crate) fn has_running_step(&self) -> bool {
-        let workflows: Vec<&str> = self.drivers.lock().keys().copied().collect();
+        let workflows: Vec<_> = self.drivers.lock().keys().cloned().collect();
         workflows
             .iter()
             .any(|workflow| !self.running(workflow).is_empty())
@@ -86,8 +86,8 @@ impl Runs {
 }
 
 /// The work that drives the run of this workflow, or tells its driver of a change. The actor stays awake until the work has begun.
-pub(super) fn nudge(life: &Arc<Life>, workflow: &Workflow) -> Spawn {
-    let (hold, workflow) = (life.task(true), workflow.clone());
+pub(super) fn nudge(life: &Arc<Life>, workflow: Workflow) -> Spawn {
+    let hold = life.task(true);
     Spawn {
         keep_awake: false,
         workflow: Some(workflow.name),
@@ -95,42 +95,60 @@ pub(super) fn nudge(life: &Arc<Life>, workflow: &Workflow) -> Spawn {
     }
 }
 
-/// The work that continues the unfinished runs of an actor that has woken.
-pub fn resume_workflows(turn: &Arc<Turn>) -> Vec<Spawn> {
-    // The driver reports a head that cannot be read.
-    let is_over = |name| Head::read(turn, name).is_ok_and(|head| head.is_none_or(|head| head.is_finished()));
-    let workflows = turn.life.actor_type().workflows().iter();
-    let unfinished = workflows.filter(|workflow| !is_over(workflow.name));
-    unfinished.map(|workflow| nudge(&turn.life, workflow)).collect()
+/// The unfinished runs for which this code has a workflow. The driver reports a head that cannot be read.
+fn unfinished(turn: &Arc<Turn>) -> Vec<Workflow> {
+    let workflows = turn.life.actor_type().workflows();
+    let Ok(rows) = records::rows_at(turn, &records::head_key("")) else {
+        return workflows.to_vec();
+    };
+    records::heads(&rows)
+        .filter(|(_, head)| !head.as_ref().is_ok_and(Head::is_finished))
+        .filter_map(|(name, _)| Workflow::find(workflows, &name))
+        .collect()
 }
 
-/// The work in place of that of a workflow whose code must not run now: it parks the run, which is tried again after a minute.
+/// The work that continues the unfinished runs of an actor that has woken.
+pub fn resume_workflows(turn: &Arc<Turn>) -> Vec<Spawn> {
+    unfinished(turn)
+        .into_iter()
+        .map(|workflow| nudge(&turn.life, workflow))
+        .collect()
+}
+
+/// The work in place of that of a workflow whose code must not run now: it parks its runs, which are tried again after a minute.
 pub fn refuse_workflow(name: &'static str, why: String) -> Spawn {
     let work = move |turn: Arc<Turn>| async move {
-        let Some(slot) = turn.life.runs().enter(name) else {
-            return;
-        };
-        loop {
-            let why = why.clone();
-            let park = move |turn: &Arc<Turn>| {
-                let Some(mut head) = Head::read(turn, name)?.filter(|head| !head.is_finished()) else {
-                    return Ok(false);
-                };
-                head.parked = Some(why);
-                head.write(turn, name)?;
-                control::plan(turn, name, turn.now.after(control::BUSY_AHEAD)).map(|()| true)
-            };
-            slot.has_news.store(false, Ordering::Release);
-            // After an error the run still has its schedule.
-            let is_parked = turn.commit_without_state(park).await.unwrap_or(true);
-            if turn.life.runs().leave(name, is_parked) {
-                return;
-            }
-        }
+        let runs = unfinished(&turn)
+            .into_iter()
+            .filter(|workflow| workflow.name == name);
+        futures_util::future::join_all(runs.map(|workflow| park(&turn, workflow.run, &why))).await;
     };
     Spawn {
         keep_awake: true,
         workflow: None,
         start: Box::new(move |turn| Box::pin(work(turn))),
+    }
+}
+
+async fn park(turn: &Arc<Turn>, run: Arc<str>, why: &str) {
+    let Some(slot) = turn.life.runs().enter(&run) else {
+        return;
+    };
+    loop {
+        let (name, why) = (run.clone(), why.to_owned());
+        let park = move |turn: &Arc<Turn>| {
+            let Some(mut head) = Head::read(turn, &name)?.filter(|head| !head.is_finished()) else {
+                return Ok(false);
+            };
+            head.parked = Some(why);
+            head.write(turn, &name)?;
+            control::plan(turn, &name, turn.now.after(control::BUSY_AHEAD)).map(|()| true)
+        };
+        slot.has_news.store(false, Ordering::Release);
+        // After an error the run still has its schedule.
+        let is_parked = turn.commit_without_state(park).await.unwrap_or(true);
+        if turn.life.runs().leave(&run, is_parked) {
+            return;
+        }
     }
 }

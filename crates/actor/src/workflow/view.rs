@@ -15,6 +15,8 @@ use crate::{ActorType, Any, Ctx, Error, Host, KvEntry, Turn, cbor};
 
 /// Operations that one reply shows, so that it stays within the limit of replies.
 const SHOWN_MAX: usize = 400;
+/// Runs that one reply shows.
+const RUNS_MAX: usize = 40;
 /// Bytes of the largest value that is shown.
 const VALUE_MAX: usize = 512;
 
@@ -44,7 +46,7 @@ pub enum FlowStatus {
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct FlowHistory {
-    /// The name of the workflow.
+    /// The name of the workflow; `workflow#id` for a run with an id.
     pub name: String,
     /// The version with which the run began.
     pub version: u32,
@@ -71,7 +73,7 @@ pub struct FlowHistory {
 pub struct FlowEntry {
     /// Its name, after those of the races and loops around it: `poll/fetch`.
     pub name: String,
-    /// The method that asked for it: `step`, `update`, `sleep`, `receive`, `race`, `repeat` or `on_failure`.
+    /// The method that asked for it: `step`, `update`, `sleep`, `receive`, `race`, `deadline`, `repeat` or `on_failure`.
     pub kind: String,
     /// How far it has come.
     pub status: FlowStatus,
@@ -108,7 +110,7 @@ impl FlowHistory {
 }
 
 impl<A> Ctx<A> {
-    /// The latest run of the workflow with this name on the wire; `None` if it was never started.
+    /// The latest run of the workflow with this name on the wire, or of `workflow#id`; `None` if it was never started.
     ///
     /// # Errors
     /// When the store cannot be read.
@@ -125,10 +127,7 @@ fn text_of(failure: &Failure) -> String {
 
 /// Why the code of this type does not continue a run.
 fn why_parked(actor_type: &dyn ActorType, name: &str, head: &Head) -> Option<String> {
-    let is_known = actor_type
-        .workflows()
-        .iter()
-        .any(|workflow| workflow.name == name);
+    let is_known = super::Workflow::find(actor_type.workflows(), name).is_some();
     if is_known || head.is_finished() {
         head.parked.clone()
     } else {
@@ -145,7 +144,7 @@ pub fn parked_workflows(host: &dyn Host, actor_type: &dyn ActorType, actor: Acto
         actor,
         Bound::Included(&start),
         Bound::Excluded(&end),
-        SHOWN_MAX,
+        usize::MAX / 2,
         false,
     );
     let rows: Vec<KvEntry> = rows
@@ -157,15 +156,26 @@ pub fn parked_workflows(host: &dyn Host, actor_type: &dyn ActorType, actor: Acto
         Ok(head) => why_parked(actor_type, &name, &head),
         Err(error) => Some(format!("{name} cannot be replayed: {error}")),
     };
-    records::heads(&rows).filter_map(why).collect()
+    records::heads(&rows).filter_map(why).take(RUNS_MAX).collect()
 }
 
-/// The latest runs with their last operations.
+/// The latest runs with their last operations. Of too many, it takes parked ones first, then unfinished ones.
 pub(super) fn latest(turn: &Arc<Turn>, only: Option<&str>) -> Result<Vec<FlowHistory>, Error> {
-    let rows = records::rows_at(turn, &records::head_key(""))?;
-    let heads: Vec<_> = records::heads(&rows)
+    let rows = records::rows_at(turn, &records::head_key(only.unwrap_or("")))?;
+    let mut heads: Vec<_> = records::heads(&rows)
         .filter(|(name, _)| only.is_none_or(|only| only == name))
         .collect();
+    if heads.len() > RUNS_MAX {
+        let rank = |head: &Head| {
+            (
+                head.parked.is_none(),
+                head.is_finished(),
+                std::cmp::Reverse(head.began),
+            )
+        };
+        heads.sort_by_key(|(_, head)| head.as_ref().ok().map(rank));
+        heads.truncate(RUNS_MAX);
+    }
     let each = SHOWN_MAX / heads.len().max(1);
     heads
         .into_iter()
@@ -226,7 +236,12 @@ fn entry(path: &str, record: &Record, status: FlowStatus) -> FlowEntry {
     let value = record.value.as_deref().filter(|value| value.len() <= VALUE_MAX);
     FlowEntry {
         name: records::shown(path),
-        kind: record.kind.name().to_owned(),
+        kind: if super::deadline::is_deadline(record) {
+            "deadline"
+        } else {
+            record.kind.name()
+        }
+        .to_owned(),
         status,
         began_ms: record.began.0,
         ended_ms: record.ended.map(ms),

@@ -247,7 +247,7 @@ fn status_of(group: &str, code: &str) -> StatusCode {
         | ("handler", _) => StatusCode::NOT_FOUND,
         ("actor", "action_timed_out") | ("message", "incoming_timed_out") => StatusCode::REQUEST_TIMEOUT,
         (_, "method_not_allowed") => StatusCode::METHOD_NOT_ALLOWED,
-        ("actor", "not_active" | "deadlock" | code::OUTCOME_UNKNOWN) => StatusCode::CONFLICT,
+        ("actor", "not_active" | "deadlock" | "paused" | code::OUTCOME_UNKNOWN) => StatusCode::CONFLICT,
         ("actor", code::KEY_REUSED) => StatusCode::UNPROCESSABLE_ENTITY,
         ("actor", "overloaded" | "starting" | "stopping" | "restarting") => StatusCode::SERVICE_UNAVAILABLE,
         (

@@ -59,6 +59,8 @@ mod tests {
                 "/actors/{actor_id}",
                 "/actors/{actor_id}/kv/keys/{key}",
                 "/actors/{actor_id}/move",
+                "/actors/{actor_id}/pause",
+                "/actors/{actor_id}/resume",
                 "/namespaces",
                 "/namespaces/{namespace}",
                 "/cluster/reload",
@@ -84,6 +86,7 @@ mod tests {
             .map(str::to_owned),
         );
         expected.extend(crate::routes::admin::backups::PATHS.map(str::to_owned));
+        expected.extend(crate::routes::admin::sends::PATHS.map(str::to_owned));
         let inside = arms(include_str!("../router.rs"), "match address.kind() {");
         assert!(
             inside.contains("request") && inside.contains("metadata"),

@@ -206,6 +206,8 @@ impl Memory {
             CallOp::Keyed(_)
             | CallOp::Stored { .. }
             | CallOp::Sql { .. }
+            | CallOp::Sends { .. }
+            | CallOp::Pause { .. }
             | CallOp::Move { .. }
             | CallOp::Receive { .. }
             | CallOp::Follow { .. } => {

@@ -215,6 +215,7 @@ impl Runners {
     }
 
     /// Calls an action with the CBOR of Rust's arguments, and returns the CBOR of its result.
+    /// The inner error comes from the response.
     pub(crate) async fn action(
         self: &Arc<Self>,
         actor: &HostedActor,
@@ -222,20 +223,23 @@ impl Runners {
         args: &[u8],
         key: Option<String>,
         timeout: Duration,
-    ) -> Result<Vec<u8>, CallError> {
+    ) -> Result<clinch_types::keyed::Answer, CallError> {
         let request = (self.codec.request)(name, args)?;
         let (has_key, key) = (key.is_some(), key.map(|key| CallKey::of_action(key, name)));
         let mut response = Box::pin(self.request(actor, request, key, timeout)).await?;
         if has_key {
             // The node of the runner has converted it, to record it.
-            return Ok(response.body);
+            return Ok(Ok(response.body));
         }
         while let Some(chunks) = &mut response.chunks
             && response.body.len() <= limits::REPLY_MAX
             && let Some(chunk) = chunks.next().await
         {
-            response.body.extend_from_slice(&chunk?);
+            match chunk {
+                Ok(chunk) => response.body.extend_from_slice(&chunk),
+                Err(error) => return Ok(Err(error)),
+            }
         }
-        Ok((self.codec.result)(response.status, &response.body)?)
+        Ok((self.codec.result)(response.status, &response.body))
     }
 }

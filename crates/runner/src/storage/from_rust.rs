@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::actor::refuse_clients;
 use super::keys::call_mark;
 use super::record::Record;
-use crate::callers::{HostedActor, NO_RUNNER};
+use crate::callers::{HostedActor, NO_RUNNER, START_FAILED};
 use crate::runners::Runners;
 
 /// Timeout of a call, with the start of the actor.
@@ -55,7 +55,7 @@ pub(super) async fn call(c: Ctx<Record>, mut args: Args) -> Result<Vec<u8>, Erro
     let actor = HostedActor::by_id(c.id(), c.namespace(), hosted::shown_name(c.name()));
     if let key @ Some(_) = args.take("idempotency key")? {
         let result = runners.action(&actor, &action, &arguments, key, CALL_MAX).await;
-        return result.map_err(|error| without_runner(&error).unwrap_or_else(|| error.into()));
+        return Ok(result.map_err(|error| not_run(&error, c.is_sent()).unwrap_or_else(|| error.into()))??);
     }
     let mark = call_mark(c.request_id());
     let key = mark.clone();
@@ -70,20 +70,33 @@ pub(super) async fn call(c: Ctx<Record>, mut args: Args) -> Result<Vec<u8>, Erro
             reason: format!("the owner of the actor changed while `{action}` ran"),
         }),
     };
-    if let Some(error) = result.as_ref().err().and_then(without_runner) {
+    if let Some(error) = result
+        .as_ref()
+        .err()
+        .and_then(|error| not_run(error, c.is_sent()))
+    {
         c.try_update(move |_, c| c.kv().delete(mark)).await?;
         return Err(error);
     }
     c.vars().finished.0.lock().push_back((Instant::now(), mark));
-    result.map_err(Error::from)
+    Ok(result??)
 }
 
-/// The error of a call that has found no runner. After its code, a one-way call is sent again later.
-fn without_runner(error: &CallError) -> Option<Error> {
-    match error {
-        CallError::Failed(error) if error.is(group::GUARD, NO_RUNNER) => {
-            Some(Error::new(group::ACTOR, code::NOT_REGISTERED, &error.message))
+/// The error of a call that has found no runner, or of a send that has not reached its actor. After its code, a send is tried again.
+fn not_run(error: &CallError, is_sent: bool) -> Option<Error> {
+    let waits = match error {
+        CallError::Failed(error) if error.group == group::GUARD => {
+            error.code == NO_RUNNER
+                || (is_sent && [START_FAILED, code::SERVICE_UNAVAILABLE].contains(&&*error.code))
         }
-        _ => None,
-    }
+        CallError::Unavailable { .. } | CallError::Overloaded { .. } => is_sent,
+        _ => false,
+    };
+    waits.then(|| {
+        Error::new(
+            group::ACTOR,
+            code::NOT_REGISTERED,
+            error.clone().into_actor_error().message,
+        )
+    })
 }

@@ -159,6 +159,12 @@ impl Dedup {
         self.raised.push(session);
     }
 
+    /// Stores a floor that replaces a rejection. The session may have no answer here.
+    pub(crate) fn keep_floor(&mut self, session: SessionId, floor: u64) {
+        self.load_floor(session, floor, self.swept.after(SWEEP));
+        self.raised.push(session);
+    }
+
     /// Ends the loading: sorts the ages, which expiry needs. Call it after the last [`Dedup::load`].
     pub(crate) fn loaded(&mut self) {
         self.by_age.queue.make_contiguous().sort_unstable();

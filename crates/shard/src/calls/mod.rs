@@ -103,7 +103,9 @@ impl Calls {
             return Admission::Run(reply);
         }
         self.dedup.acknowledge(id.session, acked_below);
-        self.rejections.acknowledge(id.session, acked_below);
+        if self.rejections.acknowledge(id.session, acked_below) {
+            self.dedup.keep_floor(id.session, acked_below);
+        }
         if let Some(waiting) = self.pending.get_mut(&id)
             && !planted!("no-dedup")
         {

@@ -1,4 +1,5 @@
 //! Rejections of queue messages whose sender waits: a retry of the sender gets the same error, and does not add the message again.
+//! Sends that have failed for good are rejections too, so that no late copy of one takes effect.
 //!
 //! Invariant: a rejection is written in the batch that removes its message, and kept as long as the answers in `dedup`.
 //! Not here: the answers of completed messages, and of calls (`dedup`). A call that failed had no effect, so its retry may run again.
@@ -58,18 +59,19 @@ impl Rejections {
         Some((rejected.seq, &rejected.error))
     }
 
-    /// The caller has the answers of all its requests below `acked_below`.
-    pub(crate) fn acknowledge(&mut self, session: SessionId, acked_below: u64) {
+    /// The caller has the answers of all its requests below `acked_below`. Returns whether one of them was a rejection.
+    pub(crate) fn acknowledge(&mut self, session: SessionId, acked_below: u64) -> bool {
         if self.all.is_empty() || acked_below == 0 {
-            return;
+            return false;
         }
         let request = |seq| RequestId { session, seq };
         let known = self.all.range(request(0)..request(acked_below));
         let known: Vec<RequestId> = known.map(|(request, _)| *request).collect();
-        for request in known {
+        for &request in &known {
             self.remove(request);
             self.garbage.push(request);
         }
+        !known.is_empty()
     }
 
     pub(crate) fn expire(&mut self, now: WallMs) {

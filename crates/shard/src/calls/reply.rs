@@ -120,6 +120,8 @@ pub(crate) enum Release {
         source: clinch_types::ActorId,
         numbers: Vec<u64>,
     },
+    /// The next send of a queue whose first send has failed.
+    NextSend(crate::sends::outbox::QueueId),
 }
 
 impl Release {

@@ -7,7 +7,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use clinch_actor::{Effects, Error, RunOutcome, RunRecord, ScheduleEntry, ScheduleId, ScheduleOp};
+use clinch_actor::{Effects, Error, RunOutcome, RunRecord, ScheduleEntry, ScheduleId, ScheduleOp, Turn};
 use clinch_types::{ActorId, WallMs, group, limit, limits, planted};
 
 use crate::durable::timers::{Timers, WINDOW};
@@ -196,8 +196,8 @@ impl Schedules {
 }
 
 /// Whether the schedules that a turn adds are within the limit.
-pub(crate) fn check(commit: &Commit, id: ActorId, effects: &Effects) -> Result<(), Error> {
-    let mut net = 0usize;
+pub(crate) fn check(commit: &Commit, turn: &Turn, effects: &Effects) -> Result<(), Error> {
+    let (id, mut net) = (turn.actor.id, 0usize);
     for op in &effects.schedules {
         match op {
             ScheduleOp::Put(_) => net += 1,
@@ -211,7 +211,17 @@ pub(crate) fn check(commit: &Commit, id: ActorId, effects: &Effects) -> Result<(
     let rows = commit
         .scan(range.start(), range.end(), max)
         .map_err(Error::internal)?;
-    if rows.len() + net <= max {
+    // A schedule that is replaced needs no room, and one that fires for the last time gives up its own.
+    let is_stored = |schedule| {
+        let key = keys::schedule_of_actor(id, schedule);
+        rows.binary_search_by(|(other, _)| other[..].cmp(&key)).is_ok()
+    };
+    let replaced = effects
+        .schedules
+        .iter()
+        .filter(|op| matches!(op, ScheduleOp::Put(entry) if is_stored(entry.id)));
+    let is_last = turn.fire.as_ref().is_some_and(|fire| fire.name.is_none());
+    if rows.len() + net <= max || rows.len() + net <= max + replaced.count().max(is_last.into()) {
         return Ok(());
     }
     let message = format!(

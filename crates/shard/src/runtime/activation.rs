@@ -21,12 +21,15 @@ use tokio::time::Instant;
 use crate::ReplyTo;
 use crate::durable::queues::QueueCounts;
 use crate::overview::Mark;
+use crate::sends::outbox::id_of_send;
 use crate::store::states::Patched;
 
 /// A call that has been admitted.
 pub(crate) struct PendingCall {
     pub(crate) request: RequestId,
     pub(crate) long_dedup: bool,
+    /// If it comes from an outbox: the request id from there. With an idempotency key, `request` is another one.
+    pub(crate) send: Option<Box<RequestId>>,
     pub(crate) chain: Vec<clinch_types::ActorId>,
     pub(crate) deadline: Instant,
     /// When the call reached the shard.
@@ -443,6 +446,7 @@ impl PendingCall {
             caller,
             request: request.request,
             long_dedup: request.long_dedup,
+            send: id_of_send(request),
             chain: std::mem::take(&mut request.chain),
             deadline,
             arrived,

@@ -197,6 +197,14 @@ impl Host for ShardHost {
             .collect())
     }
 
+    fn schedule_due(&self, actor: ActorId, id: ScheduleId) -> Result<Option<WallMs>, Error> {
+        let due = self
+            .provisional
+            .get(&keys::schedule_of_actor(actor, id))
+            .map_err(Error::internal)?;
+        Ok(due.and_then(|due| Some(WallMs(u64::from_be_bytes(*due.first_chunk()?)))))
+    }
+
     fn schedules(&self, actor: ActorId) -> Result<Vec<ScheduleEntry>, Error> {
         let prefix = keys::schedules_of_actor(actor);
         let end = keys::end_of(&prefix);

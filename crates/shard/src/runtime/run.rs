@@ -16,8 +16,8 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use crate::context::Ownership;
-use crate::durable::outbox::Attempt;
 use crate::regions::moves::Reported;
+use crate::sends::outbox::Attempt;
 
 /// How long a turn may continue after its node was asked to stop.
 const STOP_GRACE: Duration = Duration::from_millis(250);

@@ -105,6 +105,13 @@ impl Shard {
         let (op, call) = match op {
             CallOp::Receive { luggage: moved } => return self.begin_move_in(&moved, call),
             CallOp::Stored { request } => return self.answer_stored(&request, call),
+            CallOp::Sends { request } => {
+                let page = self.sends().answer(&request)?;
+                let reply = page.map(|page| self.reply_of(ActorId::default(), &call, page));
+                self.answer_after(self.commit.horizon(), call, reply.map_err(CallError::from));
+                return Ok(());
+            }
+            CallOp::Pause { on } => return self.pause(&target, on, call),
             CallOp::Move { region } => return self.move_target(&target, region, call),
             op => (op, call),
         };
@@ -240,7 +247,10 @@ impl Shard {
             self.actors.start_failed(id, error);
             return Ok(true);
         }
-        self.wake(id, record)?;
+        match self.pauses.refusal(id) {
+            Some(error) => self.actors.start_failed(id, error.into()),
+            None => self.wake(id, record)?,
+        }
         Ok(true)
     }
 
@@ -331,7 +341,7 @@ impl Shard {
         let work = match op {
             // Clients reach a workflow only through the actions that its actor offers for that.
             CallOp::Action { name, .. }
-                if call.caller.is_some() && clinch_actor::is_workflow_action(&name) =>
+                if call.caller.is_some() && clinch_actor::is_internal_action(&name) =>
             {
                 let error = no_action(&activation.meta.name, &name);
                 return self.answer(call, Err(error.into()));

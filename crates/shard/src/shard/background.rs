@@ -4,7 +4,7 @@
 //! `Life::stop` is cancelled. The work may then continue for `background_timeout`, and its last requests to the actor are
 //! handled before `on_sleep`. An awake actor with a `run` hook or an unfinished workflow is marked in the store, so that the next
 //! owner wakes it.
-//! Not here: one-way sends (`durable::outbox`), writing states later (`write_back`).
+//! Not here: one-way sends (`sends::outbox`), writing states later (`write_back`).
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -103,7 +103,10 @@ impl Shard {
         }
         self.end_timed_out_senders();
         self.save_due(now);
-        self.outbox.pump(&mut self.commit);
+        self.outbox.tick(&mut self.commit);
+        for update in std::mem::take(&mut self.delayed) {
+            self.internal(update);
+        }
         self.rested();
     }
 

@@ -19,6 +19,7 @@ use crate::durable::queues::check_settled;
 use crate::durable::schedules;
 use crate::runtime::results::check_output;
 use crate::runtime::run::panic_text;
+use crate::sends::refusals;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{EventBatch, PendingCall, Release, Running};
 
@@ -58,7 +59,7 @@ impl Shard {
             Err(error) => {
                 let noted = self.diagnostics.turns.last();
                 self.diagnostics.turns.failed(noted, error.group(), error.code());
-                return self.roll_back(id, running, error);
+                return self.roll_back(id, running, refusals::of_turn(turn, error));
             }
         };
         let (wrote, move_to) = (self.commit.turns(), left.effects.move_to);
@@ -154,7 +155,7 @@ impl Shard {
             self.run_on_state_change(id, turn)?;
         }
         let effects = turn.take_effects();
-        let kv_total = self.check(id, &effects)?;
+        let kv_total = self.check(id, turn, &effects)?;
         Ok(TurnResult {
             state,
             is_changed,
@@ -181,7 +182,7 @@ impl Shard {
     }
 
     /// Checks the effects against the limits of the actor. Returns the total size of its KV store after them.
-    fn check(&mut self, id: ActorId, effects: &Effects) -> Result<Option<u64>, Error> {
+    fn check(&mut self, id: ActorId, turn: &Turn, effects: &Effects) -> Result<Option<u64>, Error> {
         let pushes = effects
             .queue
             .iter()
@@ -193,8 +194,8 @@ impl Shard {
             queue_counts.check_room(id, pushes)?;
         }
         check_settled(&self.commit, id, &effects.queue)?;
-        schedules::check(&self.commit, id, effects)?;
-        self.outbox.check(id, effects.sends.len())?;
+        schedules::check(&self.commit, turn, effects)?;
+        self.outbox.backlogs.check(turn, effects.sends.len())?;
         let Some(actor) = self.actors.get(&id) else {
             return Ok(None);
         };
@@ -258,7 +259,7 @@ impl Shard {
             Err(error) => {
                 self.diagnostics.turns.failed(noted, error.group(), error.code());
                 let seq = self.actors.get(&id).map_or(0, |s| s.seen());
-                let error = self.explain(id, call.request, &error);
+                let error = self.explain(id, call.request, &refusals::of_turn(turn, error));
                 self.answer_failed(id, seq, call, error);
             }
         }
@@ -410,6 +411,9 @@ impl Shard {
             payload: Bytes::new(),
         };
         let Some(turn) = self.turn(id, init) else { return };
+        if parent.is_sent() {
+            turn.set_sent();
+        }
         if let Some(seat) = seat {
             // The state of the connection may have changed since the action began.
             let seat = self.host.seats().get(id, seat.id).unwrap_or(seat);
@@ -523,6 +527,10 @@ impl Shard {
                     self.restore(id);
                 }
                 let seq = self.actors.get(&id).map_or(0, |s| s.seen());
+                let error = match call.send.is_some() && error.delays_work() {
+                    true => self.outbox.backlogs.with_awaited(id, error),
+                    false => error,
+                };
                 let error = self.explain(id, call.request, &error);
                 // The error may contain data of turns that are not committed yet, so it waits for their commit (G6).
                 self.answer_after(seq, call, Err(error));
@@ -531,6 +539,11 @@ impl Shard {
                 self.restore(id);
                 // The interleaved action may have ended.
                 drop(done.send(Err(error)));
+            }
+            Running::Fire { entry } if error.delays_work() => {
+                self.restore(id);
+                tracing::warn!(actor = %id, schedule = %entry.id, %error, "a scheduled action has to wait; tried again later");
+                self.fire_later(id, entry.id, entry.due);
             }
             Running::Fire { entry } => {
                 self.restore(id);

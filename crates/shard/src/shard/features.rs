@@ -15,6 +15,7 @@ use super::Shard;
 use crate::calls::keyed::Keys;
 use crate::connections::Connections;
 use crate::regions::copies::{Copies, CopiesState, CopyPart, DiscardStep, Serving};
+use crate::sends::admin::SendsAdmin;
 use crate::split::splitting::Splitter;
 use crate::{Changes, SlotSet};
 
@@ -48,6 +49,15 @@ impl Shard {
         Copies {
             state: &mut self.copies,
             commit: &mut self.commit,
+            context: &self.context,
+        }
+    }
+
+    pub(super) fn sends(&mut self) -> SendsAdmin<'_> {
+        SendsAdmin {
+            outbox: &mut self.outbox,
+            commit: &mut self.commit,
+            copies: &self.copies,
             context: &self.context,
         }
     }

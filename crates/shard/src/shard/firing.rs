@@ -154,13 +154,17 @@ impl Shard {
             self.actors.changes_beside(&self.commit, id);
             return self.commit.end(id);
         }
+        let what = actor_type.actions()[index].name;
+        if self.outbox.backlogs.delay(&activation.meta, what, None).is_some() {
+            return self.fire_later(id, schedule, due);
+        }
         let Some(state) = activation.state.take() else {
             return;
         };
         let began = Instant::now();
         let deadline = began + actor_type.options().action_timeout;
         let init = TurnFor {
-            what: actor_type.actions()[index].name,
+            what,
             began,
             request: RequestId::default(),
             chain: &[],

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clinch_actor::{
     ActionKind, ActorMeta, ActorType, Durability, Error, Hook, Life, Origin, StateArc, derived_request,
 };
-use clinch_types::{ActorId, CallError, CallReply, RequestId, Version, fp, planted};
+use clinch_types::{ActorId, CallError, CallReply, RequestId, Target, Version, fp, planted};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -351,6 +351,7 @@ impl Shard {
         }
         self.delete_single_records(id, hash, OnDestroy::DeleteFirst);
         self.schedules.remove_all(&mut self.commit, id);
+        self.pauses.end(&mut self.commit, id);
         if let Some(deliveries) = self.connections().drop_conns_of(id, is_lossy) {
             self.commit.end_with(id, Release::Deliver(deliveries));
         }
@@ -379,6 +380,44 @@ impl Shard {
                 self.commit.delete(keys::single(kind, id, hash));
             }
         }
+    }
+
+    /// Pauses an actor, which falls asleep after the turn that runs. Or resumes it, and wakes it for its background work.
+    pub(super) fn pause(&mut self, target: &Target, on: bool, call: PendingCall) -> std::io::Result<()> {
+        let id = match target {
+            Target::Id(id) => *id,
+            Target::Key {
+                namespace, name, key, ..
+            } => self
+                .commit
+                .id_of(KeyHash::of(namespace, name, key))?
+                .unwrap_or_default(),
+        };
+        let changed = match self
+            .refusal_while_moving(id, &[])
+            .or(self.serving().refusal_of(id)?)
+        {
+            Some(error) => Err(error),
+            None => self
+                .pauses
+                .set(&mut self.commit, &self.context, id, on)?
+                .map_err(CallError::from),
+        };
+        if let Err(error) = changed {
+            self.answer_after(self.commit.horizon(), call, Err(error));
+            return Ok(());
+        }
+        let reply = self.reply_of(id, &call, Vec::new());
+        self.commit_answer(id, call, reply);
+        match self.actors.get_mut(&id) {
+            Some(activation) if on && !activation.falls_asleep() => {
+                activation.busy().queue.push_front(Work::Sleep)
+            }
+            None if !on => drop(self.wake_by_id(id, false)?),
+            Some(_) | None => {}
+        }
+        self.pump(id);
+        Ok(())
     }
 
     /// Puts an actor to sleep: ends its background work, runs `on_sleep`, and removes it from memory.

@@ -50,8 +50,8 @@ use crate::connections::subscribers::ConnectionTable;
 use crate::context::Ownership;
 use crate::crashes::policy::CrashedTurns;
 use crate::diagnostics::Diagnostics;
-use crate::durable::outbox::Outbox;
 use crate::durable::pages::Pages;
+use crate::durable::pauses::Pauses;
 use crate::durable::queue_waiters::QueueWaiters;
 use crate::durable::schedules::Schedules;
 use crate::overview::CallCounts;
@@ -60,6 +60,7 @@ use crate::regions::moves::Moves;
 use crate::runtime::actors::Actors;
 use crate::runtime::host::{Internal, ShardHost};
 use crate::runtime::offload::LongActions;
+use crate::sends::outbox::Outbox;
 use crate::split::splitting::SplitState;
 use crate::store::commit::Commit;
 use crate::store::purges::Purges;
@@ -84,6 +85,9 @@ pub struct Shard {
     schedules: Schedules,
     queue_waiters: QueueWaiters,
     outbox: Outbox,
+    /// Updates of background work that wait for room in the outbox of their actor.
+    delayed: Vec<Internal>,
+    pauses: Pauses,
     moves: Moves,
     copies: CopiesState,
     connections: ConnectionTable,
@@ -127,6 +131,8 @@ impl Shard {
             schedules: Schedules::default(),
             queue_waiters: QueueWaiters::default(),
             outbox: Outbox::new(context.clone(), ownership, quiet.resumed()),
+            delayed: Vec::new(),
+            pauses: Pauses::default(),
             moves: Moves::default(),
             copies: CopiesState::default(),
             connections: ConnectionTable::default(),
@@ -152,6 +158,7 @@ impl Shard {
         self.crashed_turns.load(&mut self.commit, &self.context)?;
         self.copies().load()?;
         self.load_sends()?;
+        self.pauses.load(&self.commit)?;
         self.load_conns(None)?;
         self.load_moves()?;
         if self.quiet.is_on() {
@@ -187,6 +194,18 @@ impl Shard {
 
     /// Answers once batch `seq` is committed and the lease is known to hold.
     pub(super) fn answer_after(&mut self, seq: u64, call: PendingCall, result: Result<CallReply, CallError>) {
+        if let Some(send) = &call.send
+            && let Err(CallError::Failed(error)) = &result
+            && !clinch_types::delays_work(error)
+        {
+            // Its sender may compensate it, so no other attempt may take effect.
+            let (error, now) = (crate::sends::failed::bounded(error.clone()), self.clock.steady());
+            self.calls
+                .record_rejection(&mut self.commit, (**send, true), &error, now);
+            return self
+                .commit
+                .end_with(ActorId::default(), Release::answer(call, result));
+        }
         self.commit.answer_after(seq, call, result);
     }
 
@@ -214,6 +233,7 @@ impl Shard {
             }
             Release::Deliver(deliveries) => self.connections().deliver(deliveries),
             Release::Sends { source, numbers } => self.outbox.committed(&mut self.commit, source, numbers),
+            Release::NextSend(queue) => self.outbox.failure_committed(&mut self.commit, queue),
         }
     }
 
@@ -306,12 +326,19 @@ impl Shard {
             }
             Release::Update { done, .. } => drop(done.send(Err(Error::from(error)))),
             // The turn did not commit, or the next owner finds its sends in the store.
-            Release::Spawn { .. } | Release::Deliver(_) | Release::Sends { .. } => {}
+            Release::Spawn { .. } | Release::Deliver(_) | Release::Sends { .. } | Release::NextSend(_) => {}
         }
     }
 
     /// Handles a request of an interleaved action or of background work.
     pub(super) fn internal(&mut self, message: Internal) {
+        if let Internal::Update { turn, done, .. } = &message
+            && turn.origin == clinch_actor::Origin::Background
+            && self.outbox.backlogs.delay(&turn.actor, turn.what, None).is_some()
+            && !turn.life.stop().is_cancelled()
+        {
+            return self.delayed.extend((!done.is_closed()).then_some(message));
+        }
         let (actor, life, work) = match message {
             Internal::Read {
                 actor,

@@ -52,7 +52,10 @@ impl Shard {
             // A retry after a change of owner. The message exists, and its sender continues to wait.
             return self.queue_waiters.add(request, sender(call));
         }
-        if let Err(error) = queue_counts.check_room(id, 1) {
+        if let Err(mut error) = queue_counts.check_room(id, 1) {
+            if call.send.is_some() {
+                error = self.outbox.backlogs.with_awaited(id, error);
+            }
             let error = self.explain(id, request, &error);
             return self.answer(call, Err(error));
         }

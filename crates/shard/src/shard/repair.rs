@@ -66,6 +66,10 @@ impl Shard {
         call: PendingCall,
         error: CallError,
     ) {
+        if call.send.is_some() {
+            let exists = !matches!(self.commit.get(&keys::record(id)), Ok(None));
+            return self.answer_after(0, call, Err(crate::sends::refusals::of_start(error, exists)));
+        }
         let Some(repair) = repair else {
             return self.answer(call, Err(error));
         };

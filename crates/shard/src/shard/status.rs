@@ -109,9 +109,18 @@ impl Shard {
         let Some(bytes) = record else { return Ok(None) };
         let record: ActorRecord = codec::decode(&bytes).map_err(std::io::Error::other)?;
         let (namespace, name) = (record.namespace.clone(), record.name.clone());
+        let paused = self.pauses.refusal(id).map(|error| ActorWarning {
+            code: error.code,
+            message: error.message,
+        });
         let look = ActorLook {
             view: self.view(id, record),
-            warnings: self.warnings_of(id, &namespace, &name),
+            warnings: [
+                Vec::from_iter(paused),
+                self.sends().warnings(id)?,
+                self.warnings_of(id, &namespace, &name),
+            ]
+            .concat(),
         };
         codec::encode(&look).map(Some).map_err(std::io::Error::other)
     }

@@ -18,6 +18,7 @@ use crate::diagnostics::turn_log::Begun;
 use crate::runtime::results::{answer_of, explain};
 use crate::runtime::run::{Exclusive, Outcome, timed_out};
 use crate::runtime::sql_turns;
+use crate::sends::refusals;
 use crate::{Ended, PendingCall, Running, Work};
 
 /// A shared or interleaved turn in progress.
@@ -201,6 +202,15 @@ impl Shard {
         };
         let actor_type = activation.actor_type.clone();
         let kind = actor_type.actions()[index].kind;
+        if let Some(send) = &call.send
+            && let Some(error) = self.outbox.backlogs.delay(
+                &activation.meta,
+                actor_type.actions()[index].name,
+                Some(send.session),
+            )
+        {
+            return self.answer(call, Err(error.into_call_error("")));
+        }
         let deadline = now + actor_type.options().action_timeout;
         let init = TurnFor {
             what: actor_type.actions()[index].name,
@@ -219,6 +229,9 @@ impl Shard {
             // The caller tries again, and more replicas may be up then.
             let shard = self.context.id;
             return self.answer(call, Err(CallError::Unavailable { shard, reason }));
+        }
+        if call.send.is_some() {
+            turn.set_sent();
         }
         if let Some(visit) = visit {
             turn.set_visit(visit);
@@ -325,6 +338,10 @@ impl Shard {
         deadline: Instant,
     ) {
         let begun = Begun::of(&turn);
+        let future = match call.send.is_some() {
+            true => refusals::around(turn.clone(), future),
+            false => future,
+        };
         let polled = self.run_first(&turn, sql_turns::reading(&turn, future));
         let Some(activation) = self.actors.get_mut(&id) else {
             return;
@@ -472,7 +489,7 @@ impl Shard {
                     activation.state = Some(state);
                 }
                 self.keep_effects(id, turn);
-                self.roll_back(id, running, error);
+                self.roll_back(id, running, refusals::of_turn(turn, error));
             }
             Outcome::Panicked(text) => {
                 self.roll_back(id, running, Error::internal(format!("the turn panicked: {text}")));
@@ -519,6 +536,10 @@ impl Shard {
         outcome: Outcome<Result<Vec<u8>, Error>>,
         limit: std::time::Duration,
     ) {
+        let outcome = match (outcome, &interleaved) {
+            (Outcome::Done(Err(error)), Some(turn)) => Outcome::Done(Err(refusals::of_turn(turn, error))),
+            (outcome, _) => outcome,
+        };
         let result = answer_of(&self.context, id, call.request, outcome, limit);
         // The caller of this function has just added the turn to the log.
         let noted = self.diagnostics.turns.last();
@@ -535,6 +556,10 @@ impl Shard {
                         return self.enqueue(id, work);
                     }
                     let reply = self.reply_of(id, &call, output);
+                    if self.calls.keyed.is_of_step(call.request) && turn.is_repeatable() {
+                        // It was a read. A step that polls must get a new answer.
+                        return self.answer_after(self.commit.horizon(), call, Ok(reply));
+                    }
                     self.diagnostics.turns.wrote(noted, self.commit.filling());
                     return self.commit_answer(id, call, reply);
                 }

@@ -70,6 +70,10 @@ record_kinds! {
     ScheduleRun = b'H',
     /// id, number: a one-way send that has not arrived yet.
     Send = b'O',
+    /// id, number: a send that has failed for good.
+    FailedSend = b'f',
+    /// id: a mark that an operator has paused the actor.
+    PauseMark = b'z',
     /// id, connection: a connection.
     Connection = b'C',
     /// id, connection: a mark that the turn which ends this connection has run.
@@ -243,6 +247,8 @@ impl RecordKind {
             | Self::QueueMessage
             | Self::ScheduleRun
             | Self::Send
+            | Self::FailedSend
+            | Self::PauseMark
             | Self::Connection
             | Self::DisconnectMark
             | Self::Events
@@ -278,7 +284,8 @@ impl RecordKind {
             | Self::ScheduleRun => OnDestroy::Purge,
             Self::DisconnectMark | Self::Events => OnDestroy::PurgeUnlessConnected,
             // A send arrives even if its sender is gone.
-            Self::Send => OnDestroy::Keep,
+            Self::Send | Self::FailedSend => OnDestroy::Keep,
+            Self::PauseMark => OnDestroy::DeleteByPart,
             Self::PurgeMark
             | Self::Answer
             | Self::Rejection
@@ -314,6 +321,8 @@ impl RecordKind {
             Self::Connection | Self::DisconnectMark | Self::Events => OnMove::SendWithConnections,
             Self::Answer | Self::Home | Self::EpochOffset => OnMove::Rewrite,
             Self::Send => OnMove::Await,
+            Self::FailedSend => OnMove::SendAll,
+            Self::PauseMark => OnMove::SendOne,
             Self::PurgeMark
             | Self::Rejection
             | Self::Crash
@@ -347,6 +356,8 @@ impl RecordKind {
             | Self::QueueMessage
             | Self::ScheduleRun
             | Self::Send
+            | Self::FailedSend
+            | Self::PauseMark
             | Self::Answer
             | Self::KeyedAnswer
             | Self::EpochOffset => true,
@@ -383,6 +394,8 @@ impl RecordKind {
             | Self::AwakeMark
             | Self::ScheduleRun
             | Self::Send
+            | Self::FailedSend
+            | Self::PauseMark
             | Self::Connection
             | Self::DisconnectMark
             | Self::Events
@@ -420,6 +433,8 @@ impl RecordKind {
             | Self::QueueMessage
             | Self::ScheduleRun
             | Self::Send
+            | Self::FailedSend
+            | Self::PauseMark
             | Self::Connection
             | Self::DisconnectMark
             | Self::Events
@@ -460,6 +475,8 @@ impl RecordKind {
             | Self::QueueMessage
             | Self::ScheduleRun
             | Self::Send
+            | Self::FailedSend
+            | Self::PauseMark
             | Self::Connection
             | Self::DisconnectMark
             | Self::Events

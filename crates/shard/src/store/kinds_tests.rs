@@ -8,10 +8,10 @@ fn letters(kinds: impl Iterator<Item = RecordKind>) -> String {
 
 #[test]
 fn record_kinds_keep_their_letters() {
-    assert_eq!(letters(RecordKind::all()), "AKSsBWVdpqITQHOCLEXDkRFPMUJNZYybxG");
+    assert_eq!(letters(RecordKind::all()), "AKSsBWVdpqITQHOfzCLEXDkRFPMUJNZYybxG");
     assert_eq!(
         letters(RecordKind::in_key_order()),
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZbdkpqsxy"
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZbdfkpqsxyz"
     );
     for kind in RecordKind::all() {
         assert_eq!(RecordKind::of(kind.prefix()), Some(kind));

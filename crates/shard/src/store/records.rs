@@ -2,7 +2,7 @@
 //!
 //! Invariant: numbers of messages and sends grow and are never used twice in the life of an actor, so the keys are in the order
 //! of the pushes and sends.
-//! Not here: when these records are written (`durable::schedules`, `durable::queues`, `durable::outbox`).
+//! Not here: when these records are written (`durable::schedules`, `durable::queues`, `sends::outbox`).
 
 use std::ops::Bound;
 
@@ -241,7 +241,7 @@ pub(crate) fn send(source: ActorId, number: u64) -> Vec<u8> {
 /// A one-way send that has not arrived yet.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct SendRecord {
-    /// When its turn was executed, by the wall clock of the owner.
+    /// When it had surely not arrived yet, by the wall clock of the owner: at first the time of its turn.
     pub(crate) at: WallMs,
     pub(crate) target: Target,
     pub(crate) op: CallOp,

@@ -23,6 +23,7 @@ mod repeated_schedules;
 mod rollback;
 mod rules;
 mod schedules;
+mod sends;
 mod splitting;
 mod sql;
 mod stored_pages;

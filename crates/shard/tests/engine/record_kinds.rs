@@ -44,6 +44,8 @@ enum Role {
     OfRegion,
     /// Written by one of the operations.
     Bookkeeping,
+    /// For operators. The tests in `sends` destroy, move and split an actor with these.
+    Operator,
     /// Not the actor's.
     Foreign,
 }
@@ -77,6 +79,7 @@ fn role(kind: RecordKind) -> Role {
         | K::MoveInByKey
         | K::Copy
         | K::Promoted => Role::Bookkeeping,
+        K::FailedSend | K::PauseMark => Role::Operator,
         K::Rejection | K::Crash | K::CopyMark | K::DiscardMark | K::GivenSlots => Role::Foreign,
     }
 }
@@ -213,7 +216,8 @@ impl Scene {
             gate,
         };
         scene.records = scene.records_in(&scene.home);
-        let at_once = |kind: &RecordKind| !matches!(role(*kind), Role::Bookkeeping | Role::Foreign);
+        let at_once =
+            |kind: &RecordKind| !matches!(role(*kind), Role::Bookkeeping | Role::Operator | Role::Foreign);
         assert_eq!(
             kinds_of(&scene.records),
             RecordKind::all().filter(at_once).collect()
@@ -524,7 +528,7 @@ async fn record_kinds_of_an_actor_are_all_destroyed_moved_split_and_copied() {
     scene.discard().await;
     written.extend(scene.written());
 
-    for kind in RecordKind::all() {
+    for kind in RecordKind::all().filter(|kind| role(*kind) != Role::Operator) {
         let is_foreign = role(kind) == Role::Foreign;
         assert_eq!(written.contains(&kind), !is_foreign, "{kind:?}");
         assert!(

@@ -89,6 +89,22 @@ enum ActorsCommand {
         #[command(flatten)]
         common: Common,
     },
+    /// Stop an actor: its calls are refused, and its schedules and the sends to it wait
+    #[command(after_help = "Example:\n  clinch actors pause 000003ff0123456789abcdef00112233")]
+    Pause {
+        /// The actor's id, as `clinch actors ls` shows it
+        id: ActorId,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Let a paused actor go on
+    #[command(after_help = "Example:\n  clinch actors resume 000003ff0123456789abcdef00112233")]
+    Resume {
+        /// The actor's id, as `clinch actors ls` shows it
+        id: ActorId,
+        #[command(flatten)]
+        common: Common,
+    },
     /// Destroy an actor and delete its data permanently
     #[command(after_help = "Example:\n  clinch actors destroy 000003ff0123456789abcdef00112233")]
     Destroy {
@@ -176,6 +192,8 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
                 format!("{id} is in region {} now", visible(region))
             })
         }
+        ActorsCommand::Pause { id, common } => pause(common, *id, "pause").await,
+        ActorsCommand::Resume { id, common } => pause(common, *id, "resume").await,
         ActorsCommand::Destroy { id, common } => {
             let path = format!("/actors/{id}?namespace={}", percent_encode(&common.namespace));
             common.ask(Method::DELETE, &path, None).await?;
@@ -186,6 +204,19 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
             })
         }
     }
+}
+
+async fn pause(common: &Common, id: ActorId, verb: &str) -> Outcome {
+    let path = format!(
+        "/actors/{id}/{verb}?namespace={}",
+        percent_encode(&common.namespace)
+    );
+    let answer = common.ask(Method::POST, &path, None).await?;
+    print(&if common.json {
+        answer.to_string()
+    } else {
+        format!("{id} {verb}d")
+    })
 }
 
 async fn ls(common: &Common, name: &str, region: Option<&str>, limit: usize) -> Outcome {
@@ -367,7 +398,7 @@ fn status_text(actor: &Value, now_ms: u64) -> String {
 }
 
 /// A duration in its largest unit.
-fn age(ms: u64) -> String {
+pub(super) fn age(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {
         0..60 => format!("{seconds}s"),

@@ -15,6 +15,7 @@ pub(crate) mod nodes;
 pub(crate) mod regions;
 pub(crate) mod reload;
 pub(crate) mod runners;
+pub(crate) mod sends;
 pub(crate) mod set;
 pub(crate) mod shard;
 mod split;

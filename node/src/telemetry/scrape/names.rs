@@ -59,6 +59,7 @@ const TWINS: &[Twin] = &[
     twin("gateway_sockets_count", "clinch_gateway_sockets", "Open WebSockets."),
     twin("node_copy_age_seconds", "clinch_copy_age_seconds", "Time since the copy of a shard of another region last had every acknowledged write."),
     twin("node_replicas_count", "clinch_replicas", "Replicas that this node has or should have."),
+    twin("node_sends_undelivered_count", "clinch_sends_undelivered", "Sends that wait after an error or have failed, by status, target, action and cause."),
     histogram("node_shard_batch_turns", "clinch_shard_batch_turns", "Turns in one entry of the log.", TURNS),
     twin("node_shard_leader_swaps", "clinch_shard_leader_swaps_total", "Swaps of the leaders of two shards because of their load."),
     twin("node_shard_owner_changes", "clinch_shard_owner_changes_total", "Shards that this node has taken over."),

@@ -31,6 +31,7 @@ use crate::http::error::HttpError;
 use crate::http::response::{JSON, json_of, respond};
 use crate::routes::inspector;
 use crate::routes::node::actor_names;
+use crate::routes::parameters::Parameters;
 use crate::state::Gateway;
 
 const DEFAULT_NAMESPACE: &str = "default";
@@ -65,6 +66,19 @@ pub(crate) async fn answer(gateway: &Gateway, request: Request) -> Result<Respon
                 },
                 [id, "move"] => match *request.method() {
                     Method::POST => move_to(gateway, request.headers(), id, query).await,
+                    _ => Err(HttpError::method("api", "POST")),
+                },
+                [id, change @ ("pause" | "resume")] => match *request.method() {
+                    Method::POST => {
+                        Parameters::read_known(request.uri(), &["namespace"])?;
+                        pause(
+                            gateway,
+                            request.headers(),
+                            (id, query.namespace),
+                            change == "pause",
+                        )
+                        .await
+                    }
                     _ => Err(HttpError::method("api", "POST")),
                 },
                 [id, "kv", "keys", key] => match *request.method() {
@@ -446,6 +460,21 @@ async fn move_to(
         CallError::Perhaps { reason }
     })?;
     Ok(json_of(&json!({ "actor_id": id.to_string(), "region": region })))
+}
+
+async fn pause(
+    gateway: &Gateway,
+    headers: &HeaderMap,
+    (id, namespace): (&str, String),
+    on: bool,
+) -> Result<Response, HttpError> {
+    admit(gateway, headers, Scope::Secret, &namespace)?;
+    let id = named(gateway, headers, id, namespace).await?.id;
+    let token = bearer(headers).map(str::to_owned);
+    let mut call = GatewayCall::resolve(Target::Id(id), token, gateway.config.call_timeout());
+    call.op = CallOp::Pause { on };
+    call::send(gateway, call).await?;
+    Ok(json_of(&json!({ "actor_id": id.to_string(), "paused": on })))
 }
 
 /// An actor as clients and dashboards see it. The namespace and the pool are there twice, because clients before 3.0

@@ -8,5 +8,6 @@ pub(crate) mod namespaces;
 pub(crate) mod nodes;
 pub(crate) mod overview;
 pub(crate) mod regions;
+pub(crate) mod sends;
 pub(crate) mod settings;
 pub(crate) mod shards;

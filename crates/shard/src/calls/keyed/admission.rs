@@ -28,6 +28,8 @@ pub(crate) struct Arrived {
     step: Option<Box<Step>>,
     /// The request id from the router, and its `acked_below`.
     sent_as: (RequestId, u64),
+    /// As [`PendingCall::send`].
+    send: Option<Box<RequestId>>,
 }
 
 impl Arrived {
@@ -41,8 +43,14 @@ impl Arrived {
             }
         };
         let step = op.into_plain().map(|op| request.op = op).err();
+        let send = crate::sends::outbox::id_of_send(request);
         let sent_as = (std::mem::take(&mut request.request), request.acked_below);
-        Some(Box::new(Self { key, step, sent_as }))
+        Some(Box::new(Self {
+            key,
+            step,
+            sent_as,
+            send,
+        }))
     }
 }
 
@@ -101,7 +109,13 @@ impl Keys<'_> {
                 return Ok(self.answer(call, Err(error)));
             }
         }
-        let Arrived { key, step, sent_as } = *arrived;
+        let Arrived {
+            key,
+            step,
+            sent_as,
+            send,
+        } = *arrived;
+        let call = PendingCall { send, ..call };
         match (step, place) {
             (None, Some(place)) => self.admit_call((key, sent_as), place, op, call),
             // There is no such actor, but an earlier release may have recorded its last answer.
@@ -187,6 +201,7 @@ impl Keys<'_> {
                     fingerprint,
                     admitted,
                     has_updated: false,
+                    is_of_step: !key.is_http && key.text.starts_with(wire::OF_STEP),
                 };
                 self.calls.keyed.0.insert(request, running);
                 self.run_as((request, 0), told(call, what))

@@ -31,6 +31,7 @@ struct Call {
     admitted: WallMs,
     /// Whether it is an action without `self` that has written an update.
     has_updated: bool,
+    is_of_step: bool,
 }
 
 impl Running {
@@ -65,6 +66,11 @@ impl Running {
         if let Some(call) = self.0.get_mut(&request) {
             call.has_updated = true;
         }
+    }
+
+    /// Whether the step of a workflow has derived the key.
+    pub(crate) fn is_of_step(&self, request: RequestId) -> bool {
+        self.0.get(&request).is_some_and(|call| call.is_of_step)
     }
 
     pub(crate) fn has_updated(&self, request: RequestId) -> bool {

@@ -173,6 +173,7 @@ impl Shard {
             self.calls.take_answer(&mut self.commit, request, record, now);
         }
         self.load_conns(Some(id))?;
+        self.pauses.arrived(&self.commit, id)?;
         self.wake_again(id);
         self.commit.end(id);
         tracing::info!(actor = %id, "an actor has come from another region");

@@ -217,7 +217,7 @@ impl Shard {
         }
         let (has_conns, has_sends, is_awake) = (
             closes_conns && self.connections.has(id),
-            self.outbox.has_sends_of(id),
+            self.outbox.backlogs.has(id),
             self.actors.contains(&id),
         );
         let Some(outgoing) = self.moves.outgoing.get_mut(&id) else {

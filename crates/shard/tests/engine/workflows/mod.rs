@@ -5,6 +5,7 @@ mod operations;
 mod orders;
 mod programs;
 mod repeated_starts;
+mod shop;
 
 use std::cell::RefCell;
 use std::ops::Bound;

@@ -1,0 +1,28 @@
+//! The idempotency keys of the calls that a step makes without a key of its own.
+//!
+//! Invariant: calls of two attempts share a key only if actor, action and arguments are equal, so no other call is ever skipped.
+
+use clinch_types::keyed::OF_STEP;
+use clinch_types::{CallOp, Consistency, codec, hash_128, hosted};
+
+use super::control::{RESULT, RUNS};
+use crate::{OutgoingCall, Turn};
+
+/// `None` outside a step, and for calls that take no key.
+pub(crate) fn of_call(turn: &Turn, call: &OutgoingCall) -> Option<String> {
+    let attempt = turn.attempt_of_step()?;
+    let attempt = match &call.op {
+        _ if call.door.is_some() || call.consistency != Consistency::Linearizable => return None,
+        CallOp::Action { name, .. } if name == RESULT || name == RUNS => return None,
+        // A TypeScript actor does not say which actions only read. A step that polls one must get a new answer after each failure.
+        CallOp::Action { name, .. } if name == hosted::CALL => attempt,
+        CallOp::Action { .. } | CallOp::Push { .. } => 0,
+        _ => return None,
+    };
+    let what = hash_128(&[&codec::encode(&(&call.target, &call.op, attempt)).ok()?]);
+    Some(format!(
+        "{OF_STEP}{}-{what:x}-{}",
+        turn.request_id(),
+        turn.count_start(what)
+    ))
+}

@@ -1,0 +1,12 @@
+//! One-way sends between actors.
+//!
+//! The sender's shard delivers them (`outbox`, `stored`), limits their number (`backlog`), keeps those that fail for good (`failed`), and
+//! shows them to operators (`admin`, `gauges`). The target's shard says with its error whether a send waits (`refusals`).
+
+pub(crate) mod admin;
+pub(crate) mod backlog;
+pub(crate) mod failed;
+mod gauges;
+pub(crate) mod outbox;
+pub(crate) mod refusals;
+pub(crate) mod stored;

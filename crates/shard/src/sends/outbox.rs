@@ -1,0 +1,420 @@
+//! The outbox: delivers one-way sends of committed turns to their target actors.
+//!
+//! Invariant: a send is written in the batch of its turn and deleted when its target has answered. Its request id is made of
+//! source, target and number, so the target accepts it once, however often it is sent: together this is exactly once. Sends
+//! from one actor to the same target leave one after the other, so they arrive in order.
+//! A send waits for as long as its target asks for that. One whose target says nothing for [`EXPIRE`] fails, before the target could
+//! forget that it has received it.
+//! Not here: how the call reaches its target (the router), sends that have failed (`failed`).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
+use clinch_types::sends::{SendId, SendStatus};
+use clinch_types::{
+    ActorError, ActorId, CallRequest, Reaction, RequestId, Version, WallMs, code, group, keyed, limit,
+    planted,
+};
+use tokio::time::Instant;
+
+use super::backlog::Backlogs;
+use super::failed::{FailedSends, bounded};
+use super::gauges::{Counts, Gauges, Labels, labels_of};
+use super::stored::{StoredSend, id_in, own_queue, session_of};
+use crate::context::Ownership;
+use crate::store::commit::Commit;
+use crate::store::kinds::RecordKind;
+use crate::store::records::{self, SendRecord};
+use crate::{Context, Ended, Finished, Release};
+
+/// Sends of one shard that may be in flight at the same time.
+const IN_FLIGHT_MAX: usize = 256;
+/// Timeout of one attempt.
+const TRY_MAX: Duration = Duration::from_secs(30);
+/// First pause after a failed attempt. Doubles with each further failure.
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Longest pause.
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How long the outcome of a send may be unknown: until an hour before its target forgets its request id (24 h).
+const EXPIRE: Duration = Duration::from_secs(23 * 3600);
+/// How often the record of a send gets the time at which it had surely not arrived.
+const RENEW: Duration = Duration::from_secs(3600);
+/// Number of low bits in the number of a send that count within its turn.
+const TURN_BITS: u32 = 12;
+
+/// Source and target of sends that must arrive in order.
+pub(crate) type QueueId = (ActorId, u128);
+
+/// A queue is ready, paused or in flight, and only one of these.
+#[derive(Default)]
+struct Queue {
+    numbers: VecDeque<u64>,
+    /// None of its sends had arrived at this time.
+    unsent_at: WallMs,
+    delay: Option<Box<Delay>>,
+}
+
+/// The failed attempts of the first send of a queue.
+struct Delay {
+    tries: u32,
+    since: WallMs,
+    error: ActorError,
+    labels: Labels,
+}
+
+/// The sends of a shard that have not arrived.
+pub(crate) struct Outbox {
+    context: Arc<Context>,
+    ownership: Ownership,
+    queues: BTreeMap<QueueId, Queue>,
+    pub(crate) backlogs: Backlogs,
+    pub(super) failed: FailedSends,
+    /// Queues with a send that may leave, in order.
+    ready: VecDeque<QueueId>,
+    /// Queues that pause after a failed attempt.
+    paused: BTreeSet<(Instant, QueueId)>,
+    in_flight: usize,
+    /// Since when sends may leave. `None` while the cluster is quiet after a restore.
+    resumed: Option<WallMs>,
+    /// The sends that wait after an error, and when they were counted.
+    waiting: (Gauges, Instant),
+}
+
+/// The end of an attempt to deliver a send.
+pub(crate) struct Attempt {
+    queue: QueueId,
+    id: SendId,
+    ownership: Ownership,
+    /// Whether `on_send_failed` has dismissed its send.
+    result: Result<bool, Error>,
+}
+
+/// The id of a request, if it comes from an outbox.
+pub(crate) fn id_of_send(request: &CallRequest) -> Option<Box<RequestId>> {
+    let is_send = request.long_dedup && request.acked_below > 0 && request.acked_below == request.request.seq;
+    is_send.then(|| Box::new(request.request))
+}
+
+impl Outbox {
+    pub(crate) fn new(context: Arc<Context>, ownership: Ownership, resumed: Option<WallMs>) -> Self {
+        Self {
+            context,
+            ownership,
+            queues: BTreeMap::new(),
+            backlogs: Backlogs::default(),
+            failed: FailedSends::new(),
+            ready: VecDeque::new(),
+            paused: BTreeSet::new(),
+            in_flight: 0,
+            resumed,
+            waiting: (Gauges::new(SendStatus::Waiting), Instant::now()),
+        }
+    }
+
+    fn add(&mut self, id: SendId, send: &StoredSend) {
+        let queue = (id.source, send.queue(id.number));
+        let numbers = &mut self.queues.entry(queue).or_default().numbers;
+        numbers.push_back(id.number);
+        if numbers.len() == 1 {
+            self.ready.push_back(queue);
+        }
+    }
+
+    /// Loads the sends that earlier owners left, except those of actors that are not `served`.
+    pub(crate) fn load(
+        &mut self,
+        commit: &Commit,
+        served: impl Fn(ActorId) -> std::io::Result<bool>,
+    ) -> std::io::Result<()> {
+        if planted!("sends-forgotten") {
+            return Ok(());
+        }
+        for (key, value) in commit.scan_all(RecordKind::Send)? {
+            let (id, send) = (
+                id_in(&key)?,
+                StoredSend::from_bytes(&value).map_err(std::io::Error::other)?,
+            );
+            if served(id.source)? {
+                self.backlogs.add(id.source, 1);
+                self.add(id, &send);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the sends of a turn into its batch. They leave when the batch is committed.
+    pub(crate) fn write(
+        &mut self,
+        commit: &mut Commit,
+        source: ActorId,
+        version: Version,
+        sends: Vec<SendOut>,
+    ) {
+        if sends.is_empty() {
+            return;
+        }
+        let at = self.context.clock.wall();
+        let mut numbers = Vec::with_capacity(sends.len());
+        for (index, SendOut { target, op }) in sends.into_iter().enumerate() {
+            // The version grows with every turn that writes, across all owners. `OUTBOX_MAX` keeps the index below 2^12.
+            let number = (version.0 << TURN_BITS) | index as u64;
+            // Earlier releases cannot read a send with an idempotency key.
+            let op = if (self.context.has_layout_7)() {
+                op
+            } else {
+                keyed::unwrap(op)
+            };
+            let record = SendRecord { at, target, op };
+            StoredSend { record, retries: 0 }.write(commit, SendId { source, number });
+            numbers.push(number);
+        }
+        self.leave_after(commit, source, numbers);
+    }
+
+    /// As [`Outbox::write`], for a send that takes the place of a failed one.
+    pub(super) fn send_alone(&mut self, commit: &mut Commit, id: SendId, send: &StoredSend) {
+        send.write(commit, id);
+        self.leave_after(commit, id.source, vec![id.number]);
+    }
+
+    fn leave_after(&mut self, commit: &mut Commit, source: ActorId, numbers: Vec<u64>) {
+        self.backlogs.add(source, numbers.len());
+        commit.end_with(source, Release::Sends { source, numbers });
+    }
+
+    /// The turn of these sends is committed, so they may leave.
+    pub(crate) fn committed(&mut self, commit: &mut Commit, source: ActorId, numbers: Vec<u64>) {
+        for id in numbers.into_iter().map(|number| SendId { source, number }) {
+            match StoredSend::read(commit, id) {
+                Some(send) => self.add(id, &send),
+                None => self.backlogs.remove_one(source),
+            }
+        }
+        self.pump(commit);
+    }
+
+    /// Since when and why a send waits.
+    pub(super) fn delay_of(&self, id: SendId, send: &StoredSend) -> Option<(WallMs, ActorError)> {
+        let delay = self
+            .queues
+            .get(&(id.source, send.queue(id.number)))?
+            .delay
+            .as_ref()?;
+        Some((delay.since, delay.error.clone()))
+    }
+
+    /// Whether the call of `on_send_failed` for a send is under way, even if it was dropped.
+    pub(super) fn has_notice(&self, id: SendId, retries: u32) -> bool {
+        self.queues
+            .contains_key(&(id.source, own_queue(id.number, retries, true)))
+    }
+
+    /// Ends the pauses that are over, and counts the sends that have not arrived.
+    pub(crate) fn tick(&mut self, commit: &mut Commit) {
+        self.pump(commit);
+        let now = self.context.clock.wall();
+        if let Err(error) = self.failed.step(commit, now, self.resumed.unwrap_or(now)) {
+            commit.unreadable(&error);
+        }
+        let (gauges, counted) = &mut self.waiting;
+        if counted.elapsed() >= PAUSE_MAX {
+            let mut counts = Counts::new();
+            for queue in self.queues.values() {
+                if let Some(delay) = &queue.delay {
+                    *counts.entry(delay.labels.clone()).or_default() += queue.numbers.len();
+                }
+            }
+            gauges.set(counts);
+            *counted = Instant::now();
+        }
+    }
+
+    /// Starts as many sends as allowed.
+    fn pump(&mut self, commit: &mut Commit) {
+        let (Some(resumed), now) = (self.resumed, Instant::now()) else {
+            return;
+        };
+        while let Some(&(until, queue)) = self.paused.first()
+            && until <= now
+        {
+            self.paused.pop_first();
+            self.ready.push_back(queue);
+        }
+        while self.in_flight < limit!("outbox.in_flight", IN_FLIGHT_MAX)
+            && let Some(queue) = self.ready.pop_front()
+        {
+            let Some((id, mut send)) = self.first_of(commit, queue) else {
+                self.advance(queue);
+                continue;
+            };
+            let unsent_at = &mut self.queues.entry(queue).or_default().unsent_at;
+            // A restored send has not been tried since its backup.
+            let resumed = if planted!("restore-old-sends") {
+                WallMs(0)
+            } else {
+                resumed
+            };
+            *unsent_at = send.record.at.max(resumed).max(*unsent_at);
+            let is_expired = unsent_at.after(EXPIRE) <= self.context.clock.wall();
+            let is_renewed = send.record.at.after(RENEW) <= *unsent_at;
+            if (is_expired || is_renewed) && commit.full() {
+                self.paused.insert((now + PAUSE_MIN, queue));
+            } else if is_expired {
+                let message = "the target has not answered for 23 hours; the send may have arrived";
+                self.fail(
+                    commit,
+                    queue,
+                    ActorError::new(group::GUARD, code::REQUEST_TIMEOUT, message),
+                );
+            } else {
+                if is_renewed {
+                    send.record.at = *unsent_at;
+                    send.write(commit, id);
+                    commit.end(id.source);
+                }
+                self.launch(queue, id, send);
+            }
+        }
+    }
+
+    /// The first send of a queue. `None` if an operator has dropped it.
+    fn first_of(&self, commit: &mut Commit, queue: QueueId) -> Option<(SendId, StoredSend)> {
+        let (source, number) = (queue.0, *self.queues.get(&queue)?.numbers.front()?);
+        let id = SendId { source, number };
+        Some((id, StoredSend::read(commit, id)?))
+    }
+
+    fn launch(&mut self, queue: QueueId, id: SendId, send: StoredSend) {
+        self.in_flight += 1;
+        let name = if planted!("send-new-id") {
+            self.context.rng.u128()
+        } else {
+            queue.1
+        };
+        let (session, seq, is_notice) = (session_of(id.source, name), id.number, send.is_notice());
+        let sent = self.context.caller.call(OutgoingCall {
+            timeout: Some(TRY_MAX),
+            // All earlier sends have arrived, or will not be sent again. By this, the target also recognises a send.
+            request: Some(OwnRequest {
+                id: RequestId { session, seq },
+                acked_below: seq,
+            }),
+            ..OutgoingCall::new(send.record.target, send.record.op)
+        });
+        let (ended, ownership) = (self.context.ended.clone(), self.ownership);
+        self.context.tasks.spawn_until_stop(async move {
+            let is_dismissed =
+                |output: &[u8]| is_notice && clinch_actor::decode("the reply", output).unwrap_or(false);
+            let result = sent.await.map(|reply| is_dismissed(&reply.output));
+            let attempt = Attempt {
+                queue,
+                id,
+                ownership,
+                result,
+            };
+            // The shard's task may have ended. The next owner sends again.
+            drop(ended.send(Finished(Ended::Sent(attempt))).await);
+        });
+    }
+
+    /// Handles the end of an attempt.
+    pub(crate) fn ended(&mut self, commit: &mut Commit, attempt: Attempt) {
+        // An earlier ownership has begun the attempt: this ownership sends by itself.
+        if attempt.ownership != self.ownership {
+            return;
+        }
+        let Attempt {
+            queue, id, result, ..
+        } = attempt;
+        self.in_flight = self.in_flight.saturating_sub(1);
+        match result {
+            Ok(is_dismissed) => {
+                if is_dismissed && (self.context.has_layout_7)() {
+                    self.failed.delete(commit, id);
+                }
+                self.arrived(commit, queue, id);
+            }
+            Err(error) if error.is(group::GUARD, "request_settled") => self.arrived(commit, queue, id),
+            // With a full batch, the next attempt gets the same error.
+            Err(error) if error.delays_work() || commit.full() => self.delay(commit, queue, &error),
+            Err(error) => self.fail(commit, queue, error.to_actor_error()),
+        }
+        self.pump(commit);
+    }
+
+    /// Tries the first send of a queue again after a pause.
+    fn delay(&mut self, commit: &mut Commit, id: QueueId, error: &Error) {
+        tracing::debug!(source = %id.0, %error, "a send is tried again");
+        let (Some((_, send)), Some(queue)) = (self.first_of(commit, id), self.queues.get_mut(&id)) else {
+            return self.advance(id);
+        };
+        let now = self.context.clock.wall();
+        // The target's owner has looked for an earlier answer before it gave such an error.
+        if error.reaction() == Reaction::Final
+            && error.group() != group::GUARD
+            && error.code() != code::OVERLOADED
+        {
+            queue.unsent_at = now;
+        }
+        self.backlogs.refused(id.0, error);
+        let (tries, since) = queue
+            .delay
+            .as_ref()
+            .map_or((0, now), |delay| (delay.tries.saturating_add(1), delay.since));
+        let error = bounded(error.to_actor_error());
+        let labels = labels_of(&send.record, &error);
+        queue.delay = Some(Box::new(Delay {
+            tries,
+            since,
+            error,
+            labels,
+        }));
+        let pause = PAUSE_MIN.saturating_mul(1 << tries.min(16)).min(PAUSE_MAX);
+        self.paused.insert((Instant::now() + pause, id));
+    }
+
+    /// Ends the first send of a queue, and keeps it.
+    fn fail(&mut self, commit: &mut Commit, queue: QueueId, error: ActorError) {
+        let Some((id, send)) = self.first_of(commit, queue) else {
+            return self.advance(queue);
+        };
+        if send.is_notice() {
+            tracing::error!(send = %id, error = error.to_string(), "on_send_failed has failed; the send is not dismissed");
+            return self.arrived(commit, queue, id);
+        }
+        match self.failed.keep((commit, &self.context), id, send, error) {
+            Ok(Some(notice)) => self.send_alone(commit, id, &notice),
+            Ok(None) => commit.delete(records::send(id.source, id.number)),
+            Err(error) => return commit.unreadable(&error),
+        }
+        // The next send would acknowledge this one. After that, another owner could not learn that it has failed.
+        commit.end_with(id.source, Release::NextSend(queue));
+    }
+
+    /// The failure of the first send of a queue is committed.
+    pub(crate) fn failure_committed(&mut self, commit: &mut Commit, queue: QueueId) {
+        self.advance(queue);
+        self.pump(commit);
+    }
+
+    fn arrived(&mut self, commit: &mut Commit, queue: QueueId, id: SendId) {
+        commit.delete(records::send(id.source, id.number));
+        commit.end(id.source);
+        self.advance(queue);
+    }
+
+    /// Removes the first send of a queue, and lets the next one leave.
+    fn advance(&mut self, id: QueueId) {
+        self.backlogs.remove_one(id.0);
+        match self.queues.get_mut(&id) {
+            Some(queue) if queue.numbers.len() > 1 => {
+                queue.numbers.pop_front();
+                queue.delay = None;
+                self.ready.push_back(id);
+            }
+            _ => drop(self.queues.remove(&id)),
+        }
+    }
+}

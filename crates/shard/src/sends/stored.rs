@@ -1,0 +1,139 @@
+//! A send as it is stored, while it is on its way and after it has failed.
+//!
+//! Invariant: an ordinary send has the bytes of a [`SendRecord`], which all releases read. Only a cluster with layout 7 has others.
+
+use std::io;
+
+use bincode::{Decode, Encode};
+use clinch_actor::SEND_FAILED;
+use clinch_types::codec::{self, CodecError};
+use clinch_types::sends::SendId;
+use clinch_types::{ActorError, ActorId, CallOp, Key, SessionId, Target, WallMs, hash_128};
+
+use crate::store::commit::Commit;
+use crate::store::keys;
+use crate::store::kinds::RecordKind;
+use crate::store::records::{self, SendRecord};
+
+/// The value of a record [`RecordKind::Send`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct StoredSend {
+    pub(super) record: SendRecord,
+    /// How often an operator has retried it.
+    pub(super) retries: u32,
+}
+
+/// The value of a record [`RecordKind::FailedSend`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct FailedRecord {
+    pub(super) at: WallMs,
+    pub(super) error: ActorError,
+    pub(super) send: StoredSend,
+}
+
+impl StoredSend {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
+        let ordinary = codec::decode(bytes).map(|record| Self { record, retries: 0 });
+        ordinary.or_else(|_| codec::decode(bytes))
+    }
+
+    fn to_bytes(&self) -> Result<Vec<u8>, CodecError> {
+        match self.retries {
+            0 => codec::encode(&self.record),
+            _ => codec::encode(self),
+        }
+    }
+
+    /// `None` if it has arrived or was dropped. A record that cannot be read ends the ownership.
+    pub(super) fn read(commit: &mut Commit, id: SendId) -> Option<Self> {
+        let read = commit
+            .get(&records::send(id.source, id.number))
+            .and_then(|bytes| {
+                let send = bytes.as_deref().map(Self::from_bytes).transpose();
+                send.map_err(|error| io::Error::other(format!("send {id}: {error}")))
+            });
+        read.inspect_err(|error| commit.unreadable(error)).ok()?
+    }
+
+    pub(super) fn write(&self, commit: &mut Commit, id: SendId) {
+        commit.put_encoded(records::send(id.source, id.number), self.to_bytes(), "a send");
+    }
+
+    /// Whether it is the call of `on_send_failed`, which has taken the place of a failed send.
+    pub(super) fn is_notice(&self) -> bool {
+        matches!(&self.record.op, CallOp::Action { name, .. } if name == SEND_FAILED)
+    }
+
+    /// The name of its queue, whose sends arrive in order. A retry and a notice are alone in theirs: they have an old number, which the
+    /// target would refuse after a later one.
+    pub(super) fn queue(&self, number: u64) -> u128 {
+        match &self.record.target {
+            _ if self.retries > 0 || self.is_notice() => own_queue(number, self.retries, self.is_notice()),
+            Target::Id(id) => queue_by_id(*id),
+            Target::Key {
+                namespace, name, key, ..
+            } => queue_by_key(namespace, name, key),
+        }
+    }
+}
+
+pub(super) fn own_queue(number: u64, retries: u32, is_notice: bool) -> u128 {
+    hash_128(&[&number.to_be_bytes(), &retries.to_be_bytes(), &[is_notice.into()]])
+}
+
+pub(super) fn queue_by_id(target: ActorId) -> u128 {
+    hash_128(&[b"id", target.as_bytes()])
+}
+
+pub(super) fn queue_by_key(namespace: &str, name: &str, key: &Key) -> u128 {
+    let mut parts: Vec<&[u8]> = vec![b"key", namespace.as_bytes(), name.as_bytes()];
+    parts.extend(key.components().iter().map(|c| c.as_bytes()));
+    hash_128(&parts)
+}
+
+/// The session of the requests of a queue.
+pub(super) fn session_of(source: ActorId, queue: u128) -> SessionId {
+    SessionId(hash_128(&[b"outbox", source.as_bytes(), &queue.to_be_bytes()]))
+}
+
+/// The key of a send, or of a failed one.
+pub(super) fn key_of(kind: RecordKind, id: SendId) -> Vec<u8> {
+    keys::with_id(kind, id.source, &id.number.to_be_bytes())
+}
+
+/// The send that such a key names.
+pub(super) fn id_in(key: &[u8]) -> io::Result<SendId> {
+    Ok(SendId {
+        number: records::number(key).map_err(io::Error::other)?,
+        source: keys::parse_actor(key.get(..17).unwrap_or(key))?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retried_and_failed_sends_keep_their_bytes() {
+        let record = SendRecord {
+            at: WallMs(5),
+            target: Target::Id(ActorId::default()),
+            op: CallOp::Resolve,
+        };
+        let released = codec::encode(&record).unwrap();
+        let mut send = StoredSend { record, retries: 0 };
+        for (retries, rest) in [(0, &[][..]), (2, &[2])] {
+            send.retries = retries;
+            let bytes = [&released, rest].concat();
+            assert_eq!(send.to_bytes().unwrap(), bytes);
+            assert_eq!(StoredSend::from_bytes(&bytes).unwrap(), send);
+        }
+        let failed = FailedRecord {
+            at: WallMs(7),
+            error: ActorError::new("g", "c", "m"),
+            send,
+        };
+        let bytes = [&released[..1], b"\x07\x01g\x01c\x01m\0", &released[1..], &[2]].concat();
+        assert_eq!(codec::encode(&failed).unwrap(), bytes);
+    }
+}
