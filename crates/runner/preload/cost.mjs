@@ -16,7 +16,7 @@ const WORKLOADS = [["read", 0], ["increment", 0], ["insert", 0], ["read", 1000],
 function serve() {
   const subject = actor({
     createState: (c) => ({ count: 0, items: Array.from({ length: parseInt(c.key[0]) }, (_, id) => ({ id, text: `item ${id}`, done: false })) }),
-    db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS items (n)") }),
+    db: db({ onMigrate: async (sql) => void (await sql.execute("CREATE TABLE IF NOT EXISTS items (n)")) }),
     options: { noSleep: true },
     actions: {
       read: (c) => c.state.count,

@@ -150,7 +150,7 @@ const probe = actor({
     },
     plan: (c, action) => c.schedule.after(50, action),
     async planAndCancel(c) {
-      await c.schedule.cancel(await c.schedule.after(900, "change"));
+      return c.schedule.cancel(await c.schedule.after(900, "change"));
     },
     async changeAndDie(c) {
       // The answer of `plan` would save an earlier change. The test makes the file after that answer.

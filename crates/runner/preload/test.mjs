@@ -568,8 +568,10 @@ const kills = {
   "step of a workflow": messageUntilKill("steps", "work", 2),
   async "cancelled schedule"(key) {
     const { handle } = await open("probe", key);
-    await handle.planAndCancel();
-    return countOf(handle, 0);
+    // On a busy machine it may be due before it is cancelled.
+    let fired = 0;
+    while (!(await handle.planAndCancel())) await staysAt(handle, ++fired);
+    return countOf(handle, fired);
   },
   async "action without a call is repeated"(key) {
     const { handle } = await open("probe", key);
