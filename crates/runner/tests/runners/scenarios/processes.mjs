@@ -49,7 +49,7 @@ const scenarios = {
 
 export const starts = { name: "starts", start: (cluster) => cluster.dev(), scenarios };
 
-const agents = (cluster) => cluster.dev("--", ...program({ actors: "lasting" }));
+const agents = (cluster) => cluster.dev("--", ...program({ actors: "lasting" })).then(() => cluster.untilRunners(1));
 
 export const stops = {
 	name: "stops",
