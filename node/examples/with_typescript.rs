@@ -25,6 +25,12 @@ impl Report {
             .await
     }
 
+    /// As `count`, but by a send, which waits while there is no runner.
+    #[action]
+    fn count_later(&mut self, c: &Ctx<Self>, key: String) -> Result<()> {
+        c.hosted("counter", key).action::<i64>("increment", (1,)).send()
+    }
+
     /// TypeScript calls this with `c.client().report.getOrCreate(["a"]).rename("…")`.
     #[action]
     async fn rename(&mut self, title: String) -> String {

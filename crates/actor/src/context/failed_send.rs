@@ -22,6 +22,8 @@ pub struct FailedSend {
     action: String,
     body: Option<Vec<u8>>,
     error: Error,
+    /// Whether its target is a TypeScript actor, whose action is not rolled back.
+    is_hosted: bool,
     is_dismissed: Arc<AtomicBool>,
 }
 
@@ -80,9 +82,12 @@ impl FailedSend {
         &self.error
     }
 
-    /// Whether the engine has given the send up although it may have had effects. Otherwise its action has failed or has never begun.
+    /// Whether the send may have had effects: the engine has given it up, or a TypeScript action has thrown. Otherwise its turn was
+    /// rolled back or has never begun.
     pub fn may_have_run(&self) -> bool {
-        self.error.is(group::GUARD, code::REQUEST_TIMEOUT) || self.error.is(group::ACTOR, code::PARTLY_DONE)
+        self.is_hosted
+            || self.error.is(group::GUARD, code::REQUEST_TIMEOUT)
+            || self.error.is(group::ACTOR, code::PARTLY_DONE)
     }
 
     /// Deletes the record of the send if the hook succeeds, so that no operator retries what the hook has compensated.
@@ -97,8 +102,10 @@ impl FailedSend {
             *create = None;
         }
         let (action, body) = action_of_send(op);
-        let encode =
-            |body: Option<Vec<u8>>| codec::encode(&(&target, &action, body, error)).map_err(Error::internal);
+        let is_hosted = matches!(clinch_types::keyed::unwrap(op.clone()), CallOp::Action { name, .. } if name == hosted::CALL);
+        let encode = |body: Option<Vec<u8>>| {
+            codec::encode(&(&target, &action, body, error, is_hosted)).map_err(Error::internal)
+        };
         let mut bytes = encode(Some(body))?;
         if bytes.len() + 16 > limits::ARGS_MAX {
             bytes = encode(None)?;
@@ -114,13 +121,14 @@ impl FailedSend {
         let Any(ciborium::Value::Bytes(bytes)) = args.take("send")? else {
             return Err(Error::invalid_request("a failed send is a byte string"));
         };
-        let (target, action, body, error): (_, _, _, ActorError) =
+        let (target, action, body, error, is_hosted): (_, _, _, ActorError, _) =
             codec::decode(&bytes).map_err(Error::internal)?;
         Ok(Self {
             target,
             action,
             body,
             error: error.into(),
+            is_hosted,
             is_dismissed: Arc::default(),
         })
     }
@@ -135,4 +143,30 @@ impl FailedSend {
 /// Whether only the engine calls this action. Clients of a gateway neither see it nor can call it.
 pub fn is_internal_action(name: &str) -> bool {
     name == SEND_FAILED || crate::is_workflow_action(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_typescript_action_that_has_thrown_may_have_run() {
+        for (name, may_have_run) in [("deposit", false), (hosted::CALL, true)] {
+            let op = CallOp::Action {
+                name: name.into(),
+                args: Vec::new(),
+            };
+            let op = clinch_types::keyed::wrap(op, Some("key"));
+            let notice = FailedSend::notice(
+                Target::Id(ActorId::default()),
+                &op,
+                &ActorError::new("user", "no", ""),
+            );
+            let Ok(CallOp::Action { args, .. }) = notice else {
+                panic!("{notice:?}")
+            };
+            let send = FailedSend::of_notice(Args::parse(SEND_FAILED, &args).unwrap()).unwrap();
+            assert_eq!(send.may_have_run(), may_have_run);
+        }
+    }
 }

@@ -92,7 +92,7 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
     let before = Head::read(turn, name)?;
     if before.as_ref().is_some_and(|head| !head.is_finished()) {
         let message = format!(
-            "{name} has an unfinished run, and an actor has one at a time: await its result, cancel it, or give each run an id of its own"
+            "{name} has an unfinished run, and an actor has one at a time: await its result, cancel it, or give the new run another id"
         );
         return Err(Error::new(GROUP, "already_running", message));
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use clinch_types::{ActorId, WallMs};
 use serde::{Deserialize, Serialize};
 
+use super::deadline::is_deadline;
 use super::records::{self, Failure, Head, History, Kind, Phase, Progress, Record};
 use super::replay::unknown;
 use crate::context::kv::after_prefix;
@@ -37,7 +38,7 @@ pub enum FlowStatus {
     Done,
     /// It has ended with an error.
     Failed,
-    /// The run was cancelled and is undone, or the operation was unfinished when its run ended.
+    /// The run was cancelled and is undone, or the operation was unfinished at its deadline or at the end of its run.
     Cancelled,
 }
 
@@ -189,8 +190,19 @@ fn history(turn: &Arc<Turn>, name: &str, head: &Head, entries_max: usize) -> Res
     let mut all: Vec<_> = recorded.chain(&running).collect();
     all.sort_by_key(|(_, record)| record.position);
     let omitted = all.len().saturating_sub(entries_max);
+    let expired: Vec<_> = stored
+        .iter()
+        .filter(|(_, record)| is_deadline(record) && record.error.is_some())
+        .map(|(path, record)| (format!("{path}{}", records::INSIDE), record.until))
+        .collect();
     let entries = all[omitted..].iter().map(|(path, record)| {
-        let is_abandoned = head.is_finished() || head.phase != Phase::Running && record.kind != Kind::Undo;
+        let dropped = expired
+            .iter()
+            .rfind(|(inside, _)| path.starts_with(inside))
+            .and_then(|(_, at)| *at);
+        let is_abandoned = dropped.is_some()
+            || head.is_finished()
+            || head.phase != Phase::Running && record.kind != Kind::Undo;
         let status = match record.progress {
             Progress::Done => FlowStatus::Done,
             Progress::Failed => FlowStatus::Failed,
@@ -200,7 +212,10 @@ fn history(turn: &Arc<Turn>, name: &str, head: &Head, entries_max: usize) -> Res
             }
             Progress::Unfinished => FlowStatus::Waiting,
         };
-        entry(path, record, status)
+        FlowEntry {
+            ended_ms: record.ended.or(dropped).map(ms),
+            ..entry(path, record, status)
+        }
     });
     let parked = why_parked(&**turn.life.actor_type(), name, head);
     let (status, failure) = match &head.phase {
@@ -236,7 +251,7 @@ fn entry(path: &str, record: &Record, status: FlowStatus) -> FlowEntry {
     let value = record.value.as_deref().filter(|value| value.len() <= VALUE_MAX);
     FlowEntry {
         name: records::shown(path),
-        kind: if super::deadline::is_deadline(record) {
+        kind: if is_deadline(record) {
             "deadline"
         } else {
             record.kind.name()

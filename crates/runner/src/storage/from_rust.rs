@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::actor::refuse_clients;
 use super::keys::call_mark;
 use super::record::Record;
-use crate::callers::{HostedActor, NO_RUNNER, START_FAILED};
+use crate::callers::{HostedActor, NO_RUNNER, START_FAILED, not_executed};
 use crate::runners::Runners;
 
 /// Timeout of a call, with the start of the actor.
@@ -55,6 +55,12 @@ pub(super) async fn call(c: Ctx<Record>, mut args: Args) -> Result<Vec<u8>, Erro
     let actor = HostedActor::by_id(c.id(), c.namespace(), hosted::shown_name(c.name()));
     if let key @ Some(_) = args.take("idempotency key")? {
         let result = runners.action(&actor, &action, &arguments, key, CALL_MAX).await;
+        // The next attempt of a send finds the outcome by its key.
+        let result = if c.is_sent() {
+            result.map_err(not_executed)
+        } else {
+            result
+        };
         return Ok(result.map_err(|error| not_run(&error, c.is_sent()).unwrap_or_else(|| error.into()))??);
     }
     let mark = call_mark(c.request_id());

@@ -10,7 +10,7 @@ use clinch_types::sends::{SendId, SendStatus, SendsChange, SendsPage, SendsQuery
 use clinch_types::{ActorError, ActorId, ActorWarning, Key, Target, WallMs, codec, hosted};
 
 use super::outbox::Outbox;
-use super::stored::{FailedRecord, StoredSend, id_in, key_of};
+use super::stored::{FailedRecord, StoredSend, id_in, key_of, with_own_key};
 use crate::Context;
 use crate::regions::copies::{CopiesState, Serving};
 use crate::store::commit::Commit;
@@ -143,6 +143,7 @@ impl SendsAdmin<'_> {
             }
             (Some(SendsChange::Retry), _) => {
                 (send.record.at, send.retries) = (self.context.clock.wall(), send.retries.saturating_add(1));
+                send.record.op = with_own_key(send.record.op, id, send.retries);
                 self.outbox.failed.delete(self.commit, id);
                 self.outbox.send_alone(self.commit, id, &send);
             }

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::backlog::Backlogs;
 use super::failed::{FailedSends, bounded};
 use super::gauges::{Counts, Gauges, Labels, labels_of};
-use super::stored::{StoredSend, id_in, own_queue, session_of};
+use super::stored::{StoredSend, id_in, own_queue, session_of, with_own_key};
 use crate::context::Ownership;
 use crate::store::commit::Commit;
 use crate::store::kinds::RecordKind;
@@ -160,11 +160,10 @@ impl Outbox {
         for (index, SendOut { target, op }) in sends.into_iter().enumerate() {
             // The version grows with every turn that writes, across all owners. `OUTBOX_MAX` keeps the index below 2^12.
             let number = (version.0 << TURN_BITS) | index as u64;
-            // Earlier releases cannot read a send with an idempotency key.
-            let op = if (self.context.has_layout_7)() {
-                op
-            } else {
-                keyed::unwrap(op)
+            let op = match (self.context.has_layout_7)() {
+                true => with_own_key(op, SendId { source, number }, 0),
+                // Earlier releases cannot read a send with an idempotency key.
+                false => keyed::unwrap(op),
             };
             let record = SendRecord { at, target, op };
             StoredSend { record, retries: 0 }.write(commit, SendId { source, number });

@@ -8,7 +8,7 @@ use bincode::{Decode, Encode};
 use clinch_actor::SEND_FAILED;
 use clinch_types::codec::{self, CodecError};
 use clinch_types::sends::SendId;
-use clinch_types::{ActorError, ActorId, CallOp, Key, SessionId, Target, WallMs, hash_128};
+use clinch_types::{ActorError, ActorId, CallOp, Key, SessionId, Target, WallMs, hash_128, hosted, keyed};
 
 use crate::store::commit::Commit;
 use crate::store::keys;
@@ -74,6 +74,21 @@ impl StoredSend {
                 namespace, name, key, ..
             } => queue_by_key(namespace, name, key),
         }
+    }
+}
+
+/// Gives a send to a TypeScript actor an idempotency key, unless the application has. Its request id alone cannot tell the next owner
+/// whether it has reached a runner. Each retry of an operator has a new key.
+pub(super) fn with_own_key(op: CallOp, id: SendId, retries: u32) -> CallOp {
+    const PREFIX: &str = "$send-";
+    let needs_one = match &op {
+        CallOp::Action { name, .. } => name == hosted::CALL,
+        CallOp::Keyed(keyed) => keyed.key.text.starts_with(PREFIX),
+        _ => false,
+    };
+    match needs_one {
+        true => keyed::wrap(keyed::unwrap(op), Some(&format!("{PREFIX}{id}-{retries}"))),
+        false => op,
     }
 }
 

@@ -111,7 +111,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         ))),
         (Err(failure), _) => Err(failure),
         (Ok(()), Some(id)) if count == 0 => Err(Failure::failed(format!(
-            "there is no {status} send {id} to {verb}: see `clinch sends ls --from {}`. A send is left alone while its sender moves, and \
+            "there is no {status} send {id} to {verb}: see `clinch sends ls --from {}`. A waiting send is retried by itself, and is \
+             dropped with `--status waiting`. A send is left alone while its sender moves, and \
              is not retried before `on_send_failed` has run",
             id.source
         ))),

@@ -103,6 +103,22 @@ const scenarios = {
 		assert.equal(await cluster.gateway.call("report", "r", "countOnce", actor, "b"), 2);
 	},
 
+	async "sends from Rust wait for a runner, also over a kill of their target's owner"({ cluster }) {
+		const actor = unique();
+		await countOf(cluster, actor);
+		const first = await cluster.runnerOf("counter", actor);
+		await first.process.end("SIGTERM");
+		const second = await cluster.runnerOf("counter", actor);
+		await second.process.end("SIGTERM");
+		for (let sent = 0; sent < 3; sent++) await cluster.gateway.call("report", "r", "countLater", actor);
+		const owner = await cluster.ownerOf("counter", actor);
+		await owner.process.end("SIGKILL");
+		await cluster.restart(owner);
+		await Promise.all([first, second].map(({ node }) => cluster.startRunner(node, { actors })));
+		await until("the sends", async () => (await countOf(cluster, actor)) >= 3);
+		assert.equal(await countOf(cluster, actor), 3);
+	},
+
 	async "the retry loops of the guide count once although answers are lost"(t) {
 		const [actor, { url, attempts }] = [unique(), await lossyProxy(t)];
 		const script = `${codeOfGuide("python")}\nprint(call("${url}${t.cluster.gateway.path("counter", actor, "action/increment")}", 1))`;

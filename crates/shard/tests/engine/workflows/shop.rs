@@ -173,6 +173,12 @@ async fn a_cancellation_continues_what_a_deadline_has_begun_to_undo() {
         let (_engine, shop, bank) = start();
         shop.order(30 * SECOND, 60 * SECOND).launch().await.unwrap();
         sleep(seconds * SECOND).await;
+        let entries = shop.order_run().history().await.unwrap().unwrap().entries;
+        let ship = entries
+            .iter()
+            .find(|entry| entry.name == "outer/inner/ship")
+            .unwrap();
+        assert_eq!(ship.status == clinch::FlowStatus::Cancelled, seconds > 10);
         assert!(shop.order_run().cancel().await.unwrap());
         assert_eq!(code_of(shop.order_run().result().await), "workflow.cancelled");
         assert_eq!(bank.booked().await.unwrap(), [1, 10, -10, -1]);
