@@ -49,17 +49,22 @@ async fn increment(gateways: &[HttpClient], number: usize, mut at: usize) -> (u6
     (count.as_u64().unwrap(), idempotency)
 }
 
-#[tokio::test]
-async fn keys_double_nothing_under_kills_a_split_and_a_move() {
-    let calls = size("CLINCH_KEYED_CALLS", 300);
-    let dir = tempfile::tempdir().unwrap();
+async fn two_regions(dir: &std::path::Path) -> LocalCluster {
     let regions: Regions = "eu:3,us:1".parse().unwrap();
-    let cluster = LocalCluster::start_regions(LocalOptions::new(dir.path().join("c"), program()), &regions)
+    let cluster = LocalCluster::start_regions(LocalOptions::new(dir.join("c"), program()), &regions)
         .await
         .unwrap();
     cluster.wait_ready(PATIENCE).await.unwrap();
     cluster.add_regions(&regions).await.unwrap();
     cluster.wait_ready(PATIENCE).await.unwrap();
+    cluster
+}
+
+#[tokio::test]
+async fn keys_double_nothing_under_kills_a_split_and_a_move() {
+    let calls = size("CLINCH_KEYED_CALLS", 300);
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = two_regions(dir.path()).await;
     let gateways = [1, 2, 3].map(|node| cluster.http(NodeId(node)).unwrap());
     let (next, allowed, answers) = (Cell::new(0), Cell::new(0), RefCell::new(Vec::new()));
     let caller = async |_| {
