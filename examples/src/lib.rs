@@ -35,6 +35,8 @@ mod guides {
     struct Queues;
     #[doc = include_str!("../../docs/guide/sends.md")]
     struct Sends;
+    #[doc = include_str!("../../docs/guide/dependency.md")]
+    struct Dependency;
     #[doc = include_str!("../../docs/guide/workflows.md")]
     struct Workflows;
     #[doc = include_str!("../../docs/guide/changes.md")]

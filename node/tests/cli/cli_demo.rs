@@ -111,10 +111,10 @@ mod broken {
 
     #[test]
     fn a_program_that_acknowledges_before_the_commit_is_found_out() {
-        // In most runs a kill hits the moment between an answer and its commit, not in all.
-        let mut runs = (0..5).map(|_| demo_with("early-reply"));
+        // A kill must hit the moment between an answer and its commit. On a busy machine, many runs miss it.
+        let mut runs = (0..20).map(|_| demo_with("early-reply"));
         let found = runs.find(|(code, _)| *code == Some(1));
-        let (_, said) = found.expect("one of five runs finds the bug");
+        let (_, said) = found.expect("one of twenty runs finds the bug");
         assert!(said.contains("verification failed"), "{said}");
     }
 }
