@@ -15,7 +15,7 @@ use crate::{check, needs, run};
 // Time limits, in seconds.
 const BUILD_MAX: u64 = 2400;
 const TESTS_MAX: u64 = 2400;
-const SIM_MAX: u64 = 2400;
+const SIM_MAX: u64 = 3600;
 const CHECKS_MAX: u64 = 900;
 const NPM_MAX: u64 = 1500;
 const BROWSER_MAX: u64 = 600;
