@@ -698,7 +698,8 @@ async function main() {
   const durable = await connectRunner(twice, { TO_BE_KILLED: "1" });
   await test("durable: is listed as durable", async () => assert.ok(await isListedAsDurable()));
   await testAll("durable, waits", { ...outputs, ...outputsThatRivetKitHolds }, waitsForCommit);
-  await testAll("durable", behaviour, (body, key) => body(key));
+  // One after the other: some of them block the runner, and RivetKit gives the others only 5 s to connect.
+  for (const [name, body] of Object.entries(behaviour)) await testAll("durable", { [name]: body }, (run, key) => run(key));
   await testAll("durable, not after a refusal", Object.fromEntries(refused), neverComes);
   await testKills("durable, after a kill", { ...kills, ...(await comparePrograms(plainRuns)) }, durable, PRELOAD);
 }

@@ -29,7 +29,7 @@ const scenarios = {
 		for (const count of [1, 2]) {
 			await cluster.stop();
 			await cluster.dev("--serverless", url, "--", ...program({ rivetkit: "2.3.19", serverless: cluster.port + 9 }));
-			assert.ok((await fetch(`${url}/health`)).ok, "the web server does not answer");
+			assert.ok((await fetch(`${url}/metadata`)).ok, "the web server does not answer");
 			assert.equal(await cluster.gateway.call("counter", "of the web", "increment", 1), count, "the count");
 		}
 	},
