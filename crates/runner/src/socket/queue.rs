@@ -88,6 +88,7 @@ impl Queue<'_> {
     }
 
     async fn sqlite(&mut self, request: SqliteRequest, op: SqliteOp) {
+        self.sqlite.may_patch = self.sqlite.may_patch || self.socket.runners.cluster.has_layout_7();
         let answer = attempt(self.failure, self.sqlite.run(op))
             .await
             .unwrap_or_else(|error| {

@@ -5,6 +5,8 @@
 //! | below `FF` | the runner's own KV entries, as they are |
 //! | `FF` `p`, number | a page of SQLite (`page`) |
 //! | `FF` `s`, number | a page of a large commit |
+//! | `FF` `d` | layout 7: the head of the dictionary (`patches`) |
+//! | `FF` `d`, number | layout 7: a page of the dictionary |
 //! | `FF` `i`, number | a piece of the input |
 //! | `FF` `r`, request id | mark: a call from Rust may have reached the runner |
 //! | `FF` `u` | mark: the pages, if there are any, continue the entries of RivetKit up to 2.2.1 |
@@ -14,6 +16,7 @@ use clinch_types::RequestId;
 /// The end of the runner's keys. Those of RivetKit begin with a small number.
 pub(crate) const RUNNER_END: u8 = 0xff;
 
+pub(super) const DICTIONARY_HEAD: [u8; 2] = [RUNNER_END, Numbered::Dictionary as u8];
 pub(super) const UPGRADED: [u8; 2] = [RUNNER_END, b'u'];
 
 /// A kind of numbered entries.
@@ -22,6 +25,7 @@ pub(super) enum Numbered {
     Page = b'p' as isize,
     Staged = b's' as isize,
     Input = b'i' as isize,
+    Dictionary = b'd' as isize,
 }
 
 impl Numbered {

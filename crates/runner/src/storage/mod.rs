@@ -11,6 +11,7 @@ mod input;
 mod keys;
 mod kv;
 pub(crate) mod messages;
+mod patches;
 mod record;
 mod sqlite;
 mod supervisor;

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clinch_actor::database::{PAGE, pack, unpack};
+use clinch_actor::database::{PAGE, pack};
 use clinch_types::{limit, planted};
 
 use super::PIECE_BYTES;
 use super::client::{Store, StoreError};
 use super::messages::{Committed, FencedChange, FencedQuery, Pages};
+use super::patches::Patches;
 use crate::protocol::{Page, SqliteAnswer, SqliteOp};
 
 /// Pages that one call reads.
@@ -29,6 +30,13 @@ pub(crate) struct Sqlite {
     stage: Option<Stage>,
     /// The page after the last one that was read.
     next_page: u32,
+    patches: Patches,
+    /// Whether the cluster has layout 7, so that patches may be written.
+    pub(crate) may_patch: bool,
+    /// The number of pages, once it is known.
+    size: u32,
+    /// Whether a commit has halved it, and the dictionary is still to be deleted.
+    has_shrunk: bool,
 }
 
 /// A large commit that is not finished.
@@ -43,6 +51,10 @@ struct Stage {
 impl Sqlite {
     pub(crate) fn new(store: Store, is_untidy: bool) -> Self {
         Self {
+            patches: Patches::new(store.clone()),
+            may_patch: false,
+            size: 0,
+            has_shrunk: false,
             store,
             is_untidy,
             stage: None,
@@ -55,12 +67,20 @@ impl Sqlite {
         while self.is_untidy && self.stage.is_none() {
             self.is_untidy = self.store.change(FencedChange::Tidy).await?;
         }
+        if self.stage.is_none() && std::mem::take(&mut self.has_shrunk) {
+            match Box::pin(self.patches.shrink()).await {
+                // There is no room for the whole pages, so they stay patches.
+                Err(StoreError::Refused(_)) => {}
+                shrunk => shrunk?,
+            }
+        }
         Ok(())
     }
 
     pub(crate) async fn run(&mut self, op: SqliteOp) -> Result<SqliteAnswer, StoreError> {
         if matches!(op, SqliteOp::Commit { .. } | SqliteOp::StageBegin { .. }) {
             self.stage = None;
+            self.patches.end_commit();
         }
         if !(planted!("runner-read-while-folding") && matches!(op, SqliteOp::GetPages { .. })) {
             self.tidy().await?;
@@ -68,7 +88,7 @@ impl Sqlite {
         match op {
             SqliteOp::GetPages { pages, head } => self.read(pages, head).await,
             SqliteOp::Commit { pages, size, head } => {
-                let mut pieces = pieces(pages)?;
+                let mut pieces = self.pieces(pages, true).await?;
                 if pieces.len() <= 1 {
                     let pages = pieces.pop().unwrap_or_default();
                     let commit = FencedChange::Commit { head, pages, size };
@@ -106,7 +126,8 @@ impl Sqlite {
                         stage.bytes
                     )));
                 }
-                self.write_stage(Some(stage.head), pieces(pages)?).await?;
+                let pieces = self.pieces(pages, false).await?;
+                self.write_stage(Some(stage.head), pieces).await?;
                 stage.firsts.insert(first);
                 Ok(SqliteAnswer::Number(self.stage.insert(stage).bytes))
             }
@@ -124,12 +145,35 @@ impl Sqlite {
 
     /// Adds pages to the first commit, which has no limit of size.
     pub(super) async fn stage_first(&mut self, pages: Vec<Page>) -> Result<(), StoreError> {
-        self.write_stage(Some(0), pieces(pages)?).await
+        let pieces = self.pieces(pages, false).await?;
+        self.write_stage(Some(0), pieces).await
     }
 
     pub(super) async fn finish_first(&mut self, size: u32) -> Result<(), StoreError> {
         self.commit(FencedChange::Finish { head: Some(0), size }).await?;
         self.tidy().await
+    }
+
+    /// The pages in their stored form, in parts that fit a call.
+    async fn pieces(
+        &mut self,
+        pages: Vec<Page>,
+        is_whole_commit: bool,
+    ) -> Result<Vec<Vec<Page>>, StoreError> {
+        pages.iter().try_for_each(check_page)?;
+        if self.may_patch {
+            match self.patches.pack(&pages, is_whole_commit).await {
+                // There is no room for the dictionary. The commit itself may need none.
+                Err(StoreError::Refused(_)) => {}
+                packed => return packed.map(pieces),
+            }
+        }
+        Ok(pieces(
+            pages
+                .into_iter()
+                .map(|(number, page)| (number, pack(&page)))
+                .collect(),
+        ))
     }
 
     fn take_stage(&mut self, txid: u64) -> Result<Stage, StoreError> {
@@ -148,8 +192,14 @@ impl Sqlite {
     }
 
     async fn commit(&mut self, change: FencedChange) -> Result<SqliteAnswer, StoreError> {
+        self.patches.end_commit();
+        let size = match change {
+            FencedChange::Commit { size, .. } | FencedChange::Finish { size, .. } => size,
+            _ => self.size,
+        };
         let Committed { head, is_untidy } = self.store.change(change).await?;
         self.is_untidy = is_untidy;
+        self.has_shrunk |= self.may_patch && size < std::mem::replace(&mut self.size, size) / 2;
         Ok(SqliteAnswer::Committed { head })
     }
 
@@ -183,11 +233,12 @@ impl Sqlite {
                 break (found.head, found.size);
             }
         };
+        self.size = size;
+        let stored = self.patches.unpack(stored).await?;
         let mut pages = Vec::new();
         for (at, number) in numbers.into_iter().enumerate() {
-            let damaged = || StoreError::Refused(format!("page {number} is not in a known format"));
             match stored.get(&number) {
-                Some(packed) => pages.push((number, Some(unpack(packed).ok_or_else(damaged)?))),
+                Some(page) => pages.push((number, Some(page.clone()))),
                 // SQLite does not write each free page.
                 None if at < asked => pages.push((number, (number <= size).then(|| vec![0; PAGE]))),
                 None => {}
@@ -220,21 +271,21 @@ fn check_header(page: &[u8]) -> Result<(), StoreError> {
     )))
 }
 
-/// The pages in their stored form, in parts that fit a call.
-fn pieces(pages: Vec<Page>) -> Result<Vec<Vec<Page>>, StoreError> {
+fn check_page((number, page): &Page) -> Result<(), StoreError> {
+    if *number == 0 || page.len() != PAGE {
+        let message = format!(
+            "page {number} has {} bytes: pages count from 1 and have {PAGE}",
+            page.len()
+        );
+        return Err(StoreError::Refused(message));
+    }
+    if *number == 1 { check_header(page) } else { Ok(()) }
+}
+
+/// Splits pages in their stored form.
+fn pieces(pages: Vec<Page>) -> Vec<Vec<Page>> {
     let (mut pieces, mut bytes) = (Vec::<Vec<Page>>::new(), 0);
-    for (number, page) in pages {
-        if number == 0 || page.len() != PAGE {
-            let message = format!(
-                "page {number} has {} bytes: pages count from 1 and have {PAGE}",
-                page.len()
-            );
-            return Err(StoreError::Refused(message));
-        }
-        if number == 1 {
-            check_header(&page)?;
-        }
-        let packed = pack(&page);
+    for (number, packed) in pages {
         // Also an empty page has a key, and a turn has a limit for those.
         let cost = packed.len() + 64;
         bytes += cost;
@@ -246,5 +297,5 @@ fn pieces(pages: Vec<Page>) -> Result<Vec<Vec<Page>>, StoreError> {
             }
         }
     }
-    Ok(pieces)
+    pieces
 }

@@ -12,6 +12,7 @@ import kills from "./scenarios/kills.mjs";
 import limits from "./scenarios/limits.mjs";
 import moves from "./scenarios/moves.mjs";
 import parts from "./scenarios/parts.mjs";
+import patches from "./scenarios/patches.mjs";
 import { starts, stops } from "./scenarios/processes.mjs";
 import regions from "./scenarios/regions.mjs";
 import tenants from "./scenarios/tenants.mjs";
@@ -104,7 +105,7 @@ async function runGroup(group, job) {
 }
 
 // The longest first.
-const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, dev, tenants, orders, withRust, limits];
+const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, dev, tenants, orders, withRust, limits];
 const score = new Score();
 if (opt.list) {
 	for (const { name } of groups.flatMap(chosen)) console.log(name);
