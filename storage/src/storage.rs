@@ -399,6 +399,11 @@ impl Storage {
         self.backlog().keys as usize
     }
 
+    /// Whether half of [`StorageOptions::waiting_bytes_max`] waits for a checkpoint.
+    pub fn is_backlog_large(&self) -> bool {
+        self.core.waiting.is_half_full()
+    }
+
     /// What waits for a checkpoint, over all groups.
     pub fn backlog(&self) -> Backlog {
         let mut backlog = Backlog::default();

@@ -19,7 +19,7 @@ mod workflow;
 
 pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to_vec as encode};
 #[cfg(feature = "sql")]
-pub use clinch_sql::use_scratch_folder;
+pub use clinch_sql::{limit_statement_memory, use_scratch_folder};
 pub use collections::{AsMapKey, Items, List, Map, MapKey, MapPrefix};
 pub use context::conn::{Access, CLOSE_REASON_MAX, Conn, ConnHooks, ConnSeat, Frame, Visit};
 pub use context::ctx::Ctx;
@@ -68,7 +68,7 @@ pub use raw_http::{HttpAnswer, HttpAsked, serve_request};
 pub use ts_rs;
 pub use workflow::flow::{Flow, Receive, Step, StepCall, Winner};
 pub use workflow::handle::{FlowCall, FlowHandle};
-pub use workflow::runs::{refuse_workflow, resume_workflows};
+pub use workflow::runs::{refuse_workflow, resume_workflows, workflow_heads};
 pub use workflow::view::{FlowEntry, FlowHistory, FlowStatus, parked_workflows};
 pub use workflow::{WORKFLOW_KEYS, Workflow, WorkflowFn, is_workflow_action};
 

@@ -67,6 +67,8 @@ pub struct Context {
     pub resumed: Box<dyn Fn() -> Option<WallMs> + Send + Sync>,
     /// Decides whether the shard may store more.
     pub room: Arc<dyn crate::space::Room>,
+    /// Decides whether more actors may be awake.
+    pub memory: Arc<dyn crate::memory::Memory>,
     /// Returns the replicas of the shard.
     pub replicas: Box<dyn Fn() -> Replicas + Send + Sync>,
     /// Makes a span part of the trace that the headers of a request name.

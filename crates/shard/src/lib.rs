@@ -15,6 +15,7 @@
 //! | `sends` | the outbox and its limit, failed sends |
 //! | `connections` | connections, subscriptions, delivery |
 //! | `regions` | homes, moves and copies |
+//! | `memory` | which actors sleep early when memory is short |
 //! | `space` | what turns add to the store, and the sizes of namespaces |
 //! | `split` | a shard's part in its split |
 //! | `backup` | which records a backup has, and how a restored shard waits |
@@ -36,6 +37,7 @@ mod durable;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod memory;
 mod metric_names;
 pub mod overview;
 mod regions;
@@ -64,7 +66,7 @@ pub use split::slots::{first_record, given_slots, goes_along};
 pub use store::changes::Changes;
 pub use store::config::ProposerConfig;
 pub use store::fault::Fault;
-pub use store::preload::Callee;
+pub use store::preload::{Callee, preload_call};
 pub use store::slot_set::SlotSet;
 
 pub(crate) use calls::reply::Release;

@@ -61,10 +61,7 @@ impl From<rusqlite::Error> for Error {
             ErrorCode::TooBig => Self::TooLarge(format!(
                 "a value or a row has more than {VALUE_MAX} bytes: split it into several rows"
             )),
-            ErrorCode::OutOfMemory => Self::TooLarge(format!(
-                "the statement needs more than {} MiB of memory: aggregate fewer rows, and check the conditions of its joins",
-                crate::memory::CALL_MAX >> 20
-            )),
+            ErrorCode::OutOfMemory => Self::TooLarge(crate::memory::exceeded()),
             // What SQLite says for a statement that consists of comments and white space.
             ErrorCode::ApiMisuse => Self::Failed("the text has no statement".into()),
             _ => Self::Failed(text),

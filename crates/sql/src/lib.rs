@@ -19,6 +19,7 @@ pub use connection::{Connection, EachRow, Ran};
 pub use error::Error;
 pub use file::{Access, Changes, Outside};
 pub use idle::Slot;
+pub use memory::limit_statement_memory;
 pub use migrations::{Snapshot, try_migrations, try_migrations_on};
 pub use scratch::use_scratch_folder;
 

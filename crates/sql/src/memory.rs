@@ -1,4 +1,4 @@
-//! Limits the memory that one call of SQLite allocates. SQLite's own limit is for the whole process, so one query would fail the others.
+//! Limits the memory that calls of SQLite allocate. SQLite's own limit is for the whole process, so one query would fail the others.
 //!
 //! Invariant: the allocator is SQLite's own, with a counter around it. Outside of [`limited`] nothing is refused, so other users of SQLite
 //! in the process are not affected.
@@ -7,11 +7,45 @@
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use rusqlite::ffi;
 
 /// Most bytes by which one call may grow SQLite's memory.
-pub(crate) const CALL_MAX: i64 = 256 << 20;
+const CALL_MAX: i64 = 256 << 20;
+/// Bytes that every call may allocate, whatever the others have. It takes more from the shared limit, in steps of this size.
+const STEP: i64 = 8 << 20;
+
+/// The limit that the running calls share, and what they have taken of it.
+static SHARED_MAX: AtomicI64 = AtomicI64::new(i64::MAX);
+static SHARED: AtomicI64 = AtomicI64::new(0);
+
+/// Limits the memory of all large statements of this process together.
+pub fn limit_statement_memory(bytes: u64) {
+    SHARED_MAX.store(i64::try_from(bytes).unwrap_or(i64::MAX), Ordering::Relaxed);
+}
+
+/// The error of a statement that has reached a limit.
+pub(crate) fn exceeded() -> String {
+    let remedy = "aggregate fewer rows, and check the conditions of its joins";
+    match WAS_SHARED.get() {
+        true => format!(
+            "the running statements need more than {} MiB of memory, a quarter of `memory-mib`: {remedy}",
+            SHARED_MAX.load(Ordering::Relaxed) >> 20
+        ),
+        false => format!(
+            "the statement needs more than {} MiB of memory: {remedy}",
+            CALL_MAX >> 20
+        ),
+    }
+}
+
+/// The bytes of one call.
+#[derive(Clone, Copy, Default)]
+struct Call {
+    grown: i64,
+    shared: i64,
+}
 
 /// The functions of SQLite's allocator.
 struct Allocator {
@@ -24,8 +58,10 @@ struct Allocator {
 static INNER: OnceLock<Allocator> = OnceLock::new();
 
 thread_local! {
-    /// The bytes that the call on this thread may still allocate. `None` outside of a call.
-    static LEFT: Cell<Option<i64>> = const { Cell::new(None) };
+    /// The call on this thread.
+    static CALL: Cell<Option<Call>> = const { Cell::new(None) };
+    /// Whether the last refusal on this thread was because of the shared limit.
+    static WAS_SHARED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Installs the counter. Call it once. SQLite allows that only before its first use in the process.
@@ -52,27 +88,45 @@ pub(crate) fn install() {
     unsafe { ffi::sqlite3_config(ffi::SQLITE_CONFIG_MALLOC, &raw const methods) };
 }
 
-/// Runs calls of SQLite, which get `SQLITE_NOMEM` beyond [`CALL_MAX`].
+/// Runs calls of SQLite, which get `SQLITE_NOMEM` beyond a limit.
 pub(crate) fn limited<T>(calls: impl FnOnce() -> T) -> T {
     /// Also restores the limit after a panic.
-    struct Restore(Option<i64>);
+    struct Restore(Option<Call>);
     impl Drop for Restore {
         fn drop(&mut self) {
-            LEFT.set(self.0);
+            if let Some(Call {
+                shared: shared @ 1.., ..
+            }) = CALL.replace(self.0)
+            {
+                SHARED.fetch_sub(shared, Ordering::Relaxed);
+            }
         }
     }
-    let _restore = Restore(LEFT.replace(Some(CALL_MAX)));
+    let _restore = Restore(CALL.replace(Some(Call::default())));
     calls()
 }
 
 /// Counts a change of the allocated bytes, unless it exceeds the limit.
 fn count(growth: c_int) -> bool {
-    let left = LEFT.get().map(|left| left - i64::from(growth));
-    let fits = left.is_none_or(|left| left >= 0);
-    if fits {
-        LEFT.set(left);
+    let Some(mut call) = CALL.get() else { return true };
+    call.grown += i64::from(growth);
+    while call.grown > STEP + call.shared {
+        let take =
+            |taken: i64| Some(taken + STEP).filter(|taken| *taken <= SHARED_MAX.load(Ordering::Relaxed));
+        if call.grown > CALL_MAX
+            || SHARED
+                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
+                .is_err()
+        {
+            WAS_SHARED.set(call.grown <= CALL_MAX);
+            call.grown -= i64::from(growth);
+            CALL.set(Some(call));
+            return false;
+        }
+        call.shared += STEP;
     }
-    fits
+    CALL.set(Some(call));
+    true
 }
 
 unsafe extern "C" fn counted_malloc(bytes: c_int) -> *mut c_void {

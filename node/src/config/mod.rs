@@ -138,7 +138,7 @@ pub struct StorageConfig {
     /// shorter when much data waits. Each checkpoint writes a changed actor once. A restart replays the log since the last checkpoint. Default: 5,000.
     pub checkpoint_ms: u64,
     /// Cache of the state store, in MiB; either engine uses about three times as much memory. Other
-    /// states of sleeping actors are read from disk or from the kernel's cache. Default: 4.
+    /// states of sleeping actors are read from disk or from the kernel's cache. Default: 0, which means a share of `memory-mib`.
     pub cache_mib: u64,
     /// Log that each shard keeps for replicas that lag behind, in MiB. Default: 16.
     pub retain_mib: u64,
@@ -148,7 +148,7 @@ impl Default for StorageConfig {
     fn default() -> Self {
         Self {
             checkpoint_ms: 5000,
-            cache_mib: 4,
+            cache_mib: 0,
             retain_mib: 16,
         }
     }
@@ -313,7 +313,7 @@ impl NodeConfig {
             ),
             ("proposer.queue-max", proposer.queue_max as u64, 1, 1 << 20),
             ("storage.checkpoint-ms", self.storage.checkpoint_ms, 10, 60_000),
-            ("storage.cache-mib", self.storage.cache_mib, 1, 1 << 20),
+            ("storage.cache-mib", self.storage.cache_mib, 0, 1 << 20),
             ("storage.retain-mib", self.storage.retain_mib, 1, 1 << 16),
         ];
         for (name, value, min, max) in ranges {
@@ -429,7 +429,7 @@ mod tests {
             ("proposer.batch-bytes-max", 1024, 4 << 20),
             ("proposer.queue-max", 1, 1 << 20),
             ("storage.checkpoint-ms", 10, 60_000),
-            ("storage.cache-mib", 1, 1 << 20),
+            ("storage.cache-mib", 0, 1 << 20),
             ("storage.retain-mib", 1, 1 << 16),
         ] {
             let with = |value: i64| {

@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ConfigError;
 
+/// The smallest memory budget.
+pub(crate) const MEMORY_MIB_MIN: u64 = 128;
+
 /// Additional settings of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -26,6 +29,8 @@ pub struct Tuning {
     pub log: String,
     /// Whether the node serves the example actors, if its program has them. Default: true.
     pub example_actors: bool,
+    /// The memory budget of the process, in MiB. Default: 0, which means three quarters of the machine or of its container.
+    pub memory_mib: u64,
     /// Additional settings of the section `cluster`.
     pub cluster: ClusterTuning,
     /// Additional settings of the section `http`.
@@ -47,6 +52,7 @@ impl Default for Tuning {
             auth: Auth::default(),
             log: String::new(),
             example_actors: true,
+            memory_mib: 0,
             cluster: ClusterTuning::default(),
             http: HttpTuning::default(),
             moves: MovesTuning::default(),
@@ -220,7 +226,9 @@ impl Tuning {
     /// # Errors
     /// Names the setting, its value and the allowed range.
     pub fn validate(self) -> Result<Self, ConfigError> {
+        let least = if self.memory_mib == 0 { 0 } else { MEMORY_MIB_MIN };
         for (name, value, min, max) in [
+            ("memory-mib", self.memory_mib, least, 1 << 24),
             ("storage.log-mib", self.storage.log_mib, 64, 1 << 20),
             ("storage.reserve-mib", self.storage.reserve_mib, 0, 1 << 20),
             ("storage.scrub-mib", self.storage.scrub_mib, 0, 1 << 20),

@@ -1,6 +1,6 @@
 //! Measures how busy the tasks of the shards on this node are.
 //!
-//! Not here: what follows from it (`clinch_membership::load`). Turns that wait run in tasks of their own, and are not measured.
+//! Not here: what follows from it (`clinch_membership::load`). Outside of that task, only slow turns count.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
@@ -34,9 +34,14 @@ struct Meter {
 }
 
 impl Meters {
-    /// Runs the task of a shard, and measures it until it ends.
-    pub(crate) async fn run(&self, shard: ShardId, owners: Owners, task: impl Future<Output = ()>) {
-        let busy = Arc::new(AtomicU64::new(0));
+    /// Runs the task of a shard, and adds its time to `busy` until it ends.
+    pub(crate) async fn run(
+        &self,
+        shard: ShardId,
+        owners: Owners,
+        busy: Arc<AtomicU64>,
+        task: impl Future<Output = ()>,
+    ) {
         let meter = Meter {
             busy: busy.clone(),
             owners,
@@ -117,7 +122,7 @@ mod tests {
                     tokio::time::sleep(Duration::from_secs(3)).await;
                 }
             };
-            running.run(SHARD, known, task).await;
+            running.run(SHARD, known, Arc::default(), task).await;
         });
         (meters, owners)
     }
@@ -163,7 +168,7 @@ mod tests {
             }
             assert!(asked.0.lock()[&SHARD].samples.len() <= SAMPLES as usize + 2);
         };
-        meters.run(SHARD, owners, task).await;
+        meters.run(SHARD, owners, Arc::default(), task).await;
         assert_eq!(meters.shares(ME, AVERAGE), BTreeMap::new());
     }
 }

@@ -18,7 +18,7 @@ mod waking;
 use std::sync::Arc;
 
 use clinch_raft::{respond, respond_to};
-use clinch_shard::overview::{CannotWake, ShardReport};
+use clinch_shard::overview::{CannotWake, HotActor, ShardReport};
 use clinch_shard::{Changes, CopyPart, DiscardStep, RemoteCaller, ReplyTo};
 use clinch_storage::GroupId;
 use clinch_transport::{Inbound, Responder};
@@ -62,6 +62,8 @@ pub(crate) enum ShardMsg {
     Report { reply: oneshot::Sender<ShardReport> },
     /// As `Report`, for the actors that cannot wake.
     CannotWake { reply: oneshot::Sender<CannotWake> },
+    /// The actors that have taken most time on this node.
+    Busiest { reply: oneshot::Sender<Vec<HotActor>> },
     /// Transfer the leadership to the node `to`, without failing a call. With `leaving`, the current owner is about to
     /// stop, and first puts actors to sleep, as with `Rest`.
     HandOff { to: NodeId, leaving: bool },

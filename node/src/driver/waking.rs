@@ -1,110 +1,176 @@
-//! Calls that wait while the records of their sleeping actors are read from the disk, side by side and on other threads.
+//! Calls that wait until their records are read from the disk, on other threads, or until the node has memory for their sleeping actors.
 //!
 //! Invariant: the calls to one actor keep their order. Whether an id and a key mean the same sleeping actor is not known before the read,
 //! so calls wait in one line for each slot. Calls to awake actors pass that line.
 //! Not here: which records are read (`clinch-shard`), whether the store is cold (`clinch-storage`).
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
 
-use clinch_shard::{Callee, ReplyTo, Shard};
-use clinch_storage::GroupReader;
-use clinch_types::{CallError, CallRequest, ShardId, Slot};
+use clinch_shard::memory::{Pressure, needs_memory};
+use clinch_shard::{Callee, Context, Prefetched, ReplyTo, Shard, preload_call};
+use clinch_types::{CallError, CallOp, CallRequest, Slot};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
+/// How often calls look for memory, and for how long no actor must have woken or fallen asleep before they are refused.
+const MEMORY_LOOK: Duration = Duration::from_millis(5);
+const MEMORY_WAIT: Duration = Duration::from_secs(5);
+
 /// A request, its deadline, and where its answer goes.
 pub(super) type Call = (Box<CallRequest>, Instant, ReplyTo);
 
-/// The waiting calls of one ownership.
+/// The waiting calls of one ownership. The first call of each line is in one of `reads`, `read` and `without_memory`.
 pub(super) struct Waking {
-    shard: ShardId,
-    reader: GroupReader,
+    shard: Arc<Context>,
     lines: BTreeMap<Slot, VecDeque<(Callee, Call)>>,
-    /// One for the first call of each line.
     reads: FuturesUnordered<BoxFuture<'static, Slot>>,
+    read: VecDeque<Slot>,
+    without_memory: VecDeque<Slot>,
+    /// Since when there was no memory, and when to look again.
+    shortage: Option<(Instant, Instant)>,
+    /// The number of awake actors at the last look.
+    awake: usize,
     calls: usize,
-    calls_max: usize,
 }
 
 impl Waking {
-    pub(super) fn new(shard: ShardId, reader: GroupReader, calls_max: usize) -> Self {
+    pub(super) fn new(shard: Arc<Context>) -> Self {
         Self {
             shard,
-            reader,
             lines: BTreeMap::new(),
             reads: FuturesUnordered::new(),
+            read: VecDeque::new(),
+            without_memory: VecDeque::new(),
+            shortage: None,
+            awake: 0,
             calls: 0,
-            calls_max,
         }
     }
 
     /// Keeps a call that has to wait. Returns any other.
-    pub(super) fn hold(&mut self, owner: &Shard, call: Call) -> Option<Call> {
-        if self.lines.is_empty() && !self.reader.is_cold() {
+    pub(super) fn hold(&mut self, owner: &Shard, found: Prefetched, call: Call) -> Option<Call> {
+        let is_cold = self.shard.reader.is_cold();
+        let is_short = || self.shard.memory.pressure() > Pressure::Low;
+        if self.lines.is_empty() && !is_cold && (found.was_awake() || !is_short()) {
             return Some(call);
         }
         let (callee, slot) = (Callee::of(&call.0.target), call.0.target.slot());
-        let waits = match (owner.awake(callee), self.lines.get(&slot)) {
-            (Some(id), Some(line)) => line.iter().any(|(earlier, _)| owner.awake(*earlier) == Some(id)),
-            (Some(_), None) => false,
-            (None, line) => line.is_some() || self.reader.is_cold(),
+        let line = self.lines.get(&slot);
+        let waits = match owner.awake(callee) {
+            Some(_) if is_cold && line.is_none() => matches!(call.0.op, CallOp::Keyed(_)),
+            Some(id) => line
+                .into_iter()
+                .flatten()
+                .any(|(earlier, _)| owner.awake(*earlier) == Some(id)),
+            None => line.is_some() || is_cold || is_short() || !self.without_memory.is_empty(),
         };
         if !waits {
             return Some(call);
         }
-        if self.calls >= self.calls_max {
-            let (what, limit) = (
-                format!("the queue of shard {}", self.shard),
-                self.calls_max as u64,
-            );
+        if self.calls >= self.shard.proposer.queue_max {
+            let (what, limit) = (format!("the queue of shard {}", self.shard.id), self.calls as u64);
             call.2.send(Err(CallError::Overloaded { what, limit }));
             return None;
         }
-        if !self.lines.contains_key(&slot) {
-            self.read(slot, callee);
-        }
+        let is_first = line.is_none();
         self.lines.entry(slot).or_default().push_back((callee, call));
         self.calls += 1;
+        if is_first {
+            self.begin_read(owner, slot);
+        }
         None
     }
 
-    fn read(&mut self, slot: Slot, callee: Callee) {
-        let read = self
-            .reader
-            .preload(move |store| callee.preload(store).unwrap_or_default());
+    fn begin_read(&mut self, owner: &Shard, slot: Slot) {
+        if !self.shard.reader.is_cold() {
+            return self.read.push_back(slot);
+        }
+        let (callee, (request, ..)) = &self.lines[&slot][0];
+        let read = preload_call(&self.shard, request, owner.awake(*callee).is_some());
         self.reads.push(Box::pin(async move {
             read.await;
             slot
         }));
     }
 
-    /// Waits for a read, and returns the calls that it was for. They must be admitted before any other. Safe to cancel.
-    pub(super) async fn ready(&mut self) -> Vec<Call> {
-        let Some(slot) = self.reads.next().await else {
-            return std::future::pending().await;
+    /// Waits until [`Waking::pop`] may return calls. Safe to cancel.
+    pub(super) async fn ready(&mut self) {
+        let look_at = self.shortage.map(|(_, at)| at);
+        match (self.lines.is_empty(), self.without_memory.is_empty()) {
+            (true, _) => std::future::pending().await,
+            _ if !self.read.is_empty() => {}
+            (_, true) => self.read.extend(self.reads.next().await),
+            _ => {
+                if let Some(at) = look_at {
+                    tokio::time::sleep_until(at).await;
+                }
+            }
+        }
+    }
+
+    /// The next calls to one actor. They must be admitted before any other.
+    pub(super) fn pop(&mut self, owner: &mut Shard) -> Option<(Vec<Call>, Prefetched)> {
+        if self.lines.is_empty() {
+            return None;
+        }
+        while let Some(Some(slot)) = futures_util::FutureExt::now_or_never(self.reads.next()) {
+            self.read.push_back(slot);
+        }
+        while let Some(slot) = self.read.pop_front() {
+            if !self.wakes(owner, slot) {
+                return Some((self.take(owner, slot), Prefetched::default()));
+            }
+            self.without_memory.push_back(slot);
+        }
+        let (slot, now) = (*self.without_memory.front()?, Instant::now());
+        // An earlier shortage may have ended unseen.
+        self.shortage.take_if(|(_, at)| *at + MEMORY_WAIT < now);
+        if self.shortage.is_none_or(|(_, at)| at <= now) {
+            let has_shrunk = owner.awake_count() < std::mem::replace(&mut self.awake, owner.awake_count());
+            let since = self
+                .shortage
+                .filter(|_| !has_shrunk)
+                .map_or(now, |(since, _)| since);
+            self.shortage = (!owner.make_room()).then_some((since, now + MEMORY_LOOK));
+        }
+        let found = match self.shortage.filter(|_| self.wakes(owner, slot)) {
+            None => Prefetched::default(),
+            Some((since, _)) if now >= since + MEMORY_WAIT => Prefetched::WITHOUT_MEMORY,
+            Some(_) => return None,
         };
-        let (mut line, mut ready) = (self.lines.remove(&slot).unwrap_or_default(), Vec::new());
-        let first = line.front().map(|(callee, _)| *callee);
-        while let Some((_, call)) = line.pop_front_if(|(callee, _)| Some(*callee) == first) {
-            ready.push(call);
+        self.without_memory.pop_front();
+        Some((self.take(owner, slot), found))
+    }
+
+    /// Whether the first call of a line needs memory.
+    fn wakes(&self, owner: &Shard, slot: Slot) -> bool {
+        let (callee, (request, ..)) = &self.lines[&slot][0];
+        needs_memory(&request.op) && !request.if_active && owner.awake(*callee).is_none()
+    }
+
+    /// Removes the first calls of a line that are alike.
+    fn take(&mut self, owner: &Shard, slot: Slot) -> Vec<Call> {
+        let (mut line, mut calls) = (self.lines.remove(&slot).unwrap_or_default(), Vec::new());
+        let kind = |(callee, call): &(Callee, Call)| (*callee, needs_memory(&call.0.op), call.0.if_active);
+        let first = line.front().map(kind);
+        while let Some((_, call)) = line.pop_front_if(|next| Some(kind(next)) == first) {
+            calls.push(call);
         }
-        if let Some((next, _)) = line.front() {
-            self.read(slot, *next);
+        if !line.is_empty() {
             self.lines.insert(slot, line);
+            self.begin_read(owner, slot);
         }
-        self.calls -= ready.len();
-        ready
+        self.calls -= calls.len();
+        calls
     }
 
     /// Returns all calls, at the end of the ownership.
     pub(super) fn take_all(&mut self) -> impl Iterator<Item = Call> + use<> {
-        self.reads.clear();
-        self.calls = 0;
-        std::mem::take(&mut self.lines)
-            .into_values()
-            .flatten()
-            .map(|(_, call)| call)
+        let lines = std::mem::replace(self, Self::new(self.shard.clone())).lines;
+        lines.into_values().flatten().map(|(_, call)| call)
     }
 }

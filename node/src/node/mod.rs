@@ -49,6 +49,7 @@ use crate::control::{Control, end_if_removed};
 use crate::driver::CopyTimes;
 use crate::driver::{Owners, Suspensions};
 use crate::health::{AgreedClock, Health};
+use crate::memory::NodeMemory;
 use crate::platform::Platform;
 use crate::replicas::LocalReplicas;
 use crate::replicas::backup::Backups;
@@ -303,6 +304,7 @@ impl Node {
             fatal: refused.clone(),
             map_version: Arc::new(AtomicU64::new(0)),
             threads: threads.clone(),
+            memory: NodeMemory::start(tuning, driver, &work)?,
             copy_times: CopyTimes::default(),
             scrub_rate: tuning.storage.scrub_mib << 20,
         };

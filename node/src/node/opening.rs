@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
+use crate::memory::Budget;
 use crate::platform::PlatformStore;
 
 /// Opens the given store, or the files in `data-dir`. Files are opened on a thread, because a migration may take minutes, and the node
@@ -85,15 +86,20 @@ pub(crate) fn open_files(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result
         Volume::release_reserve(disk.dir());
         #[cfg(feature = "sql")]
         clinch_actor::use_scratch_folder(disk.dir());
-        let state = FileStore::open_with(
-            &disk,
-            tuning.storage.engine.wanted(),
-            config.storage.cache_mib << 20,
-        )?;
+        let budget = Budget::of(tuning);
+        #[cfg(feature = "sql")]
+        clinch_actor::limit_statement_memory(budget.bytes() / 4);
+        let engine = tuning.storage.engine.wanted();
+        let state = match config.storage.cache_mib {
+            0 => FileStore::open_sized(&disk, engine, budget.store_cache(), budget.large_values())?,
+            mib => FileStore::open_with(&disk, engine, mib << 20)?,
+        };
+        let usual = StorageOptions::default().with_log_of(log_bytes(config, tuning));
         let options = StorageOptions {
             retain_bytes: config.storage.retain_mib << 20,
             verify: tuning.storage.verify,
-            ..StorageOptions::default().with_log_of(log_bytes(config, tuning))
+            waiting_bytes_max: usual.waiting_bytes_max.min(budget.waiting_writes()),
+            ..usual
         };
         Storage::open(options, Arc::new(disk), Arc::new(state))
     };

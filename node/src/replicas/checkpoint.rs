@@ -16,6 +16,8 @@ use clinch_seams::Tasks;
 /// How often the amount of pending data is checked. A checkpoint is due when it is large, or when the interval is over.
 const LOOK: Duration = Duration::from_millis(500);
 
+/// With a small memory budget, the writes of a part of that time can reach their limit.
+const STEPS: u32 = 10;
 /// A checkpoint of many small keys is put off to at most this many intervals, while more writes come.
 const INTERVALS_MAX: u32 = 6;
 
@@ -59,10 +61,10 @@ pub(crate) fn start(
                 .spawn(move || {
                     // The loop ends when the task below ends and drops the sender.
                     let mut rhythm = Rhythm::new(every);
-                    while stop_rx.recv_timeout(rhythm.look) == Err(std::sync::mpsc::RecvTimeoutError::Timeout)
-                    {
+                    while wait(&stop_rx, &worker, rhythm.look) {
                         let is_early = worker.condition().space() > Space::Ample
-                            && worker.backlog().written >= EARLY_BYTES;
+                            && worker.backlog().written >= EARLY_BYTES
+                            || worker.is_backlog_large();
                         if (rhythm.due(worker.backlog(), worker.log_presses()) || is_early)
                             && !take(&worker, &done_tx)
                         {
@@ -102,6 +104,19 @@ pub(crate) fn start(
         }
     }
     Ok(Checkpoints { gone })
+}
+
+/// Waits for the next check, or until the writes that wait come near their limit. Returns `false` when the node stops.
+fn wait(stop: &std::sync::mpsc::Receiver<()>, storage: &Storage, time: Duration) -> bool {
+    for _ in 0..STEPS {
+        if stop.recv_timeout(time / STEPS) != Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+            return false;
+        }
+        if storage.is_backlog_large() {
+            break;
+        }
+    }
+    true
 }
 
 /// Decides when the next checkpoint is due. It counts the checks since the last one.

@@ -38,6 +38,7 @@ use crate::config::NodeConfig;
 use crate::control::Control;
 use crate::driver::{CopyTimes, Owners, ShardContext, ShardEnds, ShardMsg, ShardTask, Suspensions, group_of};
 use crate::health::ShardRoom;
+use crate::memory::NodeMemory;
 use crate::rpc::Dispatcher;
 use reopen::{Reopen, Replica};
 use unopened::{Unopened, keeps};
@@ -69,6 +70,7 @@ pub(crate) struct LocalReplicas {
     pub(crate) fatal: watch::Sender<Option<String>>,
     pub(crate) map_version: Arc<AtomicU64>,
     pub(crate) threads: Watchdog,
+    pub(crate) memory: Arc<NodeMemory>,
     pub(crate) copy_times: CopyTimes,
     /// Bytes per second that the scrub reads at most.
     pub(crate) scrub_rate: u64,
@@ -227,9 +229,11 @@ impl LocalReplicas {
             resumed: Box::new(move || restore.borrow().as_deref().and_then(ClusterState::resumed)),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             room: ShardRoom::new(id, &self.dispatcher.health, self.control.watch()),
+            memory: self.memory.clone(),
             continue_trace,
             turns: AtomicU64::new(1),
         };
+        let busy = shard.thread.times.busy();
         let context = ShardContext {
             shard: Arc::new(shard),
             config: self.config.clone(),
@@ -249,7 +253,7 @@ impl LocalReplicas {
         let (tasks, meters) = (self.tasks.clone(), self.control.meters().clone());
         let (reopen, mut reason) = oneshot::channel();
         self.tasks.spawn(async move {
-            meters.run(id, owners.clone(), task.run()).await;
+            meters.run(id, owners.clone(), busy, task.run()).await;
             if !tasks.stop().is_cancelled() {
                 // The replica was closed.
                 tasks.spawn_until_stop(async move {

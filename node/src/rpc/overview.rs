@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_raft::respond;
-use clinch_shard::overview::{CallsReport, CannotWake, ShardReport};
+use clinch_shard::overview::{CallsReport, CannotWake, HotActor, ShardReport};
 use clinch_transport::{Inbound, PeerId, Refusal, RefusalCode};
 use clinch_types::{Incarnation, codec};
 use tokio::sync::oneshot;
@@ -18,12 +18,14 @@ use crate::driver::{ShardHandle, ShardMsg};
 const SHARD_MAX: Duration = Duration::from_millis(400);
 
 /// The requests of the kind `OVERVIEW`. Add cases only at the end.
-#[derive(Encode, Decode)]
+#[derive(Clone, Copy, Encode, Decode)]
 pub(crate) enum OverviewRequest {
     /// → [`NodeReport`].
     Report,
     /// → [`CannotWake`].
     CannotWake,
+    /// → a list of [`HotActor`].
+    Busiest,
 }
 
 /// See the module.
@@ -54,6 +56,10 @@ impl Dispatcher {
         shards.into_iter().sum()
     }
 
+    pub(crate) async fn busiest(&self) -> Vec<HotActor> {
+        self.ask_owned(|reply| ShardMsg::Busiest { reply }).await.concat()
+    }
+
     async fn ask_owned<T>(&self, question: fn(oneshot::Sender<T>) -> ShardMsg) -> Vec<T> {
         let asked = self.shards().into_iter().map(|shard| report_of(shard, question));
         futures_util::future::join_all(asked)
@@ -77,6 +83,9 @@ impl Dispatcher {
             (Ok(OverviewRequest::CannotWake), Some(me)) => self
                 .tasks
                 .spawn_until_stop(async move { respond(inbound, &me.cannot_wake().await) }),
+            (Ok(OverviewRequest::Busiest), Some(me)) => self
+                .tasks
+                .spawn_until_stop(async move { respond(inbound, &me.busiest().await) }),
             (Err(error), _) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
             (_, None) => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
         }

@@ -15,3 +15,6 @@ pub(crate) const SPANS_DROPPED: &str = "node.spans.dropped.count";
 pub(crate) const SHARD_BATCH_TURNS: &str = "node.shard.batch.turns";
 /// Completed passes of the scrub over all replicas of this node.
 pub(crate) const SCRUB_PASSES: &str = "node.scrub.passes";
+/// The resident memory of the process without the pages of files, and its budget.
+pub(crate) const MEMORY_USED: &str = "node.memory.used.bytes";
+pub(crate) const MEMORY_BUDGET: &str = "node.memory.budget.bytes";

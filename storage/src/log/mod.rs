@@ -28,10 +28,11 @@ use tokio::sync::{Notify, oneshot};
 use self::driver::DriverHandle;
 use self::state::{Found, LogState};
 use self::writer::LogWriter;
+use crate::blocking::blocking;
 use crate::disk::Disk;
 use crate::error::Poison;
 use crate::raft::{self, Entry, IoFlushed, LogId, TypeConfig, Vote};
-use crate::{GroupId, OpenError, StorageOptions};
+use crate::{Driver, GroupId, OpenError, StorageOptions};
 
 /// State shared by the readers, the groups and the writer.
 pub(crate) struct Shared {
@@ -64,6 +65,7 @@ pub(crate) struct Log {
     shared: Arc<Shared>,
     read_bytes_max: u64,
     segment_bytes: u64,
+    driver: Driver,
     // Dropped with the last handle. This stops the writer.
     _driver: DriverHandle,
 }
@@ -96,6 +98,7 @@ impl Log {
             shared,
             read_bytes_max: options.read_bytes_max,
             segment_bytes: options.segment_bytes,
+            driver: options.driver,
             _driver: driver,
         })
     }
@@ -222,8 +225,7 @@ impl Log {
                     offset,
                     term,
                     index,
-                } => segment
-                    .read(offset, group, term, index)
+                } => blocking(self.driver, || segment.read(offset, group, term, index))
                     .map_err(|error| self.shared.poison.set(format!("the log cannot be read: {error}"))),
             })
             .collect()

@@ -15,10 +15,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::applied::Applied;
+use super::cold::Reads;
 use super::generation::Held;
 use super::keys::{self, PREFIX};
 use super::overlay::Overlay;
-use super::preload::ReadTimes;
 use super::waiting::Waiting;
 use crate::digest::GroupDigest;
 use crate::error::Poison;
@@ -57,6 +57,15 @@ pub(crate) struct State {
     pub(crate) replaced: u64,
     /// Bytes of the entries applied since the start of the node.
     pub(crate) written: u64,
+    /// The number of finished checkpoints.
+    pub(crate) checkpoints: u64,
+}
+
+impl State {
+    /// Grows whenever the stored value of a key that is not in the overlay may have changed.
+    pub(crate) fn store_version(&self) -> u64 {
+        self.replaced + self.checkpoints
+    }
 }
 
 pub(crate) struct Cell {
@@ -64,7 +73,7 @@ pub(crate) struct Cell {
     pub(crate) driver: Driver,
     pub(crate) store: Arc<dyn StateStore>,
     pub(crate) digest: GroupDigest,
-    pub(crate) reads: ReadTimes,
+    pub(crate) reads: Reads,
     pub(crate) poison: Poison,
     /// Shared by all groups.
     pub(crate) waiting: Arc<Waiting>,
@@ -98,13 +107,14 @@ impl Cell {
             copying: VecDeque::new(),
             replaced: 0,
             written: 0,
+            checkpoints: 0,
         };
         Self {
             group,
             driver,
             store,
             digest,
-            reads: ReadTimes::default(),
+            reads: Reads::default(),
             poison,
             waiting,
             state: RwLock::new(state),
@@ -145,18 +155,14 @@ impl Cell {
         Err(io::Error::new(io::ErrorKind::WouldBlock, text))
     }
 
-    pub(crate) fn get(&self, state: &State, key: &[u8]) -> io::Result<Option<Bytes>> {
-        match state.overlay.get(key) {
-            Some(held) => Ok(held.value.clone()),
-            None => self.guard(
-                self.reads
-                    .measure(|| self.store.get(&keys::data(self.group, key))),
-            ),
-        }
-    }
-
-    /// Returns up to `limit` pairs of a range. Stops early after `bytes_max` bytes.
-    pub(crate) fn scan(&self, state: &State, scan: Scan<'_>) -> io::Result<Vec<(Bytes, Bytes)>> {
+    /// Returns up to `limit` pairs of a range. Stops early after `bytes_max` bytes. With `only_warm`, it fails with `Interrupted` as soon as
+    /// the group is cold.
+    pub(crate) fn scan(
+        &self,
+        state: &State,
+        scan: Scan<'_>,
+        only_warm: bool,
+    ) -> io::Result<Vec<(Bytes, Bytes)>> {
         let mut out = Output {
             pairs: Vec::new(),
             bytes: 0,
@@ -177,7 +183,14 @@ impl Cell {
             let room = scan.bytes_max.saturating_sub(out.bytes);
             let room = room.saturating_add(want * PREFIX);
             let range = (keys::as_slice(&low), keys::as_slice(&high));
-            let found = self.guard(self.store.scan_bytes(range, want, room, scan.reverse))?;
+            if only_warm && self.reads.times.is_cold() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            let (found, _) = self
+                .reads
+                .times
+                .measure(|| self.store.scan_bytes(range, want, room, scan.reverse));
+            let found = self.guard(found)?;
             let bytes: usize = found.iter().map(|(k, v)| k.len() + v.len()).sum();
             fetched += found.len();
             let more = found.len() == want || bytes >= room;

@@ -104,6 +104,7 @@ impl Written {
         let stored = state.overlay.thaw();
         self.cell.waiting.moved(before, state.overlay.cost());
         state.flushed = self.applied;
+        state.checkpoints += 1;
         state.phase = Phase::Idle;
         drop(state);
         self.cell.idle.notify_waiters();

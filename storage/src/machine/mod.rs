@@ -7,13 +7,13 @@ pub(crate) mod applied;
 mod backlog;
 pub(crate) mod cell;
 pub(crate) mod checkpoint;
+mod cold;
 mod generation;
 mod inline_key;
 pub(crate) mod keys;
 #[cfg(any(test, feature = "test-util"))]
 mod memory;
 mod overlay;
-mod preload;
 mod reader;
 mod refound;
 pub(crate) mod waiting;
@@ -31,7 +31,6 @@ pub use self::backlog::Backlog;
 use self::cell::{Cell, Phase, State};
 #[cfg(any(test, feature = "test-util"))]
 pub use self::memory::MemoryGroup;
-pub use self::preload::Preloader;
 pub use self::reader::{GroupReader, GroupStats};
 pub use self::walk::Walk;
 use crate::blocking::blocking;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::cell::{Cell, Scan};
-use super::preload::{self, Preloader};
+use super::cold;
 use super::walk::Walk;
 use crate::GroupId;
 use crate::raft::LogId;
@@ -48,9 +48,20 @@ impl GroupReader {
     /// # Errors
     /// When the group is not ready or the storage is poisoned.
     pub fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        let state = self.cell.state.read();
-        self.cell.check_ready(&state)?;
-        self.cell.get(&state, key)
+        loop {
+            let state = self.cell.state.read();
+            self.cell.check_ready(&state)?;
+            if let Some(held) = state.overlay.get(key) {
+                return Ok(held.value.clone());
+            }
+            let (version, replaced) = (state.store_version(), state.replaced);
+            // Entries are applied while the disk is read. A checkpoint stores only values that the key has had since now.
+            drop(state);
+            let stored = cold::get(&self.cell, key, version)?;
+            if self.cell.state.read().replaced == replaced {
+                return Ok(stored);
+            }
+        }
     }
 
     /// The first `limit` pairs of a range in ascending order of keys, or the last ones in descending order. All pairs
@@ -65,18 +76,13 @@ impl GroupReader {
         limit: usize,
         reverse: bool,
     ) -> io::Result<Vec<(Bytes, Bytes)>> {
-        let state = self.cell.state.read();
-        self.cell.check_ready(&state)?;
-        self.cell.scan(
-            &state,
-            Scan {
-                start,
-                end,
-                limit,
-                bytes_max: usize::MAX,
-                reverse,
-            },
-        )
+        self.read(Scan {
+            start,
+            end,
+            limit,
+            bytes_max: usize::MAX,
+            reverse,
+        })
     }
 
     /// The next pairs after a key, at most `limit`. Ends early after about `bytes`, because entries are applied only after the read.
@@ -85,31 +91,40 @@ impl GroupReader {
     /// # Errors
     /// When the group is not ready or the storage is poisoned.
     pub fn page(&self, after: &[u8], limit: usize, bytes: usize) -> io::Result<Vec<(Bytes, Bytes)>> {
-        let state = self.cell.state.read();
-        self.cell.check_ready(&state)?;
-        self.cell.scan(
-            &state,
-            Scan {
-                start: Bound::Excluded(after),
-                end: Bound::Unbounded,
-                limit,
-                bytes_max: bytes,
-                reverse: false,
-            },
-        )
+        self.read(Scan {
+            start: Bound::Excluded(after),
+            end: Bound::Unbounded,
+            limit,
+            bytes_max: bytes,
+            reverse: false,
+        })
+    }
+
+    fn read(&self, scan: Scan<'_>) -> io::Result<Vec<(Bytes, Bytes)>> {
+        let locked = |only_warm| {
+            let state = self.cell.state.read();
+            self.cell.check_ready(&state)?;
+            self.cell.scan(&state, scan, only_warm)
+        };
+        match locked(true) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {
+                self.blocking(|| cold::prepare_scan(&self.cell, scan).and_then(|()| locked(false)))
+            }
+            found => found,
+        }
     }
 
     /// Whether recent reads have waited for the disk, so that [`GroupReader::preload`] is worth its cost.
     pub fn is_cold(&self) -> bool {
-        self.cell.reads.is_cold()
+        self.cell.reads.times.is_cold()
     }
 
     /// Runs reads on another thread. Afterwards the same keys are probably in memory.
-    pub fn preload<F: FnOnce(&Preloader) + Send + 'static>(
+    pub fn preload<F: FnOnce() + Send + 'static>(
         &self,
         reads: F,
     ) -> impl Future<Output = ()> + Send + use<F> {
-        preload::run(Arc::clone(&self.cell), reads)
+        cold::preload(self.cell.driver, reads)
     }
 
     /// Runs reads on this thread, while another thread of the runtime takes over its other tasks.

@@ -31,6 +31,11 @@ impl Waiting {
         }
     }
 
+    /// Whether a checkpoint should begin, so that it ends before the limit is reached.
+    pub(crate) fn is_half_full(&self) -> bool {
+        self.bytes() >= self.max / 2
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }

@@ -4,7 +4,7 @@ use super::Finding;
 
 const ROOT: &str = "node/src/";
 /// From the top to the bottom.
-const FOLDERS: [&str; 12] = [
+const FOLDERS: [&str; 13] = [
     "cli",
     "simulate",
     "node",
@@ -14,6 +14,7 @@ const FOLDERS: [&str; 12] = [
     "control",
     "driver",
     "health",
+    "memory",
     "config",
     "telemetry",
     "platform",

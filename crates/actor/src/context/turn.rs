@@ -677,7 +677,7 @@ impl Turn {
     }
 
     /// Reads the effects recorded so far.
-    pub(crate) fn peek<T>(&self, look: impl FnOnce(&Effects) -> T) -> T {
+    pub fn peek<T>(&self, look: impl FnOnce(&Effects) -> T) -> T {
         look(&self.ledger.lock().effects)
     }
 

@@ -107,6 +107,11 @@ fn unfinished(turn: &Arc<Turn>) -> Vec<Workflow> {
         .collect()
 }
 
+/// The prefix of the KV keys that [`resume_workflows`] reads.
+pub fn workflow_heads() -> Vec<u8> {
+    records::head_key("")
+}
+
 /// The work that continues the unfinished runs of an actor that has woken.
 pub fn resume_workflows(turn: &Arc<Turn>) -> Vec<Spawn> {
     unfinished(turn)

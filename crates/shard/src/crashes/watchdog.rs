@@ -13,22 +13,36 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::crashes::notes::CrashNotes;
 use crate::metric_names::TURNS_BLOCKING;
+use crate::overview::TurnTimes;
 use crate::runtime::pool::Pool;
+use crate::runtime::slow::SlowActions;
 use clinch_seams::Tasks;
 
 /// Time between two checks of all shards: much shorter than the election timeout.
 const LOOK: Duration = Duration::from_millis(50);
 /// Time after which a blocking turn is logged. It is logged again whenever this time has doubled.
 const LONG: Duration = Duration::from_secs(1);
+/// Threads for slow turns while the store is cold.
+const DISK_THREADS: usize = 8;
+/// Further threads for slow turns, beyond one for each processor.
+const SPARE_THREADS: usize = 64;
 
 /// The turns that run now on the threads of a node's shards. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Watchdog {
     threads: Arc<Mutex<Vec<Arc<Mutex<Seen>>>>>,
-    /// One permit for each turn that the node may offload. There are none until a thread watches them.
-    offload_permits: Arc<OnceLock<Arc<Semaphore>>>,
+    /// There are none until a thread watches the turns.
+    permits: Arc<OnceLock<Permits>>,
     /// The threads for turns with SQL. A simulation has none.
     pool: Arc<OnceLock<Arc<Pool>>>,
+}
+
+/// One permit for each turn that the node may run on another thread.
+struct Permits {
+    processor_count: usize,
+    disk: Arc<Semaphore>,
+    processors: Arc<Semaphore>,
+    spare: Arc<Semaphore>,
 }
 
 struct Seen {
@@ -44,12 +58,16 @@ struct Seen {
 pub struct ShardThread {
     seen: Arc<Mutex<Seen>>,
     watchdog: Watchdog,
+    pub(crate) slow: SlowActions,
+    /// The times of the turns.
+    pub times: TurnTimes,
 }
 
 /// The right to run one turn on another thread.
 pub(crate) struct Offload {
     pub(crate) thread: ShardThread,
     _permit: OwnedSemaphorePermit,
+    _own: Option<OwnedSemaphorePermit>,
 }
 
 impl Watchdog {
@@ -64,6 +82,8 @@ impl Watchdog {
         ShardThread {
             seen,
             watchdog: self.clone(),
+            slow: SlowActions::default(),
+            times: TurnTimes::default(),
         }
     }
 
@@ -77,10 +97,12 @@ impl Watchdog {
         }
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         self.pool.get_or_init(|| Pool::new(processors));
-        if processors > 1 {
-            self.offload_permits
-                .get_or_init(|| Arc::new(Semaphore::new(processors)));
-        }
+        self.permits.get_or_init(|| Permits {
+            processor_count: processors,
+            disk: Arc::new(Semaphore::new(DISK_THREADS)),
+            processors: Arc::new(Semaphore::new(processors)),
+            spare: Arc::new(Semaphore::new(SPARE_THREADS)),
+        });
         let (stop_tx, stop_rx) = std::sync::mpsc::channel::<()>();
         let (runtime, noting) = (tokio::runtime::Handle::current(), tasks.clone());
         std::thread::Builder::new()
@@ -122,13 +144,15 @@ impl Watchdog {
             let actor = &turn.actor;
             tracing::error!(
                 actor = %actor.id, name = %actor.name, key = %actor.key, turn = turn.what, ran_ms = ran.as_millis() as u64,
-                "a turn blocks its thread: no other actor of its shard is served. Waiting belongs into `.await`, long \
+                "a turn blocks its thread, which may delay other actors. Waiting belongs into `.await`, long \
                  computing into `tokio::task::spawn_blocking`"
             );
             if let Some(notes) = notes {
                 let thread = ShardThread {
                     seen: shard,
                     watchdog: self.clone(),
+                    slow: SlowActions::default(),
+                    times: TurnTimes::default(),
                 };
                 tasks.spawn_until_stop(thread.keep_note(notes, turn));
             }
@@ -151,18 +175,84 @@ impl ShardThread {
 
     /// The right to offload a turn of this shard, if a permit is free.
     pub(crate) fn offload(&self) -> Option<Offload> {
-        let permit = self
+        let permits = self
             .watchdog
-            .offload_permits
+            .permits
+            .get()
+            .filter(|permits| permits.processor_count > 1)?;
+        Some(self.with_permit(permits.processors.clone().try_acquire_owned().ok()?))
+    }
+
+    /// Whether a turn is slow, and the node has other threads for it.
+    pub(crate) fn is_slow(&self, turn: &Turn) -> bool {
+        self.slow.has(turn) && self.is_watched()
+    }
+
+    /// Whether the node has real threads.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.watchdog.permits.get().is_some()
+    }
+
+    /// Runs a poll of a turn outside of the shard's task, and notes its time.
+    pub(crate) fn measure<T>(&self, turn: &Turn, poll: impl FnOnce() -> T) -> T {
+        let began = tokio::time::Instant::now();
+        let polled = poll();
+        let took = began.elapsed();
+        self.slow.note(turn, took);
+        self.times.note(turn.actor.id, took);
+        if self.slow.has(turn) {
+            self.times.note_busy(took);
+        }
+        polled
+    }
+
+    /// Waits for the right to offload a slow turn. While the store `is_cold`, the turn probably needs the disk rather than a processor.
+    pub(crate) async fn wait_for_offload(&self, turn: &Turn, is_cold: bool) -> Offload {
+        let permits = self
+            .watchdog
+            .permits
+            .get()
+            .expect("no turn is slow without permits");
+        // The reads of one actor may run together, and must not take all threads.
+        let own = self
+            .slow
+            .threads_of(turn.actor.id, permits.processor_count)
+            .acquire_owned()
+            .await;
+        let usual = if is_cold {
+            &permits.disk
+        } else {
+            &permits.processors
+        };
+        let permit = match tokio::time::timeout(self.slow.patience(turn), usual.clone().acquire_owned()).await
+        {
+            Ok(permit) => permit,
+            Err(_) => permits.spare.clone().acquire_owned().await,
+        };
+        Offload {
+            _own: own.ok(),
+            ..self.with_permit(permit.expect("the semaphores are never closed"))
+        }
+    }
+
+    /// The right to block a thread of the runtime, which is then replaced.
+    pub(crate) fn spare_thread(&self) -> Option<OwnedSemaphorePermit> {
+        self.watchdog
+            .permits
             .get()?
+            .spare
             .clone()
             .try_acquire_owned()
-            .ok()?;
+            .ok()
+    }
+
+    fn with_permit(&self, permit: OwnedSemaphorePermit) -> Offload {
         let notes = self.seen.lock().notes.clone();
-        Some(Offload {
+        Offload {
             thread: self.watchdog.enter(notes),
             _permit: permit,
-        })
+            _own: None,
+        }
     }
 
     /// The threads for turns with SQL, unless they run in place.

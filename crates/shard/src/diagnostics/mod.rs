@@ -45,14 +45,14 @@ impl Diagnostics {
         }
     }
 
-    /// Records the end of an exclusive turn. `here`: it ran in place, and used the time of the shard's task.
+    /// Records the end of an exclusive turn. `is_timed`: it held a thread, so its time counts towards a hot actor.
     pub(crate) fn note_exclusive(
         &mut self,
         id: ActorId,
         turn: &Turn,
         running: &Running,
         outcome: &Outcome<Exclusive>,
-        (at, here): (Instant, bool),
+        (at, is_timed): (Instant, bool),
     ) -> u64 {
         let error = match outcome {
             Outcome::Done((_, result)) => result.as_ref().err(),
@@ -70,7 +70,7 @@ impl Diagnostics {
             exclusive: true,
             at,
         };
-        self.count(&ending, here);
+        self.count(&ending, is_timed);
         self.turns.ended(&ending, outcome, error)
     }
 
@@ -81,7 +81,7 @@ impl Diagnostics {
         begun: Begun,
         call: &PendingCall,
         outcome: &Outcome<Result<Vec<u8>, Error>>,
-        (at, here): (Instant, bool),
+        (at, is_timed): (Instant, bool),
     ) {
         let error = match outcome {
             Outcome::Done(result) => result.as_ref().err(),
@@ -95,7 +95,7 @@ impl Diagnostics {
             exclusive: false,
             at,
         };
-        self.count(&ending, here);
+        self.count(&ending, is_timed);
         self.turns.ended(&ending, outcome, error);
     }
 
@@ -124,8 +124,8 @@ impl Diagnostics {
         self.turns.ended(&ending, &outcome, error)
     }
 
-    fn count(&mut self, ending: &Ending<'_>, here: bool) {
-        let time = if here {
+    fn count(&mut self, ending: &Ending<'_>, is_timed: bool) {
+        let time = if is_timed {
             ending.at.saturating_duration_since(ending.begun.at)
         } else {
             Duration::ZERO

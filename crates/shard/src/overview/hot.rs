@@ -83,19 +83,24 @@ impl Hot {
     }
 
     pub(super) fn record(&mut self, actor: ActorId, now: Instant) {
+        self.add(actor, 1, now);
+    }
+
+    /// Counts as so many calls.
+    pub(super) fn add(&mut self, actor: ActorId, calls: u32, now: Instant) {
         self.roll(now);
-        self.present.calls += 1;
+        self.present.calls += u64::from(calls);
         let place = &mut self.present.places[usize::from(actor.as_bytes()[8 + self.byte])];
         if place.actor == actor {
-            place.votes += 1;
-            place.calls += 1;
-        } else if place.votes > 0 {
-            place.votes -= 1;
+            place.votes = place.votes.saturating_add(calls);
+            place.calls = place.calls.saturating_add(calls);
+        } else if place.votes >= calls {
+            place.votes -= calls;
         } else {
             *place = Place {
                 actor,
-                votes: 1,
-                calls: 1,
+                votes: calls - place.votes,
+                calls,
             };
         }
     }
@@ -115,16 +120,16 @@ impl Hot {
     pub(super) fn load(&mut self, now: Instant) -> Load {
         self.roll(now);
         let seconds = (now - self.earlier.began).as_secs_f64().max(1.0);
-        let mut calls = BTreeMap::<ActorId, u32>::new();
+        let mut calls = BTreeMap::<ActorId, u64>::new();
         let places = self.earlier.places.iter().chain(self.present.places.iter());
         for place in places.filter(|place| place.actor != ActorId::default()) {
-            *calls.entry(place.actor).or_default() += place.calls;
+            *calls.entry(place.actor).or_default() += u64::from(place.calls);
         }
         let mut calls = Vec::from_iter(calls);
         calls.sort_by_key(|(_, calls)| std::cmp::Reverse(*calls));
         let hottest = calls.into_iter().take(REPORTED).map(|(id, calls)| HotActor {
             id,
-            rate: f64::from(calls) / seconds,
+            rate: calls as f64 / seconds,
         });
         Load {
             rate: (self.earlier.calls + self.present.calls) as f64 / seconds,

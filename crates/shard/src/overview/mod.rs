@@ -1,6 +1,6 @@
 //! What the overview of the inspector shows of a shard: its calls (`counts`, `latency`, `hot`) and its actors (`census`).
 //!
-//! Invariant: nothing here changes what runs. A call that ends well costs no allocation, no atomic operation and no read of the
+//! Invariant: nothing here changes what runs. Counting a call that ends well costs no allocation, no atomic operation and no read of the
 //! clock.
 //! Not here: adding up the shards of a node and the nodes of a cluster (crate `clinch`).
 
@@ -9,6 +9,7 @@ pub(crate) mod census;
 mod counts;
 mod hot;
 mod latency;
+mod times;
 
 use bincode::{Decode, Encode};
 use clinch_types::{Epoch, ShardId};
@@ -18,6 +19,7 @@ pub(crate) use self::counts::Mark;
 pub use self::counts::{CallCounts, CallsReport, EndedCall, Failure, SlowCall, TYPES_MAX, TypeCalls};
 pub use self::hot::{HotActor, Load};
 pub use self::latency::bucket_ends_us;
+pub use self::times::TurnTimes;
 
 /// A shard, as its owner reports it.
 #[derive(Debug, Clone, PartialEq, Encode, Decode)]

@@ -54,6 +54,10 @@ impl Actors {
         self.awake.get_mut(id).map(|actor| &mut **actor)
     }
 
+    pub(crate) fn len(&self) -> usize {
+        self.awake.len()
+    }
+
     pub(crate) fn contains(&self, id: &ActorId) -> bool {
         self.awake.contains_key(id)
     }

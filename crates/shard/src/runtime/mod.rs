@@ -12,5 +12,8 @@ pub(crate) mod offload;
 pub(crate) mod pool;
 pub(crate) mod results;
 pub(crate) mod run;
+pub(crate) mod slices;
+pub(crate) mod slow;
 pub(crate) mod spawned;
 pub(crate) mod sql_turns;
+pub(crate) mod wakes;

@@ -9,12 +9,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use clinch_actor::{BoxFuture, Error, Life, StateArc};
+use clinch_actor::{BoxFuture, Error, Life, StateArc, Turn};
 use clinch_seams::Tasks;
 use clinch_types::{ActorId, code, group};
 use futures_util::FutureExt;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
+use crate::ShardThread;
 use crate::context::Ownership;
 use crate::regions::moves::Reported;
 use crate::sends::outbox::Attempt;
@@ -58,6 +60,8 @@ pub(crate) enum Ended {
     Quiet { id: ActorId, life: Arc<Life> },
     /// An attempt to deliver a send has ended.
     Sent(Attempt),
+    /// The records of an actor are read, which is to wake without a call.
+    Preloaded(Ownership, ActorId),
     /// A message about a move has ended.
     Reported(Ownership, Box<Reported>),
 }
@@ -117,4 +121,24 @@ pub(crate) fn timed_out(what: &str, limit: std::time::Duration) -> Error {
         code::ACTION_TIMED_OUT,
         format!("{what} ran longer than its limit of {} ms", limit.as_millis()),
     )
+}
+
+/// Polls a turn in a task. During a poll that will probably be slow, another thread takes over the other tasks.
+pub(crate) async fn poll_measured<T>(
+    thread: ShardThread,
+    turn: Arc<Turn>,
+    future: impl Future<Output = T>,
+) -> T {
+    let mut future = std::pin::pin!(future);
+    std::future::poll_fn(|task| {
+        let mut poll = || thread.measure(&turn, || future.as_mut().poll(task));
+        if thread.is_slow(&turn)
+            && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
+            && let Some(_permit) = thread.spare_thread()
+        {
+            return tokio::task::block_in_place(poll);
+        }
+        poll()
+    })
+    .await
 }

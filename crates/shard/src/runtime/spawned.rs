@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::Context;
 use crate::crashes::notes::with_crash_report;
-use crate::runtime::run::panic_text;
+use crate::runtime::run::{panic_text, poll_measured};
 
 /// What background work other than a workflow is called in logs and in notes about crashes.
 pub(crate) const BESIDE: &str = "work beside the turns";
@@ -57,7 +57,9 @@ pub(crate) fn begin(context: &Arc<Context>, turn: &Turn, spawn: Spawn) {
     let turn = turn_of(turn, &spawn);
     let reported = spawn.workflow.map(|_| turn.clone());
     let (life, id) = (turn.life.clone(), turn.actor.id);
-    let work = AssertUnwindSafe(async move { (spawn.start)(turn).await });
+    let work = poll_measured(context.thread.clone(), turn.clone(), async move {
+        (spawn.start)(turn).await
+    });
     let mut work: BoxFuture<'static, _> = Box::pin(async move {
         work.await;
         Ok(())

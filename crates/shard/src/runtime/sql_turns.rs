@@ -113,7 +113,13 @@ impl<T: Send + 'static, E: FnOnce(Outcome<T>) + Send + 'static> Pooled<T, E> {
                 .as_mut()
                 .poll(&mut std::task::Context::from_waker(&waker))
         };
-        match std::panic::catch_unwind(AssertUnwindSafe(|| signal_handler::with(&reporter, poll))) {
+        let began = Instant::now();
+        let polled = std::panic::catch_unwind(AssertUnwindSafe(|| signal_handler::with(&reporter, poll)));
+        self.context
+            .thread
+            .times
+            .note(self.turn.actor.id, began.elapsed());
+        match polled {
             Ok(Poll::Ready(value)) => self.finish(Outcome::Done(value)),
             Err(panic) => self.finish(Outcome::Panicked(panic_text(&*panic))),
             Ok(Poll::Pending) => self.context.clone().tasks.spawn(self.wait(woken)),

@@ -8,5 +8,6 @@ pub(crate) mod backlog;
 pub(crate) mod failed;
 mod gauges;
 pub(crate) mod outbox;
+mod ready;
 pub(crate) mod refusals;
 pub(crate) mod stored;

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::backlog::Backlogs;
 use super::failed::{FailedSends, bounded};
 use super::gauges::{Counts, Gauges, Labels, labels_of};
+use super::ready::Ready;
 use super::stored::{StoredSend, id_in, own_queue, session_of, with_own_key};
 use crate::context::Ownership;
 use crate::store::commit::Commit;
@@ -30,7 +31,7 @@ use crate::store::records::{self, SendRecord};
 use crate::{Context, Ended, Finished, Release};
 
 /// Sends of one shard that may be in flight at the same time.
-const IN_FLIGHT_MAX: usize = 256;
+const IN_FLIGHT_MAX: usize = 512;
 /// Timeout of one attempt.
 const TRY_MAX: Duration = Duration::from_secs(30);
 /// First pause after a failed attempt. Doubles with each further failure.
@@ -71,11 +72,9 @@ pub(crate) struct Outbox {
     queues: BTreeMap<QueueId, Queue>,
     pub(crate) backlogs: Backlogs,
     pub(super) failed: FailedSends,
-    /// Queues with a send that may leave, in order.
-    ready: VecDeque<QueueId>,
+    ready: Ready,
     /// Queues that pause after a failed attempt.
     paused: BTreeSet<(Instant, QueueId)>,
-    in_flight: usize,
     /// Since when sends may leave. `None` while the cluster is quiet after a restore.
     resumed: Option<WallMs>,
     /// The sends that wait after an error, and when they were counted.
@@ -105,9 +104,8 @@ impl Outbox {
             queues: BTreeMap::new(),
             backlogs: Backlogs::default(),
             failed: FailedSends::new(),
-            ready: VecDeque::new(),
+            ready: Ready::default(),
             paused: BTreeSet::new(),
-            in_flight: 0,
             resumed,
             waiting: (Gauges::new(SendStatus::Waiting), Instant::now()),
         }
@@ -118,7 +116,7 @@ impl Outbox {
         let numbers = &mut self.queues.entry(queue).or_default().numbers;
         numbers.push_back(id.number);
         if numbers.len() == 1 {
-            self.ready.push_back(queue);
+            self.ready.push(queue);
         }
     }
 
@@ -239,11 +237,9 @@ impl Outbox {
             && until <= now
         {
             self.paused.pop_first();
-            self.ready.push_back(queue);
+            self.ready.push(queue);
         }
-        while self.in_flight < limit!("outbox.in_flight", IN_FLIGHT_MAX)
-            && let Some(queue) = self.ready.pop_front()
-        {
+        while let Some(queue) = self.ready.pop(limit!("outbox.in_flight", IN_FLIGHT_MAX)) {
             let Some((id, mut send)) = self.first_of(commit, queue) else {
                 self.advance(queue);
                 continue;
@@ -286,7 +282,7 @@ impl Outbox {
     }
 
     fn launch(&mut self, queue: QueueId, id: SendId, send: StoredSend) {
-        self.in_flight += 1;
+        self.ready.launched(queue);
         let name = if planted!("send-new-id") {
             self.context.rng.u128()
         } else {
@@ -327,7 +323,7 @@ impl Outbox {
         let Attempt {
             queue, id, result, ..
         } = attempt;
-        self.in_flight = self.in_flight.saturating_sub(1);
+        self.ready.ended(queue);
         match result {
             Ok(is_dismissed) => {
                 if is_dismissed && (self.context.has_layout_7)() {
@@ -411,7 +407,7 @@ impl Outbox {
             Some(queue) if queue.numbers.len() > 1 => {
                 queue.numbers.pop_front();
                 queue.delay = None;
-                self.ready.push_back(id);
+                self.ready.push(id);
             }
             _ => drop(self.queues.remove(&id)),
         }

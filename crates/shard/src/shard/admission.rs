@@ -28,6 +28,15 @@ fn no_action(actor_type: &str, action: &str) -> ActorError {
     ActorError::new(group::ACTOR, code::ACTION_NOT_FOUND, message)
 }
 
+/// How an operation creates its actor if that does not exist. `asked` is what its target says.
+fn creation(op: &CallOp, asked: Option<CreateSpec>) -> Option<CreateSpec> {
+    match op {
+        CallOp::Create => Some(asked.unwrap_or_default()),
+        CallOp::Destroy => None,
+        _ => asked,
+    }
+}
+
 impl Shard {
     /// Admits one call.
     pub(super) fn admit(
@@ -99,6 +108,12 @@ impl Shard {
                 None => return Ok(()),
             }
         }
+        if found.lacks_memory {
+            // Only here it is known that the call is no retry of one that has run.
+            let error = crate::memory::refusal(&self.context);
+            self.answer_after(self.commit.horizon(), call, Err(error.into()));
+            return Ok(());
+        }
         let Some((op, call)) = self.handle_conn_op(op, call)? else {
             return Ok(());
         };
@@ -142,12 +157,7 @@ impl Shard {
                     }
                     return Ok(());
                 }
-                let create = match op {
-                    CallOp::Create => Some(create.unwrap_or_default()),
-                    CallOp::Destroy => None,
-                    _ => create,
-                };
-                let Some(create) = create.filter(|_| !if_active) else {
+                let Some(create) = creation(&op, create).filter(|_| !if_active) else {
                     let name = clinch_types::hosted::shown_name(&name);
                     let error = self.missing(if_active, format!("there is no actor {name} with key {key}"));
                     self.answer_after(self.commit.horizon(), call, Err(error.into()));
@@ -379,7 +389,7 @@ impl Shard {
             return;
         };
         activation.used = used;
-        if activation.is_free_for(&work) && !self.commit.full() {
+        if activation.is_free_for(&work) && !self.commit.full() && !self.slices.defers(activation) {
             self.start(id, work);
             return self.pump(id);
         }

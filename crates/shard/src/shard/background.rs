@@ -19,7 +19,9 @@ use tokio::time::Instant;
 
 use super::{Finished, Shard};
 use crate::crashes::notes::with_crash_report;
+use crate::runtime::run::poll_measured;
 use crate::runtime::spawned::{BESIDE, beside_turn, run_beside, turn_of};
+use crate::runtime::wakes::Cause;
 use crate::store::commit::Commit;
 use crate::store::kinds::RecordKind;
 use crate::store::{keys, records};
@@ -81,15 +83,9 @@ impl Shard {
             let Some(id) = self.background.to_wake.pop_front() else {
                 break;
             };
-            if self.actors.contains(&id) {
-                continue;
-            }
-            match self.wake_by_id(id, false) {
-                Ok(true) => {}
-                Ok(false) => self.unmark(id),
-                Err(error) => self.commit.unreadable(&error),
-            }
+            self.wake_for(id, Cause::Mark);
         }
+        self.continue_wakes();
         let now = Instant::now();
         while let Some(&(at, id)) = self.background.restarts.first()
             && at <= now
@@ -108,6 +104,41 @@ impl Shard {
             self.internal(update);
         }
         self.rested();
+    }
+
+    /// Wakes an actor without a call: at once, unless it has to wait for the disk or for memory.
+    pub(super) fn wake_for(&mut self, id: ActorId, cause: Cause) {
+        let waits = self.wakes.has(id)
+            || !self.actors.contains(&id)
+                && (self.context.reader.is_cold() || self.wakes.has_read() || !self.make_room());
+        match waits {
+            true => self.wakes.add(id, cause),
+            false => self.wake_now(id, cause),
+        }
+    }
+
+    /// Continues the wakes that wait.
+    pub(super) fn continue_wakes(&mut self) {
+        while self.wakes.has_read()
+            && self.make_room()
+            && let Some((id, causes)) = self.wakes.pop()
+        {
+            causes.into_iter().for_each(|cause| self.wake_now(id, cause));
+        }
+        self.wakes.read_next(&self.context, self.ownership);
+    }
+
+    fn wake_now(&mut self, id: ActorId, cause: Cause) {
+        let exists = match cause {
+            Cause::Schedule(schedule, due) => self.fire(id, schedule, due).map(|()| true),
+            Cause::Mark if self.actors.contains(&id) => Ok(true),
+            Cause::Mark => self.wake_by_id(id, false),
+        };
+        match exists {
+            Ok(true) => {}
+            Ok(false) => self.unmark(id),
+            Err(error) => self.commit.unreadable(&error),
+        }
     }
 
     /// Starts the background work of an actor that has woken: its `run` hook, and the unfinished runs of its workflows.
@@ -176,6 +207,7 @@ impl Shard {
         if let Some(error) = self.crashed_turns.judge(&turn, &self.context).refusal() {
             return self.run_ended(id, &life, Err(error));
         }
+        let run = Box::pin(poll_measured(self.context.thread.clone(), turn.clone(), run));
         let run = Box::pin(with_crash_report(self.context.crash_notes.clone(), turn, run));
         life.set_running(true);
         let ended = self.context.ended.clone();

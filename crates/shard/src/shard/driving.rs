@@ -32,9 +32,22 @@ pub struct Prefetched {
     key: Option<KeyHash>,
     /// Only a hint: an earlier call may destroy the actor.
     id: Option<ActorId>,
+    pub(super) lacks_memory: bool,
 }
 
 impl Prefetched {
+    /// For a call whose actor has waited in vain for memory. It is refused, unless its answer is known.
+    pub const WITHOUT_MEMORY: Self = Self {
+        key: None,
+        id: None,
+        lacks_memory: true,
+    };
+
+    /// Whether the call is by key, and its actor was awake a moment ago.
+    pub fn was_awake(&self) -> bool {
+        self.key.is_some() && self.id.is_some()
+    }
+
     /// The hash of the key of the call.
     pub(super) fn hash_of(&self, namespace: &str, name: &str, key: &Key) -> KeyHash {
         let hash = || KeyHash::of(namespace, name, key);
@@ -108,12 +121,14 @@ impl Shard {
             Target::Id(id) => Prefetched {
                 key: None,
                 id: Some(*id),
+                lacks_memory: false,
             },
             Target::Key {
                 namespace, name, key, ..
             } => Prefetched {
                 key: Some(KeyHash::of(namespace, name, key)),
                 id: None,
+                lacks_memory: false,
             },
         }));
         let found = &mut found[first..];
@@ -151,6 +166,18 @@ impl Shard {
     pub fn settle_all(&mut self) -> Result<(), Fault> {
         self.put_to_sleep();
         self.commit.take_fault().map_or(Ok(()), Err)
+    }
+
+    /// Gives all actors a new time slice, and continues those that wait for it.
+    pub fn next_round(&mut self) {
+        for id in self.slices.next_round() {
+            self.pump(id);
+        }
+    }
+
+    /// Whether an actor waits for [`Shard::next_round`].
+    pub fn has_deferred(&self) -> bool {
+        self.slices.has_deferred()
     }
 
     /// Whether the batch being filled takes more turns.
@@ -203,6 +230,11 @@ impl Shard {
     /// Answers a call with an error in place of its result.
     pub fn refuse(&mut self, held: Held, error: CallError) {
         self.turn_away(held.0, error);
+    }
+
+    /// The number of awake actors.
+    pub fn awake_count(&self) -> usize {
+        self.actors.len()
     }
 
     /// The id of an actor, if it is awake.

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::Shard;
 use super::turns::TurnFor;
 use crate::diagnostics::misreads::{Misread, shortened};
+use crate::runtime::wakes::Cause;
 use crate::store::{keys, records};
 use crate::{Running, Work};
 
@@ -45,26 +46,27 @@ fn action_of(actor_type: &dyn ActorType, entry: &ScheduleEntry) -> Result<usize,
 impl Shard {
     /// Fires the schedules that are due.
     pub(super) fn fire_due(&mut self, now: WallMs) {
+        if self.wakes.is_full() {
+            return;
+        }
         self.schedules.load(&mut self.commit, now);
         for _ in 0..limit!("firing.fire", FIRE_MAX) {
             let Some((due, actor, schedule)) = self.schedules.pop(now) else {
                 break;
             };
-            if let Err(error) = self.fire(actor, schedule, due) {
-                self.commit.unreadable(&error);
-            }
+            self.wake_for(actor, Cause::Schedule(schedule, due));
         }
     }
 
     /// When a schedule next needs [`Shard::tick`].
     pub fn next_due(&self) -> WallMs {
-        if self.quiet.is_on() {
+        if self.quiet.is_on() || self.wakes.is_full() {
             return WallMs(u64::MAX);
         }
         self.schedules.next()
     }
 
-    fn fire(&mut self, actor: ActorId, schedule: ScheduleId, due: WallMs) -> std::io::Result<()> {
+    pub(super) fn fire(&mut self, actor: ActorId, schedule: ScheduleId, due: WallMs) -> std::io::Result<()> {
         if !self.actors.contains(&actor) {
             if self.commit.get(&keys::schedule(due, actor, schedule))?.is_none() {
                 return Ok(());

@@ -54,12 +54,15 @@ use crate::durable::pages::Pages;
 use crate::durable::pauses::Pauses;
 use crate::durable::queue_waiters::QueueWaiters;
 use crate::durable::schedules::Schedules;
+use crate::memory::EarlySleep;
 use crate::overview::CallCounts;
 use crate::regions::copies::CopiesState;
 use crate::regions::moves::Moves;
 use crate::runtime::actors::Actors;
 use crate::runtime::host::{Internal, ShardHost};
 use crate::runtime::offload::LongActions;
+use crate::runtime::slices::Slices;
+use crate::runtime::wakes::Wakes;
 use crate::sends::outbox::Outbox;
 use crate::split::splitting::SplitState;
 use crate::store::commit::Commit;
@@ -82,6 +85,9 @@ pub struct Shard {
     reading: FxHashMap<u64, Reading>,
     crashed_turns: CrashedTurns,
     long_actions: LongActions,
+    slices: Slices,
+    wakes: Wakes,
+    early_sleep: EarlySleep,
     schedules: Schedules,
     queue_waiters: QueueWaiters,
     outbox: Outbox,
@@ -128,6 +134,9 @@ impl Shard {
             reading: FxHashMap::default(),
             crashed_turns: CrashedTurns::default(),
             long_actions: LongActions::default(),
+            slices: Slices::default(),
+            wakes: Wakes::default(),
+            early_sleep: EarlySleep::default(),
             schedules: Schedules::default(),
             queue_waiters: QueueWaiters::default(),
             outbox: Outbox::new(context.clone(), ownership, quiet.resumed()),

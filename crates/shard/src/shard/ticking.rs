@@ -4,7 +4,11 @@ use clinch_types::planted;
 
 use super::Shard;
 use crate::Work;
+use crate::memory::{AWAKE_MIN, Pressure};
 use crate::runtime::actors::idle_second;
+
+/// Most actors that are put to sleep early at once, so that calls are served in between.
+const EARLY_MAX: usize = 4096;
 
 impl Shard {
     /// Does what is due by time: schedules, background work, connections, idle actors, expired deduplication records, purges.
@@ -25,6 +29,11 @@ impl Shard {
         self.tick_moves();
         self.tick_copies();
         self.sleep_idle();
+        match self.context.memory.pressure() {
+            Pressure::Low => {}
+            Pressure::High => self.sleep_early(self.actors.len() / 4, 2),
+            Pressure::Full => self.sleep_early(self.actors.len() / 4, 0),
+        }
         self.actors.forget_sealed(self.clock.seconds());
         if !self.quiet.is_on() {
             // A send that waits may have taken effect before the cut.
@@ -68,6 +77,33 @@ impl Shard {
                     // If a call arrives while the actor falls asleep, the actor wakes again and gets a new entry in `idle_at`.
                     self.enqueue(id, Work::Sleep);
                 }
+            }
+        }
+    }
+
+    /// Whether the node has memory for another awake actor. If memory is short, an idle actor sleeps in its place.
+    pub fn make_room(&mut self) -> bool {
+        match self.context.memory.pressure() {
+            Pressure::Low => {}
+            Pressure::High => self.sleep_early(1, 0),
+            Pressure::Full => {
+                self.sleep_early(self.actors.len() / 8, 0);
+                return self.actors.len() < AWAKE_MIN;
+            }
+        }
+        true
+    }
+
+    /// Puts some actors to sleep that have been idle for so many seconds.
+    fn sleep_early(&mut self, count: usize, idle: u32) {
+        let now = self.clock.read();
+        let until = self.clock.seconds().saturating_sub(idle);
+        for _ in 0..count.clamp(1, EARLY_MAX) {
+            let Some(id) = self.early_sleep.pop(&self.actors, until, now) else {
+                return;
+            };
+            if !self.kept_awake(id) {
+                self.enqueue(id, Work::Sleep);
             }
         }
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clinch_actor::{ActionKind, BoxFuture, Error, Origin, Turn, TurnInit};
 use clinch_types::{ActorId, CallError, CallReply, RequestId, codec, planted};
+use futures_util::FutureExt as _;
 use tokio::time::Instant;
 
 use super::Shard;
@@ -17,8 +18,10 @@ use crate::crashes::policy::Verdict;
 use crate::diagnostics::turn_log::Begun;
 use crate::runtime::results::{answer_of, explain};
 use crate::runtime::run::{Exclusive, Outcome, timed_out};
+use crate::runtime::slices::COUNTED_MIN;
 use crate::runtime::sql_turns;
 use crate::sends::refusals;
+use crate::store::preload;
 use crate::{Ended, PendingCall, Running, Work};
 
 /// A shared or interleaved turn in progress.
@@ -27,6 +30,8 @@ pub(super) struct Reading {
     /// The turn, if it is interleaved.
     turn: Option<Arc<Turn>>,
     begun: Begun,
+    /// Whether it holds another thread, because its action is slow.
+    is_slow: bool,
 }
 
 impl Shard {
@@ -36,6 +41,9 @@ impl Shard {
             let Some(activation) = self.actors.get_mut(&id) else {
                 return;
             };
+            if self.slices.defers(activation) {
+                return;
+            }
             let Some(busy) = activation.busy.as_mut() else {
                 return;
             };
@@ -107,7 +115,18 @@ impl Shard {
         }
     }
 
+    /// Starts work, and counts its time towards the slice of its actor.
     pub(super) fn start(&mut self, id: ActorId, work: Work) {
+        let began = Instant::now();
+        self.start_work(id, work);
+        let took = began.elapsed();
+        if took >= COUNTED_MIN && self.context.thread.is_watched() {
+            self.slices.note(id, took);
+            self.context.thread.times.note(id, took);
+        }
+    }
+
+    fn start_work(&mut self, id: ActorId, work: Work) {
         match work {
             Work::Action { call, index, args } => self.start_action(id, call, index, args),
             Work::Resolve { call } => self.resolve(id, call),
@@ -318,6 +337,12 @@ impl Shard {
             return;
         };
         activation.busy().running = Some((number, running, turn.clone()));
+        let mut future = future;
+        if self.context.reader.is_cold() {
+            // These reads then count as time of the turn, and leave the shard together with it.
+            let (store, turn) = (self.context.reader.clone(), turn.clone());
+            future = Box::pin(future.inspect(move |_| preload::effects(&store, &turn)));
+        }
         match self.run_first(&turn, sql_turns::writing(&turn, future)) {
             Ok(outcome) => self.end_exclusive(id, number, outcome, true),
             Err(rest) => self.run_rest(turn, rest, deadline, move |outcome| Ended::Exclusive {
@@ -358,6 +383,7 @@ impl Shard {
                 let reading = Reading {
                     call,
                     turn: None,
+                    is_slow: self.context.thread.is_slow(&turn),
                     begun,
                 };
                 self.go_on_beside(id, turn, rest, reading, deadline);
@@ -378,6 +404,7 @@ impl Shard {
             call,
             begun: Begun::of(&turn),
             turn: Some(turn.clone()),
+            is_slow: false,
         };
         match polled {
             Ok(outcome) => {
@@ -425,6 +452,11 @@ impl Shard {
                 id
             }
             Ended::Sent(attempt) => return self.outbox.ended(&mut self.commit, attempt),
+            Ended::Preloaded(ownership, _) if ownership != self.ownership => return,
+            Ended::Preloaded(_, id) => {
+                self.wakes.preloaded(id);
+                return self.continue_wakes();
+            }
             // This ownership has ended the moves of earlier ones, and may have begun them again.
             Ended::Reported(ownership, _) if ownership != self.ownership => return,
             Ended::Reported(_, reported) => {
@@ -454,9 +486,10 @@ impl Shard {
         if !here {
             self.crashed_turns.survived(&mut self.commit, &turn);
         }
-        let noted = self
-            .diagnostics
-            .note_exclusive(id, &turn, &running, &outcome, (self.clock.now(), here));
+        let is_timed = here || self.context.thread.is_slow(&turn);
+        let noted =
+            self.diagnostics
+                .note_exclusive(id, &turn, &running, &outcome, (self.clock.now(), is_timed));
         if running.call().is_none() && !matches!(running, Running::Update { .. }) {
             self.note_unasked(&turn, &outcome);
         }
@@ -508,7 +541,7 @@ impl Shard {
             reading.begun,
             &reading.call,
             &outcome,
-            (self.clock.now(), here),
+            (self.clock.now(), here || reading.is_slow),
         );
         let (call, interleaved) = (reading.call, reading.turn);
         let now = self.clock.seconds();

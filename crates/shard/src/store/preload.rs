@@ -1,12 +1,24 @@
-//! The records that a shard reads when a call wakes or creates an actor.
+//! The records that a shard reads for a call and for the effects of a turn. While the store is cold, other threads read them first.
 //!
+//! Invariant: nothing here has a result. The shard reads the records again, and reports their errors.
 //! Not here: the threads (`clinch-storage`), the calls that wait meanwhile (the driver of the shard).
 
-use clinch_storage::Preloader;
-use clinch_types::{ActorId, Target};
+use std::sync::Arc;
 
-use super::keys::{self, KeyHash};
+use clinch_actor::{QueueOp, Turn};
+use clinch_storage::GroupReader;
+use clinch_types::keyed::{KeyedOp, request_id_by_key};
+use clinch_types::{ActorId, CallOp, CallRequest, Key, Target, codec, limits, slot_of};
+
+use super::keyed;
+use super::keys::{self, ActorRecord, KeyHash};
+use super::kinds::RecordKind;
+use super::records::{self, Prefix};
 use super::states::{Body, Head};
+use crate::Context;
+
+/// The messages and the runs of workflows that are read. Each may be large.
+const FIRST_RECORDS: usize = 128;
 
 /// The actor that a call is for, without the texts of its target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,19 +40,107 @@ impl Callee {
             } => By::Key(KeyHash::of(namespace, name, key)),
         })
     }
+}
 
-    /// Reads what the actor needs to wake. `None` if a record is missing.
-    pub fn preload(self, store: &Preloader) -> Option<()> {
-        let id = match self.0 {
-            By::Id(id) => id,
-            By::Key(hash) => ActorId::from_bytes(*store.get(&keys::directory(hash))?.first_chunk()?).ok()?,
-        };
-        store.get(&keys::record(id))?;
-        if let Body::Patched(patches) = Head::read(&store.get(&keys::state(id))?).ok()?.body {
-            for part in 0..=patches.sealed {
-                store.get(&keys::state_part(id, part))?;
-            }
+/// Reads on another thread what the shard needs to admit a call.
+pub fn preload_call(
+    context: &Arc<Context>,
+    request: &CallRequest,
+    is_awake: bool,
+) -> impl Future<Output = ()> + Send + use<> {
+    let (callee, inside) = (Callee::of(&request.target), context.clone());
+    let (keyed, pushes) = match &request.op {
+        CallOp::Keyed(call) => (
+            Some((request.target.clone(), call.key.text.clone())),
+            matches!(call.op, KeyedOp::Push { .. }),
+        ),
+        op => (None, matches!(op, CallOp::Push { .. })),
+    };
+    context.reader.preload(move || {
+        if let Some((target, text)) = keyed {
+            answer(&inside.reader, &target, &text);
         }
-        Some(())
+        if !is_awake {
+            actor(&inside, callee.0, pushes);
+        }
+    })
+}
+
+fn record(store: &GroupReader, id: ActorId) -> Option<ActorRecord> {
+    codec::decode(&store.get(&keys::record(id)).ok()??).ok()
+}
+
+/// Reads the record of an idempotency key.
+fn answer(store: &GroupReader, target: &Target, text: &str) -> Option<()> {
+    let key_of = |namespace: &str, name: &str, key: &Key| {
+        keyed::of_call(
+            slot_of(namespace, name, key),
+            KeyHash::of(namespace, name, key),
+            request_id_by_key(namespace, name, key, text),
+        )
+    };
+    let key = match target {
+        Target::Key {
+            namespace, name, key, ..
+        } => key_of(namespace, name, key),
+        Target::Id(id) => {
+            record(store, *id).map(|record| key_of(&record.namespace, &record.name, &record.key))?
+        }
+    };
+    store.get(&key).ok().map(drop)
+}
+
+/// Reads what an actor needs to wake, and with `pushes` to take a message.
+pub(crate) fn actor(context: &Context, by: By, pushes: bool) -> Option<()> {
+    let store = &context.reader;
+    let get = |key: Vec<u8>| store.get(&key).ok().flatten();
+    let id = match by {
+        By::Id(id) => id,
+        By::Key(hash) => ActorId::from_bytes(*get(keys::directory(hash))?.first_chunk()?).ok()?,
+    };
+    let actor_type = context.registry.get(&record(store, id)?.name)?;
+    if let Body::Patched(patches) = Head::read(&get(keys::state(id))?).ok()?.body {
+        for part in 0..=patches.sealed {
+            get(keys::state_part(id, part));
+        }
     }
+    if actor_type.schema().is_some() {
+        get(keys::with_id(RecordKind::PageHead, id, &[]));
+    }
+    if actor_type.has_run() || !actor_type.workflows().is_empty() {
+        get(records::awake_mark(id));
+        get(keys::kv_bytes(id));
+    }
+    if !actor_type.workflows().is_empty() {
+        let range = Prefix::of(keys::kv(id, &clinch_actor::workflow_heads()));
+        drop(store.scan(range.start(), range.end(), FIRST_RECORDS, false));
+    }
+    if pushes {
+        queues(store, id);
+    }
+    Some(())
+}
+
+/// Reads the first messages.
+fn queues(store: &GroupReader, id: ActorId) {
+    let range = Prefix::of_actor(RecordKind::QueueMessage, id);
+    drop(store.scan(range.start(), range.end(), FIRST_RECORDS, false));
+}
+
+/// Reads what the shard needs to check the effects of a turn against the limits.
+pub(crate) fn effects(store: &GroupReader, turn: &Turn) {
+    let id = turn.actor.id;
+    turn.peek(|effects| {
+        let total = (!effects.kv.is_empty()).then(|| keys::kv_bytes(id));
+        for key in effects.kv.keys().map(|key| keys::kv(id, key)).chain(total) {
+            drop(store.get(&key));
+        }
+        if !effects.schedules.is_empty() {
+            let range = Prefix::of(keys::schedules_of_actor(id));
+            drop(store.scan(range.start(), range.end(), limits::SCHEDULES_MAX, false));
+        }
+        if effects.queue.iter().any(|op| matches!(op, QueueOp::Push { .. })) {
+            queues(store, id);
+        }
+    });
 }

@@ -13,6 +13,7 @@ use clinch::{
     Actor, Answered, Body, BoxFuture, Caller, ConnId, Error, IntoKey, OutgoingCall, RawHandle, Registry,
 };
 use clinch_seams::{NodeRng, Tasks};
+use clinch_shard::memory::{Memory, Pressure};
 use clinch_shard::{
     Context, CrashNotes, EventHub, EventStream, HttpSeat, ProposerConfig, Replicas, ReplyTo, Shard, SlotSet,
     Watchdog,
@@ -63,6 +64,7 @@ struct Inner {
     has_layout_6: AtomicBool,
     has_layout_7: AtomicBool,
     is_full: AtomicBool,
+    pressure: Mutex<Pressure>,
     /// As [`Context::resumed`].
     resumed: Mutex<Option<WallMs>>,
     /// What the shard knows of removed namespaces.
@@ -122,7 +124,22 @@ impl clinch_shard::space::Room for Engine {
     }
 }
 
+impl Memory for Engine {
+    fn pressure(&self) -> Pressure {
+        *self.0.pressure.lock()
+    }
+
+    fn mib(&self) -> (u64, u64) {
+        (0, 0)
+    }
+}
+
 impl Engine {
+    /// Sets how short the memory is.
+    pub fn set_pressure(&self, pressure: Pressure) {
+        *self.0.pressure.lock() = pressure;
+    }
+
     /// Sets whether the disk is full.
     pub fn set_full(&self, is_full: bool) {
         self.0.is_full.store(is_full, Ordering::Relaxed);
@@ -167,6 +184,7 @@ impl Engine {
             has_layout_6: AtomicBool::new(true),
             has_layout_7: AtomicBool::new(true),
             is_full: AtomicBool::new(false),
+            pressure: Mutex::new(Pressure::Low),
             resumed: Mutex::new(Some(WallMs(0))),
             removed: Mutex::default(),
             peer: Mutex::new(None),
@@ -238,6 +256,7 @@ impl Engine {
                 all: 1,
             }),
             room: Arc::new(self.clone()),
+            memory: Arc::new(self.clone()),
             continue_trace: |_, _| {},
             turns: AtomicU64::new(1),
         };

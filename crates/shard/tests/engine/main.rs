@@ -13,6 +13,7 @@ mod large_states;
 mod lifecycle;
 mod limits;
 mod moves;
+mod neighbours;
 mod outbox;
 mod outside_keys;
 mod queues;

@@ -85,10 +85,15 @@ impl NodeBackend {
     }
 
     async fn new_overview(&self) -> Value {
-        let (reports, ()) = tokio::join!(self.reports(), self.prepare_status());
+        let local = &self.overview.dispatcher;
+        let (reports, busiest) = (
+            self.ask_nodes(OverviewRequest::Report, || local.report()),
+            self.ask_nodes(OverviewRequest::Busiest, || local.busiest()),
+        );
+        let (reports, busiest, ()) = tokio::join!(reports, busiest, self.prepare_status());
         let (status, now) = (self.cluster_status(), self.clock.wall());
         let cluster = self.status_json(status.as_ref());
-        let totals = Totals::of(&reports);
+        let totals = Totals::of(&reports).with_busiest(busiest.into_values().flatten().flatten());
         let keys = self.keys_of(totals.named_actors()).await;
         let runners = self.runners.list(None);
         let problems = problems::all(&status.unwrap_or_default(), &reports, &totals, &runners);
@@ -103,18 +108,23 @@ impl NodeBackend {
             "bucketEndsUs": Vec::from_iter(bucket_ends_us()),
             "nodes": Vec::from_iter(reports.iter().map(|(node, report)| totals::node(*node, report))),
             "shards": totals.shards(), "types": totals.types(),
-            "hottest": totals.hottest(&keys), "slowest": totals.slowest(&keys), "failures": totals.failures(&keys, now),
+            "hottest": totals.hottest(&keys), "busiest": totals.busiest(&keys),
+            "slowest": totals.slowest(&keys), "failures": totals.failures(&keys, now),
         })
     }
 
-    async fn reports(&self) -> Reports {
+    async fn ask_nodes<T: codec::Decode<()>, F: Future<Output = T>>(
+        &self,
+        request: OverviewRequest,
+        local: impl Fn() -> F + Copy,
+    ) -> BTreeMap<NodeId, Result<T, Missing>> {
         let state = self.control.state();
         let nodes = state.iter().flat_map(|state| state.nodes.values());
         let nodes = nodes.filter(|node| !node.state.is_gone());
         let asked = nodes.map(|node| async move {
             let report = match node.id {
-                me if me == self.node => Ok(self.overview.dispatcher.report().await),
-                other if node.state.is_reachable() => self.report_of(other).await,
+                me if me == self.node => Ok(local().await),
+                other if node.state.is_reachable() => self.report_of(other, request).await,
                 _ => Err(Missing::Silent),
             };
             (node.id, report)
@@ -123,8 +133,12 @@ impl NodeBackend {
         join_all(asked).await.into_iter().collect()
     }
 
-    async fn report_of(&self, node: NodeId) -> Result<NodeReport, Missing> {
-        let request = codec::encode(&OverviewRequest::Report).map_err(|_| Missing::Silent)?;
+    async fn report_of<T: codec::Decode<()>>(
+        &self,
+        node: NodeId,
+        request: OverviewRequest,
+    ) -> Result<T, Missing> {
+        let request = codec::encode(&request).map_err(|_| Missing::Silent)?;
         // Not `Class::Control`, where heartbeats would wait behind the report.
         let asked = self
             .transport

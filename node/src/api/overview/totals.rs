@@ -5,7 +5,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use clinch_shard::overview::{Failure, ShardReport, SlowCall, TypeActors};
+use clinch_shard::overview::{Failure, HotActor, ShardReport, SlowCall, TypeActors};
 use clinch_types::{ActorId, ActorInfo, NodeId, ShardId, WallMs, hosted};
 use serde_json::{Value, json};
 
@@ -16,6 +16,9 @@ use crate::rpc::overview::NodeReport;
 const HOTTEST: usize = 10;
 const SLOWEST: usize = 5;
 const FAILURES: usize = 20;
+const BUSIEST: usize = 5;
+/// An actor is busy from this time each second.
+const BUSY_MIN_US: f64 = 10_000.0;
 
 /// The descriptions of actors; `None` for one that is destroyed.
 pub(super) type Keys = BTreeMap<ActorId, Option<ActorInfo>>;
@@ -26,6 +29,7 @@ pub(super) struct Totals<'a> {
     shards: BTreeMap<ShardId, (NodeId, &'a ShardReport)>,
     pub(super) types: BTreeMap<&'a str, TypeActors>,
     hottest: Vec<(ActorId, f64)>,
+    busiest: Vec<HotActor>,
     slowest: Vec<(&'a str, &'a SlowCall)>,
     failures: Vec<Failure>,
 }
@@ -64,6 +68,16 @@ impl<'a> Totals<'a> {
         totals
     }
 
+    /// Adds the actors that have taken most time on each node.
+    pub(super) fn with_busiest(mut self, actors: impl Iterator<Item = HotActor>) -> Self {
+        self.busiest = actors.filter(|busy| busy.rate >= BUSY_MIN_US).collect();
+        self.busiest.sort_by(|a, b| b.rate.total_cmp(&a.rate));
+        let mut named = BTreeSet::new();
+        self.busiest.retain(|busy| named.insert(busy.id));
+        self.busiest.truncate(BUSIEST);
+        self
+    }
+
     fn add_node(&mut self, node: NodeId, report: &'a NodeReport) {
         for shard in &report.shards {
             let known = self.shards.entry(shard.id).or_insert((node, shard));
@@ -97,7 +111,10 @@ impl<'a> Totals<'a> {
         let hottest = self.hottest.iter().map(|(id, _)| *id);
         let slowest = self.slowest.iter().map(|(_, call)| call.actor);
         let failed = self.failures.iter().map(|failure| failure.actor);
-        let all = hottest.chain(slowest).chain(failed);
+        let all = hottest
+            .chain(self.busiest.iter().map(|busy| busy.id))
+            .chain(slowest)
+            .chain(failed);
         all.filter(|id| *id != ActorId::default()).collect()
     }
 
@@ -130,6 +147,13 @@ impl<'a> Totals<'a> {
             .filter(|(id, _)| !matches!(keys.get(id), Some(None)));
         living
             .map(|(id, rate)| json!({ "actor": actor(*id, keys), "rate": rate }))
+            .collect()
+    }
+
+    pub(super) fn busiest(&self, keys: &Keys) -> Value {
+        self.busiest
+            .iter()
+            .map(|busy| json!({ "actor": actor(busy.id, keys), "threads": busy.rate / 1e6 }))
             .collect()
     }
 

@@ -42,6 +42,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("log", Kind::Word),
     ("expose-errors", Kind::Flag),
     ("example-actors", Kind::Flag),
+    ("memory-mib", Kind::Number),
     ("cluster.bootstrap", Kind::Flag),
     ("cluster.name", Kind::Text),
     ("cluster.expect-nodes", Kind::Number),

@@ -46,6 +46,8 @@ use clinch_raft::Raft;
 
 /// Maximum number of messages taken at once.
 const TAKE_MAX: usize = 256;
+/// Most actors that wake after a wait, before other calls are served again.
+const WAKES_MAX: usize = 8;
 /// Longest pause between two ticks.
 const TICK: Duration = Duration::from_millis(250);
 /// How long a shard without other replicas waits for the check of the clock. It must serve while all other nodes are down.
@@ -85,7 +87,7 @@ pub(crate) struct ShardTask {
     batch_delay: BatchDelay,
     /// Calls that wait because this node is taking the shard over, or handing it over.
     parked: Vec<Call>,
-    /// Calls that wait for the disk. They are younger than the parked calls to the same actors.
+    /// Calls that wait for the disk or for memory. They are younger than the parked calls to the same actors.
     waking: Waking,
     /// The current hand-over. Meanwhile only those calls are admitted that an actor of this shard waits for.
     hand_over: Option<HandOver>,
@@ -163,11 +165,7 @@ impl ShardTask {
         };
         let server = raft.server_metrics();
         let task = Self {
-            waking: Waking::new(
-                context.shard.id,
-                context.shard.reader.clone(),
-                context.config.proposer.queue_max,
-            ),
+            waking: Waking::new(context.shard.clone()),
             context: Arc::new(context),
             raft,
             rx,
@@ -221,6 +219,12 @@ impl ShardTask {
                 alarm.as_mut().reset(wake_at);
             }
             let is_frozen = self.is_frozen();
+            let has_deferred =
+                !is_frozen && matches!(&self.role, Role::Owner { owner, .. } if owner.has_deferred());
+            if has_deferred {
+                // Answers leave, and calls to other actors arrive.
+                tokio::task::yield_now().await;
+            }
             let more = !endings.is_empty() && self.has_room() && !is_frozen;
             tokio::select! {
                 biased;
@@ -246,18 +250,18 @@ impl ShardTask {
                 _ = self.ended.recv_many(&mut endings, TAKE_MAX), if endings.is_empty() => endings.reverse(),
                 () = std::future::ready(()), if more => {}
                 Some(message) = self.asked.recv(), if !is_frozen => self.take_asked(message),
-                calls = self.waking.ready() => {
-                    calls.into_iter().for_each(|call| self.admit(call, Prefetched::default()));
-                }
                 taken = self.rx.recv_many(&mut messages, TAKE_MAX) => {
                     if taken == 0 {
                         break;
                     }
                     self.messages(&mut messages);
                 }
+                () = self.waking.ready(), if !is_frozen => {}
+                () = std::future::ready(()), if has_deferred => {}
                 () = &mut alarm => {}
             }
             self.take_up(&mut endings);
+            self.next_round();
             // Not a branch of the `select!`: while messages keep arriving, it would never run.
             if Instant::now() >= tick_at {
                 tick_at = self.tick();
@@ -271,6 +275,25 @@ impl ShardTask {
         self.lose(None);
         for (_, _, reply) in std::mem::take(&mut self.parked) {
             reply.send(Err(self.unavailable("this node is stopping")));
+        }
+    }
+
+    /// Continues the actors that have waited for a time slice, and admits calls that have waited for a wake.
+    fn next_round(&mut self) {
+        if self.is_frozen() {
+            return;
+        }
+        if let Role::Owner { owner, .. } = &mut self.role {
+            owner.next_round();
+        }
+        for _ in 0..WAKES_MAX {
+            let Role::Owner { owner, .. } = &mut self.role else {
+                return;
+            };
+            let Some((calls, found)) = self.waking.pop(owner) else {
+                return;
+            };
+            calls.into_iter().for_each(|call| self.admit(call, found));
         }
     }
 
@@ -551,6 +574,7 @@ impl ShardTask {
                     drop(reply.send(owner.report()));
                 }
             }
+            ShardMsg::Busiest { reply } => drop(reply.send(self.context.shard.thread.times.busiest())),
             ShardMsg::CannotWake { reply } => {
                 if let Role::Owner { owner, .. } = &self.role {
                     drop(reply.send(owner.cannot_wake()));
@@ -606,7 +630,7 @@ impl ShardTask {
 
     fn call(&mut self, request: Box<CallRequest>, found: Prefetched, deadline: Instant, reply: ReplyTo) {
         let call = match &self.role {
-            Role::Owner { owner, .. } => self.waking.hold(owner, (request, deadline, reply)),
+            Role::Owner { owner, .. } => self.waking.hold(owner, found, (request, deadline, reply)),
             Role::Recovering { .. } | Role::Follower => Some((request, deadline, reply)),
         };
         if let Some(call) = call {

@@ -58,6 +58,8 @@ const TWINS: &[Twin] = &[
     twin("gateway_requests_shed_count", "clinch_gateway_requests_shed_total", "Requests that were refused because of a limit."),
     twin("gateway_sockets_count", "clinch_gateway_sockets", "Open WebSockets."),
     twin("node_copy_age_seconds", "clinch_copy_age_seconds", "Time since the copy of a shard of another region last had every acknowledged write."),
+    twin("node_memory_budget_bytes", "clinch_memory_budget_bytes", "The memory budget of this node."),
+    twin("node_memory_used_bytes", "clinch_memory_used_bytes", "The memory that counts against the budget."),
     twin("node_replicas_count", "clinch_replicas", "Replicas that this node has or should have."),
     twin("node_scrub_passes", "clinch_scrub_passes_total", "Completed passes of the scrub over all replicas of this node."),
     twin("node_sends_undelivered_count", "clinch_sends_undelivered", "Sends that wait after an error or have failed, by status, target, action and cause."),

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use clinch::prelude::*;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use crate::common::TestCluster;
+use crate::common::{HttpRequest, TestCluster, eventually, fetch};
 
 const ACTORS: u32 = 6;
 const CALLS: u32 = 30;
@@ -67,4 +67,106 @@ async fn g2_g4_long_turns_of_one_shard_run_side_by_side_but_never_two_of_one_act
         (processors.min(2)..=processors + 1).contains(&most),
         "{most} turns at once on {processors} processors"
     );
+}
+
+/// The turns that hold a thread now, and whether they may end.
+static HOLDING: AtomicUsize = AtomicUsize::new(0);
+static MAY_END: AtomicBool = AtomicBool::new(true);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Neighbour(u32);
+
+#[clinch::actor(name = "neighbour")]
+impl Neighbour {
+    /// Returns whether it was allowed to end within 20 s.
+    #[action]
+    async fn hold(&mut self, awaits_first: bool) -> bool {
+        if awaits_first {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        HOLDING.fetch_add(1, Ordering::SeqCst);
+        let was_allowed = (0..500).any(|_| {
+            std::thread::sleep(Duration::from_millis(40));
+            MAY_END.load(Ordering::SeqCst)
+        });
+        HOLDING.fetch_sub(1, Ordering::SeqCst);
+        was_allowed
+    }
+
+    #[action]
+    fn count(&mut self) -> u32 {
+        self.0 += 1;
+        self.0
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g10_actions_that_were_slow_before_delay_no_other_actor() {
+    let neighbours = || Registry::new().actor::<Neighbour>();
+    let mut cluster = TestCluster::prepare(1, neighbours());
+    cluster.configs[0].cluster.shards = 1;
+    cluster.start_all(neighbours()).await;
+    let client = cluster.node(0).cluster();
+    // More actors than threads, of which half block after an await.
+    let hold_all = || {
+        join_all((0..6).map(|n| {
+            client
+                .get::<Neighbour>(n.to_string())
+                .hold(n % 2 == 0)
+                .into_future()
+        }))
+    };
+    hold_all().await;
+    MAY_END.store(false, Ordering::SeqCst);
+    let other = async {
+        eventually("all hold a thread", || async {
+            HOLDING.load(Ordering::SeqCst) == 6
+        })
+        .await;
+        assert_eq!(client.get::<Neighbour>("other").count().await.unwrap(), 1);
+        MAY_END.store(true, Ordering::SeqCst);
+    };
+    let (held, ()) = tokio::join!(hold_all(), other);
+    assert!(held.into_iter().all(Result::unwrap));
+}
+
+static STEPS: AtomicUsize = AtomicUsize::new(0);
+
+#[derive(Default, Serialize, Deserialize)]
+struct Stepper;
+
+#[clinch::actor(name = "stepper")]
+impl Stepper {
+    /// Without `self`, it never leaves the task of the shard.
+    #[action]
+    async fn step(_c: &Ctx<Self>) -> usize {
+        std::thread::sleep(Duration::from_millis(10));
+        STEPS.fetch_add(1, Ordering::SeqCst)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn g10_a_call_passes_the_backlog_of_another_actor_which_the_overview_names() {
+    let steppers = || Registry::new().actor::<Stepper>();
+    let mut cluster = TestCluster::prepare(1, steppers());
+    cluster.configs[0].cluster.shards = 1;
+    cluster.start_all(steppers()).await;
+    let step = |key| cluster.node(0).cluster().get::<Stepper>(key).step().into_future();
+    let order = join_all(["busy"; 200].into_iter().chain(["other"]).map(step)).await;
+    let order = Vec::from_iter(order.into_iter().map(Result::unwrap));
+    assert!(order[200] < 150, "{order:?}");
+    let (_, overview) = fetch(
+        cluster.node(0).gateways()[0],
+        HttpRequest::get("/cluster/overview"),
+    )
+    .await;
+    let overview: serde_json::Value = serde_json::from_str(&overview).unwrap();
+    let busy = cluster
+        .node(0)
+        .cluster()
+        .get::<Stepper>("busy")
+        .resolve()
+        .await
+        .unwrap();
+    assert_eq!(overview["busiest"][0]["actor"]["id"], busy.to_string());
 }

@@ -8,6 +8,7 @@ mod guarantees;
 mod kv_limit;
 mod loaded;
 mod long_turns;
+mod memory;
 mod outbox;
 mod queues;
 mod raw_client;

@@ -11,8 +11,9 @@ use super::database::{Database, Page, damage, is_damage};
 use super::folder::{self, Folder};
 use super::migration::copy_files;
 
-/// A walk of a larger database displaces nearly all of the cache.
-const BYTES_MAX: u64 = 128 << 20;
+/// A database is checked up to eight times the size of the cache, within these limits. A walk of a larger one displaces the cache.
+const BYTES_MIN: u64 = 128 << 20;
+const BYTES_MAX: u64 = 512 << 20;
 /// Checkpoints wait during a check. So after a long one, checks are skipped for four times as long.
 const LONG: Duration = Duration::from_millis(200);
 const PAUSE_PER_WORK: u32 = 4;
@@ -27,7 +28,10 @@ impl FileCheck {
     /// Fails if the files are damaged. Nothing may be written meanwhile.
     pub(super) fn run(&mut self, folder: &Folder, engine: Engine, database: &dyn Database) -> io::Result<()> {
         let began = Instant::now();
-        let fits = |bytes| bytes <= BYTES_MAX && folder.check_free(3 * bytes).is_ok();
+        let fits = |bytes| {
+            bytes <= (8 * folder.cache_bytes).clamp(BYTES_MIN, BYTES_MAX)
+                && folder.check_free(3 * bytes).is_ok()
+        };
         if self.paused_until.is_some_and(|until| began < until) || !folder.bytes(engine).is_ok_and(fits) {
             return Ok(());
         }

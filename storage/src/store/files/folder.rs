@@ -44,6 +44,8 @@ pub(super) struct Folder {
     disk: Arc<FileDisk>,
     /// As sled counts it.
     pub(super) cache_bytes: u64,
+    /// Bytes of large values that may stay in sled.
+    pub(super) large_bytes: u64,
     has_seen_layout_7: Arc<AtomicBool>,
 }
 
@@ -52,6 +54,7 @@ impl Folder {
         Self {
             disk: Arc::new(disk.without_lock()),
             cache_bytes,
+            large_bytes: 4 * cache_bytes,
             has_seen_layout_7: Arc::default(),
         }
     }

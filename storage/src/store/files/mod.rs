@@ -70,7 +70,21 @@ impl FileStore {
     /// # Errors
     /// When the file system fails, or when sled is wanted where it is not safe. A damaged database is not an error.
     pub fn open_with(disk: &FileDisk, wanted: Option<Engine>, cache_bytes: u64) -> Result<Self, OpenError> {
-        let folder = Folder::new(disk, cache_bytes);
+        Self::open_sized(disk, wanted, cache_bytes, 4 * cache_bytes)
+    }
+
+    /// As [`Self::open_with`]. sled keeps at most `large_bytes` of large values itself, and thus in memory.
+    ///
+    /// # Errors
+    /// As [`Self::open_with`].
+    pub fn open_sized(
+        disk: &FileDisk,
+        wanted: Option<Engine>,
+        cache_bytes: u64,
+        large_bytes: u64,
+    ) -> Result<Self, OpenError> {
+        let mut folder = Folder::new(disk, cache_bytes);
+        folder.large_bytes = large_bytes;
         let failed = |action: &str| OpenError::io(format!("{action} in {}", disk.dir().display()));
         folder
             .clean_up()

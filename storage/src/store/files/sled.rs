@@ -46,7 +46,9 @@ pub(super) fn large_bytes_max(folder: &Folder) -> u64 {
     let disk = crate::Volume::of(folder.dir())
         .ok()
         .filter(|volume| volume.size > 0);
-    (4 * folder.cache_bytes).min(disk.map_or(u64::MAX, |volume| volume.size / 64))
+    folder
+        .large_bytes
+        .min(disk.map_or(u64::MAX, |volume| volume.size / 64))
 }
 
 /// Whether a database has more blobs than [`large_bytes_max`]. sled keeps each blob in memory that it has read.

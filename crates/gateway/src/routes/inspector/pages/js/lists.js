@@ -1,4 +1,4 @@
-// The lists of the overview: types, the hottest actors, failures, the slowest calls, and runners.
+// The lists of the overview: types, the hottest and the busiest actors, failures, the slowest calls, and runners.
 
 import { sparkline } from "./chart.js";
 import { bar, code, el, empty, faint, numbers, optional, pill, table } from "./dom.js";
@@ -64,6 +64,13 @@ export function hottestList({ hottest }) {
 	if (!hottest.length) return empty("No calls", "No actor was called in the last ten seconds.");
 	return el("ol", { class: "ranking" }, hottest.slice(0, HOTTEST).map(({ actor, rate: calls }) =>
 		el("li", {}, el("span", { class: "what" }, faint(actor.name), " ", linkTo(actor)), el("b", {}, rate(calls)), bar([["first", 0, calls / hottest[0].rate]]))));
+}
+
+/** @param {Overview} overview */
+export function busiestList({ busiest = [] }) {
+	if (!busiest.length) return empty("No busy actor", "No actor has held a thread for more than 1 % of the last ten seconds.");
+	return el("ol", { class: "ranking" }, busiest.map(({ actor, threads }) =>
+		el("li", {}, el("span", { class: "what" }, faint(actor.name), " ", linkTo(actor)), el("b", {}, `${Math.round(threads * 100)} %`), bar([["second", 0, Math.min(threads, 1)]]))));
 }
 
 /** @param {Overview} overview */

@@ -5,7 +5,7 @@ import { chartCard } from "./chart.js";
 import { card, code, el, faint, heading, patch, pill } from "./dom.js";
 import { UNKNOWN, ago, counted, duration, rate, time, whole } from "./format.js";
 import { ask, isAboutToken, messageOf } from "./gateway.js";
-import { failureList, hottestList, runnerList, slowestList, typeList } from "./lists.js";
+import { busiestList, failureList, hottestList, runnerList, slowestList, typeList } from "./lists.js";
 import { repeat } from "./live.js";
 import { clusterMap } from "./map.js";
 import { problemList, verdict } from "./problems.js";
@@ -103,7 +103,7 @@ export async function overviewPage({ signal, reload }) {
 	let overview = first;
 	const changes = new Changes();
 	const place = () => el("div");
-	const [problems, map, types, hottest, failures, slowest, runners] = Array.from({ length: 7 }, place);
+	const [problems, map, types, hottest, failures, slowest, runners, busiest] = Array.from({ length: 8 }, place);
 	const [health, trouble, sums] = [el("span", { role: "status" }), place(), el("dl")];
 	const charts = chartCards(overview.bucketEndsUs);
 	const body = el("div", { class: "rows" },
@@ -113,6 +113,7 @@ export async function overviewPage({ signal, reload }) {
 		card("Nodes and shards", "Each square is a replica of a shard", map),
 		el("div", { class: "sides" }, card("Actors by type", "Rates of the last 10 s", types), card("Hottest actors", "Calls a second", hottest)),
 		el("div", { class: "sides" }, card("Recent failures", "The last hour", failures), card("Slowest calls", "The last minute", slowest)),
+		card("Busiest actors", "Share of a thread that their turns hold", busiest),
 		card("Runners", "", runners));
 
 	function draw() {
@@ -127,6 +128,7 @@ export async function overviewPage({ signal, reload }) {
 		patch(hottest, hottestList(overview));
 		patch(failures, failureList(overview));
 		patch(slowest, slowestList(overview));
+		patch(busiest, busiestList(overview));
 		patch(runners, runnerList(overview));
 	}
 

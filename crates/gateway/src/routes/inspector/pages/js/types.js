@@ -75,6 +75,7 @@
  * @property {{ id: number, owner: number, rate: number, actors: number, counted: boolean }[]} shards
  * @property {(ActorType & { actors: number, awake: number, namespace: string })[]} types
  * @property {{ actor: ActorRef, rate: number }[]} hottest
+ * @property {{ actor: ActorRef, threads: number }[]} [busiest]
  * @property {(ActorType & { actor: ActorRef | null, what: string, tookUs: number })[]} slowest
  * @property {(ActorType & { actor: ActorRef | null, what: string, group: string, code: string, message: string, count: number, at: number })[]} failures
  * @property {{ key: string, namespace: string, pool: string, version: number, node: number, actors: number, status: string, durable: boolean }[]} runners

@@ -1,0 +1,112 @@
+//! Keeps the awake actors within the memory budget of their node: idle ones sleep early, and then no further ones wake.
+//!
+//! Invariant: sleeping early loses nothing, and an actor that never sleeps stays awake.
+//! Not here: measuring the memory, and the calls that wait for it (`clinch`).
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use clinch_types::keyed::KeyedOp;
+use clinch_types::{ActorError, ActorId, CallOp, code, group};
+use tokio::time::Instant;
+
+use crate::runtime::actors::Actors;
+use crate::{Activation, Context};
+
+/// Actors that a shard may always have awake. Something else may have taken the memory for good.
+pub(crate) const AWAKE_MIN: usize = 2;
+/// The pause after a search for idle actors, for each awake one.
+const SEARCH_PAUSE: Duration = Duration::from_micros(2);
+
+/// The memory of a node.
+pub trait Memory: Send + Sync {
+    /// Called for each wake.
+    fn pressure(&self) -> Pressure;
+
+    /// The memory in use and the budget, in MiB.
+    fn mib(&self) -> (u64, u64);
+}
+
+/// How much of the budget is in use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pressure {
+    /// Actors sleep at their usual time.
+    Low,
+    /// Idle actors sleep early.
+    High,
+    /// Also, sleeping actors wait.
+    Full,
+}
+
+/// Whether this operation on a sleeping actor waits for memory. An operator can always inspect, move and destroy it.
+pub fn needs_memory(op: &CallOp) -> bool {
+    match op {
+        CallOp::Keyed(call) => !matches!(call.op, KeyedOp::Step(_)),
+        op => matches!(
+            op,
+            CallOp::Action { .. }
+                | CallOp::Push { .. }
+                | CallOp::Connect { .. }
+                | CallOp::Http(_)
+                | CallOp::Create
+                | CallOp::Resolve
+        ),
+    }
+}
+
+/// The error of a call that has waited in vain.
+pub(crate) fn refusal(context: &Context) -> ActorError {
+    let (used, budget) = context.memory.mib();
+    let message = format!(
+        "the actor cannot wake, because node {} uses {used} MiB of its memory budget of {budget} MiB: raise `memory-mib`, add nodes, or let \
+         more actors sleep",
+        context.node
+    );
+    ActorError::new(group::GUARD, code::OVERLOADED, message)
+}
+
+/// The actors of a shard that sleep next.
+#[derive(Default)]
+pub(crate) struct EarlySleep {
+    /// Each with the second of its last use. The last one is next.
+    next: Vec<(u32, ActorId)>,
+    no_search_before: Option<Instant>,
+}
+
+impl EarlySleep {
+    /// The idle actor that was used longest ago, unless that was after second `until`.
+    pub(crate) fn pop(&mut self, actors: &Actors, until: u32, now: Instant) -> Option<ActorId> {
+        if self.next.is_empty() && self.no_search_before <= Some(now) {
+            self.search(actors, now);
+        }
+        loop {
+            let (used, id) = self.next.pop_if(|(used, _)| *used <= until)?;
+            if actors
+                .get(&id)
+                .is_some_and(|actor| actor.used == used && may_sleep(actor))
+            {
+                return Some(id);
+            }
+        }
+    }
+
+    fn search(&mut self, actors: &Actors, now: Instant) {
+        let size = |actor: &Activation| actor.patched.as_ref().map_or(0, |patched| patched.len());
+        let idle = actors.iter().filter(|(_, actor)| may_sleep(actor));
+        let mut idle: Vec<_> = idle
+            .map(|(id, actor)| (Reverse(actor.used), size(actor), *id))
+            .collect();
+        idle.sort_unstable_by_key(|(used, size, _)| (*used, *size));
+        self.next = idle.into_iter().map(|(used, _, id)| (used.0, id)).collect();
+        self.no_search_before = Some(now + SEARCH_PAUSE * actors.len() as u32);
+    }
+}
+
+fn may_sleep(actor: &Activation) -> bool {
+    let would_lose_state = actor.unsaved && !actor.must_save();
+    actor.actor_type.options().sleep_after.is_some()
+        && actor.idle()
+        && !actor.falls_asleep()
+        && !actor.life.is_held()
+        && !would_lose_state
+}

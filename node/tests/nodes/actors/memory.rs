@@ -1,0 +1,51 @@
+//! A node whose memory budget is used up serves the actors that can take turns, and says why others cannot wake.
+
+use clinch::prelude::*;
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::common::{Counter, TestCluster};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Resident;
+
+#[clinch::actor(name = "resident", sleep_after = "never")]
+impl Resident {
+    #[action]
+    fn ping(&self) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_memory_wakes_wait_and_are_then_refused() {
+    let _ballast = std::hint::black_box(vec![1_u8; 128 << 20]);
+    let registry = || Registry::new().actor::<Counter>().actor::<Resident>();
+    let mut cluster = TestCluster::prepare(1, registry());
+    (cluster.configs[0].cluster.shards, cluster.tuning.memory_mib) = (1, 128);
+    cluster.start_all(registry()).await;
+    let client = cluster.node(0).cluster();
+    let increment = |n: u32| client.get::<Counter>(n.to_string()).increment(1);
+    for count in 1..=2 {
+        assert_eq!(
+            try_join_all((0..30).map(|n| increment(n).into_future()))
+                .await
+                .unwrap(),
+            [count; 30]
+        );
+    }
+    assert_eq!(increment(0).idempotency_key("third").await.unwrap(), 3);
+
+    let residents = ["a", "b"].map(|key| client.get::<Resident>(key));
+    for resident in &residents {
+        resident.ping().await.unwrap();
+    }
+    let error = increment(0).await.unwrap_err();
+    assert!(
+        error.is("guard", "overloaded") && error.message().contains("budget of 128 MiB: raise `memory-mib`"),
+        "{error}"
+    );
+    assert_eq!(increment(0).idempotency_key("third").await.unwrap(), 3);
+    residents[0].ping().await.unwrap();
+    residents[1].destroy().await.unwrap();
+    crate::common::eventually("an actor wakes", || async { increment(1).await.is_ok() }).await;
+    assert_eq!(increment(0).await.unwrap(), 4);
+}
