@@ -1,6 +1,6 @@
 //! The actors of the measured nodes.
 //!
-//! Invariant: an actor never falls asleep by itself, so that the result of a run does not depend on the duration of the
+//! Invariant: except for [`Sleeper`], an actor never falls asleep by itself, so that the result of a run does not depend on the duration of the
 //! previous run.
 
 use clinch::prelude::*;
@@ -53,8 +53,49 @@ impl BenchCounter {
         self.count
     }
 
+    /// Holds its thread, without using a processor.
+    #[action]
+    fn block(&mut self, ms: u64) -> i64 {
+        std::thread::sleep(std::time::Duration::from_millis(ms));
+        self.count
+    }
+
     #[action]
     fn get_count(&self) -> i64 {
+        self.count
+    }
+}
+
+/// A counter that falls asleep after the usual time.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Sleeper {
+    count: i64,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    lines: Vec<String>,
+    #[serde(skip)]
+    was_called: bool,
+}
+
+#[clinch::actor(name = "sleeper")]
+impl Sleeper {
+    /// Returns whether this is the first increment since it woke.
+    #[action]
+    fn increment(&mut self) -> bool {
+        self.count += 1;
+        !std::mem::replace(&mut self.was_called, true)
+    }
+
+    /// Gives the state so many lines of 100 bytes.
+    #[action]
+    fn fill(&mut self, lines: u32) -> i64 {
+        self.lines = (0..lines).map(|line| format!("{line:098}")).collect();
+        self.count
+    }
+
+    /// Returns the count, and falls asleep.
+    #[action]
+    fn rest(&mut self, c: &Ctx<Self>) -> i64 {
+        c.sleep();
         self.count
     }
 }
@@ -144,6 +185,7 @@ pub(crate) fn registry() -> Registry {
     Registry::new()
         .actor::<BenchCounter>()
         .actor::<BenchTimer>()
+        .actor::<Sleeper>()
         .actor::<BenchRoom>()
         .actor::<BenchStore>()
         .actor::<Records>()

@@ -20,6 +20,7 @@ use crate::http::Http;
 use crate::options::Setting;
 use crate::report::Through;
 use crate::usage::file_system;
+use crate::volume::{self, Disk};
 
 /// Timeout for a cluster to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);
@@ -40,6 +41,10 @@ pub(crate) struct Wanted<'a> {
     pub(crate) floor_time: Duration,
     /// Use longer Raft timings, for debug builds on a busy machine. The workloads are then only run, not measured.
     pub(crate) patient: bool,
+    pub(crate) volumes: bool,
+    /// The round trip between nodes.
+    pub(crate) delay: Option<Duration>,
+    pub(crate) budget_mib: Option<u32>,
 }
 
 /// A running cluster with a client. Dropping it kills the processes and removes their folder.
@@ -48,9 +53,11 @@ pub(crate) struct Bed {
     client: Client,
     pub(crate) nodes: u32,
     pub(crate) floors: Floors,
+    pub(crate) delay: Option<Duration>,
     /// The file system of the data.
     pub(crate) file_system: Option<String>,
     // Declared after the cluster, so that the processes end before their files are removed.
+    _disks: Vec<Disk>,
     _folder: TempDir,
 }
 
@@ -65,7 +72,12 @@ impl Bed {
             .prefix("clinch-bench-")
             .tempdir_in(wanted.dir)
             .with_context(|| format!("creating a folder in {}", wanted.dir.display()))?;
-        let floors = Floors::measure(folder.path(), wanted.floor_time).await?;
+        let disks = Disk::for_nodes(
+            &folder.path().join("cluster"),
+            wanted.nodes + wanted.spares,
+            wanted.volumes,
+        )?;
+        let floors = Floors::measure(&disks[0].path, wanted.floor_time).await?;
         let program = std::env::current_exe().context("finding this program")?;
         let mut options = LocalOptions::new(folder.path().join("cluster"), program);
         (options.nodes, options.shards) = (wanted.nodes + wanted.spares, wanted.shards);
@@ -79,6 +91,14 @@ impl Bed {
             "CLINCH_LOG".into(),
             std::env::var("CLINCH_LOG").unwrap_or_else(|_| "warn".into()),
         );
+        options.arguments.extend(
+            wanted
+                .delay
+                .map(|delay| format!("--delay-ms={}", delay.as_secs_f64() * 1000.0)),
+        );
+        options
+            .settings
+            .extend(wanted.budget_mib.map(|mib| ("memory-mib".to_owned(), mib.into())));
         if wanted.patient {
             let timings = [
                 ("heartbeat-ms", 250),
@@ -100,13 +120,19 @@ impl Bed {
         let cluster = LocalCluster::start_first(options, wanted.nodes).await?;
         cluster.wait_ready(READY_MAX).await?;
         let client = cluster.client().await?;
-        let file_system = file_system(folder.path());
+        let file_system = if wanted.volumes {
+            Some(volume::DESCRIPTION.to_owned())
+        } else {
+            file_system(folder.path())
+        };
         let bed = Self {
             cluster,
             client,
             nodes: wanted.nodes,
             floors,
             file_system,
+            _disks: disks,
+            delay: wanted.delay,
             _folder: folder,
         };
         bed.settled().await?;
@@ -201,6 +227,20 @@ impl Bed {
             HttpCaller::new(gateway, op, std::sync::Arc::clone(uris), number)
         };
         (0..count).zip(doors.iter().cycle()).map(caller).collect()
+    }
+
+    /// The sum of the epochs of all shards. Each election raises it.
+    ///
+    /// # Errors
+    /// When no node answers.
+    pub(crate) async fn epochs(&self) -> anyhow::Result<f64> {
+        let status = self.cluster.status().await?;
+        Ok(status["shards"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|shard| shard["epoch"].as_f64())
+            .sum())
     }
 
     /// The `/metrics` of each running node. Nodes that do not answer are left out.

@@ -68,6 +68,18 @@ impl Bench {
     /// # Errors
     /// As [`Bed::start`].
     pub(crate) async fn growing_bed(&self, nodes: u32, spares: u32) -> anyhow::Result<Bed> {
+        self.start(nodes, spares, None).await
+    }
+
+    /// Three nodes with the memory budget of the options.
+    ///
+    /// # Errors
+    /// As [`Bed::start`].
+    pub(crate) async fn bed_with_budget(&self) -> anyhow::Result<Bed> {
+        self.start(3, 0, Some(self.options.budget_mib)).await
+    }
+
+    async fn start(&self, nodes: u32, spares: u32, budget_mib: Option<u32>) -> anyhow::Result<Bed> {
         let smoke = self.options.smoke;
         let floor_time = if smoke { FLOOR_TIME / 5 } else { FLOOR_TIME };
         let bed = Bed::start(Wanted {
@@ -76,6 +88,9 @@ impl Bench {
             dir: &self.dir,
             floor_time,
             patient: smoke,
+            volumes: self.options.volumes,
+            delay: self.options.delay_ms,
+            budget_mib,
             shards: self.options.shards,
             settings: &self.options.settings,
         })

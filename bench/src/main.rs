@@ -9,9 +9,11 @@ mod bed;
 mod bench;
 mod caller;
 mod compare;
+mod delay;
 mod endpoint;
 mod floors;
 mod http;
+mod later;
 mod load;
 mod measure;
 mod options;
@@ -22,6 +24,7 @@ mod serve;
 mod tally;
 mod targets;
 mod usage;
+mod volume;
 mod workloads;
 
 use std::process::ExitCode;
@@ -32,7 +35,8 @@ use crate::bench::Bench;
 use crate::options::{Cli, Command, Options, Workload};
 use crate::workloads::failover::End;
 use crate::workloads::{
-    backups, cold, data, failover, fanout, increments, joining, memory, reads, restart, scale, timers,
+    backups, budget, cold, data, failover, fanout, increments, joining, memory, neighbour, reads, restart,
+    scale, sleeping, timers,
 };
 
 /// The same allocator as in the `clinch` program, whose nodes are measured.
@@ -54,7 +58,12 @@ fn main() -> ExitCode {
 async fn measure() -> ExitCode {
     let cli = Cli::parse();
     let result = match cli.command {
-        Some(Command::Start { config, no_actors }) => serve::run(&config, no_actors).await.map(|()| true),
+        Some(Command::Start {
+            config,
+            no_actors,
+            delay_ms,
+        }) => serve::run(&config, no_actors, delay_ms).await.map(|()| true),
+        Some(Command::Volume { dir }) => volume::serve(&dir).map(|()| true),
         Some(Command::Endpoint(asked)) => endpoint::run(asked).await,
         Some(Command::Compare(asked)) => compare::run(asked).await,
         None => measure_all(cli.options.resolved()).await,
@@ -91,6 +100,9 @@ async fn measure_all(options: Options) -> anyhow::Result<bool> {
             Workload::W12 => data::run(&mut bench).await?,
             Workload::W13 => Box::pin(backups::run(&mut bench)).await?,
             Workload::W14 => restart::run(&mut bench).await?,
+            Workload::W15 => sleeping::run(&mut bench).await?,
+            Workload::W16 => budget::run(&mut bench).await?,
+            Workload::W17 => neighbour::run(&mut bench).await?,
         }
     }
     for problem in bench.problems() {

@@ -134,11 +134,13 @@ pub(crate) fn record(bed: &Bed, case: Case, callers: usize, done: &Done, load_be
         restarted: None,
         scale: None,
         data: None,
+        figures: BTreeMap::new(),
         floors: bed.floors,
         machine: Machine {
             cpus: std::thread::available_parallelism().map_or(1, usize::from),
             load_before,
             file_system: bed.file_system.clone(),
+            delay_ms: bed.delay.map(|delay| delay.as_secs_f64() * 1000.0),
             build: if cfg!(debug_assertions) {
                 "debug"
             } else {

@@ -46,8 +46,14 @@ pub(crate) enum Command {
         /// Leave out the Rust actors, which would hide TypeScript actors of the same names
         #[arg(long)]
         no_actors: bool,
+        /// Round trip to the other nodes of a local cluster
+        #[arg(long, hide = true, value_parser = milliseconds)]
+        delay_ms: Option<Duration>,
     },
-    /// Measure Clinch beside etcd and Rivet on this machine, in turns, and print a table of ratios
+    /// Mount a volume until the standard input ends
+    #[command(hide = true)]
+    Volume { dir: PathBuf },
+    /// Measure Clinch beside etcd, Valkey, Restate and Rivet on this machine, in turns, and print a table of ratios
     Compare(Compare),
     /// Call counters of a running cluster, or of another system with the same paths
     Endpoint(Endpoint),
@@ -56,48 +62,57 @@ pub(crate) enum Command {
 /// A set of runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Workload {
-    /// Durable increments, one node
-    #[value(name = "W1", alias = "w1")]
+    /// or one-node: durable increments, one node
+    #[value(name = "W1", aliases = ["w1", "one-node"])]
     W1,
-    /// Durable increments, three nodes
-    #[value(name = "W2", alias = "w2")]
+    /// or increments: durable increments, three nodes
+    #[value(name = "W2", aliases = ["w2", "increments"])]
     W2,
-    /// Reads at the owner and through another node
-    #[value(name = "W3", alias = "w3")]
+    /// or reads: reads at the owner and through another node
+    #[value(name = "W3", aliases = ["w3", "reads"])]
     W3,
-    /// Cold start: new keys, create and first reply
-    #[value(name = "W4", alias = "w4")]
+    /// or create: cold start: new keys, create and first reply
+    #[value(name = "W4", aliases = ["w4", "create"])]
     W4,
-    /// Memory per idle actor, one node
-    #[value(name = "W5", alias = "w5")]
+    /// or memory: memory per idle actor, one node
+    #[value(name = "W5", aliases = ["w5", "memory"])]
     W5,
-    /// Events of one actor to many WebSockets
-    #[value(name = "W6", alias = "w6")]
+    /// or fan-out: events of one actor to many WebSockets
+    #[value(name = "W6", aliases = ["w6", "fan-out"])]
     W6,
-    /// Timers due within five seconds, and how late they fire
-    #[value(name = "W7", alias = "w7")]
+    /// or timers: timers due within five seconds, and how late they fire
+    #[value(name = "W7", aliases = ["w7", "timers"])]
     W7,
-    /// Failover: kill -9 of owners under load, three nodes
-    #[value(name = "W8", alias = "w8")]
+    /// or failover: failover: kill -9 of owners under load, three nodes
+    #[value(name = "W8", aliases = ["w8", "failover"])]
     W8,
-    /// Restarts of owners under load, three nodes
-    #[value(name = "W9", alias = "w9")]
+    /// or rolling-restart: restarts of owners under load, three nodes
+    #[value(name = "W9", aliases = ["w9", "rolling-restart"])]
     W9,
-    /// Other calls while a node joins and gets its share of much data
-    #[value(name = "W10", alias = "w10")]
+    /// or join: other calls while a node joins and gets its share of much data
+    #[value(name = "W10", aliases = ["w10", "join"])]
     W10,
-    /// Durable increments and memory, with any number of nodes and size of state
-    #[value(name = "W11", alias = "w11")]
+    /// or scale: durable increments and memory, with any number of nodes and size of state
+    #[value(name = "W11", aliases = ["w11", "scale"])]
     W11,
-    /// Large states, a long list, SQL and workflows, three nodes
-    #[value(name = "W12", alias = "w12")]
+    /// or data: large states, a long list, SQL and workflows, three nodes
+    #[value(name = "W12", aliases = ["w12", "data"])]
     W12,
-    /// A backup under load, and its restore
-    #[value(name = "W13", alias = "w13")]
+    /// or backup: a backup under load, and its restore
+    #[value(name = "W13", aliases = ["w13", "backup"])]
     W13,
-    /// The outage when all three nodes are killed and started again, with much data
-    #[value(name = "W14", alias = "w14")]
+    /// or full-restart: the outage when all three nodes are killed and started again, with much data
+    #[value(name = "W14", aliases = ["w14", "full-restart"])]
     W14,
+    /// or sleeping: wakes of sleeping actors whose files are not in memory, and awake actors beside them
+    #[value(name = "W15", aliases = ["w15", "sleeping"])]
+    W15,
+    /// or budget: the memory of nodes with states of ten times their budget
+    #[value(name = "W16", aliases = ["w16", "budget"])]
+    W16,
+    /// or neighbour: reads beside an actor with turns of 200 ms
+    #[value(name = "W17", aliases = ["w17", "neighbour"])]
+    W17,
 }
 
 /// Options of the workloads.
@@ -113,7 +128,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "2", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) warmup: Duration,
     /// Numbers of concurrent callers, with one run for each
-    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5, W11 and W12 256; W6 1,8; W8 to W10, W13 and W14 32; open loop 256]
+    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5, W11 and W12 256; W6 1,8; W8 to W10, W13 and W14 32; W15 and W16 64; W17 1; open loop 256]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "N,..")]
     pub(crate) callers: Option<Vec<u32>>,
     /// Transports of the calls
@@ -174,9 +189,24 @@ pub(crate) struct Options {
         default_value = "records4k,records64k,append,push,sql,steps,query"
     )]
     pub(crate) data: Vec<Kind>,
-    /// Multiplies the records in the actors of W12
+    /// Multiplies the records in the actors of W12, and the actors of W16
     #[arg(long, default_value_t = 1.0, value_parser = rate, value_name = "FACTOR")]
     pub(crate) data_times: f64,
+    /// Number of sleeping actors in W15
+    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    pub(crate) sleepers: u32,
+    /// Skews of the keys in W15, with one run for each: the exponent of a Zipf distribution, from 0 (uniform) to 0.99
+    #[arg(long, value_delimiter = ',', default_value = "0,0.9", value_parser = skew, value_name = "S,..")]
+    pub(crate) skew: Vec<f64>,
+    /// The memory budget of each node in W15 and W16, in MiB
+    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(128..=1 << 20))]
+    pub(crate) budget_mib: u32,
+    /// Give each node a model of a cloud volume (1 ms, 3,000 IOPS, 125 MiB/s), whose content is in memory; needs root
+    #[arg(long)]
+    pub(crate) volumes: bool,
+    /// Round trip between nodes, such as 1 for zones
+    #[arg(long, value_parser = milliseconds, value_name = "MS")]
+    pub(crate) delay_ms: Option<Duration>,
     /// File to which the lines of JSON are appended
     #[arg(long)]
     pub(crate) out: Option<PathBuf>,
@@ -217,6 +247,7 @@ impl Options {
             timers: 100,
             connections: 20,
             kills: 1,
+            sleepers: 200,
             data_mib: 8,
             data_times: 0.01,
             ..self
@@ -250,6 +281,18 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     } else {
         Err(format!("must be more than 0 and at most {SECONDS_MAX}"))
     }
+}
+
+fn milliseconds(text: &str) -> Result<Duration, String> {
+    let ms = text.parse::<f64>().ok().filter(|ms| (0.0..=50.0).contains(ms));
+    Ok(Duration::from_secs_f64(
+        ms.ok_or("must be a number from 0 to 50")? / 1000.0,
+    ))
+}
+
+fn skew(text: &str) -> Result<f64, String> {
+    let skew = text.parse().ok().filter(|skew| (0.0..=0.99).contains(skew));
+    Ok(skew.ok_or("must be a number from 0 to 0.99")?)
 }
 
 fn setting(text: &str) -> Result<Setting, String> {

@@ -192,6 +192,9 @@ pub(crate) struct Machine {
     pub(crate) load_before: Option<f64>,
     /// File system of the nodes' data.
     pub(crate) file_system: Option<String>,
+    /// The added round trip between nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) delay_ms: Option<f64>,
     /// `release` or `debug`.
     pub(crate) build: &'static str,
 }
@@ -253,6 +256,9 @@ pub(crate) struct Record {
     pub(crate) scale: Option<Scale>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) data: Option<Data>,
+    /// Further figures of the workload, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) figures: BTreeMap<&'static str, f64>,
     pub(crate) floors: Floors,
     pub(crate) machine: Machine,
     pub(crate) targets: Vec<Target>,
@@ -296,6 +302,12 @@ impl Record {
             .map(|(name, us)| format!("{name} {us:.1}"))
             .collect();
         let _ = write!(line, "  errors {}  cpu us/op: {}", self.errors, cpu.join(" "));
+        line + &self.details()
+    }
+
+    /// The further lines.
+    fn details(&self) -> String {
+        let mut line = String::new();
         if let Some(m) = self.memory {
             let _ = write!(
                 line,
@@ -349,6 +361,11 @@ impl Record {
         if let Some(d) = self.data {
             let _ = write!(line, "\n     {}: {d}", self.what);
         }
+        line.extend(
+            self.figures
+                .iter()
+                .map(|(name, value)| format!("\n     {name}: {value:.2}")),
+        );
         if let Some(v) = self.verified.filter(|v| !v.holds()) {
             let _ = write!(
                 line,

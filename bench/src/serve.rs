@@ -1,14 +1,18 @@
 //! Runs a measured node, with the actors of the benchmark.
 
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
-use clinch::{RunNode, Settings};
+use clinch::{Platform, RunNode, Settings};
+
+use crate::delay::Delay;
 
 /// Runs a node until a signal stops the process.
 ///
 /// # Errors
 /// When the configuration is wrong, or the node ends because of a fatal error.
-pub(crate) async fn run(config: &Path, no_actors: bool) -> anyhow::Result<()> {
+pub(crate) async fn run(config: &Path, no_actors: bool, delay: Option<Duration>) -> anyhow::Result<()> {
     let mut settings = Settings::load(config)?;
     if settings.tuning.log.is_empty() {
         settings.tuning.log = "warn".to_owned();
@@ -20,5 +24,16 @@ pub(crate) async fn run(config: &Path, no_actors: bool) -> anyhow::Result<()> {
     } else {
         crate::actors::registry()
     };
-    registry.node_from(settings).run().await
+    let mut platform = Platform::default();
+    if let Some(round_trip) = delay {
+        // The folders of a local cluster are side by side.
+        let of_node =
+            |node| Settings::load(config.with_file_name(format!("../node-{node}/clinch.toml"))).ok();
+        let nodes = (1..)
+            .map_while(of_node)
+            .map(|settings| settings.node.listen)
+            .collect();
+        platform.sockets = Arc::new(Delay { nodes, round_trip });
+    }
+    registry.node_from(settings).platform(platform).run().await
 }

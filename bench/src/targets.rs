@@ -72,9 +72,43 @@ impl fmt::Display for Target {
     }
 }
 
+/// The targets for slow disks, little memory and slow neighbours.
+fn under_pressure(run: &Record) -> Vec<Target> {
+    let limits = [
+        ("awake_p50_ratio", 6.0),
+        ("elections", 0.0),
+        ("peak_over_budget", 1.25),
+    ];
+    let mut targets = Vec::from_iter(
+        limits
+            .into_iter()
+            .filter_map(|(name, most)| Some(Target::at_most(name, most, *run.figures.get(name)?))),
+    );
+    targets.extend(
+        run.figures
+            .get("wakes_per_s")
+            .map(|rate| Target::at_least("wakes/s", 2500.0, *rate)),
+    );
+    let is_on_volumes = run.machine.file_system.as_deref() == Some(crate::volume::DESCRIPTION);
+    targets.extend(run.latency.and_then(|latency| match run.workload {
+        "W17" => Some(Target::at_most(
+            "ms, p50 beside a slow actor",
+            20.0,
+            latency.p50_us / 1000.0,
+        )),
+        "W2" if is_on_volumes && run.callers == 16 => Some(Target::at_most(
+            "syncs, p50",
+            3.0,
+            latency.p50_us / run.floors.fdatasync_p50_us,
+        )),
+        _ => None,
+    }));
+    targets
+}
+
 /// Compares a run with the targets that apply to it.
 pub(crate) fn judge(run: &Record) -> Vec<Target> {
-    let mut targets = Vec::new();
+    let mut targets = under_pressure(run);
     if let Some(memory) = run.memory {
         // With fewer actors, the fixed memory of the node outweighs them.
         if memory.actors >= 100_000 {

@@ -59,6 +59,15 @@ pub(crate) fn resident(pid: u32) -> anyhow::Result<Resident> {
     read().with_context(|| format!("{path} names no resident memory"))
 }
 
+/// The most resident memory that a process has had, with the pages of its program.
+///
+/// # Errors
+/// When there is no such process.
+pub(crate) fn peak(pid: u32) -> anyhow::Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    Ok(kib(&status, "VmHWM:").context("the peak memory is unknown")? << 10)
+}
+
 fn kib(status: &str, name: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix("kB")?.trim().parse().ok()

@@ -48,3 +48,24 @@ fn earlier_results_are_printed_as_a_table_and_drawn() {
         "{error}"
     );
 }
+
+#[test]
+fn a_peer_that_fails_stays_in_the_table_with_its_reason() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_clinch-bench"));
+    command.args("compare --with valkey --callers 2 --rounds 1 --seconds 0.2 --actors 10 --dir".split(' '));
+    let output = command.arg(folder.path()).env("PATH", "").output().unwrap();
+    let table = String::from_utf8(output.stdout).unwrap();
+    for part in [
+        "| Valkey | failed |",
+        "1 of 1 runs of Valkey failed: the program `valkey-server` is not installed",
+        "10 actors, HTTP",
+    ] {
+        assert!(
+            table.contains(part),
+            "{table}{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+    assert!(!output.status.success());
+}

@@ -29,7 +29,8 @@ fn every_workload_gets_answers_without_errors_and_says_what_was_durable() {
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
     for workload in [
-        "W1", "W2", "W3", "W4", "W5", "W6", "W7", "W8", "W9", "W10", "W11", "W12", "W13", "W14",
+        "W1", "W2", "W3", "W4", "W5", "W6", "W7", "W8", "W9", "W10", "W11", "W12", "W13", "W14", "W15",
+        "W16", "W17",
     ] {
         let runs: Vec<&Value> = records.iter().filter(|r| r["workload"] == workload).collect();
         assert!(!runs.is_empty(), "{workload} did not run\n{told}");
@@ -41,7 +42,7 @@ fn every_workload_gets_answers_without_errors_and_says_what_was_durable() {
             // Callers of a gateway that ends lose their connection.
             let loses = workload == "W8" || (workload == "W9" && run["via"] == "http");
             assert!(run["errors"] == 0 || loses, "{run}");
-            let syncs = if workload == "W3" {
+            let syncs = if ["W3", "W17"].contains(&workload) {
                 "nothing is written"
             } else {
                 "fsync at"

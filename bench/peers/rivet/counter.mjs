@@ -1,4 +1,6 @@
 // The counter of the bench as a RivetKit actor, attached to a running engine: node counter.mjs ENDPOINT
+import { randomBytes } from "node:crypto";
+
 process.env.RIVET_RUN_SERVICES ??= "0";
 const { actor, setup } = await import("rivetkit");
 
@@ -8,6 +10,7 @@ const counter = actor({
 	actions: {
 		increment: (c, by = 1) => (c.state.count += by),
 		getCount: (c) => c.state.count,
+		append: (c, bytes) => (c.state.text = (c.state.text ?? "") + randomBytes(bytes).toString("base64").slice(0, bytes)).length,
 	},
 });
 const registry = setup({

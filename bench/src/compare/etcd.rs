@@ -11,6 +11,7 @@ use super::Compare;
 use super::processes::{Process, answers, lines, ports, run, version};
 use super::results::{Sample, thousands};
 use crate::http::Http;
+use crate::volume::Disk;
 
 /// Timeout of a question whether a node is healthy.
 const HEALTH_MAX: Duration = Duration::from_secs(5);
@@ -38,14 +39,12 @@ impl Etcd {
     /// # Errors
     /// When `etcd`, `protoc` or the client's source is missing.
     pub(super) fn install(dir: &Path) -> anyhow::Result<Self> {
-        let etcd =
-            version("etcd").context("etcd: the program `etcd` is not installed (Debian: etcd-server)")?;
-        version("protoc")
-            .context("etcd: the program `protoc` is not installed (Debian: protobuf-compiler)")?;
+        let etcd = version("etcd").context("the program `etcd` is not installed (Debian: etcd-server)")?;
+        version("protoc").context("the program `protoc` is not installed (Debian: protobuf-compiler)")?;
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers/etcd/Cargo.toml");
         ensure!(
             source.exists(),
-            "etcd: the source of its client is not at {}",
+            "the source of its client is not at {}",
             source.display()
         );
         let built = dir.join("etcd-client");
@@ -53,7 +52,7 @@ impl Etcd {
         cargo
             .args(["build", "--release", "--locked", "--quiet", "--manifest-path"])
             .arg(source);
-        run(cargo.env("CARGO_TARGET_DIR", &built)).context("etcd: building its client")?;
+        run(cargo.env("CARGO_TARGET_DIR", &built)).context("building its client")?;
         Ok(Self {
             puts: built.join("release/etcd-puts"),
             dir: dir.to_owned(),
@@ -68,6 +67,7 @@ impl Etcd {
     /// When a node does not start, or the client fails.
     pub(super) async fn measure(&self, asked: &Compare) -> anyhow::Result<Vec<Sample>> {
         let folder = tempfile::Builder::new().prefix("etcd-").tempdir_in(&self.dir)?;
+        let disks = Disk::for_nodes(folder.path(), 3, asked.volumes)?;
         let ports: [u16; 6] = ports()?;
         let (clients, peers) = ports.split_at(3);
         let url = |port: &u16| format!("http://127.0.0.1:{port}");
@@ -80,7 +80,7 @@ impl Etcd {
         for n in 0..3 {
             let mut command = Command::new("etcd");
             command.args(["--name", &format!("n{n}"), "--initial-cluster", &members]);
-            command.arg("--data-dir").arg(folder.path().join(n.to_string()));
+            command.arg("--data-dir").arg(disks[n].path.join("etcd"));
             for (option, port) in [("peer", &peers[n]), ("client", &clients[n])] {
                 command.args([&format!("--listen-{option}-urls"), &url(port)]);
             }
@@ -109,7 +109,6 @@ impl Etcd {
             command.args(["--seconds", &asked.seconds.as_secs().max(1).to_string()]);
             command.args(["--keys", &asked.actors.to_string()]);
             let puts: Vec<Puts> = lines(&mut command)?;
-            ensure!(!puts.is_empty(), "the client of etcd has no result");
             samples.extend(puts.into_iter().map(|puts| Sample {
                 system: format!("etcd {}", self.version),
                 what: format!("puts, {} keys", thousands(f64::from(asked.actors))),
@@ -118,9 +117,7 @@ impl Etcd {
                 rate: puts.rate,
                 p50_us: Some(puts.p50_us),
                 errors: puts.errors,
-                lost: 0,
-                bytes_per_actor: None,
-                data: None,
+                ..Sample::default()
             }));
         }
         // The processes end before their folder is removed.

@@ -1,27 +1,32 @@
 //! `clinch-bench compare`: Clinch beside other systems on this machine, in turns, and one table of ratios.
 //!
-//! Each system is a folder of processes that this program starts ([`etcd`], [`rivet`]); Clinch's own runs are those of the
+//! Each system is a folder of processes that this program starts ([`etcd`], [`valkey`], [`restate`], [`rivet`]); Clinch's own runs are those of the
 //! workloads W1 to W3 and W11, and those of TypeScript actors ([`runners`]). Not here: how the results look ([`table`], [`chart`]).
 
 mod chart;
 mod etcd;
+mod npm;
 mod processes;
+mod restate;
 mod results;
 mod rivet;
 mod runners;
 mod table;
+mod valkey;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use clap::{Args, ValueEnum};
 use serde::Deserialize;
 
+use crate::load::{Caller, Done, Load, Pace, Plan};
 use crate::options::seconds;
 use crate::report::{Data, READ, Scale, Shape};
 use processes::{lines, this_program};
 use results::{Results, Sample, thousands};
+use rivet::Mode;
 
 /// Maximum number of rounds.
 const ROUNDS_MAX: i64 = 100;
@@ -53,15 +58,30 @@ impl Growing {
 pub(crate) enum Peer {
     /// Puts into three nodes of etcd; needs `etcd` and `protoc`
     Etcd,
+    /// Synced increments in Valkey with two replicas; needs `valkey-server`
+    Valkey,
+    /// TypeScript counters on one node of Restate, which npm installs; needs Node.js with npm
+    Restate,
     /// TypeScript counters on Rivet's engine, which npm installs, and on Clinch; needs Node.js with npm
     Rivet,
+}
+
+impl Peer {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Etcd => "etcd",
+            Self::Valkey => "Valkey",
+            Self::Restate => "Restate",
+            Self::Rivet => "Rivet",
+        }
+    }
 }
 
 /// Options of a comparison.
 #[derive(Debug, Args)]
 #[command(args_override_self = true)]
 pub(crate) struct Compare {
-    /// Systems beside Clinch [default: those that this machine can run]
+    /// Systems beside Clinch [default: all]
     #[arg(long = "with", value_enum, value_delimiter = ',', value_name = "SYSTEM,..")]
     peers: Option<Vec<Peer>>,
     /// Numbers of concurrent callers, with one run for each
@@ -77,6 +97,12 @@ pub(crate) struct Compare {
     /// Number of actors, or keys of etcd; Rivet gets at most 100, because more of them overload a small machine
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     actors: u32,
+    /// Give each node of each system a model of a cloud volume; needs root
+    #[arg(long)]
+    volumes: bool,
+    /// Print the runs of Restate as lines of JSON
+    #[arg(long, hide = true)]
+    only_restate: bool,
     /// Measure reads of Clinch, too
     #[arg(long)]
     reads: bool,
@@ -105,11 +131,65 @@ pub(crate) struct Compare {
     from: Option<PathBuf>,
 }
 
-/// Measures all systems in turns, and prints the table. Returns whether nothing acknowledged was lost.
+impl Compare {
+    /// Measures callers in this process, once with each number of them. `row` is the system, the work and what an answer means.
+    async fn samples<C: Caller>(
+        &self,
+        row: (&str, &str, &str),
+        caller: impl Fn(usize) -> anyhow::Result<C>,
+    ) -> anyhow::Result<Vec<Sample>> {
+        let mut samples = Vec::new();
+        for &count in &self.callers {
+            eprintln!("{}, {count} callers", row.0);
+            let callers = (0..count as usize).map(&caller).collect::<anyhow::Result<_>>()?;
+            let plan = Plan {
+                pace: Pace::Closed,
+                warmup: self.warmup(),
+                window: self.seconds,
+            };
+            let Done { tally, elapsed } = Load::start(callers, plan)?.finish().await?;
+            let run = Sample {
+                errors: tally.error_count(),
+                ..Sample::of(row, count)
+            };
+            samples.push(match tally.latency() {
+                Some(latency) => Sample {
+                    rate: tally.ops() as f64 / elapsed.as_secs_f64(),
+                    p50_us: Some(latency.p50_us),
+                    ..run
+                },
+                None => run.failed(&anyhow::anyhow!("no call was answered: {:?}", tally.errors())),
+            });
+        }
+        Ok(samples)
+    }
+
+    /// Creates the folder of `--dir`.
+    fn dir(&self) -> anyhow::Result<PathBuf> {
+        let dir = self.dir.clone().map_or_else(folder, Ok)?;
+        std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
+        // Relative paths would be wrong for the programs that run in another folder.
+        dir.canonicalize()
+            .with_context(|| format!("finding {}", dir.display()))
+    }
+
+    fn warmup(&self) -> Duration {
+        (self.seconds / 2).min(Duration::from_secs(2))
+    }
+}
+
+/// Measures all systems in turns, and prints the table. Returns whether nothing acknowledged was lost, and each system that was asked for
+/// has a result.
 ///
 /// # Errors
-/// When a system that was asked for cannot run, or a file cannot be written.
+/// When Clinch cannot run, or a file cannot be written.
 pub(crate) async fn run(asked: Compare) -> anyhow::Result<bool> {
+    if asked.only_restate {
+        for run in restate::measure(&asked, &asked.dir()?).await? {
+            println!("{}", serde_json::to_string(&run)?);
+        }
+        return Ok(true);
+    }
     let results = match &asked.from {
         Some(file) => Results::read(file)?,
         None => measure(&asked).await?,
@@ -118,49 +198,57 @@ pub(crate) async fn run(asked: Compare) -> anyhow::Result<bool> {
     if let Some(file) = &asked.chart {
         std::fs::write(file, chart::svg(&results)).with_context(|| format!("writing {}", file.display()))?;
     }
-    Ok(results.is_sound())
+    let has_result = |peer: &Peer| {
+        results
+            .samples
+            .iter()
+            .any(|run| run.system.starts_with(peer.name()) && run.failure.is_none())
+    };
+    Ok(results.is_sound() && (asked.from.is_some() || asked.peers.iter().flatten().all(has_result)))
 }
 
 async fn measure(asked: &Compare) -> anyhow::Result<Results> {
     if cfg!(debug_assertions) {
         eprintln!("WARNING: this is a debug build, so its results are meaningless: use --profile production");
     }
-    let dir = match &asked.dir {
-        Some(dir) => dir.clone(),
-        None => folder()?,
-    };
-    std::fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
-    // Relative paths would be wrong for the programs that run in another folder.
-    let dir = dir
-        .canonicalize()
-        .with_context(|| format!("finding {}", dir.display()))?;
+    let dir = asked.dir()?;
     let out = asked.out.clone().unwrap_or_else(|| dir.join("results.json"));
-    let mut results = Results::new(&dir);
-
-    let (mut etcd, mut rivet) = (None, None);
-    for peer in Peer::value_variants() {
-        if asked.peers.as_ref().is_some_and(|peers| !peers.contains(peer)) {
-            continue;
-        }
-        let ready = match peer {
-            Peer::Etcd => etcd::Etcd::install(&dir).map(|found| etcd = Some(found)),
-            Peer::Rivet => rivet::Rivet::install(&dir).map(|found| rivet = Some(found)),
-        };
-        match ready {
-            Err(error) if asked.peers.is_none() => results.left_out.push(format!("{error:#}")),
-            ready => ready?,
-        }
-    }
-
+    let mut results = Results::new(&dir, asked.volumes);
+    let wants = |peer| asked.peers.as_ref().is_none_or(|peers| peers.contains(&peer));
+    let callers = &asked.callers;
     for round in 1..=asked.rounds {
         eprintln!("round {round} of {}", asked.rounds);
-        if let Some(etcd) = &etcd {
-            results.samples.extend(etcd.measure(asked).await?);
+        for peer in [Peer::Etcd, Peer::Restate, Peer::Valkey]
+            .into_iter()
+            .filter(|peer| wants(*peer))
+        {
+            let runs = match peer {
+                Peer::Etcd => async { etcd::Etcd::install(&dir)?.measure(asked).await }.await,
+                Peer::Restate => restate::measure(asked, &dir).await,
+                _ => valkey::measure(asked, &dir).await,
+            };
+            results.add((peer.name(), ""), callers, runs);
         }
-        results.samples.extend(clinch(asked, &dir, rivet.is_some())?);
-        if let Some(rivet) = &rivet {
-            results.samples.extend(rivet.measure(asked).await?);
-            runners::measure(rivet, asked, &dir, &mut results).await?;
+        results
+            .samples
+            .extend(clinch(asked, &dir, wants(Peer::Rivet) || wants(Peer::Restate))?);
+        match wants(Peer::Rivet).then(|| rivet::Rivet::install(&dir)) {
+            None => {}
+            Some(Err(error)) => results.add(
+                (Peer::Rivet.name(), Mode::Plain.describe().0),
+                callers,
+                Err(error),
+            ),
+            Some(Ok(rivet)) => {
+                for mode in [Mode::Plain, Mode::Preload] {
+                    results.add(
+                        (Peer::Rivet.name(), mode.describe().0),
+                        callers,
+                        rivet.measure(asked, mode).await,
+                    );
+                }
+                runners::measure(&rivet, asked, &dir, &mut results).await?;
+            }
         }
         // After each round, so that an interrupted comparison keeps the rounds before.
         results.write(&out)?;
@@ -243,8 +331,10 @@ fn clinch(asked: &Compare, dir: &Path, one_node: bool) -> anyhow::Result<Vec<Sam
         command.args(workload.split(' ')).arg("--dir").arg(dir);
         command.args(["--callers", &list(&asked.callers)]);
         command.args(["--seconds", &asked.seconds.as_secs_f64().to_string()]);
-        let found: Vec<Line> = lines(&mut command)?;
-        ensure!(!found.is_empty(), "{workload} of Clinch has no result");
+        command
+            .args(["--warmup", &asked.warmup().as_secs_f64().to_string()])
+            .args(asked.volumes.then_some("--volumes"));
+        let found: Vec<Line> = lines(&mut command).with_context(|| format!("{workload} of Clinch"))?;
         samples.extend(found.into_iter().map(|line| line.sample(engine)));
     }
     Ok(samples)
@@ -293,6 +383,7 @@ impl Line {
             lost,
             bytes_per_actor: self.scale.map(|scale| scale.bytes_per_actor as f64),
             data: self.data,
+            failure: None,
         }
     }
 }

@@ -71,14 +71,20 @@ pub(super) fn this_program() -> anyhow::Result<Command> {
 /// The results that a program prints, one line of JSON each. A program that measured errors fails, and its results count.
 ///
 /// # Errors
-/// When it cannot be started, or prints something else.
+/// When it cannot be started, prints no result, or prints something else.
 pub(super) fn lines<T: DeserializeOwned>(command: &mut Command) -> anyhow::Result<Vec<T>> {
     let name = command.get_program().display().to_string();
     let output = command
         .stdin(Stdio::null())
-        .stderr(Stdio::inherit())
         .output()
         .with_context(|| format!("starting {name}"))?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    eprint!("{said}");
+    ensure!(
+        !output.stdout.is_empty(),
+        "{}",
+        said.lines().last().unwrap_or("no call was answered")
+    );
     String::from_utf8_lossy(&output.stdout)
         .lines()
         .map(|line| serde_json::from_str(line).with_context(|| format!("{name} printed {line:?}")))

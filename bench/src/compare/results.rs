@@ -9,8 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::report::Data;
 use crate::usage::file_system;
 
+/// Characters that are kept of the reason of a failure.
+const REASON_MAX: usize = 300;
+
 /// The result of one run.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Sample {
     /// Name and version of the system.
     pub(super) system: String,
@@ -33,6 +36,29 @@ pub(super) struct Sample {
     /// The costs of a run with much data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) data: Option<Data>,
+    /// Why the run has no result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) failure: Option<String>,
+}
+
+impl Sample {
+    /// A run without figures.
+    pub(super) fn of((system, what, durable): (&str, &str, &str), callers: u32) -> Self {
+        Self {
+            system: system.to_owned(),
+            what: what.to_owned(),
+            durable: durable.to_owned(),
+            callers,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn failed(self, error: &anyhow::Error) -> Self {
+        Self {
+            failure: Some(format!("{error:#}").chars().take(REASON_MAX).collect()),
+            ..self
+        }
+    }
 }
 
 /// How long TypeScript actors did not answer after their durable runner was killed.
@@ -67,6 +93,9 @@ pub(super) struct Results {
     pub(super) samples: Vec<Sample>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) pauses: Option<Pauses>,
+    /// For each round: the bytes that three nodes wrote for an append to a TypeScript state of 1 MB.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) append_bytes: Vec<f64>,
 }
 
 impl Results {
@@ -75,7 +104,7 @@ impl Results {
         clippy::disallowed_methods,
         reason = "the date of a measurement; nothing here is simulated"
     )]
-    pub(super) fn new(dir: &Path) -> Self {
+    pub(super) fn new(dir: &Path, has_volumes: bool) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let model = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let model = model.lines().find_map(|line| line.strip_prefix("model name"));
@@ -83,6 +112,11 @@ impl Results {
             rest.trim_start_matches([' ', '\t', ':'])
         });
         let disk = file_system(dir).unwrap_or_else(|| "unknown file system".into());
+        let disk = if has_volumes {
+            crate::volume::DESCRIPTION
+        } else {
+            &disk
+        };
         Self {
             // "Sun, 06 Nov 1994 08:49:37 GMT"
             date: httpdate::fmt_http_date(SystemTime::now())[5..16].to_owned(),
@@ -97,6 +131,7 @@ impl Results {
             left_out: Vec::new(),
             samples: Vec::new(),
             pauses: None,
+            append_bytes: Vec::new(),
         }
     }
 
@@ -143,8 +178,14 @@ impl Results {
     /// The row that the others are compared with: that of another system, if there is one.
     pub(super) fn base(&self) -> Option<(&str, &str)> {
         let rows = self.rows();
-        let other = rows.iter().find(|(system, _)| !system.starts_with("Clinch"));
-        other.or(rows.first()).copied()
+        let mut others = self
+            .samples
+            .iter()
+            .filter(|run| !run.system.starts_with("Clinch") && run.failure.is_none());
+        others
+            .next()
+            .map(|run| (&*run.system, &*run.what))
+            .or(rows.first().copied())
     }
 
     /// The median of a row's runs with this number of callers.
@@ -154,26 +195,65 @@ impl Results {
         callers: u32,
         value: fn(&Sample) -> Option<f64>,
     ) -> Option<f64> {
-        median(self.runs(row, callers).filter_map(value).collect())
+        median(
+            self.runs(row, callers)
+                .filter(|run| run.failure.is_none())
+                .filter_map(value)
+                .collect(),
+        )
     }
 
     /// How many times as many calls a row answered as the other one. The median over the rounds, because the speed of a machine may change
     /// from one round to the next.
     pub(super) fn ratio(&self, row: (&str, &str), other: (&str, &str), callers: u32) -> Option<f64> {
         let rounds = self.runs(row, callers).zip(self.runs(other, callers));
-        let ratios = rounds.filter(|(_, other)| other.rate > 0.0);
+        let ratios = rounds.filter(|(own, other)| own.failure.is_none() && other.rate > 0.0);
         median(ratios.map(|(own, other)| own.rate / other.rate).collect())
     }
 
+    /// Adds the runs of a peer in one round. If it has failed, it gets failed runs instead, so that the rounds stay paired.
+    pub(super) fn add(
+        &mut self,
+        (peer, kind): (&str, &str),
+        callers: &[u32],
+        runs: anyhow::Result<Vec<Sample>>,
+    ) {
+        let is_own = |run: &Sample| run.system.starts_with(peer) && run.what.ends_with(kind);
+        match runs {
+            Ok(runs) => self.samples.extend(runs),
+            Err(error) => self.samples.extend(
+                callers
+                    .iter()
+                    .map(|callers| Sample::of((peer, kind, ""), *callers).failed(&error)),
+            ),
+        }
+        // Only a peer that has run knows its version.
+        let Some(named) = self
+            .samples
+            .iter()
+            .find(|run| is_own(run) && run.system != peer)
+            .cloned()
+        else {
+            return;
+        };
+        for run in self.samples.iter_mut().filter(|run| is_own(run)) {
+            (run.system, run.what) = (named.system.clone(), named.what.clone());
+        }
+    }
+
     /// The runs of a row with this number of callers, one for each round.
-    fn runs<'a>(&'a self, row: (&'a str, &'a str), callers: u32) -> impl Iterator<Item = &'a Sample> {
+    pub(super) fn runs<'a>(
+        &'a self,
+        row: (&'a str, &'a str),
+        callers: u32,
+    ) -> impl Iterator<Item = &'a Sample> {
         self.samples.iter().filter(move |sample| {
             (sample.system.as_str(), sample.what.as_str()) == row && sample.callers == callers
         })
     }
 }
 
-fn median(mut values: Vec<f64>) -> Option<f64> {
+pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;
     match values.len() {
@@ -213,6 +293,7 @@ pub(super) mod tests {
             lost: 0,
             bytes_per_actor: None,
             data: None,
+            failure: None,
         };
         Results {
             date: "1 May 2026".into(),
@@ -220,6 +301,7 @@ pub(super) mod tests {
             left_out: Vec::new(),
             samples: runs.iter().map(sample).collect(),
             pauses: None,
+            append_bytes: Vec::new(),
         }
     }
 

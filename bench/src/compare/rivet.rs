@@ -4,15 +4,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::Compare;
-use super::processes::{Process, answers, lines, ports, run, this_program, version};
+use super::npm::{ARCH, install};
+use super::processes::{Process, answers, lines, ports, this_program};
 use super::results::{Sample, thousands};
 use crate::caller::{Op, body, post, uri};
 use crate::http::Http;
+use crate::volume::Disk;
 
 /// Maximum number of actors. With 1,000, preparing one run takes minutes on two cores.
 const ACTORS_MAX: u32 = 100;
@@ -31,7 +33,7 @@ pub(super) enum Mode {
 
 impl Mode {
     /// Its name, and what an answer means.
-    fn describe(self) -> (&'static str, &'static str) {
+    pub(super) fn describe(self) -> (&'static str, &'static str) {
         match self {
             Self::Plain => (
                 "plain",
@@ -63,75 +65,36 @@ impl Rivet {
     /// # Errors
     /// When npm is missing or fails.
     pub(super) fn install(dir: &Path) -> anyhow::Result<Self> {
-        version("npm").context("Rivet: the program `npm` is not installed (it comes with Node.js)")?;
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers/rivet");
-        let read = |name: &str| {
-            let file = source.join(name);
-            std::fs::read_to_string(&file).with_context(|| format!("Rivet: reading {}", file.display()))
-        };
-        let (packages, counter) = (read("package.json")?, read("counter.mjs")?);
-        let wanted: serde_json::Value = serde_json::from_str(&packages)?;
-        let version = wanted["dependencies"]["@rivetkit/engine-cli"]
-            .as_str()
-            .unwrap_or_default();
-        let dir = dir.join(format!("rivet-{version}"));
-        std::fs::create_dir_all(&dir)?;
-        std::fs::write(dir.join("counter.mjs"), counter)?;
+        let (dir, version) = install(dir, "rivet", "@rivetkit/engine-cli", &[])?;
         std::fs::write(dir.join("durable.mjs"), PRELOAD)?;
-        // Written at the end of an installation: one that was interrupted begins again.
-        let installed = dir.join("installed.json");
-        if std::fs::read_to_string(&installed).ok().as_ref() != Some(&packages) {
-            eprintln!("installing Rivet {version} (about 300 MB)");
-            std::fs::write(dir.join("package.json"), &packages)?;
-            let mut npm = Command::new("npm");
-            npm.args(["install", "--no-audit", "--no-fund", "--loglevel=error"])
-                .current_dir(&dir);
-            // Its output would be part of the table.
-            npm.stdout(std::io::stderr());
-            run(&mut npm).context("Rivet: installing its packages")?;
-            std::fs::write(&installed, &packages)?;
-        }
-        let arch = if cfg!(target_arch = "aarch64") {
-            "arm64"
-        } else {
-            "x64"
-        };
         let engine = dir.join(format!(
-            "node_modules/@rivetkit/engine-cli-linux-{arch}-musl/rivet-engine"
+            "node_modules/@rivetkit/engine-cli-linux-{ARCH}-musl/rivet-engine"
         ));
         let node = dir.join("node_modules/node/bin/node");
         for program in [&engine, &node] {
-            ensure!(
-                program.exists(),
-                "Rivet: npm did not install {}",
-                program.display()
-            );
+            ensure!(program.exists(), "npm did not install {}", program.display());
         }
         Ok(Self {
             engine,
             node,
-            version: version.to_owned(),
+            version,
             dir,
         })
     }
 
-    /// Measures increments on Rivet's engine, without and with the preload.
+    /// Measures increments on Rivet's engine.
     ///
     /// # Errors
     /// When the engine does not start.
-    pub(super) async fn measure(&self, asked: &Compare) -> anyhow::Result<Vec<Sample>> {
-        let mut samples = Vec::new();
-        for mode in [Mode::Plain, Mode::Preload] {
-            let folder = tempfile::Builder::new().prefix("data-").tempdir_in(&self.dir)?;
-            let [guard, api, metrics] = ports()?;
-            let _engine = self.engine(folder.path(), [guard, api, metrics])?;
-            let (system, url) = (
-                format!("Rivet {}", self.version),
-                format!("http://127.0.0.1:{guard}"),
-            );
-            samples.extend(self.increments(&system, &[url], mode, asked).await?);
-        }
-        Ok(samples)
+    pub(super) async fn measure(&self, asked: &Compare, mode: Mode) -> anyhow::Result<Vec<Sample>> {
+        let folder = tempfile::Builder::new().prefix("data-").tempdir_in(&self.dir)?;
+        let (disk, [guard, api, metrics]) = (Disk::at(folder.path().join("data"), asked.volumes)?, ports()?);
+        let _engine = self.engine(&disk.path, [guard, api, metrics])?;
+        let (system, url) = (
+            format!("Rivet {}", self.version),
+            format!("http://127.0.0.1:{guard}"),
+        );
+        self.increments(&system, &[url], mode, asked).await
     }
 
     /// Connects one runner to the first of an engine's gateways, and calls its counters through all of them.
@@ -168,22 +131,20 @@ impl Rivet {
             ]);
             command.args(["--seconds", &asked.seconds.as_secs_f64().to_string()]);
             command.args(["--actors", &actors.to_string()]);
-            // A run without an answer has no line.
-            samples.extend(lines(&mut command)?.into_iter().map(|calls: Calls| Sample {
-                system: system.to_owned(),
-                what: format!(
-                    "increments, {} actors, HTTP, {name}",
-                    thousands(f64::from(actors))
-                ),
-                durable: durable.to_owned(),
-                callers: *callers,
-                rate: calls.rate,
-                p50_us: calls.p50_us,
-                errors: calls.errors,
-                lost: 0,
-                bytes_per_actor: None,
-                data: None,
-            }));
+            let what = format!(
+                "increments, {} actors, HTTP, {name}",
+                thousands(f64::from(actors))
+            );
+            let run = Sample::of((system, &what, durable), *callers);
+            samples.push(match lines(&mut command).map(|mut all| all.remove(0)) {
+                Ok(Calls { rate, p50_us, errors }) => Sample {
+                    rate,
+                    p50_us,
+                    errors,
+                    ..run
+                },
+                Err(error) => run.failed(&error),
+            });
         }
         Ok(samples)
     }

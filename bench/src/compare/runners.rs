@@ -16,9 +16,13 @@ use super::results::{Pauses, Results};
 use super::rivet::{Mode, Rivet};
 use crate::caller::{Op, body, post, uri};
 use crate::http::Http;
+use crate::usage;
+use crate::volume::Disk;
 
 /// Timeout for the cluster to become ready, and for one call.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Time in which idle nodes write a checkpoint.
+const CHECKPOINT: Duration = Duration::from_secs(6);
 /// Kills in one round, and the actors of the runner that is killed.
 const KILLS: usize = 10;
 const ACTORS: usize = 32;
@@ -43,6 +47,7 @@ pub(super) async fn measure(
         let program = std::env::current_exe().context("finding this program")?;
         let mut options = LocalOptions::new(folder.path().join("cluster"), program);
         (options.nodes, options.arguments) = (3, vec!["--no-actors".into()]);
+        let _disks = Disk::for_nodes(&options.dir, 3, asked.volumes)?;
         let cluster = LocalCluster::start(options).await?;
         cluster.wait_ready(WAIT_MAX).await?;
         let urls = Vec::from_iter(cluster.gateways().into_values());
@@ -52,9 +57,48 @@ pub(super) async fn measure(
         if mode == Mode::Preload {
             let ms = pauses(rivet, &cluster, &urls).await?;
             results.pauses.get_or_insert_with(Pauses::default).add(KILLS, ms);
+            results
+                .append_bytes
+                .push(append_bytes(rivet, &cluster, &urls[0], asked.seconds).await?);
         }
     }
     Ok(())
+}
+
+/// The bytes that all nodes write when five are appended to a state of 1 MB.
+async fn append_bytes(
+    rivet: &Rivet,
+    cluster: &LocalCluster,
+    url: &str,
+    time: Duration,
+) -> anyhow::Result<f64> {
+    let (_runner, mut http) = (rivet.runner(url, Mode::Preload)?, Http::new(url, WAIT_MAX)?);
+    let uri = uri("text", Op::Increment)?
+        .to_string()
+        .replace("increment", "append")
+        .parse()?;
+    let mut append = async |bytes: u32| {
+        let answer = post(&mut http, &uri, format!(r#"{{"args":[{bytes}]}}"#).as_bytes()).await;
+        answer.map_err(|no| anyhow!("an append failed: {}: {}", no.kind, no.text))
+    };
+    answers("the runner", &rivet.runner_log(), async || {
+        append(0).await.is_ok()
+    })
+    .await?;
+    let written = async || {
+        tokio::time::sleep(CHECKPOINT).await;
+        cluster
+            .pids()
+            .into_values()
+            .map(usage::written)
+            .sum::<anyhow::Result<u64>>()
+    };
+    let (first, before, began) = (append(1_000_000).await?, written().await?, Instant::now());
+    let mut last = append(5).await?;
+    while began.elapsed() < time {
+        last = append(5).await?;
+    }
+    Ok((written().await? - before) as f64 / ((last - first) / 5) as f64)
 }
 
 /// Kills the runner of all actors while a second one is connected. Returns the milliseconds until each actor has answered again.

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::results::{Results, Sample, thousands};
+use super::results::{Results, Sample, median, thousands};
 
 /// The table, and below it machine, durability and errors.
 pub(super) fn markdown(results: &Results) -> String {
@@ -24,14 +24,14 @@ pub(super) fn markdown(results: &Results) -> String {
     }
     let _ = writeln!(text, "\n|---|{}", "---|".repeat(callers.len()));
     for row in results.rows() {
-        let _ = write!(text, "| {}: {} |", cell(row.0), cell(row.1));
+        let _ = write!(text, "| {} |", name(row));
         for &count in &callers {
             let _ = write!(text, " {} |", figures(results, row, base, count));
         }
         text.push('\n');
     }
 
-    text.push_str(&beside_rivet(results));
+    text.push_str(&beside_peers(results));
     text.push_str("\nWhat an answer means:\n");
     let mut meanings: Vec<(&str, &str)> = Vec::new();
     for sample in results.samples.iter().filter(|sample| !sample.durable.is_empty()) {
@@ -63,6 +63,15 @@ pub(super) fn markdown(results: &Results) -> String {
                 .filter(|s| (s.system.as_str(), s.what.as_str()) == row)
         };
         let (errors, lost): (u64, u64) = (runs().map(|s| s.errors).sum(), runs().map(|s| s.lost).sum());
+        if let Some(reason) = runs().find_map(|run| run.failure.as_ref()) {
+            let (failed, all) = (runs().filter(|run| run.failure.is_some()).count(), runs().count());
+            let _ = writeln!(
+                text,
+                "{failed} of {all} runs of {} failed: {}.",
+                name(row),
+                cell(reason)
+            );
+        }
         if errors > 0 {
             let _ = writeln!(
                 text,
@@ -83,28 +92,37 @@ pub(super) fn markdown(results: &Results) -> String {
     text
 }
 
-/// The figures of TypeScript actors: each row of Clinch that Rivet has too, and the pauses.
-fn beside_rivet(results: &Results) -> String {
+/// The ratios to Valkey and to Rivet, and the further figures of TypeScript actors.
+fn beside_peers(results: &Results) -> String {
     let (rows, mut text) = (results.rows(), String::new());
-    for &rivet in rows.iter().filter(|(system, _)| system.starts_with("Rivet")) {
-        let Some(&own) = rows
-            .iter()
-            .find(|row| row.1 == rivet.1 && row.0.contains("RivetKit"))
-        else {
+    for &peer in &rows {
+        let is_alike = |(system, what): &&(&str, &str)| match peer.0.split(' ').next() {
+            Some("Rivet") => *what == peer.1 && system.contains("RivetKit"),
+            Some("Valkey") => *what == peer.1.replace("keys", "actors, Rust client"),
+            _ => false,
+        };
+        let Some(&own) = rows.iter().filter(|row| **row != peer).find(is_alike) else {
             continue;
         };
         let times = |&callers: &u32| {
             Some(format!(
                 "{} with {callers}",
-                ratio(results.ratio(own, rivet, callers)?)
+                ratio(results.ratio(own, peer, callers)?)
             ))
         };
         let times = Vec::from_iter(results.callers().iter().filter_map(times)).join(", ");
         let _ = writeln!(
             text,
             "\nClinch to {}, {}: {times} callers.",
-            cell(rivet.0),
-            cell(rivet.1)
+            cell(peer.0),
+            cell(peer.1)
+        );
+    }
+    if let Some(bytes) = median(results.append_bytes.clone()) {
+        let _ = writeln!(
+            text,
+            "\nFive bytes appended to a TypeScript state of 1 MB write {} B on three nodes of Clinch.",
+            thousands(bytes)
         );
     }
     if let Some(pauses) = &results.pauses {
@@ -120,7 +138,12 @@ fn beside_rivet(results: &Results) -> String {
 fn figures(results: &Results, row: (&str, &str), base: (&str, &str), callers: u32) -> String {
     let rate = |sample: &Sample| Some(sample.rate);
     let Some(own) = results.median(row, callers, rate) else {
-        return "–".into();
+        return if results.runs(row, callers).count() > 0 {
+            "failed"
+        } else {
+            "–"
+        }
+        .into();
     };
     let mut text = format!("{}/s", thousands(own));
     if let Some(times) = results.ratio(row, base, callers) {
@@ -160,9 +183,17 @@ fn rounds(results: &Results) -> usize {
     results.samples.iter().map(alike).max().unwrap_or(0)
 }
 
+fn name((system, what): (&str, &str)) -> String {
+    cell(format!("{system}: {what}").trim_end_matches(": "))
+}
+
 /// Text as one cell of a table, without effect on the table or the page.
 fn cell(text: &str) -> String {
-    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let line = text
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
+        .replace(char::is_control, "");
     line.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('|', "\\|")

@@ -1,6 +1,7 @@
 //! The workloads, one file each. The README describes them.
 
 pub(crate) mod backups;
+pub(crate) mod budget;
 pub(crate) mod cold;
 pub(crate) mod data;
 pub(crate) mod failover;
@@ -8,9 +9,11 @@ pub(crate) mod fanout;
 pub(crate) mod increments;
 pub(crate) mod joining;
 pub(crate) mod memory;
+pub(crate) mod neighbour;
 pub(crate) mod reads;
 pub(crate) mod restart;
 pub(crate) mod scale;
+pub(crate) mod sleeping;
 pub(crate) mod timers;
 
 use std::sync::Arc;
@@ -47,9 +50,9 @@ async fn total(actors: &Arc<[BenchCounterHandle]>) -> anyhow::Result<u64> {
 ///
 /// # Errors
 /// The error of the first call that failed.
-async fn call_all(
-    actors: &Arc<[BenchCounterHandle]>,
-    call: impl Fn(&BenchCounterHandle) -> clinch::Call<i64> + Copy + Send + 'static,
+async fn call_all<H: Send + Sync + 'static>(
+    actors: &Arc<[H]>,
+    call: impl Fn(&H) -> clinch::Call<i64> + Copy + Send + 'static,
 ) -> anyhow::Result<u64> {
     let mut readers = JoinSet::new();
     for first in 0..IN_FLIGHT {
