@@ -10,7 +10,7 @@
 //! all values in sled. `large-values.tar.gz` and `redb.tar.gz` have the formats of these names.
 //!
 //! `runners.tar.gz` has the TypeScript actors of `examples/orders`. `.ci/runners` reads their states with RivetKit. It also opens
-//! `patches.tar.gz`: layout 7 in redb, with a large state whose pages are patches.
+//! `patches.tar.gz`: layout 7, with a large state whose pages are patches.
 //!
 //! `layout-6.tar.gz` has a state that is a base and patches, an SQL database, and a workflow that waits. `tokens.tar.gz` is the same
 //! with a token, and so with format 5 of the cluster state. `backup.tar.gz` is a backup of that: `cli_backups.rs` restores it.
