@@ -204,7 +204,7 @@ pub(crate) struct Options {
     /// Give each node a model of a cloud volume (1 ms, 3,000 IOPS, 125 MiB/s), whose content is in memory; needs root
     #[arg(long)]
     pub(crate) volumes: bool,
-    /// Round trip between nodes, such as 1 for zones
+    /// Round trip between nodes, from 4 to 50
     #[arg(long, value_parser = milliseconds, value_name = "MS")]
     pub(crate) delay_ms: Option<Duration>,
     /// File to which the lines of JSON are appended
@@ -284,9 +284,9 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
 }
 
 fn milliseconds(text: &str) -> Result<Duration, String> {
-    let ms = text.parse::<f64>().ok().filter(|ms| (0.0..=50.0).contains(ms));
+    let ms = text.parse::<f64>().ok().filter(|ms| (4.0..=50.0).contains(ms));
     Ok(Duration::from_secs_f64(
-        ms.ok_or("must be a number from 0 to 50")? / 1000.0,
+        ms.ok_or("must be a number from 4 to 50: the timers are too coarse for less")? / 1000.0,
     ))
 }
 

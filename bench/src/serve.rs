@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch::{Platform, RunNode, Settings};
-
-use crate::delay::Delay;
+use clinch_transport::DelayedSockets;
 
 /// Runs a node until a signal stops the process.
 ///
@@ -33,7 +32,7 @@ pub(crate) async fn run(config: &Path, no_actors: bool, delay: Option<Duration>)
             .map_while(of_node)
             .map(|settings| settings.node.listen)
             .collect();
-        platform.sockets = Arc::new(Delay { nodes, round_trip });
+        platform.sockets = Arc::new(DelayedSockets::new(platform.sockets, nodes, round_trip, 0));
     }
     registry.node_from(settings).platform(platform).run().await
 }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use fuser::{FileAttr, FileType, KernelConfig, ReplyAttr, ReplyData, ReplyWrite, Request};
 use tokio::time::Instant;
 
-use crate::later::Later;
+use super::later::Later;
 
 const LATENCY: Duration = Duration::from_millis(1);
 const REQUEST: Duration = Duration::from_nanos(1_000_000_000 / 3000);

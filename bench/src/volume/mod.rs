@@ -3,6 +3,8 @@
 
 #[cfg(target_os = "linux")]
 mod device;
+#[cfg(target_os = "linux")]
+mod later;
 
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
