@@ -20,9 +20,9 @@ use crate::directory::{Directory, Gossip, List, RunnerInfo};
 use crate::keyed::KeysInUse;
 use crate::pools::{PoolCache, PoolChange, Pools, Serverless, check_pool_name};
 use crate::protocol::{Close, TunnelId};
-use crate::serverless::Web;
+use crate::serverless::{Requests, Web};
 use crate::socket::{Leaving, Sockets};
-use crate::storage::Record;
+use crate::storage::{Record, SocketId};
 use crate::tunnel::Links;
 
 /// Timeout of a request to another node.
@@ -96,6 +96,7 @@ pub struct Runners {
     pub(crate) places: Places,
     pub(crate) sleepers: Sleepers,
     pub(crate) web: Web,
+    pub(crate) requests: Requests,
     pub(crate) starts: Arc<Semaphore>,
     pub(crate) stopping: CancellationToken,
     is_enabled: AtomicBool,
@@ -111,6 +112,8 @@ pub(crate) enum PeerRequest {
     Wake { generation: u32, ids: Vec<TunnelId> },
     /// Drains the runner with this namespace and key.
     Drain(String, String),
+    /// → whether the receiver still asks a serverless runner to take this place.
+    HasRequest(SocketId),
 }
 
 impl Runners {
@@ -139,6 +142,7 @@ impl Runners {
             places: Places::default(),
             sleepers: Sleepers::default(),
             web: Web::default(),
+            requests: Requests::default(),
             starts: Arc::new(Semaphore::new(STARTS_MAX)),
             stopping: CancellationToken::new(),
             is_enabled: AtomicBool::new(false),
@@ -200,6 +204,7 @@ impl Runners {
             }
             PeerRequest::Wake { generation, ids } => codec::encode(&self.sleepers.wake(generation, &ids)),
             PeerRequest::Drain(namespace, key) => codec::encode(&self.drain_here(&namespace, &key)),
+            PeerRequest::HasRequest(socket) => codec::encode(&self.requests.has(socket)),
         });
         match answer {
             Ok(answer) => inbound.respond(answer.into()),

@@ -3,11 +3,12 @@
 //! The node first claims the generation for a place without a runner. The first runner of the pool that speaks for the generation gets the
 //! place. Only an admin sets the URL. Redirects are not followed, and a response is shown only by its status and error code.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_types::{ActorError, ActorId, CallError};
+use clinch_types::{ActorError, ActorId, CallError, codec};
 use http::{HeaderName, HeaderValue, Method, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
@@ -15,17 +16,20 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
+use parking_lot::Mutex;
 
 use crate::callers::HostedActor;
 use crate::pools::{PoolChange, Pools, Serverless};
 use crate::protocol::{Checkpoint, Protocol, ToRunner};
-use crate::runners::Runners;
+use crate::runners::{PeerRequest, Runners};
 use crate::socket::check_names;
 use crate::storage::messages::{Change, Claimed, FencedChange, Found};
 use crate::storage::{Fence, Outcome, Place, SocketId, Store, change};
 
 /// How long a runner may take to connect after it was asked.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(30);
+/// Time between two checks whether its request still exists meanwhile.
+const REQUEST_CHECK: Duration = Duration::from_secs(1);
 /// Timeout of a request for the names of a runner's actors, and the bytes of its answer.
 const METADATA_MAX: Duration = Duration::from_secs(5);
 const ANSWER_MAX: usize = 1 << 20;
@@ -40,6 +44,16 @@ pub(crate) fn not_connected(pool: &str) -> String {
     format!(
         "the serverless runner of pool {pool:?} did not connect within {CONNECT_MAX:?}: check that it reaches the gateway with a valid token"
     )
+}
+
+/// The places for which this node has a request under way.
+#[derive(Default)]
+pub(crate) struct Requests(Mutex<BTreeSet<SocketId>>);
+
+impl Requests {
+    pub(crate) fn has(&self, socket: SocketId) -> bool {
+        self.0.lock().contains(&socket)
+    }
 }
 
 /// The HTTP client of a node. It is made at its first use, because it reads the certificates of the system.
@@ -218,8 +232,7 @@ impl Runners {
         };
         let (runners, pool, to) = (self.clone(), found.pool.clone(), to.clone());
         let (told, claimed) = tokio::sync::oneshot::channel();
-        // In a task, so that a caller that leaves does not leave the place behind.
-        self.tasks.spawn_until_stop(async move {
+        let request = async move {
             let claimed = change::<Option<Claimed>>(&runners.router, id, claim).await;
             drop(told.send(claimed.as_ref().map(Option::is_some).map_err(Clone::clone)));
             let Ok(Some(claimed)) = claimed else { return };
@@ -241,8 +254,37 @@ impl Runners {
                     .change::<()>(FencedChange::End(Outcome::Failed(reason)))
                     .await,
             );
+        };
+        let runners = self.clone();
+        // In a task, so that a caller that leaves does not leave the place behind.
+        self.tasks.spawn_until_stop(async move {
+            runners.requests.0.lock().insert(socket);
+            Box::pin(request).await;
+            runners.requests.0.lock().remove(&socket);
         });
         claimed.await.unwrap_or(Ok(false))
+    }
+
+    /// Waits until the request for a place has ended with its node.
+    pub(crate) async fn until_request_is_lost(&self, place: &Place) {
+        loop {
+            tokio::time::sleep(REQUEST_CHECK).await;
+            let is_there = if place.node == self.node {
+                self.requests.has(place.socket)
+            } else {
+                let answer = self
+                    .ask_peer(place.node, &PeerRequest::HasRequest(place.socket))
+                    .await;
+                // Earlier releases do not know the question.
+                answer.map_or_else(
+                    || self.transport.is_up(place.node),
+                    |answer| codec::decode(&answer) != Ok(false),
+                )
+            };
+            if !is_there {
+                return;
+            }
+        }
     }
 
     /// Sends the request for one generation, and reads the response to its end.

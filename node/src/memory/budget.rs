@@ -40,10 +40,14 @@ impl Budget {
     }
 
     pub(super) fn pressure(self, used: u64) -> Pressure {
-        match used / (self.0 / 100) {
-            0..75 => Pressure::Low,
-            75..90 => Pressure::High,
-            90.. => Pressure::Full,
+        // Calls and entries under way take about the same memory with any budget.
+        let full = self.0 - (64 << 20).clamp(self.0 / 10, self.0 / 5);
+        if used >= full {
+            Pressure::Full
+        } else if used >= full - self.0 / 100 * 15 {
+            Pressure::High
+        } else {
+            Pressure::Low
         }
     }
 }

@@ -30,6 +30,18 @@ pub(super) struct Sizes {
     pub(super) deleted: u64,
 }
 
+/// The largest size of all records since the disk came near its reserve, or 0.
+///
+/// The files of a full disk shrink now and then, and grow back without new data. So the peak stays until there is ample room.
+pub(super) fn next_peak(peak: u64, records: u64, free: u64, reserve: u64) -> u64 {
+    let near = if peak == 0 {
+        reserve + reserve / 2
+    } else {
+        3 * reserve
+    };
+    if free < near { peak.max(records) } else { 0 }
+}
+
 impl Space {
     pub(super) const ALL: [Self; 5] = [
         Self::Ample,
@@ -67,6 +79,18 @@ impl Space {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn deleted_space_is_remembered_while_files_shrink_and_grow_back() {
+        let peak = |steps: &[(u64, u64)]| {
+            steps
+                .iter()
+                .fold(0, |peak, (records, free)| next_peak(peak, *records, *free, 12))
+        };
+        assert_eq!(peak(&[(18, 12), (5, 22), (14, 11)]), 18);
+        assert_eq!(peak(&[(18, 12), (1, 40), (14, 11)]), 14);
+        assert_eq!(peak(&[(10, 22)]), 0);
+    }
 
     #[test]
     fn space_counts_waiting_writes_and_deleted_records() {

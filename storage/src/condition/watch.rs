@@ -16,7 +16,7 @@ use std::time::Duration;
 use clinch_types::codec;
 use tokio::time::Instant;
 
-use super::space::{CHECKPOINT_COST, Sizes, Space};
+use super::space::{CHECKPOINT_COST, Sizes, Space, next_peak};
 use crate::Storage;
 
 const RESERVE_FILE: &str = "reserve";
@@ -176,12 +176,7 @@ impl Watch {
         } else if held.is_none() && is_nearly_full && space < Space::Low && free > reserve + reserve / 2 {
             let _not_on_each_file_system = allocate(&file, reserve / 2);
         }
-        // The log grows and shrinks by segments, so a full disk may be a little above its reserve while data are deleted.
-        let peak = if free < reserve + reserve / 2 {
-            self.peak.max(records)
-        } else {
-            0
-        };
+        let peak = next_peak(self.peak, records, free, reserve);
         if peak.abs_diff(self.peak) > reserve / 64 && space < Space::Critical {
             self.peak = peak;
             storage.node_meta_put(PEAK, &codec::encode(&peak).map_err(io::Error::other)?)?;

@@ -84,8 +84,11 @@ impl Task<'_> {
             tokio::time::sleep(lost_after(place.is_durable)).await;
             Outcome::Lost
         } else {
-            tokio::time::sleep(serverless::CONNECT_MAX).await;
-            Outcome::Failed(serverless::not_connected(&self.pool))
+            let lost = Box::pin(self.runners.until_request_is_lost(place));
+            match tokio::time::timeout(serverless::CONNECT_MAX, lost).await {
+                Ok(()) => Outcome::Lost,
+                Err(_) => Outcome::Failed(serverless::not_connected(&self.pool)),
+            }
         };
         loop {
             let (changes, outcome) = (self.changes, outcome.clone());

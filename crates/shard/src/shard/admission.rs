@@ -109,7 +109,7 @@ impl Shard {
             }
         }
         if found.lacks_memory {
-            // Only here it is known that the call is no retry of one that has run.
+            // A retry of a call that has run was answered above, and must not be refused.
             let error = crate::memory::refusal(&self.context);
             self.answer_after(self.commit.horizon(), call, Err(error.into()));
             return Ok(());

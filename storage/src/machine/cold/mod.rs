@@ -1,6 +1,7 @@
 //! Reads of a group whose files are not in memory. Such a group is *cold*.
 //!
-//! Invariant: while a group is cold, the runtime replaces a thread that reads its store, and no lock of the group is held meanwhile.
+//! Invariant: while a group is cold, the runtime replaces a thread that reads its store. A scan first reads its pairs into the caches
+//! without the lock of the group, and then again with it.
 //! Not here: which records a call needs (`clinch-shard`).
 
 mod ahead;

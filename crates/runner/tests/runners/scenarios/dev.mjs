@@ -1,4 +1,6 @@
 // Plain `clinch dev`, which has an example actor `counter` in Rust.
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { assert, unique } from "../lib/checks.mjs";
 import { program } from "../lib/cluster.mjs";
 
@@ -23,7 +25,7 @@ const scenarios = {
 		assert.equal(await cluster.gateway.call("counter", key, "increment", 1), 2, "the count with the next runner");
 	},
 
-	// The last one, because it changes the pool.
+	// The last ones, because they change the pool.
 	async "with --serverless, a folder that has actors is ready only when the web server answers"({ cluster }) {
 		const url = `http://127.0.0.1:${cluster.port + 9}/api/rivet`;
 		for (const count of [1, 2]) {
@@ -32,6 +34,24 @@ const scenarios = {
 			assert.ok((await fetch(`${url}/metadata`)).ok, "the web server does not answer");
 			assert.equal(await cluster.gateway.call("counter", "of the web", "increment", 1), count, "the count");
 		}
+	},
+
+	async "an actor starts again when the node that has asked its serverless runner is killed"({ cluster }) {
+		const port = cluster.port + 9;
+		const serverless = ["--serverless", `http://127.0.0.1:${port}/api/rivet`, "--", ...program({ rivetkit: "2.3.19", serverless: port })];
+		await cluster.stop();
+		await cluster.dev(...serverless);
+		await cluster.stop();
+		const silent = createServer(async (request) => {
+			const body = await request.toArray().catch(() => []);
+			if (Buffer.concat(body).includes("orphan")) silent.emit("asked");
+		}).listen(port, "127.0.0.1");
+		await cluster.dev();
+		await Promise.race([once(silent, "asked"), cluster.gateway.attempt("counter", "orphan", "increment", 1)]);
+		await cluster.kill();
+		await once(silent.close(), "close");
+		await cluster.dev(...serverless);
+		assert.equal(await cluster.gateway.call("counter", "orphan", "increment", 1), 1, "the count");
 	},
 };
 
