@@ -7,15 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clinch::Cluster;
+use clinch_harness::load::{Caller, Failure, Http};
 use http::{StatusCode, Uri};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use crate::actors::{BenchCounter, BenchCounterHandle, COUNTER};
-use crate::http::Http;
-use crate::load::Caller;
-use crate::tally::Failure;
 
 /// Timeout of one operation: long enough for a failover, short enough for a run to end.
 pub(crate) const OPERATION_MAX: Duration = Duration::from_secs(10);

@@ -9,13 +9,11 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use clinch::{CertBundle, Client, ClientConfig, PeerId};
+use clinch_harness::load::{ErrorCount, Http, Latency, Load, Pace, Plan};
 use serde::Serialize;
 
 use crate::caller::{HttpCaller, Op, QuicCaller, body, handles, post, uri, uris};
-use crate::http::Http;
-use crate::load::{Load, Pace, Plan};
 use crate::options::seconds;
-use crate::tally::{ErrorCount, Latency};
 
 /// Timeout for the creation of an actor: other systems start a process for it.
 const PREPARE_MAX: Duration = Duration::from_secs(30);

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
+use clinch_harness::load::{Caller, Failure, Load, Pace, Plan, Tally};
 use clinch_transport::{
     Class, ClusterCa, Handler, Inbound, InboundStream, PeerId, RefuseAll, Transport, TransportConfig,
     UdpSockets,
@@ -20,9 +21,6 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-use crate::load::{Caller, Load, Pace, Plan};
-use crate::tally::{Failure, Tally};
 
 /// Size of one write, as in a log.
 const BLOCK_BYTES: usize = 4 << 10;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use clinch_harness::load::{Caller, Done, Load, Pace, Plan};
+
 use crate::bed::Bed;
 use crate::caller::Via;
-use crate::load::{Caller, Done, Load, Pace, Plan};
 use crate::report::{Loop, Machine, Record, Shape, Through};
 use crate::scrape::{self, Retries};
 use crate::usage;

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use clinch_harness::load::{Pace, Plan};
 
 use crate::caller::Via;
 use crate::compare::Compare;
 use crate::endpoint::Endpoint;
-use crate::load::{Pace, Plan};
 use crate::report::Shape;
 use crate::targets::SPREAD;
 use crate::workloads::data::Kind;

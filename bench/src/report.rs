@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use clinch_harness::load::{ErrorCount, Latency};
 use serde::{Deserialize, Serialize};
 
 use crate::caller::Via;
 use crate::floors::Floors;
-use crate::tally::{ErrorCount, Latency};
 use crate::targets::Target;
 use crate::usage::Resident;
 

@@ -11,6 +11,7 @@ use bincode::{Decode, Encode};
 use clinch_types::WallMs;
 
 use crate::apply::{check_name, shortened};
+use crate::backup::BackupSetting;
 use crate::command::{Command, Rejected};
 use crate::limits;
 use crate::state::{ClusterState, DEFAULT_NAMESPACE, INSPECTOR_SECRET};
@@ -132,6 +133,10 @@ pub enum AccessCommand {
     EndRemoval(String, WallMs),
     /// Limits the size of a namespace to so many bytes, or removes its limit. Needs layout 7.
     LimitNamespace(String, Option<u64>),
+    /// Sets the backups that the cluster takes itself, or turns them off. Needs layout 7.
+    SetBackup(Option<BackupSetting>),
+    /// Records why the backups to this target fail, or that they work again. Needs layout 7.
+    NoteBackupFailure(String, Option<String>),
 }
 
 impl Command {
@@ -199,6 +204,10 @@ impl ClusterState {
             }
             AccessCommand::LimitNamespace(name, Some(bytes)) => self.limit_namespace(&name, bytes)?,
             AccessCommand::LimitNamespace(name, None) => self.remove_namespace_limit(&name),
+            AccessCommand::SetBackup(setting) => self.set_backup(setting.as_ref())?,
+            AccessCommand::NoteBackupFailure(target, failure) => {
+                self.note_backup_failure(&target, failure)?
+            }
             AccessCommand::EndRemoval(name, since) => self.end_removal(&name, since),
         }
         Ok(())

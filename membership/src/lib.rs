@@ -37,6 +37,7 @@ mod state;
 mod voters;
 
 pub use access::{Access, AccessCommand, AccessKind, AccessToken, Removal};
+pub use backup::BackupSetting;
 pub use command::{Command, Desired, Rejected, Setting};
 pub use copies::Copies;
 pub use detector::{Detector, DetectorConfig};

@@ -126,8 +126,8 @@ pub use clinch_types::{
 pub use config::file::Settings;
 pub use config::tokens::{Sha256, TokenKind};
 pub use config::tuning::{
-    Auth, ClusterTuning, HttpTuning, MovesTuning, RaftTuning, RunnersTuning, StorageEngine, StorageTuning,
-    Tuning,
+    Auth, BackupTuning, ClusterTuning, HttpTuning, MovesTuning, RaftTuning, RunnersTuning, StorageEngine,
+    StorageTuning, Tuning,
 };
 pub use config::{ClusterConfig, ConfigError, NodeConfig, StorageConfig, TokenConfig};
 pub use node::Node;

@@ -1,5 +1,7 @@
 //! The `clinch` program, with the example actors. The documentation of the crate shows how to serve your own actors.
 
+mod tools;
+
 use std::process::ExitCode;
 
 #[cfg(feature = "mimalloc")]
@@ -7,5 +9,5 @@ use std::process::ExitCode;
 static ALLOCATOR: clinch::Allocator = clinch::Allocator;
 
 fn main() -> ExitCode {
-    clinch::cli::main()
+    tools::EXTENSION.main()
 }

@@ -5,12 +5,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use clinch_harness::load::Http;
 use serde::Deserialize;
 
 use super::Compare;
 use super::processes::{Process, answers, lines, ports, run, version};
 use super::results::{Sample, thousands};
-use crate::http::Http;
 use crate::volume::Disk;
 
 /// Timeout of a question whether a node is healthy.

@@ -19,9 +19,9 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
+use clinch_harness::load::{Caller, Done, Load, Pace, Plan};
 use serde::Deserialize;
 
-use crate::load::{Caller, Done, Load, Pace, Plan};
 use crate::options::seconds;
 use crate::report::{Data, READ, Scale, Shape};
 use processes::{lines, this_program};

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use clinch_harness::load::{Caller as _, Http};
 use http::Uri;
 
 use super::Compare;
@@ -11,8 +12,6 @@ use super::npm::{ARCH, install};
 use super::processes::{Process, answers, lines, ports};
 use super::results::{Sample, thousands};
 use crate::caller::{HttpCaller, OPERATION_MAX, Op};
-use crate::http::Http;
-use crate::load::Caller as _;
 use crate::volume::Disk;
 
 const DURABLE: &str = "its single node has committed the change to its log, with default settings";

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use clinch_harness::load::Http;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -13,7 +14,6 @@ use super::npm::{ARCH, install};
 use super::processes::{Process, answers, lines, ports, this_program};
 use super::results::{Sample, thousands};
 use crate::caller::{Op, body, post, uri};
-use crate::http::Http;
 use crate::volume::Disk;
 
 /// Maximum number of actors. With 1,000, preparing one run takes minutes on two cores.

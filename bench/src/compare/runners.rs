@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clinch::cli::local::{LocalCluster, LocalOptions};
+use clinch_harness::load::Http;
 use clinch_types::NodeId;
 use futures_util::future::try_join_all;
 use http::Method;
@@ -15,7 +16,6 @@ use super::processes::answers;
 use super::results::{Pauses, Results};
 use super::rivet::{Mode, Rivet};
 use crate::caller::{Op, body, post, uri};
-use crate::http::Http;
 use crate::usage;
 use crate::volume::Disk;
 

@@ -111,6 +111,9 @@ fn beside_peers(results: &Results) -> String {
             ))
         };
         let times = Vec::from_iter(results.callers().iter().filter_map(times)).join(", ");
+        if times.is_empty() {
+            continue;
+        }
         let _ = writeln!(
             text,
             "\nClinch to {}, {}: {times} callers.",

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::Context as _;
+use clinch_harness::load::{Caller, Failure};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -13,8 +14,6 @@ use super::Compare;
 use super::processes::{Process, answers, ports, version};
 use super::results::{Sample, thousands};
 use crate::caller::OPERATION_MAX;
-use crate::load::Caller;
-use crate::tally::Failure;
 use crate::volume::Disk;
 
 const PROGRAM: &str = "valkey-server";

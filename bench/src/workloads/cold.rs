@@ -1,9 +1,10 @@
 //! W4: cold start. Each operation is the first call of a new key. It creates the actor and changes its state, and both
 //! are durable before the response.
 
+use clinch_harness::load::Http;
+
 use crate::bench::Bench;
 use crate::caller::{FreshKeys, HttpCreator, OPERATION_MAX, QuicCreator, Via};
-use crate::http::Http;
 use crate::measure::{self, Case};
 use crate::report::{Shape, Through, durable};
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch::Cluster;
+use clinch_harness::load::{Caller, Done, Failure, Tally};
 use clinch_types::NodeId;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -18,10 +19,8 @@ use crate::actors::BenchCounter;
 use crate::bed::Bed;
 use crate::bench::Bench;
 use crate::caller::{HttpCaller, OPERATION_MAX, Op, QuicCaller, Via, handles, uris};
-use crate::load::{Caller, Done};
 use crate::measure::{self, Case};
 use crate::report::{Failover, Shape, Through, Verified, durable};
-use crate::tally::{Failure, Tally};
 use crate::usage;
 
 const CALLERS: [usize; 1] = [32];

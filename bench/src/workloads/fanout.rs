@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clinch::Cluster;
+use clinch_harness::load::{Caller, Failure};
 use futures_util::{SinkExt, StreamExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -22,10 +23,8 @@ use crate::actors::{BenchRoom, BenchRoomHandle, EVENT, ROOM};
 use crate::bed::Bed;
 use crate::bench::Bench;
 use crate::caller::{OPERATION_MAX, Via};
-use crate::load::Caller;
 use crate::measure::{self, Case};
 use crate::report::{Fanout, Shape, Through, durable};
-use crate::tally::Failure;
 use crate::usage;
 use crate::workloads::{IN_FLIGHT, PREPARE_MAX};
 

@@ -2,10 +2,11 @@
 //!
 //! Afterwards the counts are read back: they must contain every acknowledged increment, and nothing else.
 
+use clinch_harness::load::Done;
+
 use crate::bed::Bed;
 use crate::bench::Bench;
 use crate::caller::{Op, QuicCaller, Via, handles};
-use crate::load::Done;
 use crate::measure::{self, Case};
 use crate::report::{Record, Shape, Through, Verified, durable};
 use crate::workloads::{keys, total};

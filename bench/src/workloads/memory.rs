@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clinch::Cluster;
+use clinch_harness::load::{Done, Failure, Tally};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -16,10 +17,8 @@ use crate::actors::{BenchCounter, COUNTER_STATE_BYTES};
 use crate::bed::Bed;
 use crate::bench::Bench;
 use crate::caller::{OPERATION_MAX, Via};
-use crate::load::Done;
 use crate::measure::{self, Case, Sample};
 use crate::report::{Memory, Shape, Through, durable};
-use crate::tally::{Failure, Tally};
 use crate::usage::{self, Resident};
 
 const CALLERS: [usize; 1] = [256];

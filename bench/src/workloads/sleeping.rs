@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use clinch_harness::load::{Caller, Failure, Load, Pace, Plan};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -15,10 +16,8 @@ use crate::actors::{Sleeper, SleeperHandle};
 use crate::bed::Bed;
 use crate::bench::Bench;
 use crate::caller::{OPERATION_MAX, Op, QuicCaller, Via, handles};
-use crate::load::{Caller, Load, Pace, Plan};
 use crate::measure::{self, Case};
 use crate::report::{Record, Shape, Through, Verified, durable};
-use crate::tally::Failure;
 use crate::workloads::{call_all, keys};
 
 const CALLERS: [usize; 1] = [64];

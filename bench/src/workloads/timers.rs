@@ -9,16 +9,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
 use clinch::Cluster;
+use clinch_harness::load::{Done, Failure, Tally};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::actors::BenchTimer;
 use crate::bench::Bench;
 use crate::caller::Via;
-use crate::load::Done;
 use crate::measure::{self, Case, Sample};
 use crate::report::{Shape, Through, Timers, durable};
-use crate::tally::{Failure, Tally};
 use crate::usage;
 use crate::workloads::{IN_FLIGHT, PREPARE_MAX};
 

@@ -29,7 +29,7 @@ pub use files::manifest::Manifest;
 pub use files::verify::Verified;
 pub use gateway::{Event, Gateway, Report};
 pub use restore::{RestoreOptions, restore};
-pub use take::{BackupOptions, Thin, back_up};
+pub use take::{BackupOptions, Thin, USUAL_RATES, back_up};
 
 /// Reads bytes as the inside of each kind of file, and as a message. Says how that has ended. It must neither panic nor take unbounded
 /// memory.

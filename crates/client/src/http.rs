@@ -94,6 +94,12 @@ impl HttpClient {
         }
     }
 
+    /// The base URL, the namespace and the token.
+    #[doc(hidden)]
+    pub fn parts(&self) -> (&str, &str, Option<&str>) {
+        (&self.base, &self.namespace, self.token.as_deref())
+    }
+
     /// A client that calls actors of another namespace.
     #[must_use]
     pub fn in_namespace(self, namespace: &str) -> Self {

@@ -35,6 +35,16 @@ impl Trust {
     /// Connects to the gateway at this URL. Only for `https` does it read the authorities of the system.
     #[doc(hidden)]
     pub fn connector(&self, url: &str) -> HttpsConnector<HttpConnector> {
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        let builder = HttpsConnectorBuilder::new().with_tls_config(self.tls_config(url));
+        builder.https_or_http().enable_http1().wrap_connector(tcp)
+    }
+
+    /// The TLS settings of [`Trust::connector`].
+    #[doc(hidden)]
+    pub fn tls_config(&self, url: &str) -> ClientConfig {
         let is_secure = url
             .get(..6)
             .is_some_and(|scheme| scheme.eq_ignore_ascii_case("https:"));
@@ -52,17 +62,12 @@ impl Trust {
             roots,
             algorithms: provider.signature_verification_algorithms,
         };
-        let config = ClientConfig::builder_with_provider(provider)
+        ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider has the default versions")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        let builder = HttpsConnectorBuilder::new().with_tls_config(config);
-        builder.https_or_http().enable_http1().wrap_connector(tcp)
+            .with_no_client_auth()
     }
 }
 

@@ -5,7 +5,6 @@
 //! Invariant: every fault is one that the cluster promises to survive. So each finding is a fault of the program.
 
 mod clients;
-mod disk;
 mod faults;
 mod finding;
 mod net;
@@ -20,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum as _};
+use clinch_harness::faults::{Deck, disk};
 use futures_util::TryFutureExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ use crate::checkers;
 use crate::history::Recorder;
 use crate::workload::Calls;
 use clients::Clients;
-use faults::{Deck, Fault, Nemesis};
+use faults::{Fault, Nemesis};
 use finding::Finding;
 use net::Wiring;
 pub use site::SERVE;
@@ -187,7 +187,7 @@ impl Run {
         &mut self,
         site: &Site,
         calls: &Calls,
-        deck: &mut Deck,
+        deck: &mut Deck<Fault>,
         seed: u64,
         time: Duration,
     ) -> anyhow::Result<Duration> {

@@ -1,5 +1,7 @@
 //! The faults of a run, and the rate and latency of its calls in each second.
 
+use clinch_harness::page::Second;
+
 use super::clients::PROBER;
 use super::faults::Fault;
 use crate::history::{Operation, Outcome};
@@ -15,15 +17,6 @@ pub(super) struct Span {
     pub(super) to_ns: u64,
     /// What was done.
     pub(super) text: String,
-}
-
-/// The calls that ended in one second.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Second {
-    /// Acknowledged, failed, and with an unknown outcome.
-    pub(super) calls: [u64; 3],
-    /// The median and the 99th percentile of the acknowledged ones, in ms.
-    pub(super) latency: Option<[f64; 2]>,
 }
 
 /// All rounds of a run, on one clock.

@@ -4,7 +4,7 @@
 
 pub(crate) mod access;
 pub(crate) mod auth;
-mod backup;
+pub(crate) mod backup;
 pub(crate) mod copies;
 mod inspector_tokens;
 mod listing;
@@ -102,6 +102,7 @@ pub(crate) struct NodeBackend {
     pub(crate) traffic: Traffic,
     pub(crate) advertised: Advertised,
     pub(crate) backups: Arc<Backups>,
+    pub(crate) automatic_backups: backup::automatic::AutomaticBackups,
 }
 
 /// The error for a caller whose change of the cluster state was not made, or perhaps not.

@@ -5,7 +5,8 @@
 use clinch_gateway::Route;
 
 use super::access::limits;
-use super::{NodeBackend, sends, verify};
+use super::backup::setting;
+use super::{NodeBackend, overview, sends, verify};
 
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
 macro_rules! row {
@@ -23,6 +24,10 @@ pub(super) fn rows() -> Vec<Route> {
         row!("GET /cluster/limits/{namespace}", limits::show),
         row!("PUT /cluster/limits/{namespace}", limits::set),
         row!("DELETE /cluster/limits/{namespace}", limits::remove),
+        row!("GET /cluster/usage", overview::usage),
+        row!("GET /cluster/settings/backup", setting::show),
+        row!("PUT /cluster/settings/backup", setting::set),
+        row!("DELETE /cluster/settings/backup", setting::remove),
     ]
 }
 

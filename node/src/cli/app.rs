@@ -66,7 +66,7 @@ impl App {
 
     /// Runs the command in the arguments of this process. It makes its own runtime: call it from a `main` that is not `async`.
     pub fn main(self) -> ExitCode {
-        super::main_of(self)
+        super::main_of(self, super::Extension::HINTS)
     }
 
     /// Runs the set-ups, and returns the node to start.

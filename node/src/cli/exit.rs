@@ -5,11 +5,11 @@ use std::process::ExitCode;
 use clinch_types::{ActorError, code, group, text};
 
 /// The result of a command.
-pub(crate) type Outcome<T = ()> = Result<T, Failure>;
+pub type Outcome<T = ()> = Result<T, Failure>;
 
 /// The kind of a failure, for scripts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// The command failed, or its verification did.
     Failed,
     /// The arguments or the configuration are wrong.
@@ -36,20 +36,24 @@ impl From<Kind> for ExitCode {
 
 /// An error with its kind.
 #[derive(Debug)]
-pub(crate) struct Failure {
-    pub(crate) kind: Kind,
-    pub(crate) error: anyhow::Error,
+pub struct Failure {
+    /// Decides the exit code.
+    pub kind: Kind,
+    /// What is printed.
+    pub error: anyhow::Error,
 }
 
 impl Failure {
-    pub(crate) fn failed(text: impl Into<String>) -> Self {
+    /// One of [`Kind::Failed`].
+    pub fn failed(text: impl Into<String>) -> Self {
         Self {
             kind: Kind::Failed,
             error: anyhow::Error::msg(text.into()),
         }
     }
 
-    pub(crate) fn usage(text: impl Into<String>) -> Self {
+    /// One of [`Kind::Usage`].
+    pub fn usage(text: impl Into<String>) -> Self {
         Self {
             kind: Kind::Usage,
             error: anyhow::Error::msg(text.into()),
@@ -95,8 +99,10 @@ impl From<ActorError> for Failure {
 }
 
 /// Adds the kind to an error.
-pub(crate) trait ResultExt<T> {
+pub trait ResultExt<T> {
+    /// [`Kind::Usage`].
     fn usage(self) -> Outcome<T>;
+    /// [`Kind::Unavailable`].
     fn unavailable(self) -> Outcome<T>;
 }
 

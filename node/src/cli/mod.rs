@@ -14,8 +14,11 @@ mod backup;
 mod check;
 mod commands;
 mod demo;
+mod deploy;
 mod doctor;
 mod exit;
+#[doc(hidden)]
+pub mod extension;
 pub mod local;
 mod new;
 mod observe;
@@ -26,13 +29,14 @@ mod typed;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{ArgMatches, FromArgMatches as _, Parser, Subcommand};
 use clinch_actor::Registry;
 
 pub use crate::config::file::load as load_config;
 pub use app::App;
 use commands::{cert, config, dev, namespaces, nodes, regions, runners, set, shard, start, status, up};
 use exit::{Outcome, ResultExt as _};
+use extension::Extension;
 
 use crate::platform::signals::asked_to_end;
 use crate::telemetry::log_filter;
@@ -65,6 +69,8 @@ enum Command {
     Dev(dev::Args),
     Up(up::Args),
     Demo(demo::Args),
+    Init(deploy::init::Args),
+    Setup(deploy::setup::Args),
     Start(start::Args),
     Config(config::Args),
     Status(status::StatusArgs),
@@ -99,7 +105,8 @@ pub fn main() -> ExitCode {
     main_with(actors::registry())
 }
 
-/// Runs all commands of `clinch` in your own program. `dev`, `up` and `start` serve the actors of `registry`; `demo`
+/// Runs the commands of `clinch`, except `bench` and `faults`, in your own program.
+/// `dev`, `up` and `start` serve the actors of `registry`; `demo`
 /// uses its own counter. An invalid registry ends the program with exit code 2. [`App`] also takes a set-up and HTTP routes.
 ///
 /// ```no_run
@@ -116,9 +123,9 @@ pub fn main_with(registry: Registry) -> ExitCode {
     App::new(registry).main()
 }
 
-fn main_of(app: App) -> ExitCode {
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
+fn main_of(app: App, extension: Extension) -> ExitCode {
+    let arguments = match extension.commands().try_get_matches() {
+        Ok(arguments) => arguments,
         Err(error) => {
             // Help and version arrive here, too. clap knows the right stream and exit code for each of them.
             let code = u8::try_from(error.exit_code()).unwrap_or(2);
@@ -131,7 +138,7 @@ fn main_of(app: App) -> ExitCode {
         .check()
         .map_err(anyhow::Error::new)
         .usage()
-        .and_then(|()| run(cli.command, app))
+        .and_then(|()| run(&arguments, app, extension))
     {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -141,22 +148,32 @@ fn main_of(app: App) -> ExitCode {
     }
 }
 
-fn run(command: Command, app: App) -> Outcome {
+fn run(arguments: &ArgMatches, app: App, extension: Extension) -> Outcome {
+    let is_own = arguments.subcommand_name().is_some_and(Command::has_subcommand);
+    let command = is_own
+        .then(|| Command::from_arg_matches(arguments))
+        .transpose()
+        .usage()?;
     let spans = observe::begin(match &command {
-        Command::Start(_) => log_filter::DEFAULT,
-        Command::Dev(args) if args.verbose => log_filter::DEFAULT,
+        Some(Command::Start(_)) => log_filter::DEFAULT,
+        Some(Command::Dev(args)) if args.verbose => log_filter::DEFAULT,
         _ => "warn,openraft=error",
     })?;
     crate::config::file::warn_of_unread();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     // The future runs on the main thread, because child processes end together with the thread that started them.
     let outcome = runtime.block_on(spans.around(async {
+        let Some(command) = command else {
+            return (extension.run)(arguments).await;
+        };
         match command {
             Command::New(args) => new::run(&args),
             Command::Dev(args) => Box::pin(dev::run(args, app)).await,
             Command::Up(args) => Box::pin(up::run(args)).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,
             Command::Start(args) => Box::pin(start::run(args, app)).await,
+            Command::Init(args) => deploy::init::run(&args),
+            Command::Setup(args) => deploy::setup::run(&args).await,
             Command::Config(args) => config::run(&args),
             Command::Status(args) => status::status(&args).await,
             Command::Verify(args) => commands::verify::run(&args).await,
@@ -180,7 +197,7 @@ fn run(command: Command, app: App) -> Outcome {
             Command::Resume(args) => backup::restore::resume(&args).await,
             Command::Cert(args) => cert::run(&args).await,
             Command::Doctor(args) => doctor::run(args, &app.registry).await,
-            Command::Completions(args) => commands::completions::run(&args),
+            Command::Completions(args) => commands::completions::run(&args, extension.commands()),
             #[cfg(feature = "typescript")]
             Command::Typescript(args) => commands::typescript::run(&args, &app.registry),
         }

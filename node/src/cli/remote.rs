@@ -1,26 +1,21 @@
 //! The client of the commands for a running cluster: it uses the gateway of any node.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use clinch_client::{HttpClient, Trust};
 use clinch_types::text;
 
-use super::exit::{Failure, Outcome};
+use super::deploy::folder::{ADMIN_TOKEN, CA, Cluster, read_token};
+use super::exit::{Failure, Outcome, ResultExt as _};
 
 /// Arguments to reach the cluster.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Remote {
-    /// Gateway of any node
-    #[arg(
-        long,
-        value_name = "URL",
-        env = "CLINCH_ENDPOINT",
-        hide_env_values = true,
-        default_value = "http://127.0.0.1:6420"
-    )]
-    gateway: String,
+pub struct Remote {
+    /// Gateway of any node [default: http://127.0.0.1:6420]
+    #[arg(long, value_name = "URL", env = "CLINCH_ENDPOINT", hide_env_values = true)]
+    gateway: Option<String>,
     /// Token, if the gateway requires one
     #[arg(long, value_name = "TOKEN", env = "CLINCH_TOKEN", hide_env_values = true)]
     token: Option<String>,
@@ -34,30 +29,99 @@ pub(crate) struct Remote {
     client: OnceLock<Box<HttpClient>>,
 }
 
-/// The argument for a gateway whose certificate the system does not trust.
+/// The arguments for a cluster with a CA of its own.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Authority {
+    /// Folder that `clinch init` has written; gives gateway, token and CA
+    #[arg(long, value_name = "DIR", env = "CLINCH_CLUSTER", hide_env_values = true)]
+    cluster: Option<String>,
     /// Authorities of an https gateway (PEM), instead of those of the system
     #[arg(long, value_name = "FILE", env = "CLINCH_CA_CERT", hide_env_values = true)]
     ca_cert: Option<String>,
 }
 
-impl Authority {
-    /// The file, if one is given.
-    fn file(&self) -> Option<std::path::PathBuf> {
-        let given = text::setting(self.ca_cert.as_deref()?);
-        let home = std::env::var_os("HOME").map(Into::into);
-        (!given.is_empty()).then(|| text::at_home(Path::new(given), home))
-    }
+/// Where a command sends its requests.
+pub struct Aim {
+    /// The gateway that was given, or those of a cluster that accept connections. Empty if neither is given.
+    pub gateways: Vec<String>,
+    /// The token for them.
+    pub token: Option<String>,
+    /// The CAs of their certificates.
+    pub trust: Trust,
+    /// The file of the CA, if it is from the folder of a cluster.
+    pub(crate) cluster_ca: Option<PathBuf>,
+}
 
-    /// Reads the file.
-    pub(crate) fn trust(&self) -> Outcome<Trust> {
-        let Some(file) = self.file() else {
-            return Ok(Trust::default());
+fn path(given: Option<&str>) -> Option<PathBuf> {
+    let given = text::setting(given?);
+    (!given.is_empty()).then(|| text::at_home(Path::new(given), std::env::home_dir()))
+}
+
+/// Whether a value is from a flag, and not from this variable.
+fn is_flag(value: &str, variable: &str) -> bool {
+    std::env::var(variable).ok().as_deref() != Some(value)
+}
+
+impl Authority {
+    /// Combines the arguments. A flag wins over a variable. The token in `token_file` of a cluster's folder goes only to that cluster.
+    pub(crate) fn aim(
+        &self,
+        mut gateway: Option<&str>,
+        mut given_token: Option<&str>,
+        token_file: &str,
+    ) -> Outcome<Aim> {
+        let (mut ca, has_flag) = (
+            self.ca_cert.as_deref(),
+            self.cluster
+                .as_deref()
+                .is_some_and(|dir| is_flag(dir, "CLINCH_CLUSTER")),
+        );
+        if has_flag {
+            gateway = gateway.filter(|value| is_flag(value, "CLINCH_ENDPOINT"));
+            given_token = given_token.filter(|value| is_flag(value, "CLINCH_TOKEN"));
+            ca = ca.filter(|value| is_flag(value, "CLINCH_CA_CERT"));
+        }
+        let mut aim = Aim {
+            gateways: Vec::from_iter(gateway.map(str::to_owned)),
+            token: token(given_token)?,
+            trust: Trust::default(),
+            cluster_ca: None,
         };
-        let read = std::fs::read(&file).map_err(|error| error.to_string());
-        read.and_then(|text| Trust::from_pem(&text))
-            .map_err(|why| Failure::usage(format!("--ca-cert or CLINCH_CA_CERT: {}: {why}", file.display())))
+        if let Some(dir) = path(self.cluster.as_deref()) {
+            let cluster = Cluster::read(&dir).usage()?;
+            match gateway
+                .map(|given| cluster.gateway_named(given).ok_or(given))
+                .transpose()
+            {
+                Ok(own) => {
+                    aim.gateways = own.map_or_else(|| cluster.reachable_gateways(), |own| vec![own]);
+                    aim.token = Some(
+                        aim.token
+                            .map_or_else(|| read_token(&dir, token_file), Ok)
+                            .usage()?,
+                    );
+                    aim.cluster_ca = Some(std::path::absolute(dir.join(CA))?);
+                }
+                Err(other) if !has_flag && is_flag(other, "CLINCH_ENDPOINT") => {}
+                Err(other) => {
+                    return Err(Failure::usage(format!(
+                        "{} is no gateway of the cluster in {}: give either --gateway (CLINCH_ENDPOINT) or --cluster (CLINCH_CLUSTER)",
+                        text::without_credentials(other),
+                        dir.display()
+                    )));
+                }
+            }
+        }
+        let given = path(ca).map(|file| ("--ca-cert or CLINCH_CA_CERT", file));
+        if let Some((source, file)) =
+            given.or_else(|| Some(("the CA of the cluster", aim.cluster_ca.clone()?)))
+        {
+            let read = std::fs::read(&file).map_err(|error| error.to_string());
+            aim.trust = read
+                .and_then(|text| Trust::from_pem(&text))
+                .map_err(|why| Failure::usage(format!("{source}: {}: {why}", file.display())))?;
+        }
+        Ok(aim)
     }
 }
 
@@ -73,15 +137,30 @@ pub(crate) struct Common {
 
 impl Remote {
     /// How long the command waits for a response.
-    pub(crate) fn timeout(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
     }
 
+    /// Has the base URL of at least one gateway.
+    pub fn aim(&self) -> Outcome<Aim> {
+        let mut aim = self
+            .authority
+            .aim(self.gateway.as_deref(), self.token.as_deref(), ADMIN_TOKEN)?;
+        match aim.gateways.first_mut() {
+            Some(first) => *first = base(first)?,
+            None => aim.gateways.push("http://127.0.0.1:6420".to_owned()),
+        }
+        Ok(aim)
+    }
+
     pub(crate) fn client(&self) -> Outcome<HttpClient> {
-        let (base, token) = (base(&self.gateway)?, token(self.token.as_deref())?);
-        let (trust, timeout) = (self.authority.trust()?, self.timeout());
-        let new = || HttpClient::trusting(&trust, &base, token, timeout).for_one_operation();
-        Ok(HttpClient::clone(self.client.get_or_init(|| Box::new(new()))))
+        if let Some(client) = self.client.get() {
+            return Ok(HttpClient::clone(client));
+        }
+        let aim = self.aim()?;
+        let new =
+            HttpClient::trusting(&aim.trust, &aim.gateways[0], aim.token, self.timeout()).for_one_operation();
+        Ok(HttpClient::clone(self.client.get_or_init(|| Box::new(new))))
     }
 }
 

@@ -11,7 +11,7 @@ use unicode_width::UnicodeWidthStr as _;
 use super::exit::Outcome;
 
 /// Writes text to stdout. It is no error when the reader of the output has ended, as in `clinch shards | head`.
-pub(crate) fn print(lines: &str) -> Outcome {
+pub fn print(lines: &str) -> Outcome {
     let mut out = stdout().lock();
     let lines = text::visible_but(lines, |c| matches!(c, '\n' | '\t'));
     match writeln!(out, "{lines}").and_then(|()| out.flush()) {
@@ -26,13 +26,13 @@ pub(crate) fn announce(lines: &str) {
 }
 
 /// Writes text to stderr. Errors are ignored.
-pub(crate) fn say(lines: &str) {
+pub fn say(lines: &str) {
     let lines = text::visible_but(lines, |c| matches!(c, '\n' | '\t'));
     let _ = writeln!(stderr().lock(), "{lines}");
 }
 
 /// Formats rows as a table. Columns of numbers are aligned to the right. Line breaks in cells are escaped.
-pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+pub fn table(head: &[&str], rows: &[Vec<String>]) -> String {
     let shown = |row: &Vec<String>| row.iter().map(|cell| text::visible(cell).into_owned()).collect();
     let rows: Vec<Vec<String>> = rows.iter().map(shown).collect();
     let width = |column: usize| {
@@ -71,7 +71,7 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// A number with commas between its thousands.
-pub(crate) fn grouped(number: u64) -> String {
+pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::with_capacity(digits.len() * 4 / 3);
     for (index, digit) in digits.chars().enumerate() {
@@ -84,14 +84,15 @@ pub(crate) fn grouped(number: u64) -> String {
 }
 
 /// Shows progress on stderr: in place on a terminal, otherwise as lines.
-pub(crate) struct Progress {
+pub struct Progress {
     in_place: bool,
     /// Length of the current progress line, in columns.
     shown: usize,
 }
 
 impl Progress {
-    pub(crate) fn new() -> Self {
+    /// Shows nothing yet.
+    pub fn new() -> Self {
         Self {
             in_place: stderr().is_terminal(),
             shown: 0,
@@ -99,12 +100,12 @@ impl Progress {
     }
 
     /// Whether updates replace each other, so that frequent ones are welcome.
-    pub(crate) fn is_live(&self) -> bool {
+    pub fn is_live(&self) -> bool {
         self.in_place
     }
 
     /// Shows a state. On a terminal the next one replaces it.
-    pub(crate) fn update(&mut self, text: &str) {
+    pub fn update(&mut self, text: &str) {
         if self.in_place {
             self.erase();
             let _ = write!(stderr().lock(), "{text}");
@@ -115,7 +116,7 @@ impl Progress {
     }
 
     /// Writes a permanent line.
-    pub(crate) fn line(&mut self, text: &str) {
+    pub fn line(&mut self, text: &str) {
         self.erase();
         say(text);
     }
@@ -125,6 +126,12 @@ impl Progress {
             let _ = write!(stderr().lock(), "\r{}\r", " ".repeat(self.shown));
             self.shown = 0;
         }
+    }
+}
+
+impl Default for Progress {
+    fn default() -> Self {
+        Self::new()
     }
 }
 

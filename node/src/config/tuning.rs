@@ -3,6 +3,7 @@
 //! Programs construct `NodeConfig` field by field, so a new field would break them. New settings therefore go here.
 //! They are in the same configuration file, and programs start from [`Tuning::default`].
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clinch_gateway::Network;
@@ -31,6 +32,8 @@ pub struct Tuning {
     pub example_actors: bool,
     /// The memory budget of the process, in MiB. Default: 0, which means three quarters of the machine or of its container.
     pub memory_mib: u64,
+    /// Settings of the section `backup`.
+    pub backup: BackupTuning,
     /// Additional settings of the section `cluster`.
     pub cluster: ClusterTuning,
     /// Additional settings of the section `http`.
@@ -53,6 +56,7 @@ impl Default for Tuning {
             log: String::new(),
             example_actors: true,
             memory_mib: 0,
+            backup: BackupTuning::default(),
             cluster: ClusterTuning::default(),
             http: HttpTuning::default(),
             moves: MovesTuning::default(),
@@ -61,6 +65,17 @@ impl Default for Tuning {
             storage: StorageTuning::default(),
         }
     }
+}
+
+/// Settings of the section `backup`: the backups that the cluster takes itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[non_exhaustive]
+pub struct BackupTuning {
+    /// A folder or `s3://bucket/prefix`, until `clinch set backup` replaces it. Default: empty, which means no backups.
+    pub target: String,
+    /// A file with the `AWS_*` variables for a bucket, as lines `NAME=value`. It is read at each attempt, if it exists. Default: none.
+    pub keys: Option<PathBuf>,
 }
 
 /// The values of `auth`.

@@ -41,6 +41,7 @@ use self::opening::open_storage;
 use crate::api::access::certificates::Certificates;
 use crate::api::access::follow::{self, Follower};
 use crate::api::access::reload::Reload;
+use crate::api::backup::automatic::AutomaticBackups;
 use crate::api::status::{Advertised, Releases, Traffic};
 use crate::api::{NAMESPACES_MAX, NodeBackend};
 use crate::config::NodeConfig;
@@ -362,6 +363,7 @@ impl Node {
             traffic: Traffic::default(),
             health,
             backups,
+            automatic_backups: AutomaticBackups::new(&tuning.backup),
             advertised: Advertised::new(config.advertised()),
         });
         if is_answered {
@@ -374,6 +376,8 @@ impl Node {
         let (renewing, removing) = (backend.clone(), backend.clone());
         work.spawn_until_stop(async move { renewing.reload.certificates.watch().await });
         work.spawn_until_stop(async move { removing.remove_namespaces().await });
+        let node = backend.clone();
+        work.spawn_until_stop(async move { node.automatic_backups.run(&node).await });
         let upkeep = backend.clone();
         work.spawn_until_stop(async move { upkeep.keep_metrics().await });
         let watch = backend.clone();

@@ -111,6 +111,20 @@ impl Node {
         }
     }
 
+    /// Begins to split a shard. Returns whether the cluster has accepted that.
+    pub(crate) async fn split(&self, shard: ShardId) -> bool {
+        self.parts.backend.split_shard(shard).await.is_ok()
+    }
+
+    /// Gives up the lost disk of a node. Returns whether the cluster has accepted that.
+    pub(crate) async fn replace_disk(&self, node: NodeId) -> bool {
+        self.parts
+            .backend
+            .change_node(node, NodeChange::ReplaceDisk)
+            .await
+            .is_ok()
+    }
+
     /// The reason why this node cannot serve every shard, if there is one.
     pub(crate) fn lacks(&self) -> Option<String> {
         self.parts.backend.ready().err()

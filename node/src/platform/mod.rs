@@ -9,6 +9,7 @@ pub(crate) mod file_owner;
 pub(crate) mod open_files;
 pub(crate) mod release;
 pub(crate) mod signals;
+pub(crate) mod usage;
 
 use std::fmt;
 use std::sync::Arc;

@@ -54,7 +54,7 @@ fn limit() -> std::io::Result<libc::rlimit> {
 
 /// Sets the soft limit of open files.
 #[expect(unsafe_code, reason = "limits have no safe interface in the standard library")]
-fn raise(needed: u64) -> std::io::Result<u64> {
+pub fn raise(needed: u64) -> std::io::Result<u64> {
     let mut limit = limit()?;
     if limit.rlim_cur >= needed || limit.rlim_cur >= limit.rlim_max {
         return Ok(limit.rlim_cur);

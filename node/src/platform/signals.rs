@@ -95,7 +95,7 @@ const STOPPED_EARLY: &str = "a signal has stopped this node during its start";
 ///
 /// # Errors
 /// As [`Signals::listen`].
-pub(crate) async fn asked_to_end() -> io::Result<()> {
+pub async fn asked_to_end() -> io::Result<()> {
     Signals::listen()?.next().await;
     Ok(())
 }

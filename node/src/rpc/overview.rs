@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::Dispatcher;
 use crate::driver::{ShardHandle, ShardMsg};
+use crate::platform::usage::Usage;
 
 /// How long a node waits for the task of a shard. The calls of a shard that is late are in a later report.
 const SHARD_MAX: Duration = Duration::from_millis(400);
@@ -26,6 +27,8 @@ pub(crate) enum OverviewRequest {
     CannotWake,
     /// → a list of [`HotActor`].
     Busiest,
+    /// → [`Usage`].
+    Usage,
 }
 
 /// See the module.
@@ -60,6 +63,21 @@ impl Dispatcher {
         self.ask_owned(|reply| ShardMsg::Busiest { reply }).await.concat()
     }
 
+    pub(crate) fn usage(&self) -> Usage {
+        let (log_syncs, time) = self
+            .parts
+            .load()
+            .storage
+            .as_ref()
+            .map(clinch_storage::Storage::log_syncs)
+            .unwrap_or_default();
+        Usage {
+            log_syncs,
+            log_sync_ms: time.as_millis() as u64,
+            ..Usage::of_cpu()
+        }
+    }
+
     async fn ask_owned<T>(&self, question: fn(oneshot::Sender<T>) -> ShardMsg) -> Vec<T> {
         let asked = self.shards().into_iter().map(|shard| report_of(shard, question));
         futures_util::future::join_all(asked)
@@ -86,6 +104,7 @@ impl Dispatcher {
             (Ok(OverviewRequest::Busiest), Some(me)) => self
                 .tasks
                 .spawn_until_stop(async move { respond(inbound, &me.busiest().await) }),
+            (Ok(OverviewRequest::Usage), _) => respond(inbound, &self.usage()),
             (Err(error), _) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
             (_, None) => inbound.refuse(Refusal::new(RefusalCode::Stopping, "this node is stopping")),
         }

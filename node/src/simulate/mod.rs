@@ -36,9 +36,10 @@
 //!
 //! Invariant: nothing runs except inside [`Simulation::step`]. The same seed gives the same [`Simulation::trace`], in a
 //! process with a single simulation, on a thread that has not used random numbers before.
-//! Not here: the machines ([`clinch_sim`]), faults by plan and checkers (`jepsen-like-tests`).
+//! Not here: the machines ([`clinch_sim`]), the checkers of Clinch's own guarantees (`jepsen-like-tests`).
 
 mod builder;
+mod fault_test;
 mod faults;
 mod node;
 
@@ -58,6 +59,7 @@ use clinch_types::{NodeId, SessionId};
 use parking_lot::Mutex;
 
 pub use self::builder::{Simulate, SimulationBuilder};
+pub use self::fault_test::{FaultReport, FaultTest, TestClient};
 use self::node::SimNode;
 use crate::Node;
 

@@ -55,6 +55,11 @@ impl DiskCondition {
 }
 
 impl Storage {
+    /// The number of syncs of the log since it was opened, and their time.
+    pub fn log_syncs(&self) -> (u64, Duration) {
+        self.core.log.syncs()
+    }
+
     /// The condition of the disk. It does not keep the storage open.
     pub fn condition(&self) -> &Arc<DiskCondition> {
         &self.core.condition

@@ -17,6 +17,7 @@ use std::io;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use clinch_types::fp;
 use futures_util::stream;
@@ -44,6 +45,8 @@ pub(crate) struct Shared {
     pub(crate) poison: Poison,
     /// Whether the place of the directory is marked. Until then the writer leaves the signs of a copy as they are.
     pub(crate) is_placed: AtomicBool,
+    /// The number of syncs, and the time that they and their writes have taken.
+    pub(crate) syncs: Mutex<(u64, Duration)>,
 }
 
 impl Shared {
@@ -71,6 +74,10 @@ pub(crate) struct Log {
 }
 
 impl Log {
+    pub(crate) fn syncs(&self) -> (u64, Duration) {
+        *self.shared.syncs.lock()
+    }
+
     /// Recovers the log and starts its writer.
     pub(crate) fn open(
         options: &StorageOptions,
@@ -86,6 +93,7 @@ impl Log {
             notify: Notify::new(),
             poison,
             is_placed: AtomicBool::new(false),
+            syncs: Mutex::default(),
         });
         let writer = LogWriter::new(
             Arc::clone(&shared),

@@ -218,8 +218,9 @@ impl LogWriter {
                     .set(format!("the log cannot be written: {error}")),
             ),
             Ok(_) => {
-                metrics::histogram!(metric_names::LOG_SYNC_SECONDS)
-                    .record(work.began.elapsed().as_secs_f64());
+                let (took, (syncs, time)) = (work.began.elapsed(), *self.shared.syncs.lock());
+                *self.shared.syncs.lock() = (syncs + 1, time + took);
+                metrics::histogram!(metric_names::LOG_SYNC_SECONDS).record(took.as_secs_f64());
                 self.settle(&mut work);
             }
         }

@@ -27,6 +27,7 @@ const RAFT: &str = "clinch-raft";
 const RUNNER: &str = "clinch-runner";
 const SQL: &str = "clinch-sql";
 const SIM: &str = "clinch-sim";
+const HARNESS: &str = "clinch-harness";
 const BENCH: &str = "clinch-bench";
 const JEPSEN: &str = "jepsen-like-tests";
 const FUZZ: &str = "clinch-fuzz";
@@ -34,7 +35,7 @@ const TEST_SUPPORT: &str = "clinch-test-support";
 const EXAMPLES: &str = "clinch-examples";
 
 /// Crate → the crates of this workspace it may depend on.
-const ARROWS: [(&str, &[&str]); 26] = [
+const ARROWS: [(&str, &[&str]); 27] = [
     (TYPES, &[]),
     (SEAMS, &[]),
     (MEMBERSHIP, &[TYPES]),
@@ -47,6 +48,7 @@ const ARROWS: [(&str, &[&str]); 26] = [
     (SHARD, &[TYPES, SEAMS, STORAGE, ACTOR]),
     (RAFT, &[TYPES, SEAMS, STORAGE, TRANSPORT, MEMBERSHIP]),
     (SIM, &[TYPES, TRANSPORT]),
+    (HARNESS, &[TYPES, ACTOR]),
     (CLIENT, &[TYPES, ACTOR, TRANSPORT]),
     (RUNNER, &[TYPES, SEAMS, ACTOR, TRANSPORT, CLIENT]),
     (GATEWAY, &[TYPES, MEMBERSHIP, RUNNER]),
@@ -54,10 +56,10 @@ const ARROWS: [(&str, &[&str]); 26] = [
         NODE,
         &[
             TYPES, SEAMS, MEMBERSHIP, STORAGE, TRANSPORT, MACROS, ACTOR, SHARD, RAFT, CLIENT, RUNNER,
-            GATEWAY, SIM, BACKUP,
+            GATEWAY, SIM, BACKUP, HARNESS,
         ],
     ),
-    (BENCH, &[NODE, CLIENT, TRANSPORT, TYPES]),
+    (BENCH, &[NODE, HARNESS, CLIENT, TRANSPORT, TYPES]),
     (
         JEPSEN,
         &[
@@ -70,6 +72,7 @@ const ARROWS: [(&str, &[&str]); 26] = [
             ACTOR,
             BACKUP,
             TEST_SUPPORT,
+            HARNESS,
         ],
     ),
     (

@@ -4,7 +4,8 @@ use super::Finding;
 
 const ROOT: &str = "node/src/";
 /// From the top to the bottom.
-const FOLDERS: [&str; 13] = [
+const FOLDERS: [&str; 14] = [
+    "tools",
     "cli",
     "simulate",
     "node",

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch::RawHandle;
+use clinch_harness::load::{Caller, Failure, Pace, Plan};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -18,10 +19,8 @@ use super::{IN_FLIGHT, PREPARE_MAX};
 use crate::bed::Bed;
 use crate::bench::Bench;
 use crate::caller::Via;
-use crate::load::{Caller, Pace, Plan};
 use crate::measure::{self, Case};
 use crate::report::{Data, Record, Shape, Through, Verified, durable};
-use crate::tally::Failure;
 use crate::usage;
 
 const NODES: u32 = 3;

@@ -38,6 +38,9 @@ const QUEUE_MAX: usize = 16;
 /// How long the first cut waits for the deletion of old ones. In a folder that is usually enough to make room, and to find damage.
 const DELETION_WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// The bytes a second at which shards are read, unless the user chooses.
+pub const USUAL_RATES: RangeInclusive<u64> = 1 << 20..=32 << 20;
+
 /// How a backup is taken.
 #[derive(Clone)]
 pub struct BackupOptions<'a> {

@@ -112,37 +112,6 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Draws faults in a random order. Each comes once before any comes again.
-pub(super) struct Deck {
-    all: Vec<Fault>,
-    left: Vec<Fault>,
-    drawn: usize,
-    rng: StdRng,
-}
-
-impl Deck {
-    pub(super) fn new(all: Vec<Fault>, seed: u64) -> Self {
-        let (left, rng) = (Vec::new(), StdRng::seed_from_u64(seed));
-        Self {
-            all,
-            left,
-            drawn: 0,
-            rng,
-        }
-    }
-
-    /// The next fault, and how often it has come before.
-    pub(super) fn draw(&mut self) -> (Fault, usize) {
-        let before = self.drawn / self.all.len();
-        self.drawn += 1;
-        if self.left.is_empty() {
-            self.left.clone_from(&self.all);
-            self.left.shuffle(&mut self.rng);
-        }
-        (self.left.pop().expect("a run has faults"), before)
-    }
-}
-
 /// Injects the faults of one round.
 pub(super) struct Nemesis<'a> {
     site: &'a Site,

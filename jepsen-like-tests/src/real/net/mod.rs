@@ -1,16 +1,15 @@
 //! The network between the nodes, which can drop their packets. Clients always reach all nodes.
 
 mod hosts;
-mod relay;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 
+pub(super) use clinch_harness::faults::Drops;
+use clinch_harness::faults::Relay;
 use clinch_types::NodeId;
 
 use hosts::Hosts;
-use relay::Relay;
 
 /// How the nodes are connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -59,15 +58,6 @@ pub(super) struct Place {
     pub(super) gateway: SocketAddr,
     /// The words before a command that runs there.
     pub(super) enter: Vec<String>,
-}
-
-/// Which packets between nodes are dropped.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Drops {
-    /// All from the first node to the second.
-    pub(super) cut: BTreeSet<(NodeId, NodeId)>,
-    /// This share of all others, in percent.
-    pub(super) loss: u32,
 }
 
 /// The network of one cluster.

@@ -75,13 +75,13 @@ impl NodeBackend {
         Ok(json!(Enforced { change, unreached }))
     }
 
-    fn recent_state(&self) -> Result<Arc<ClusterState>, ActorError> {
+    pub(super) fn recent_state(&self) -> Result<Arc<ClusterState>, ActorError> {
         let state = self.tokens.state();
         state.ok_or_else(|| ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, self.lacks_state()))
     }
 
     /// Changes the cluster state, and waits until the nodes enforce a state that `has_it`. Returns the nodes that have not confirmed that.
-    async fn enforce(
+    pub(super) async fn enforce(
         &self,
         command: Command,
         has_it: impl Fn(&ClusterState) -> bool,

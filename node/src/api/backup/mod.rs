@@ -3,8 +3,10 @@
 //! Invariant: this node keeps nothing between two requests.
 //! Not here: what the replicas do (`crate::replicas::backup`), the commands' side (`clinch-backup`).
 
+pub(crate) mod automatic;
 mod cut;
 mod restore;
+pub(super) mod setting;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

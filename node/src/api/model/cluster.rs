@@ -30,6 +30,8 @@ pub(crate) struct ClusterStatus {
     pub(crate) control: ControlStatus,
     pub(crate) split: Option<SplitStatus>,
     pub(crate) backup: Option<BackupStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) automatic_backup: Option<AutomaticBackup>,
     pub(crate) restore: Option<RestoreStatus>,
     pub(crate) certificates: Vec<CertificateStatus>,
     pub(crate) revoked_clients: Vec<String>,
@@ -203,6 +205,20 @@ pub(crate) struct ControlStatus {
 pub(crate) struct SplitStatus {
     pub(crate) from: ShardId,
     pub(crate) to: ShardId,
+}
+
+/// The backups that the cluster takes itself.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct AutomaticBackup {
+    pub(crate) target: String,
+    pub(crate) every_s: Option<u64>,
+    pub(crate) keep_s: u64,
+    /// The node that takes them.
+    pub(crate) node: Option<NodeId>,
+    /// That of any backup.
+    pub(crate) last_cut: Option<WallMs>,
+    pub(crate) failure: Option<String>,
 }
 
 /// The latest backup.

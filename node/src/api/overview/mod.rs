@@ -11,17 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_client::Recent;
-use clinch_gateway::{Backend as _, HostedCall};
+use clinch_gateway::{Backend as _, HostedCall, RouteRequest};
 use clinch_raft::kinds;
 use clinch_shard::overview::{EndedCall, bucket_ends_us};
 use clinch_transport::{Class, RefusalCode, TransportError};
-use clinch_types::{ActorId, ActorInfo, NodeId, codec, hosted};
+use clinch_types::{ActorError, ActorId, ActorInfo, NodeId, codec, hosted};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::totals::Totals;
 use super::NodeBackend;
+use crate::platform::usage::Usage;
 use crate::rpc::Dispatcher;
 use crate::rpc::overview::{NodeReport, OverviewRequest};
 
@@ -72,6 +73,22 @@ impl Overview {
             .calls
             .record(&hosted::stored_name(call.name), ended);
     }
+}
+
+/// `GET /cluster/usage`: the counters of each node that answers.
+pub(super) async fn usage(
+    node: &NodeBackend,
+    _: &RouteRequest,
+) -> Result<BTreeMap<NodeId, Usage>, ActorError> {
+    let answers = node
+        .ask_nodes(OverviewRequest::Usage, || async {
+            node.overview.dispatcher.usage()
+        })
+        .await;
+    Ok(answers
+        .into_iter()
+        .filter_map(|(node, usage)| Some((node, usage.ok()?)))
+        .collect())
 }
 
 impl NodeBackend {

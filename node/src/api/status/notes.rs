@@ -87,6 +87,18 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
     notes.extend(split(cluster));
     notes.extend(of_certificates(cluster));
     notes.extend(cannot_wake(cluster));
+    notes.extend(
+        cluster
+            .automatic_backup
+            .iter()
+            .flat_map(|backup| &backup.failure)
+            .map(|failure| {
+                Note::new(
+                    format!("the backup fails on {}", cell(failure)),
+                    "repair the target, or give another one with `clinch set backup`",
+                )
+            }),
+    );
     notes.extend(cluster.removing.iter().map(|name| {
         Note::new(
             format!("namespace {} is being removed", cell(name)),

@@ -39,6 +39,7 @@ impl NodeBackend {
                 to: split.to,
             }),
             backup: state.last_backup().map(|at| BackupStatus { at }),
+            automatic_backup: backup::setting::seen(self, state),
             restore: backup::restore_seen(state),
             certificates: self.certificates_seen(),
             revoked_clients: state.access.revoked_clients.iter().cloned().collect(),

@@ -3,15 +3,15 @@
 //! Not here: how that is done (`clinch-backup`).
 
 pub(crate) mod restore;
+pub(crate) mod setting;
 mod shown;
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Subcommand;
 use clinch_backup::target::{self, Target};
-use clinch_backup::{Archive, BackupOptions, Error, Gateway, Manifest, Thin, time};
+use clinch_backup::{Archive, BackupOptions, Error, Gateway, Manifest, Thin, USUAL_RATES, time};
 use clinch_client::HttpClient;
 use clinch_gateway::{BoxFuture, NewToken};
 use clinch_types::{code, text};
@@ -30,8 +30,6 @@ use crate::SystemClock;
 const LISTED_MAX: usize = 50;
 /// The damaged files that `verify` names in its text.
 const NAMED_MAX: usize = 20;
-/// The bytes a second at which shards are read, unless the user chooses.
-const USUAL_RATES: RangeInclusive<u64> = 1 << 20..=32 << 20;
 /// A request without an answer is reported after this time.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 

@@ -1,11 +1,10 @@
 //! `clinch completions`: prints the script with which a shell completes the commands of this program.
 
-use clap::CommandFactory as _;
 use clap_complete::Shell;
 
 use crate::cli::exit::Outcome;
+use crate::cli::program_name;
 use crate::cli::terminal::print;
-use crate::cli::{Cli, program_name};
 
 /// Print the completions of this program for a shell
 #[derive(Debug, clap::Args)]
@@ -17,7 +16,7 @@ pub(crate) struct Args {
     shell: Shell,
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args, mut commands: clap::Command) -> Outcome {
     let name = program_name()?;
     // With a `-` in the name, clap's script for bash completes no subcommand. So only its last lines get the real name.
     let inner = match args.shell {
@@ -25,7 +24,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         _ => name.clone(),
     };
     let mut script = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), &inner, &mut script);
+    clap_complete::generate(args.shell, &mut commands, &inner, &mut script);
     let script = String::from_utf8_lossy(&script);
     let script = script.replace(&format!("-o default {inner}\n"), &format!("-o default {name}\n"));
     print(script.trim_end())

@@ -76,6 +76,20 @@ pub(crate) fn problems(config: &NodeConfig, tuning: &Tuning, now: WallMs) -> Vec
         problems.push(format!("certificates in {}: {error}", config.cert_dir.display()));
     }
     problems.extend(of_gateway(config, now));
+    let (target, keys) = (
+        text::setting(&tuning.backup.target),
+        tuning
+            .backup
+            .keys
+            .as_ref()
+            .and_then(|path| std::fs::read(path).ok())
+            .unwrap_or_default(),
+    );
+    if !target.is_empty()
+        && let Err(why) = crate::api::backup::automatic::open(target, text::decode(&keys).unwrap_or_default())
+    {
+        problems.push(format!("backup.target: {why}"));
+    }
     problems.extend(of_data_folder(&config.data_dir, config.node));
     let is_running = FileDisk::is_in_use(&config.data_dir);
     let (listen, mut gateways) = (config.listen, Vec::new());

@@ -1,4 +1,4 @@
-//! `clinch set`: changes the number of replicas of each shard, or the layout, in a running cluster.
+//! `clinch set`: changes the number of replicas of each shard, the layout or the backups in a running cluster.
 
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use serde_json::json;
 use super::nodes::Progress;
 use super::status_notes::counted;
 use crate::api::model::{ClusterStatus, SeenState};
+use crate::cli::backup::setting;
 use crate::cli::exit::Outcome;
 use crate::cli::remote::Common;
 use crate::cli::terminal::{print, say};
@@ -28,6 +29,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, Subcommand)]
 enum SetCommand {
+    Backup(setting::Args),
     /// Set the number of replicas of each shard
     #[command(
         after_help = "Replicas are made or deleted while calls go on. Three tolerate the loss of one node, five of two, one of none. The \
@@ -60,6 +62,7 @@ enum SetCommand {
 
 pub(crate) async fn run(args: &Args) -> Outcome {
     match &args.command {
+        SetCommand::Backup(args) => setting::run(args).await,
         SetCommand::Replicas {
             number,
             no_wait,

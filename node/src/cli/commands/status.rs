@@ -110,6 +110,12 @@ fn status_text(cluster: &ClusterStatus) -> String {
         format!("cluster {name} ({id}), version {version}, seen by node {node}{engine}"),
         owners_text(cluster),
     ];
+    lines.extend(
+        cluster
+            .automatic_backup
+            .as_ref()
+            .map(crate::cli::backup::setting::sentence),
+    );
     lines.extend(status_notes::all(cluster));
     format!("{}\n\n{}", lines.join("\n"), nodes_text(cluster))
 }

@@ -21,8 +21,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::ask::Reach;
+use super::deploy::folder::ADMIN_TOKEN;
 use super::exit::{Failure, Kind, Outcome};
-use super::remote;
+use super::remote::{self, Aim};
 use super::terminal::print;
 use crate::api::access::certificates::WARNING_DAYS;
 use crate::cli::commands::config_check;
@@ -129,12 +130,23 @@ impl Finding {
 }
 
 pub(crate) async fn run(args: Args, registry: &clinch_actor::Registry) -> Outcome {
+    let Aim {
+        gateways,
+        token,
+        trust,
+        ..
+    } = args
+        .authority
+        .aim(args.gateway.as_deref(), args.token.as_deref(), ADMIN_TOKEN)?;
     let reach = Reach {
-        trust: args.authority.trust()?,
+        trust,
         timeout: Duration::from_secs(args.timeout),
     };
-    let token = remote::token(args.token.as_deref())?;
-    let gateway = args.gateway.as_deref().map(remote::base).transpose()?;
+    let gateway = gateways
+        .first()
+        .map(String::as_str)
+        .map(remote::base)
+        .transpose()?;
     let gateway = gateway.as_deref().map(text::without_credentials);
     let mut findings = machine::build();
     let (settings, is_sound) = match &args.config {
@@ -197,6 +209,14 @@ pub(crate) async fn run(args: Args, registry: &clinch_actor::Registry) -> Outcom
         kind,
         error: anyhow::Error::msg(said),
     })
+}
+
+/// What is wrong with this machine for a node with this data directory, and whether any of it is bad.
+pub(super) fn of_machine(data_dir: &Path) -> (String, bool) {
+    let mut findings = machine::system();
+    findings.extend(machine::disk(Some(data_dir), None));
+    findings.retain(|finding| finding.level != Level::Ok);
+    (as_text(&findings), worst(&findings) == Level::Bad)
 }
 
 /// The gateway of a node with this configuration, if it accepts only TLS. A gateway with a certificate still accepts

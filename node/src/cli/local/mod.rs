@@ -10,7 +10,7 @@
 mod files;
 mod ports;
 pub(super) mod process;
-mod ready;
+pub(super) mod ready;
 mod regions;
 
 use std::collections::BTreeMap;
@@ -305,6 +305,19 @@ impl LocalCluster {
     /// # Errors
     /// When the node is still running, or its process does not start.
     pub fn restart(&self, node: NodeId) -> anyhow::Result<()> {
+        self.restart_as(node, &self.options.program, BTreeMap::new())
+    }
+
+    /// As [`LocalCluster::restart`], with another program and further variables.
+    ///
+    /// # Errors
+    /// As [`LocalCluster::restart`].
+    pub fn restart_as(
+        &self,
+        node: NodeId,
+        program: &Path,
+        variables: BTreeMap<String, String>,
+    ) -> anyhow::Result<()> {
         let mut process = self.node(node)?.process.lock();
         if let Some(running) = process.as_ref().filter(|p| p.exited().is_none()) {
             anyhow::bail!("node {node} is already running (pid {})", running.pid());
@@ -312,6 +325,7 @@ impl LocalCluster {
         let config = files::config(&self.options.dir, node);
         let log = self.log(node);
         let mut environment = self.options.environment.clone();
+        environment.extend(variables);
         if self
             .options
             .settings
@@ -324,13 +338,7 @@ impl LocalCluster {
                 .entry("CLINCH_HTTP_STOP_DELAY_MS".into())
                 .or_insert_with(|| "0".into());
         }
-        let started = Process::start(
-            &self.options.program,
-            &self.node(node)?.arguments,
-            &config,
-            &log,
-            &environment,
-        );
+        let started = Process::start(program, &self.node(node)?.arguments, &config, &log, &environment);
         *process = Some(Arc::new(
             started.with_context(|| format!("starting node {node}"))?,
         ));

@@ -28,7 +28,7 @@ pub(super) enum Signal {
 }
 
 /// A started process, which may have ended.
-pub(crate) struct Process {
+pub struct Process {
     pid: u32,
     child: Arc<Mutex<Child>>,
     exit: watch::Receiver<Option<ExitStatus>>,
@@ -62,7 +62,7 @@ impl Process {
     }
 
     /// Starts a command that reads nothing.
-    pub(crate) fn spawn(mut command: Command) -> io::Result<Self> {
+    pub fn spawn(mut command: Command) -> io::Result<Self> {
         command.stdin(Stdio::null()).kill_on_drop(true);
         // In its own process group it does not receive Ctrl-C of the terminal: the parent stops it gracefully.
         command.process_group(0);
@@ -87,11 +87,13 @@ impl Process {
         Ok(Self { pid, child, exit })
     }
 
-    pub(crate) fn pid(&self) -> u32 {
+    /// Its id, which is also that of its group.
+    pub fn pid(&self) -> u32 {
         self.pid
     }
 
-    pub(crate) fn exited(&self) -> Option<ExitStatus> {
+    /// `None` while it runs.
+    pub fn exited(&self) -> Option<ExitStatus> {
         *self.exit.borrow()
     }
 
@@ -116,7 +118,8 @@ impl Process {
         }
     }
 
-    pub(crate) async fn wait(&self) -> ExitStatus {
+    /// Waits for its end.
+    pub async fn wait(&self) -> ExitStatus {
         let mut exit = self.exit.clone();
         match exit.wait_for(Option::is_some).await.map(|status| *status) {
             Ok(Some(status)) => status,
@@ -127,7 +130,7 @@ impl Process {
 
     /// Signals the processes of its group, such as the child of `npm` or of `node --watch`. Returns whether there was one. The id of a
     /// group is not reused while it has a process.
-    fn signal_group(&self, signal: rustix::process::Signal) -> bool {
+    pub fn signal_group(&self, signal: rustix::process::Signal) -> bool {
         let group = i32::try_from(self.pid)
             .ok()
             .and_then(rustix::process::Pid::from_raw);
@@ -135,17 +138,17 @@ impl Process {
     }
 
     /// Stops what the process has left behind. Call it as soon as the process has ended.
-    pub(crate) fn end_group(&self) {
+    pub fn end_group(&self) {
         self.signal_group(rustix::process::Signal::TERM);
     }
 
     /// Kills all processes of its group.
-    pub(crate) fn kill_group(&self) {
+    pub fn kill_group(&self) {
         self.signal_group(rustix::process::Signal::KILL);
     }
 
     /// As [`Process::stop`], for all processes of its group.
-    pub(crate) async fn stop_group(&self, patience: impl Future<Output = ()>) {
+    pub async fn stop_group(&self, patience: impl Future<Output = ()>) {
         use rustix::process::Signal;
         if self.exited().is_some() {
             return;
@@ -164,7 +167,7 @@ impl Process {
             biased;
             () = ended => {}
             () = patience => {
-                tracing::warn!(pid = self.pid, "a runner did not stop in time: killing it");
+                tracing::warn!(pid = self.pid, "a process did not stop in time: killing it");
                 self.signal_group(Signal::KILL);
             }
         }

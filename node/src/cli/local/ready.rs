@@ -111,7 +111,7 @@ fn judge(answer: &Answer) -> Result<(), String> {
 }
 
 /// The last lines of a log.
-fn tail(path: &Path) -> String {
+pub fn tail(path: &Path) -> String {
     let read = || {
         let mut file = std::fs::File::open(path)?;
         let len = file.metadata()?.len();

@@ -29,7 +29,7 @@ const RUST: [(&str, &str); 4] = [
     ("Cargo.toml", include_str!("rust/Cargo.toml.in")),
     ("src/main.rs", include_str!("rust/main.rs")),
     ("README.md", include_str!("rust/README.md")),
-    (".gitignore", "/target\n/dist\n/clinch-*/\n"),
+    (".gitignore", "/target\n/dist\n/clinch-*/\n/clinch-bench.html\n"),
 ];
 
 const TYPESCRIPT: [(&str, &str); 7] = [
@@ -42,7 +42,12 @@ const TYPESCRIPT: [(&str, &str); 7] = [
         include_str!("typescript/test/counter.test.ts"),
     ),
     ("README.md", include_str!("typescript/README.md")),
-    (".gitignore", "/node_modules\n/clinch-*/\n"),
+    (".gitignore", "/node_modules\n/clinch-*/\n/clinch-bench.html\n"),
+];
+
+const FAULTS: [(&str, &str); 2] = [
+    ("faults/load.sh", include_str!("faults/load.sh")),
+    ("faults/check.sh", include_str!("faults/check.sh")),
 ];
 
 /// Write a project with one actor and one test
@@ -139,7 +144,7 @@ fn write(folder: &Path, name: &str, program: &str, source: Option<&Source>) -> a
         None => (&TYPESCRIPT[..], String::new()),
     };
     let clinch = toml::Value::String(clinch).to_string();
-    for (path, text) in files {
+    for (path, text) in files.iter().chain(&FAULTS) {
         let text = text
             .replace("__NAME__", name)
             .replace("__PROGRAM__", program)
@@ -176,7 +181,7 @@ fn path_step(program: &str) -> std::io::Result<String> {
 }
 
 /// A path as one word of a shell.
-fn for_shell(path: &Path) -> String {
+pub(super) fn for_shell(path: &Path) -> String {
     let text = path.to_string_lossy();
     if text
         .chars()

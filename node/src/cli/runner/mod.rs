@@ -11,6 +11,7 @@ use std::process::Command;
 use clinch_types::text;
 
 pub(super) use self::supervisor::Supervisor;
+use super::deploy::folder::RUNNER_TOKEN;
 use super::exit::{Failure, Outcome};
 use super::remote;
 use super::terminal::{print, say};
@@ -98,9 +99,13 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     if args.print_preload {
         return print(clinch_runner::PRELOAD.trim_end());
     }
-    let endpoint = args
-        .endpoint
-        .clone()
+    let aim = args
+        .authority
+        .aim(args.endpoint.as_deref(), args.token.as_deref(), RUNNER_TOKEN)?;
+    let endpoint = aim
+        .gateways
+        .first()
+        .cloned()
         .or_else(|| std::env::var("RIVET_ENDPOINT").ok());
     let endpoint = text::setting(endpoint.as_deref().unwrap_or("127.0.0.1:6420")).trim_end_matches('/');
     let endpoint = if endpoint.contains("://") {
@@ -118,7 +123,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         )));
     }
     let mut command = args.program.command(&endpoint)?;
-    let token = remote::token(args.token.as_deref())?;
+    // Node.js reads the first variable, and the native part of RivetKit the second.
+    for name in ["NODE_EXTRA_CA_CERTS", "SSL_CERT_FILE"] {
+        command.envs(aim.cluster_ca.iter().map(|file| (name, file)));
+    }
+    let token = aim.token;
     for (names, value) in [
         (&["RIVET_TOKEN"][..], &token),
         (&["RIVET_NAMESPACE"], &args.namespace),
@@ -134,7 +143,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let namespace = args.namespace.clone().or_else(|| variable("RIVET_NAMESPACE"));
     say(&check::gateway(
         &endpoint,
-        &args.authority.trust()?,
+        &aim.trust,
         namespace,
         token.or_else(|| variable("RIVET_TOKEN")),
     )

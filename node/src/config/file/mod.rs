@@ -25,7 +25,7 @@ use variables::{Kind, OVERRIDES, variable};
 pub(crate) use variables::{variables_help, warn_of_unread};
 
 /// Parses `SECTION.SETTING=VALUE` of the command line to a table with one setting. A word needs no quotes.
-pub(crate) fn setting(text: &str) -> Result<Table, String> {
+pub fn setting(text: &str) -> Result<Table, String> {
     let as_word = |error| {
         let (name, word) = text.split_once('=').unwrap_or_default();
         let (name, word) = (name.trim(), Value::from(word.trim()));
@@ -44,7 +44,7 @@ pub(crate) fn setting(text: &str) -> Result<Table, String> {
 }
 
 /// Merges the settings of the command line; later ones override earlier ones.
-pub(crate) fn settings(all: &[Table]) -> Table {
+pub fn settings(all: &[Table]) -> Table {
     let mut table = Table::new();
     all.iter().for_each(|one| merge(&mut table, one));
     table
@@ -175,6 +175,9 @@ pub(crate) fn assemble(
     place(&mut table, "", &["data-dir", "cert-dir"], folder)?;
     if let Some(Value::Table(http)) = table.get_mut("http") {
         place(http, "http.", &["cert", "key"], folder)?;
+    }
+    if let Some(Value::Table(backup)) = table.get_mut("backup") {
+        place(backup, "backup.", &["keys"], folder)?;
     }
     let mut overridden = Vec::new();
     for (path, kind) in OVERRIDES {

@@ -69,6 +69,8 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("cluster.split-above-mib", Kind::Number),
     ("cluster.await-restore", Kind::Flag),
     ("moves.bandwidth-mib", Kind::Number),
+    ("backup.target", Kind::Word),
+    ("backup.keys", Kind::Path),
     ("http.client-endpoint", Kind::Address),
     ("http.allowed-origins", Kind::List),
     ("http.trusted-proxies", Kind::List),
@@ -95,7 +97,9 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
 ];
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 9] = [
+const OTHERS: [&str; 11] = [
+    "CLINCH_CLUSTER",
+    "CLINCH_FAULTS_DIR",
     "CLINCH_CA_CERT",
     "CLINCH_ENDPOINT",
     "CLINCH_TOKEN",

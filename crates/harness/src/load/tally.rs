@@ -18,18 +18,18 @@ const RECENT_MAX: usize = 1024;
 
 /// The error of an operation.
 #[derive(Debug, Clone)]
-pub(crate) struct Failure {
+pub struct Failure {
     /// `group.code`, for counting.
-    pub(crate) kind: String,
+    pub kind: String,
     /// The message. Only the first one of each kind is kept.
-    pub(crate) text: String,
+    pub text: String,
     /// Whether the operation may still have taken effect.
-    pub(crate) perhaps: bool,
+    pub perhaps: bool,
 }
 
 impl Failure {
     /// The error of an operation that certainly had no effect.
-    pub(crate) fn refused(kind: impl Into<String>, text: impl Into<String>) -> Self {
+    pub fn refused(kind: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
             kind: kind.into(),
             text: text.into(),
@@ -38,7 +38,7 @@ impl Failure {
     }
 
     /// The error of an operation that may have taken effect.
-    pub(crate) fn perhaps(kind: impl Into<String>, text: impl Into<String>) -> Self {
+    pub fn perhaps(kind: impl Into<String>, text: impl Into<String>) -> Self {
         Self {
             kind: kind.into(),
             text: text.into(),
@@ -47,8 +47,8 @@ impl Failure {
     }
 }
 
-impl From<clinch::Error> for Failure {
-    fn from(error: clinch::Error) -> Self {
+impl From<clinch_actor::Error> for Failure {
+    fn from(error: clinch_actor::Error) -> Self {
         let kind = format!("{}.{}", error.group(), error.code());
         Self {
             kind,
@@ -60,23 +60,23 @@ impl From<clinch::Error> for Failure {
 
 /// Errors of one kind.
 #[derive(Debug, Clone, serde::Serialize)]
-pub(crate) struct ErrorCount {
+pub struct ErrorCount {
     /// Number of errors.
-    pub(crate) count: u64,
+    pub count: u64,
     /// Message of the first error.
-    pub(crate) first: String,
+    pub first: String,
 }
 
 /// The counters of one caller, or the sum of many.
-pub(crate) struct Tally {
+pub struct Tally {
     latencies: Histogram<u32>,
     /// Latencies that are not in the histogram yet. With a histogram for each caller, every single one would miss the processor's cache.
     recent: Vec<u32>,
     errors: BTreeMap<String, ErrorCount>,
     /// Acknowledged operations, including the warm-up.
-    pub(crate) acknowledged: u64,
+    pub acknowledged: u64,
     /// Operations with an unknown outcome, including the warm-up.
-    pub(crate) unknown: u64,
+    pub unknown: u64,
     last: Option<Instant>,
 }
 
@@ -96,7 +96,7 @@ impl Default for Tally {
 
 impl Tally {
     /// Counts the effect of an operation on the cluster, inside or outside of the window.
-    pub(crate) fn effect<T>(&mut self, result: &Result<T, Failure>) {
+    pub fn effect<T>(&mut self, result: &Result<T, Failure>) {
         match result {
             Ok(_) => self.acknowledged += 1,
             Err(failure) => self.unknown += u64::from(failure.perhaps),
@@ -104,7 +104,7 @@ impl Tally {
     }
 
     /// Counts an operation of the window.
-    pub(crate) fn sample<T>(&mut self, result: Result<T, Failure>, latency: Duration, ended: Instant) {
+    pub fn sample<T>(&mut self, result: Result<T, Failure>, latency: Duration, ended: Instant) {
         self.last = self.last.max(Some(ended));
         match result {
             Ok(_) => {
@@ -120,7 +120,7 @@ impl Tally {
     }
 
     /// Counts an error of the window.
-    pub(crate) fn error(&mut self, failure: Failure) {
+    pub fn error(&mut self, failure: Failure) {
         let first = failure.text;
         self.errors
             .entry(failure.kind)
@@ -129,7 +129,7 @@ impl Tally {
     }
 
     /// Adds the counters of another caller.
-    pub(crate) fn merge(&mut self, other: Self) {
+    pub fn merge(&mut self, other: Self) {
         self.latencies
             .add(&other.latencies)
             .expect("both have the same bounds");
@@ -147,27 +147,27 @@ impl Tally {
     }
 
     /// Number of successful operations in the window.
-    pub(crate) fn ops(&self) -> u64 {
+    pub fn ops(&self) -> u64 {
         self.latencies.len() + self.recent.len() as u64
     }
 
     /// Number of failed operations in the window.
-    pub(crate) fn error_count(&self) -> u64 {
+    pub fn error_count(&self) -> u64 {
         self.errors.values().map(|error| error.count).sum()
     }
 
     /// Failed operations in the window, by kind.
-    pub(crate) fn errors(&self) -> &BTreeMap<String, ErrorCount> {
+    pub fn errors(&self) -> &BTreeMap<String, ErrorCount> {
         &self.errors
     }
 
     /// When the last operation of the window ended.
-    pub(crate) fn last(&self) -> Option<Instant> {
+    pub fn last(&self) -> Option<Instant> {
         self.last
     }
 
     /// A summary of the latencies; `None` if no operation succeeded.
-    pub(crate) fn latency(&self) -> Option<Latency> {
+    pub fn latency(&self) -> Option<Latency> {
         let mut latencies = self.latencies.clone();
         record(&mut latencies, &self.recent);
         let us = |units: f64| units * UNIT_NANOS as f64 / 1000.0;
@@ -191,13 +191,14 @@ fn record(histogram: &mut Histogram<u32>, latencies: &[u32]) {
 
 /// Latencies in µs.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
-pub(crate) struct Latency {
-    pub(crate) p50_us: f64,
-    pub(crate) p90_us: f64,
-    pub(crate) p99_us: f64,
-    pub(crate) p999_us: f64,
-    pub(crate) max_us: f64,
-    pub(crate) mean_us: f64,
+#[expect(missing_docs, reason = "the names say which percentile")]
+pub struct Latency {
+    pub p50_us: f64,
+    pub p90_us: f64,
+    pub p99_us: f64,
+    pub p999_us: f64,
+    pub max_us: f64,
+    pub mean_us: f64,
 }
 
 #[cfg(test)]

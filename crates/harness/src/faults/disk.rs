@@ -9,7 +9,7 @@ use anyhow::{Context as _, ensure};
 ///
 /// # Errors
 /// When this machine has no C compiler.
-pub(super) fn build(dir: &Path) -> anyhow::Result<PathBuf> {
+pub fn build(dir: &Path) -> anyhow::Result<PathBuf> {
     let (source, library) = (dir.join("disk.c"), dir.join("disk.so"));
     ensure!(
         !library.to_string_lossy().contains([' ', ':']),

@@ -19,7 +19,7 @@ use super::Drops;
 
 /// The relay of one cluster. It ends when it is dropped.
 #[derive(Default)]
-pub(in crate::real) struct Relay(Arc<Shared>);
+pub struct Relay(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
@@ -38,11 +38,12 @@ struct End {
 
 impl Relay {
     /// Returns the address that stands for a node.
-    pub(super) fn add(&self, node: NodeId, listen: SocketAddr) -> io::Result<SocketAddr> {
+    pub fn add(&self, node: NodeId, listen: SocketAddr) -> io::Result<SocketAddr> {
         self.0.end(listen, Some(node))?.socket.local_addr()
     }
 
-    pub(super) fn set(&self, drops: Drops) {
+    /// Drops these packets from now on, and no others.
+    pub fn set(&self, drops: Drops) {
         *self.0.drops.lock() = drops;
     }
 }

@@ -1,27 +1,36 @@
 //! A minimal HTTP/1.1 client with one keep-alive connection and without retries.
 //!
 //! It shares the processors with the measured nodes, so it does as little as it can: one write and one read for most requests.
-//! Not here: the content of the requests (`caller`, `bed`), the format of responses (`response`).
+//! Not here: the content of the requests, the format of responses (`response`).
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, StatusCode, Uri};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::ClientConfig;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_util::either::Either;
 
-use crate::response::{self, Response};
-use crate::tally::Failure;
+use super::Failure;
+use super::response::{self, Response};
 
 /// Maximum size of a response, in bytes.
 const ANSWER_MAX: usize = 16 << 20;
 /// Least room for one read, in bytes.
 const READ_MIN: usize = 256;
 
+/// A connection without TLS, or with it.
+pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+
 /// One connection to a gateway. After it is lost, the next request opens it again.
-pub(crate) struct Http {
+pub struct Http {
     /// `host:port`.
     address: String,
     /// The `authorization` header with the line break before it, or nothing.
@@ -29,7 +38,8 @@ pub(crate) struct Http {
     timeout: Duration,
     /// One timer for all requests: to move it costs less than a new one.
     timer: Pin<Box<Sleep>>,
-    connection: Option<TcpStream>,
+    tls: Option<Arc<ClientConfig>>,
+    connection: Option<Stream>,
     /// The request, and then its response.
     buffer: Vec<u8>,
 }
@@ -39,7 +49,7 @@ impl Http {
     ///
     /// # Errors
     /// When `base` is not such an address.
-    pub(crate) fn new(base: &str, timeout: Duration) -> anyhow::Result<Self> {
+    pub fn new(base: &str, timeout: Duration) -> anyhow::Result<Self> {
         let address = base
             .strip_prefix("http://")
             .unwrap_or(base)
@@ -51,16 +61,42 @@ impl Http {
             authorization: String::new(),
             timeout,
             timer: Box::pin(tokio::time::sleep(timeout)),
+            tls: None,
             connection: None,
             buffer: Vec::new(),
         })
+    }
+
+    /// Speaks TLS, if there is a configuration.
+    #[must_use]
+    pub fn with_tls(self, tls: Option<Arc<ClientConfig>>) -> Self {
+        Self { tls, ..self }
+    }
+
+    /// Connects before the first request.
+    ///
+    /// # Errors
+    /// `http.connect`.
+    pub async fn connect(&mut self) -> Result<(), Failure> {
+        // A TLS server sends tickets after the handshake. Only a response reads them, so that the connection is idle.
+        self.send("GET", &Uri::from_static("/health"), &[])
+            .await
+            .map(drop)
+    }
+
+    /// A new connection for another protocol.
+    ///
+    /// # Errors
+    /// `http.connect`.
+    pub async fn into_stream(self) -> Result<Stream, Failure> {
+        connect(&self.address, self.tls).await
     }
 
     /// Sends this token with every request.
     ///
     /// # Errors
     /// When no header can hold the token.
-    pub(crate) fn with_token(mut self, token: Option<&str>) -> anyhow::Result<Self> {
+    pub fn with_token(mut self, token: Option<&str>) -> anyhow::Result<Self> {
         if let Some(token) = token.map(str::trim).filter(|token| !token.is_empty()) {
             let is_valid = HeaderValue::from_str(token).is_ok();
             anyhow::ensure!(is_valid, "the token has a control character: give it as one line");
@@ -73,7 +109,7 @@ impl Http {
     ///
     /// # Errors
     /// `http.connect` when nothing was sent; `http.lost` and `http.timeout` when the request may have taken effect.
-    pub(crate) async fn send(
+    pub async fn send(
         &mut self,
         method: &str,
         uri: &Uri,
@@ -86,7 +122,7 @@ impl Http {
         let exchange = async {
             let mut stream = match open {
                 Some(stream) => stream,
-                None => Box::pin(connect(&self.address)).await?,
+                None => Box::pin(connect(&self.address, self.tls.clone())).await?,
             };
             let response = exchange(&mut stream, &mut self.buffer).await;
             let response = response.map_err(|e| Failure::perhaps("http.lost", e.to_string()))?;
@@ -108,7 +144,7 @@ impl Http {
     ///
     /// # Errors
     /// As [`Http::send`], and `http.status` for every status except 200.
-    pub(crate) async fn get(&mut self, path: &'static str) -> Result<&[u8], Failure> {
+    pub async fn get(&mut self, path: &'static str) -> Result<&[u8], Failure> {
         match self.send("GET", &Uri::from_static(path), &[]).await? {
             (StatusCode::OK, body) => Ok(body),
             (other, _) => Err(Failure::refused("http.status", format!("{path} answers {other}"))),
@@ -138,15 +174,20 @@ impl Http {
 }
 
 /// Whether the server has neither closed the connection nor sent anything since its last response.
-fn is_idle(stream: &TcpStream) -> bool {
+fn is_idle(stream: &Stream) -> bool {
+    let stream = match stream {
+        Either::Left(plain) => plain,
+        Either::Right(tls) => tls.get_ref().0,
+    };
     stream
         .try_read(&mut [0])
         .is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
 }
 
 /// Sends the request in `buffer`, and replaces it by the response.
-async fn exchange(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Response> {
+async fn exchange(stream: &mut Stream, buffer: &mut Vec<u8>) -> io::Result<Response> {
     stream.write_all(buffer).await?;
+    stream.flush().await?;
     buffer.clear();
     while buffer.len() <= ANSWER_MAX {
         buffer.reserve(READ_MIN);
@@ -160,9 +201,21 @@ async fn exchange(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> io::Result<Re
     )))
 }
 
-async fn connect(address: &str) -> Result<TcpStream, Failure> {
+async fn connect(address: &str, tls: Option<Arc<ClientConfig>>) -> Result<Stream, Failure> {
     let refused = |e: io::Error| Failure::refused("http.connect", format!("{address}: {e}"));
     let stream = TcpStream::connect(address).await.map_err(refused)?;
     stream.set_nodelay(true).map_err(refused)?;
-    Ok(stream)
+    let Some(tls) = tls else {
+        return Ok(Either::Left(stream));
+    };
+    let host = address
+        .rsplit_once(':')
+        .map_or(address, |(host, _)| host)
+        .trim_matches(['[', ']']);
+    let name = ServerName::try_from(host.to_owned()).map_err(|error| refused(io::Error::other(error)))?;
+    let stream = TlsConnector::from(tls)
+        .connect(name, stream)
+        .await
+        .map_err(refused)?;
+    Ok(Either::Right(Box::new(stream)))
 }

@@ -8,31 +8,37 @@
 //! ended. Every operation that ends after the begin of the window counts (open loop: every one that was due after it).
 //! So a stall is visible at any time of the run. In a closed loop, the operations that are pending at the begin of the
 //! window compensate for the callers that are idle at its end. Failed operations are counted, never retried.
-//! Not here: the operations themselves (`caller`).
+//! Not here: the operations themselves.
+
+mod http;
+mod response;
+mod tally;
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::tally::{Failure, Tally};
+pub use self::http::{Http, Stream};
+pub use self::tally::{ErrorCount, Failure, Latency, Tally};
 
 /// Pause of a caller after an error, so that immediate refusals do not dominate the result.
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(1);
 
 /// A caller, which performs one operation after the other.
-pub(crate) trait Caller: Send + 'static {
+pub trait Caller: Send + 'static {
     /// Performs the next operation, and returns the number in its response.
     fn call(&mut self) -> impl Future<Output = Result<i64, Failure>> + Send;
 }
 
 /// The pace of the operations.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) enum Pace {
+pub enum Pace {
     /// Closed loop: each caller begins an operation when its previous one has ended.
     Closed,
     /// Open loop: this many operations per second, over all callers.
@@ -41,23 +47,68 @@ pub(crate) enum Pace {
 
 /// Pace and duration of a run.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Plan {
-    pub(crate) pace: Pace,
-    pub(crate) warmup: Duration,
-    pub(crate) window: Duration,
+pub struct Plan {
+    /// When operations begin.
+    pub pace: Pace,
+    /// The time before the window.
+    pub warmup: Duration,
+    /// The time in which operations count.
+    pub window: Duration,
+}
+
+/// Shows the progress of runs, and ends them early.
+#[derive(Default)]
+pub struct Watch {
+    recent: Mutex<Tally>,
+    is_stopped: AtomicBool,
+}
+
+impl Watch {
+    /// The operations that have ended since the last call.
+    pub fn take(&self) -> Tally {
+        std::mem::take(&mut self.recent.lock())
+    }
+
+    /// No further operation begins.
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Watch::stop`] was called.
+    pub fn is_stopped(&self) -> bool {
+        self.is_stopped.load(Ordering::Relaxed)
+    }
+}
+
+/// Counts an operation of the window.
+fn sample(
+    tally: &mut Tally,
+    watch: Option<&Watch>,
+    result: Result<i64, Failure>,
+    due: Instant,
+    ended: Instant,
+) {
+    let latency = ended.saturating_duration_since(due);
+    if let Some(watch) = watch {
+        let mut recent = watch.recent.lock();
+        recent.effect(&result);
+        recent.sample(result.clone(), latency, ended);
+    }
+    tally.sample(result, latency, ended);
 }
 
 /// A run in progress.
-pub(crate) struct Load {
+pub struct Load {
     callers: JoinSet<Tally>,
     begin: Instant,
 }
 
 /// A completed run.
-pub(crate) struct Done {
-    pub(crate) tally: Tally,
+pub struct Done {
+    /// The sum over all callers.
+    pub tally: Tally,
     /// Time from the begin of the window to the end of the last operation.
-    pub(crate) elapsed: Duration,
+    pub elapsed: Duration,
 }
 
 impl Load {
@@ -65,18 +116,30 @@ impl Load {
     ///
     /// # Errors
     /// When the thread that paces an open loop cannot be started.
-    pub(crate) fn start<C: Caller>(callers: Vec<C>, plan: Plan) -> std::io::Result<Self> {
+    pub fn start<C: Caller>(callers: Vec<C>, plan: Plan) -> std::io::Result<Self> {
+        Self::watched(callers, plan, None)
+    }
+
+    /// As [`Load::start`]. A watch costs a lock for each operation.
+    ///
+    /// # Errors
+    /// As [`Load::start`].
+    pub fn watched<C: Caller>(
+        callers: Vec<C>,
+        plan: Plan,
+        watch: Option<Arc<Watch>>,
+    ) -> std::io::Result<Self> {
         let begin = Instant::now() + plan.warmup;
         let end = begin + plan.window;
         let mut tasks = JoinSet::new();
         match plan.pace {
             Pace::Closed => {
                 for caller in callers {
-                    tasks.spawn(closed(caller, begin, end));
+                    tasks.spawn(closed(caller, begin, end, watch.clone()));
                 }
             }
             Pace::Open(rate) => {
-                let schedule = Arc::new(Schedule::new(rate, plan));
+                let schedule = Arc::new(Schedule::new(rate, plan, watch));
                 schedule.clone().start(callers.len())?;
                 for caller in callers {
                     tasks.spawn(open(caller, schedule.clone(), begin));
@@ -90,7 +153,7 @@ impl Load {
     }
 
     /// Waits for the begin of the window.
-    pub(crate) async fn warmed_up(&self) {
+    pub async fn warmed_up(&self) {
         tokio::time::sleep_until(self.begin).await;
     }
 
@@ -98,7 +161,7 @@ impl Load {
     ///
     /// # Errors
     /// When a caller panicked.
-    pub(crate) async fn finish(mut self) -> anyhow::Result<Done> {
+    pub async fn finish(mut self) -> anyhow::Result<Done> {
         let mut tally = Tally::default();
         while let Some(one) = self.callers.join_next().await {
             tally.merge(one?);
@@ -111,11 +174,11 @@ impl Load {
     }
 }
 
-async fn closed<C: Caller>(mut caller: C, begin: Instant, end: Instant) -> Tally {
+async fn closed<C: Caller>(mut caller: C, begin: Instant, end: Instant, watch: Option<Arc<Watch>>) -> Tally {
     let mut tally = Tally::default();
     loop {
         let begun = Instant::now();
-        if begun >= end {
+        if begun >= end || watch.as_deref().is_some_and(Watch::is_stopped) {
             return tally;
         }
         let result = caller.call().await;
@@ -123,7 +186,7 @@ async fn closed<C: Caller>(mut caller: C, begin: Instant, end: Instant) -> Tally
         tally.effect(&result);
         let failed = result.is_err();
         if ended >= begin {
-            tally.sample(result, ended - begun, ended);
+            sample(&mut tally, watch.as_deref(), result, begun, ended);
         }
         if failed {
             tokio::time::sleep(PAUSE_AFTER_ERROR).await;
@@ -141,10 +204,11 @@ struct Schedule {
     give_up: Instant,
     next: AtomicU64,
     due: Semaphore,
+    watch: Option<Arc<Watch>>,
 }
 
 impl Schedule {
-    fn new(rate: f64, plan: Plan) -> Self {
+    fn new(rate: f64, plan: Plan, watch: Option<Arc<Watch>>) -> Self {
         let (first, length) = (Instant::now(), plan.warmup + plan.window);
         let count = (rate * length.as_secs_f64()).ceil() as u64;
         let (next, due) = (AtomicU64::new(0), Semaphore::new(0));
@@ -155,6 +219,7 @@ impl Schedule {
             give_up: first + length * 2,
             next,
             due,
+            watch,
         }
     }
 
@@ -168,6 +233,9 @@ impl Schedule {
         std::thread::Builder::new().name("pacer".into()).spawn(move || {
             let mut released = 0;
             while released < self.count {
+                if self.watch.as_deref().is_some_and(Watch::is_stopped) {
+                    return self.due.close();
+                }
                 let now = Instant::now();
                 let passed = now.saturating_duration_since(self.first).as_secs_f64();
                 let target = ((passed * self.rate) as u64 + 1).min(self.count);
@@ -208,7 +276,7 @@ async fn open<C: Caller>(mut caller: C, schedule: Arc<Schedule>, begin: Instant)
         let ended = Instant::now();
         tally.effect(&result);
         if due >= begin {
-            tally.sample(result, ended.saturating_duration_since(due), ended);
+            sample(&mut tally, schedule.watch.as_deref(), result, due, ended);
         }
     }
 }

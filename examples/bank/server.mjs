@@ -1,0 +1,36 @@
+// The bank as TypeScript actors. An account begins at 0, and may be overdrawn.
+import { UserError, actor, setup } from "rivetkit";
+import { db } from "rivetkit/db";
+
+// Calls and schedules may run again after a crash. So each entry has the id of its payment, and is inserted only once.
+const ADD_ENTRY = "INSERT OR IGNORE INTO entries VALUES (?, ?)";
+
+const account = actor({
+	db: db({
+		onMigrate: async (sql) => {
+			await sql.execute("CREATE TABLE IF NOT EXISTS entries (id TEXT PRIMARY KEY, amount INTEGER NOT NULL)");
+		},
+	}),
+	actions: {
+		// `id` is the idempotency key of the payment: a repeat with the same one changes nothing.
+		pay: async (c, /** @type {string} */ id, /** @type {string} */ to, /** @type {number} */ amount) => {
+			if (!Number.isInteger(amount) || amount < 0) throw new UserError("the amount must be a whole number from 0");
+			await c.schedule.after(0, "transfer", id, to, amount);
+		},
+		transfer: async (c, /** @type {string} */ id, /** @type {string} */ to, /** @type {number} */ amount) => {
+			try {
+				await c.db.execute(ADD_ENTRY, `out ${id}`, -amount);
+				await c.client().account.getOrCreate([to]).deposit(`${c.actorId} ${id}`, amount);
+			} catch {
+				await c.schedule.after(500, "transfer", id, to, amount);
+			}
+		},
+		deposit: async (c, /** @type {string} */ id, /** @type {number} */ amount) => {
+			await c.db.execute(ADD_ENTRY, `in ${id}`, amount);
+			c.broadcast("deposited", amount);
+		},
+		balance: async (c) => (await c.db.execute("SELECT COALESCE(SUM(amount), 0) AS balance FROM entries"))[0].balance,
+	},
+});
+
+setup({ use: { account } }).start();

@@ -1,0 +1,189 @@
+//! The file for one machine, and the configuration that follows from it.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::net::IpAddr;
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use clinch_transport::{CertBundle, PeerId, check_identity};
+use clinch_types::{Clock as _, NodeId};
+use serde::{Deserialize, Serialize};
+use toml::Value;
+
+use super::folder::{CA, Cluster, Member};
+use super::{GATEWAY_PORT, NODE_PORT, SECRET, address};
+use crate::SystemClock;
+
+pub(super) const MANIFEST: &str = "setup.toml";
+pub(super) const RUNNER_ENV: &str = "runner.env";
+pub(super) const BACKUP_ENV: &str = "backup.env";
+/// The last file of a bundle: the digest of all others.
+const DIGEST: &str = "sha256";
+pub(super) const FORMAT: u32 = 1;
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Which node a machine is. It has no secret.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct Manifest {
+    pub(super) format: u32,
+    pub(super) node: NodeId,
+    /// Whether the node creates the cluster if it has no data.
+    pub(super) bootstrap: bool,
+    pub(super) admin_sha256: String,
+    pub(super) runner_sha256: String,
+    pub(super) cluster: Cluster,
+}
+
+/// The texts of files, by name.
+pub(super) type Files = BTreeMap<String, String>;
+
+pub(super) fn sha256(bytes: impl AsRef<[u8]>) -> String {
+    ring::digest::digest(&ring::digest::SHA256, bytes.as_ref())
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
+}
+
+fn digest(files: &Files) -> String {
+    sha256(String::from_iter(files.values().map(String::as_str)))
+}
+
+pub(super) fn pack(manifest: &Manifest, mut files: Files) -> anyhow::Result<Vec<u8>> {
+    files.insert(MANIFEST.to_owned(), toml::to_string(manifest)?);
+    let (mut archive, digest) = (tar::Builder::new(Vec::new()), digest(&files));
+    for (name, text) in files.into_iter().chain([(DIGEST.to_owned(), digest)]) {
+        let mut header = tar::Header::new_ustar();
+        header.set_size(text.len() as u64);
+        header.set_mode(SECRET);
+        header.set_uid(0);
+        header.set_gid(0);
+        archive.append_data(&mut header, name, text.as_bytes())?;
+    }
+    Ok(archive.into_inner()?)
+}
+
+/// Reads and checks a bundle in memory. No name in it becomes a path.
+pub(super) fn unpack(input: impl Read) -> anyhow::Result<(Manifest, Files)> {
+    let read = || {
+        let mut files = Files::new();
+        for entry in tar::Archive::new(input.take(BYTES_MAX)).entries().ok()? {
+            let entry = entry.ok().filter(|entry| entry.header().entry_type().is_file())?;
+            let name = entry.path().ok()?.to_str()?.to_owned();
+            files.insert(name, std::io::read_to_string(entry).ok()?);
+        }
+        (files.remove(DIGEST)? == digest(&files)).then_some(files)
+    };
+    let files = read().context("the input is damaged, or is no bundle: give one of the files node-N.tar that `clinch init` has written")?;
+    let file = |name: &str| {
+        files
+            .get(name)
+            .with_context(|| format!("the bundle lacks {name}"))
+    };
+    let manifest = Manifest::parse(file(MANIFEST)?)?;
+    let [ca, certificate, key] = manifest.certificate_files();
+    let identity = CertBundle::from_pem(file(&ca)?, file(&certificate)?, file(&key)?)?;
+    ensure!(
+        *identity.peer() == PeerId::Node(manifest.node),
+        "the bundle of node {} has the certificate of {}",
+        manifest.node,
+        identity.peer()
+    );
+    check_identity(&identity, SystemClock.wall()).context(
+        "the certificate cannot be used: check the clock of this machine, or run `clinch init --renew`",
+    )?;
+    Ok((manifest, files))
+}
+
+impl Manifest {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        let table: toml::Table = text.parse().context(MANIFEST)?;
+        ensure!(
+            table.get("format") == Some(&FORMAT.into()),
+            "{MANIFEST} is from a later release of Clinch: install that release on this machine"
+        );
+        let manifest: Self = table.try_into().context(MANIFEST)?;
+        manifest.cluster.check()?;
+        ensure!(
+            manifest
+                .cluster
+                .members()
+                .any(|member| member.id == manifest.node),
+            "{MANIFEST} does not list its own node"
+        );
+        Ok(manifest)
+    }
+
+    pub(super) fn member(&self) -> &Member {
+        self.cluster
+            .members()
+            .find(|member| member.id == self.node)
+            .expect("`parse` has checked it")
+    }
+
+    pub(super) fn others(&self) -> impl Iterator<Item = &Member> {
+        self.cluster.members().filter(|member| member.id != self.node)
+    }
+
+    /// Names the node among those of all clusters.
+    pub(super) fn identity(&self) -> String {
+        format!(
+            "node {} of cluster {} ({})",
+            self.node, self.cluster.name, self.cluster.id
+        )
+    }
+
+    pub(super) fn certificate_files(&self) -> [String; 3] {
+        [
+            CA.to_owned(),
+            format!("node-{}.pem", self.node),
+            format!("node-{}.key", self.node),
+        ]
+    }
+
+    /// The configuration of the node. Each setting is always on the same line.
+    pub(super) fn config(&self, data_dir: &Path) -> String {
+        let (host, text) = (&self.member().host, |text: &str| Value::from(text));
+        let own = match host.parse::<IpAddr>() {
+            Ok(ip) if ip.is_loopback() => vec![host.as_str()],
+            Ok(_) => vec![host, "127.0.0.1"],
+            Err(_) => vec!["0.0.0.0"],
+        };
+        let seeds = Vec::from_iter(self.others().map(|other| address(&other.host, NODE_PORT)));
+        format!(
+            include_str!("node.toml.in"),
+            node = self.node,
+            data_dir = text(&data_dir.to_string_lossy()),
+            listen = address(own[0], NODE_PORT),
+            advertise = address(host, NODE_PORT),
+            gateway = Value::from(Vec::from_iter(own.iter().map(|host| address(host, GATEWAY_PORT)))),
+            name = text(&self.cluster.name),
+            first_nodes = self.cluster.first_nodes,
+            await_restore = self.cluster.await_restore,
+            entry = if self.bootstrap || seeds.is_empty() {
+                "bootstrap = true".to_owned()
+            } else {
+                format!("join = {}", Value::from(seeds))
+            },
+            backup = text(&self.cluster.backup),
+            admin = text(&self.admin_sha256),
+            runner = text(&self.runner_sha256)
+        )
+    }
+}
+
+/// Applies the difference between two results of [`Manifest::config`] to a file that its operator may have edited.
+pub(super) fn updated(file: &str, old: &str, new: &str) -> anyhow::Result<String> {
+    let mut file = file.to_owned();
+    for (old, new) in old.lines().zip(new.lines()).filter(|(old, new)| old != new) {
+        let has = |wanted: &str| file.lines().any(|line| line.trim_start().starts_with(wanted));
+        ensure!(
+            has(old) || has(new),
+            "the line `{old}` was edited, and the bundle changes it: write `{new}` in its place"
+        );
+        file = file.replace(old, new);
+    }
+    Ok(file)
+}

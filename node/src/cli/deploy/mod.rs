@@ -1,0 +1,58 @@
+//! `clinch init` writes the folder of a cluster with a bundle for each machine, and `clinch setup` installs one.
+//!
+//! Invariant: a bundle has neither the key of the CA nor the admin token.
+
+mod bundle;
+pub(super) mod folder;
+pub(super) mod init;
+mod machine;
+mod peers;
+pub(super) mod setup;
+
+use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use anyhow::Context as _;
+
+const GATEWAY_PORT: u16 = 6420;
+const NODE_PORT: u16 = 7420;
+const SECRET: u32 = 0o600;
+const PUBLIC: u32 = 0o644;
+
+/// `HOST:PORT`.
+fn address(host: &str, port: u16) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
+}
+
+/// Replaces a file whole or not at all.
+fn write(path: &Path, bytes: impl AsRef<[u8]>, mode: u32, owner: Option<u32>) -> anyhow::Result<()> {
+    let write = || {
+        let folder = path.parent().unwrap_or(path);
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        file.write_all(bytes.as_ref())?;
+        file.as_file()
+            .set_permissions(std::fs::Permissions::from_mode(mode))?;
+        std::os::unix::fs::fchown(file.as_file(), owner, None)?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        std::fs::File::open(folder)?.sync_all()
+    };
+    write().with_context(|| format!("writing {}", path.display()))
+}
+
+/// The text of a file. `None` if it does not exist.
+fn read(path: &Path) -> anyhow::Result<Option<String>> {
+    let text = match std::fs::read(path) {
+        Ok(bytes) => clinch_types::text::decode(&bytes)
+            .map(str::to_owned)
+            .map_err(anyhow::Error::new),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => Err(error.into()),
+    };
+    text.map(Some).with_context(|| path.display().to_string())
+}

@@ -1,0 +1,73 @@
+//! Finds out from one machine which of the others run, and whether their UDP ports are open.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
+
+use tokio::net::UdpSocket;
+
+use super::NODE_PORT;
+use super::folder::Member;
+use crate::cli::ask::{Reach, get};
+
+/// Packets that a probe sends, and how long it waits for the answer to each.
+const ATTEMPTS: u32 = 10;
+const ANSWER_MAX: Duration = Duration::from_millis(300);
+
+pub(super) struct Peer<'a> {
+    pub(super) member: &'a Member,
+    /// The status of its `/ready`, or why there is none.
+    pub(super) status: Result<u16, String>,
+    /// The machine whose UDP port is blocked.
+    pub(super) blocked: Option<&'a Member>,
+}
+
+pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Reach) -> Peer<'a> {
+    let status = get(&member.gateway(), "/ready", None, reach)
+        .await
+        .map(|answer| answer.status);
+    let mut blocked = None;
+    // Other nodes send from the port on which they listen. So a firewall may allow only that one.
+    if status.is_ok() && answers(member, NODE_PORT).await == Some(false) {
+        blocked = Some(if answers(member, 0).await == Some(true) {
+            own
+        } else {
+            member
+        });
+    }
+    Peer {
+        member,
+        status,
+        blocked,
+    }
+}
+
+/// Whether a node answers a packet from this port. `None` if the port is in use.
+async fn answers(member: &Member, port: u16) -> Option<bool> {
+    let address = tokio::net::lookup_host((member.host.as_str(), NODE_PORT))
+        .await
+        .ok()?
+        .min()?;
+    let any: IpAddr = if address.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
+    let socket = UdpSocket::bind((any, port)).await.ok()?;
+    socket.connect(address).await.ok()?;
+    // QUIC answers a first packet of a reserved version with the list of its versions (RFC 9000, section 6).
+    let mut packet = [0; 1200];
+    packet[..6].copy_from_slice(&[0xc0, 0x1a, 0x2a, 0x3a, 0x4a, 8]);
+    for _ in 0..ATTEMPTS {
+        let exchange = async {
+            socket.send(&packet).await?;
+            socket.recv(&mut [0; 64]).await
+        };
+        match tokio::time::timeout(ANSWER_MAX, exchange).await {
+            Ok(Ok(_)) => return Some(true),
+            // The node may be starting.
+            Ok(Err(_)) => tokio::time::sleep(ANSWER_MAX).await,
+            Err(_) => {}
+        }
+    }
+    Some(false)
+}

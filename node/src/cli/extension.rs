@@ -1,0 +1,58 @@
+//! How the program `clinch` adds its commands `bench` and `faults`, and what they use of this crate. It is no stable interface.
+//!
+//! These commands are not in the library, so that programs that link Clinch do not compile them.
+
+use clap::{ArgMatches, Command, CommandFactory as _};
+use futures_util::future::LocalBoxFuture;
+
+pub use super::exit::{Failure, Kind, Outcome, ResultExt};
+pub use super::local::process::Process;
+pub use super::local::ready::tail;
+pub use super::remote::{Aim, Remote};
+pub use super::terminal::{Progress, grouped, print, say, table};
+pub use crate::config::file::{setting, settings};
+pub use crate::platform::open_files::raise as raise_open_files;
+pub use crate::platform::signals::asked_to_end;
+pub use crate::platform::usage::Usage;
+
+/// Further commands of a program.
+#[derive(Clone, Copy)]
+pub struct Extension {
+    /// Adds them to the others.
+    pub add: fn(Command) -> Command,
+    /// Runs the one in these arguments.
+    pub run: fn(&ArgMatches) -> LocalBoxFuture<'_, Outcome>,
+}
+
+impl Extension {
+    /// That of other programs, which only says where the commands are.
+    pub(super) const HINTS: Self = Self {
+        add: |all| {
+            let rest = clap::Arg::new("rest").num_args(0..).allow_hyphen_values(true);
+            all.subcommands(
+                ["bench", "faults"]
+                    .map(|name| Command::new(name).hide(true).disable_help_flag(true).arg(&rest)),
+            )
+        },
+        run: |_| {
+            Box::pin(async {
+                Err(Failure::usage(format!(
+                    "only the program `clinch` has this command: run `clinch bench`, or `clinch faults --program {}`",
+                    std::env::current_exe()?.display()
+                )))
+            })
+        },
+    };
+
+    /// Runs the program with the example actors.
+    pub fn main(self) -> std::process::ExitCode {
+        super::main_of(super::App::new(super::actors::registry()), self)
+    }
+
+    pub(super) fn commands(self) -> Command {
+        let own = super::Cli::command();
+        // The doc comment of added commands would replace it.
+        let about = own.get_about().cloned().unwrap_or_default();
+        (self.add)(own).about(about)
+    }
+}

@@ -1,0 +1,191 @@
+//! `clinch bench`: loads any action of a running cluster.
+//!
+//! Invariant: the result counts every call that was answered.
+
+mod caller;
+mod limit;
+mod listeners;
+mod mix;
+mod report;
+mod steps;
+mod template;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use clinch::cli::extension::{
+    Failure, Outcome, Remote, ResultExt as _, asked_to_end, print, raise_open_files, say,
+};
+
+use self::caller::Target;
+use self::listeners::Listeners;
+use self::report::Report;
+use self::steps::Run;
+use super::between;
+
+/// Load an action of a running cluster, and write a page with the result
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "It changes the actors that it calls, and creates those that are missing. The arguments may have the placeholders \
+                  {{key}}, {{random-key}}, {{int 1 100}}, {{text 20}} and {{uuid}}.\n\nExamples:\n  clinch bench counter increment '[1]'\n  \
+                  clinch bench cart add '[\"{{uuid}}\", {{int 1 9}}]' --rate 2000\n  clinch bench --mix mix.toml --find-limit 50ms"
+)]
+pub(crate) struct Args {
+    /// Type of the actors
+    #[arg(value_name = "TYPE", required_unless_present = "mix")]
+    actor: Option<String>,
+    /// The action
+    #[arg(required_unless_present = "mix")]
+    action: Option<String>,
+    /// Its arguments, as a JSON array
+    args: Option<String>,
+    /// File with several actions and listeners (TOML)
+    #[arg(long, value_name = "FILE", conflicts_with = "actor")]
+    mix: Option<PathBuf>,
+    /// Number of actors; each call goes to a random one
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    keys: u32,
+    /// The keys are PREFIX-0, PREFIX-1 and so on
+    #[arg(long, default_value = "bench", value_parser = prefix)]
+    prefix: String,
+    /// Connections, each with one call at a time; default: 64, and 256 with --rate or --find-limit
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    callers: Option<u32>,
+    /// Calls per second; default: as many as are answered
+    #[arg(long, value_parser = between(1.0, 1e6))]
+    rate: Option<f64>,
+    /// Duration of the load; default: 10, and 5 for each step of --find-limit
+    #[arg(long, value_parser = between(1.0, 86_400.0))]
+    seconds: Option<f64>,
+    /// Find the highest rate whose p99 is within this time, as in 50ms
+    #[arg(long, value_name = "P99", conflicts_with = "rate", value_parser = milliseconds)]
+    find_limit: Option<f64>,
+    /// Namespace of the actors
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// Pool of new TypeScript actors
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    pool: String,
+    /// File for the page
+    #[arg(long, value_name = "FILE", default_value = "clinch-bench.html")]
+    out: PathBuf,
+    /// Print as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+fn prefix(text: &str) -> Result<String, &'static str> {
+    let is_plain = (1..=64).contains(&text.len())
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    is_plain
+        .then(|| text.to_owned())
+        .ok_or("use 1 to 64 letters, digits, `-`, `_` and `.`")
+}
+
+fn milliseconds(text: &str) -> Result<f64, &'static str> {
+    let with_unit =
+        |(unit, factor)| Some(text.trim().strip_suffix(unit)?.trim().parse::<f64>().ok()? * factor);
+    let ms = [("us", 0.001), ("ms", 1.0), ("s", 1000.0)]
+        .into_iter()
+        .find_map(with_unit);
+    ms.filter(|ms| *ms > 0.0 && *ms <= 60_000.0)
+        .ok_or("write a time up to 60s with its unit, as in 50ms")
+}
+
+/// Checks that this machine allows the connections and the page.
+fn check_machine(args: &Args, connections: u64) -> anyhow::Result<()> {
+    let allowed = raise_open_files(connections + 64)?;
+    anyhow::ensure!(
+        allowed >= connections + 64,
+        "{connections} connections need more than the {allowed} open files that are allowed: raise `ulimit -Hn`, or use fewer"
+    );
+    let out = std::path::absolute(&args.out)?;
+    let writable = if out.exists() {
+        std::fs::File::options().append(true).open(&out)
+    } else {
+        tempfile::tempfile_in(out.parent().unwrap_or(&out))
+    };
+    writable.map(drop).with_context(|| {
+        format!(
+            "the page {} cannot be written: give another file with --out",
+            args.out.display()
+        )
+    })
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    let target = Target::new(args)?;
+    let callers = args
+        .callers
+        .unwrap_or(if args.rate.or(args.find_limit).is_some() {
+            256
+        } else {
+            64
+        });
+    let sockets: u64 = target
+        .mix
+        .listens
+        .iter()
+        .map(|listen| u64::from(listen.connections))
+        .sum();
+    check_machine(args, u64::from(callers) + sockets).usage()?;
+    say(&format!(
+        "This changes the actors that it calls, in namespace {:?} at {}:",
+        target.namespace,
+        target.gateways.join(", ")
+    ));
+    for call in &target.mix.calls {
+        say(&format!(
+            "  {} with the keys {1}-0 to {1}-{2}",
+            call.name,
+            args.prefix,
+            call.keys.count - 1
+        ));
+    }
+    target.try_calls().await?;
+    let listeners = Listeners::connect(&target, args.remote.timeout()).await?;
+
+    let seconds = args
+        .seconds
+        .unwrap_or(if args.find_limit.is_some() { 5.0 } else { 10.0 });
+    let mut run = Run::new(target, callers, Duration::from_secs_f64(seconds));
+    let watch = run.watch.clone();
+    let load = async {
+        match args.find_limit {
+            Some(limit) => run.find_limit(limit).await,
+            None => run.step(args.rate).await.map(drop),
+        }
+    };
+    let signals = async {
+        asked_to_end().await?;
+        say("waiting for the calls under way; a second signal ends the command at once");
+        watch.stop();
+        asked_to_end().await
+    };
+    tokio::select! {
+        done = Box::pin(load) => done?,
+        _ = signals => return Err(Failure::failed("interrupted")),
+    }
+
+    let report = Report {
+        run,
+        heard: listeners.finish().await,
+        limit_ms: args.find_limit,
+    };
+    print(&if args.json {
+        report.json().to_string()
+    } else {
+        report.text()
+    })?;
+    std::fs::write(&args.out, report.page()).with_context(|| args.out.display().to_string())?;
+    say(&format!("the page is {}", args.out.display()));
+    report
+        .result()
+        .map(drop)
+        .ok_or_else(|| Failure::failed(report.title()))
+}

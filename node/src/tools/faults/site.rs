@@ -1,0 +1,258 @@
+//! The cluster of a run: three nodes whose packets pass a relay, a runner beside each, and the user's commands.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use clinch::cli::extension::{Process, settings, tail};
+use clinch::cli::local::{CLIENT, LocalCluster, LocalOptions};
+use clinch_client::HttpClient;
+use clinch_harness::faults::Relay;
+use clinch_types::NodeId;
+use http::Method;
+use serde_json::Value;
+use tokio::process::Command;
+use tokio::time::Instant;
+
+use super::Args;
+use super::balancer::Balancer;
+
+pub(super) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const RECOVER_MAX: Duration = Duration::from_secs(90);
+const ANSWER_MAX: Duration = Duration::from_secs(15);
+/// How long a runner or a load may take to end.
+pub(super) const STOP_MAX: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// One version of the user's code.
+#[derive(Clone)]
+pub(super) struct Code {
+    pub(super) program: PathBuf,
+    /// Empty without TypeScript actors.
+    pub(super) runner: Vec<OsString>,
+}
+
+pub(super) struct Site {
+    pub(super) cluster: LocalCluster,
+    pub(super) relay: Relay,
+    pub(super) balancer: Arc<Balancer>,
+    /// What is started from now on.
+    pub(super) code: RefCell<Code>,
+    dir: PathBuf,
+    /// The library for faults of disks and clocks.
+    library: Option<PathBuf>,
+    /// The addresses of the nodes at the relay.
+    relayed: BTreeMap<NodeId, String>,
+    runners: RefCell<BTreeMap<NodeId, Rc<Process>>>,
+}
+
+/// Repeats an attempt until it succeeds.
+pub(super) async fn until(mut attempt: impl AsyncFnMut() -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let deadline = Instant::now() + RECOVER_MAX;
+    while let Err(error) = attempt().await {
+        ensure!(Instant::now() < deadline, "after {RECOVER_MAX:?}, {error:#}");
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+pub(super) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+impl Site {
+    /// Starts no process yet.
+    pub(super) async fn prepare(
+        args: &Args,
+        dir: &Path,
+        code: Code,
+        library: Option<PathBuf>,
+    ) -> anyhow::Result<Self> {
+        let options = LocalOptions {
+            settings: settings(&args.settings),
+            ..LocalOptions::new(dir.join("cluster"), &code.program)
+        };
+        let (cluster, relay, mut relayed) = (
+            LocalCluster::start_first(options, 0).await?,
+            Relay::default(),
+            BTreeMap::new(),
+        );
+        for (node, address) in cluster.addresses() {
+            relayed.insert(node, relay.add(node, address.parse()?)?.to_string());
+        }
+        Ok(Self {
+            balancer: Balancer::start(cluster.gateways().into_values().collect()).await?,
+            cluster,
+            relay,
+            code: code.into(),
+            dir: dir.to_owned(),
+            library,
+            relayed,
+            runners: RefCell::default(),
+        })
+    }
+
+    pub(super) fn has_runners(&self) -> bool {
+        !self.code.borrow().runner.is_empty()
+    }
+
+    /// The folder whose files turn on the faults of the library.
+    pub(super) fn folder(&self, node: NodeId) -> PathBuf {
+        self.cluster.dir().join(format!("node-{node}"))
+    }
+
+    fn seeds(&self, without: Option<NodeId>) -> String {
+        Vec::from_iter(
+            self.relayed
+                .iter()
+                .filter(|(node, _)| Some(**node) != without)
+                .map(|(_, address)| &**address),
+        )
+        .join(",")
+    }
+
+    pub(super) fn start_node(&self, node: NodeId) -> anyhow::Result<()> {
+        let mut variables = vec![
+            ("CLINCH_ADVERTISE", self.relayed[&node].clone()),
+            ("FAULTY_NODE", self.folder(node).display().to_string()),
+        ];
+        variables.extend(
+            self.library
+                .iter()
+                .map(|library| ("LD_PRELOAD", library.display().to_string())),
+        );
+        variables.extend(
+            self.has_runners()
+                .then(|| ("CLINCH_EXAMPLE_ACTORS", "false".to_owned())),
+        );
+        // Only the first start of the first node creates the cluster.
+        if self.cluster.log(NODES[0]).exists() {
+            variables.extend([
+                ("CLINCH_CLUSTER_BOOTSTRAP", "false".to_owned()),
+                ("CLINCH_CLUSTER_JOIN", self.seeds(Some(node))),
+            ]);
+        }
+        self.cluster.restart_as(
+            node,
+            &self.code.borrow().program,
+            variables
+                .into_iter()
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
+        )
+    }
+
+    pub(super) fn log(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("{name}.log"))
+    }
+
+    /// Starts a process that knows only this cluster. Its output goes to the log with this name.
+    fn spawn(&self, name: &str, mut command: Command) -> anyhow::Result<Process> {
+        for variable in [
+            "CLINCH_CLUSTER",
+            "CLINCH_TOKEN",
+            "CLINCH_CA_CERT",
+            "CLINCH_CLIENT_NAMESPACE",
+            "RIVET_TOKEN",
+            "RIVET_NAMESPACE",
+            "RIVET_PUBLIC_ENDPOINT",
+        ] {
+            command.env_remove(variable);
+        }
+        let log = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.log(name))?;
+        command
+            .envs(["CLINCH_ENDPOINT", "RIVET_ENDPOINT"].map(|name| (name, &self.balancer.url)))
+            .env("CLINCH_FAULTS_DIR", &self.dir)
+            .env("CLINCH_CLIENT_SEEDS", self.seeds(None))
+            .env("CLINCH_CLIENT_CERT_DIR", self.cluster.cert_dir())
+            .env("CLINCH_CLIENT_NAME", CLIENT)
+            .stdout(log.try_clone()?)
+            .stderr(log);
+        Process::spawn(command).with_context(|| format!("starting the {name}"))
+    }
+
+    /// Starts the load or the check.
+    pub(super) fn shell(&self, name: &str, line: &str) -> anyhow::Result<Process> {
+        let mut command = Command::new("sh");
+        command.args(["-c", line]);
+        self.spawn(name, command)
+    }
+
+    pub(super) fn runner(&self, node: NodeId) -> Option<Rc<Process>> {
+        self.runners.borrow().get(&node).cloned()
+    }
+
+    /// Starts the runner of a node, unless it runs. Returns whether it has done so.
+    fn start_runner(&self, node: NodeId) -> anyhow::Result<bool> {
+        if self.runner(node).is_some_and(|runner| runner.exited().is_none()) {
+            return Ok(false);
+        }
+        let mut command = Command::new(std::env::current_exe()?);
+        command
+            .args(["runner", "--endpoint", &self.cluster.gateways()[&node], "--"])
+            .args(&self.code.borrow().runner);
+        let runner = self.spawn(&format!("runner-{node}"), command)?;
+        self.runners.borrow_mut().insert(node, runner.into());
+        Ok(true)
+    }
+
+    pub(super) async fn ask(&self, node: NodeId, method: Method, path: &str) -> anyhow::Result<Value> {
+        Ok(HttpClient::new(&self.cluster.gateways()[&node], None, ANSWER_MAX)
+            .request(method, path, None)
+            .await?)
+    }
+
+    /// Waits until all nodes are ready, and each has its runner.
+    pub(super) async fn recover(&self) -> anyhow::Result<()> {
+        self.cluster.wait_ready(RECOVER_MAX).await?;
+        let (deadline, mut starts) = (Instant::now() + RECOVER_MAX, BTreeMap::<NodeId, u32>::new());
+        let mut missing = Vec::from_iter(NODES.into_iter().filter(|_| self.has_runners()));
+        while let Some(&first) = missing.first() {
+            for &node in &missing {
+                let (count, log) = (
+                    starts.entry(node).or_default(),
+                    self.log(&format!("runner-{node}")),
+                );
+                *count += u32::from(self.start_runner(node)?);
+                let problem = if *count > 3 {
+                    "keeps ending"
+                } else if Instant::now() >= deadline {
+                    "does not connect: it must call `registry.start()`"
+                } else {
+                    continue;
+                };
+                bail!(
+                    "the runner of node {node} {problem}. The end of {}:\n{}",
+                    log.display(),
+                    tail(&log)
+                );
+            }
+            tokio::time::sleep(PAUSE).await;
+            let listed = self.ask(first, Method::GET, "/runners").await.unwrap_or_default();
+            missing.retain(|node| {
+                !items(&listed["runners"])
+                    .iter()
+                    .any(|runner| runner["node"] == node.0 && runner["status"] == "ready")
+            });
+        }
+        Ok(())
+    }
+
+    /// Ends all processes. The data stay.
+    pub(super) async fn end(&self) {
+        self.runners
+            .take()
+            .values()
+            .filter(|runner| runner.exited().is_none())
+            .for_each(|runner| runner.kill_group());
+        let _have_ended = self.cluster.kill_all().await;
+    }
+}
