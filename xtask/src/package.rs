@@ -23,7 +23,7 @@ The scripts, styles and fonts in html come from mdBook and mdbook-mermaid (MPL-2
 ";
 
 /// Files and folders of the repository → where they go below `share`. The documents keep their paths, so that their links work.
-const SHARED: [(&str, &str); 9] = [
+const SHARED: [(&str, &str); 10] = [
     ("README.md", "doc/clinch/README.md"),
     ("CHANGELOG.md", "doc/clinch/CHANGELOG.md"),
     ("SECURITY.md", "doc/clinch/SECURITY.md"),
@@ -33,6 +33,7 @@ const SHARED: [(&str, &str); 9] = [
     ("deploy/containers", "doc/clinch/deploy/containers"),
     ("deploy/monitoring", "doc/clinch/deploy/monitoring"),
     ("deploy/packages", "clinch/packages"),
+    ("examples/bank", "clinch/examples/bank"),
 ];
 
 #[derive(Debug, Default)]

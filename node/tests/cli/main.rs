@@ -40,9 +40,11 @@ mod cli_rolling;
 mod cli_s3;
 #[cfg(feature = "s3")]
 mod cli_s3_stores;
+mod cli_setup;
 #[cfg(feature = "sql")]
 mod cli_sql;
 mod cli_storage;
+mod cli_tools;
 mod cli_tutorial;
 
 /// The program that `clinch new` writes, with its test.

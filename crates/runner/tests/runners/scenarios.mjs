@@ -6,7 +6,7 @@ import { Score, inParallel } from "./lib/checks.mjs";
 import { Cluster } from "./lib/cluster.mjs";
 import { Ledger } from "./lib/ledger.mjs";
 import dev from "./scenarios/dev.mjs";
-import { orders, withRust } from "./scenarios/examples.mjs";
+import { bank, orders, withRust } from "./scenarios/examples.mjs";
 import keys from "./scenarios/keys.mjs";
 import kills from "./scenarios/kills.mjs";
 import limits from "./scenarios/limits.mjs";
@@ -105,7 +105,7 @@ async function runGroup(group, job) {
 }
 
 // The longest first.
-const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, dev, tenants, orders, withRust, limits];
+const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, bank, dev, tenants, orders, withRust, limits];
 const score = new Score();
 if (opt.list) {
 	for (const { name } of groups.flatMap(chosen)) console.log(name);

@@ -41,6 +41,11 @@ impl Balancer {
         Ok(balancer)
     }
 
+    /// The pieces of answers that have passed so far.
+    pub(super) fn answers(&self) -> u64 {
+        self.answers.load(Ordering::Relaxed)
+    }
+
     pub(super) fn lose_answers(&self, is_losing: bool) {
         self.is_losing.store(is_losing, Ordering::Relaxed);
     }
@@ -68,14 +73,11 @@ impl Balancer {
             let mut buffer = vec![0; 16 << 10];
             loop {
                 let read = from_gateway.read(&mut buffer).await?;
-                let is_lost = || {
-                    self.is_losing.load(Ordering::Relaxed)
-                        && self
-                            .answers
-                            .fetch_add(1, Ordering::Relaxed)
-                            .is_multiple_of(LOSES_EVERY)
-                };
-                if read == 0 || is_lost() {
+                let is_due = self
+                    .answers
+                    .fetch_add(1, Ordering::Relaxed)
+                    .is_multiple_of(LOSES_EVERY);
+                if read == 0 || is_due && self.is_losing.load(Ordering::Relaxed) {
                     return Ok(());
                 }
                 to_client.write_all(&buffer[..read]).await?;

@@ -157,7 +157,11 @@ impl Run<'_> {
         });
         let mut deploys = deploys.peekable();
         while load.exited().is_none() {
-            let (from, calls) = (began.elapsed(), self.calls.succeeded());
+            let (from, calls, answers) = (
+                began.elapsed(),
+                self.calls.succeeded(),
+                self.site.balancer.answers(),
+            );
             if let Some((_, kind, which, code)) = deploys.next_if(|(at, ..)| *at <= from) {
                 self.during(
                     kind,
@@ -184,7 +188,8 @@ impl Run<'_> {
                 break;
             }
             self.next_call(NEXT_CALL_MAX).await;
-            if self.calls.succeeded() > calls {
+            // Schedules make calls without the load. Only a load with the Rust client never uses the balancer.
+            if self.calls.succeeded() > calls && (answers == 0 || self.site.balancer.answers() > answers) {
                 loaded += began.elapsed() - from;
             }
         }

@@ -1,7 +1,8 @@
 // The examples of the guide: the orders on a data directory that an earlier build has written, and a Rust program with a runner.
-import { execFileSync } from "node:child_process";
-import { copyFileSync, mkdirSync, rmSync } from "node:fs";
+import { execFile, execFileSync } from "node:child_process";
+import { copyFileSync, cpSync, mkdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { promisify } from "node:util";
 import { assert, unique, until } from "../lib/checks.mjs";
 
 const inRepository = (path) => join(process.env.REPOSITORY, path);
@@ -33,6 +34,18 @@ export const orders = {
 			await untilStatus(2, "reserved");
 			await call("order", 3, "place", '["lamp"]');
 			await untilStatus(3, "sold out");
+		},
+	},
+};
+
+export const bank = {
+	name: "bank",
+	start: (cluster) => cpSync(inRepository("examples/bank"), cluster.dir, { recursive: true }),
+	scenarios: {
+		async "each payment is made once while clinch faults kills nodes and runners"({ cluster }) {
+			const args = "faults --json --minutes 0.3 --seed 1 --only lost-answers,kill,kill-runner --load ./load.sh --check ./check.sh --".split(" ");
+			const { stdout } = await promisify(execFile)(cluster.clinch, [...args, process.execPath, "server.mjs"], { cwd: cluster.dir });
+			assert.ok(JSON.parse(stdout).passed, stdout);
 		},
 	},
 };

@@ -1,0 +1,218 @@
+//! The commands of `docs/guide/setup.md`, on hosts with a network, an `/etc` and a `/var` of their own. Scripts stand in for `ssh`, `sudo`
+//! and `systemctl`.
+
+use std::os::unix::fs::PermissionsExt as _;
+
+use serde_json::Value;
+
+use crate::cli_support::hosts::Hosts;
+use crate::cli_support::{CALM, PATIENCE, failure_of, run_command, stdout_of, text, wait_until};
+
+const PAGE: &str = include_str!("../../../docs/guide/setup.md");
+const UNIT: &str = include_str!("../../../deploy/packages/node.service");
+const OPERATOR: usize = 5;
+
+/// Hosts share the folder of backups.
+const SSH: &str = r#"export HOST=$PWD/$1; shift
+mkdir -p $HOST/etc $HOST/var/backups backups
+echo clinch:x:0:0::/: >$HOST/etc/passwd
+exec unshare --mount sh -c "mount --bind $HOST/etc /etc && mount --bind $HOST/var /var && mount --bind backups /var/backups && $*""#;
+const SYSTEMCTL: &str = r#"case $1 in
+enable) [ -e $HOST/pid ] || { START </dev/null >>$HOST/log 2>&1 & echo $! >$HOST/pid; } ;;
+reload) kill -USR1 $(cat $HOST/pid) ;;
+esac"#;
+
+struct Site {
+    dir: tempfile::TempDir,
+    hosts: Hosts,
+}
+
+impl Site {
+    fn new() -> Self {
+        let (dir, unit) = (
+            tempfile::tempdir().unwrap(),
+            UNIT.replace("@PREFIX@/bin/", "").replace("@NAME@", "clinch"),
+        );
+        let calm = CALM
+            .map(|setting| format!("CLINCH_{} ", setting.to_uppercase().replace(['.', '-'], "_")))
+            .concat();
+        let start = calm
+            + unit
+                .lines()
+                .find_map(|line| line.strip_prefix("ExecStart="))
+                .unwrap();
+        for (name, script) in [
+            ("ssh", SSH),
+            ("sudo", "exec \"$@\""),
+            ("systemctl", &SYSTEMCTL.replace("START", &start)),
+        ] {
+            std::fs::write(dir.path().join(name), format!("#!/bin/sh\n{script}\n")).unwrap();
+            std::fs::set_permissions(dir.path().join(name), std::fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        Self {
+            dir,
+            hosts: Hosts::create(OPERATOR),
+        }
+    }
+
+    /// Whether a line succeeds, and its output.
+    fn attempt(&self, line: &str) -> (bool, String) {
+        let host = line
+            .strip_prefix("ssh 10.0.0.")
+            .map_or(OPERATOR, |rest| rest[..1].parse().unwrap());
+        let line = format!("export PATH=$PWD:$PATH CLINCH_CLUSTER=$PWD/shop no_proxy='*'; {line}");
+        let output = run_command(self.hosts.command(host, self.dir.path(), &line), PATIENCE);
+        (
+            output.status.success(),
+            text(&output.stdout) + &text(&output.stderr),
+        )
+    }
+
+    #[track_caller]
+    fn says(&self, line: &str, succeeds: bool, part: &str) {
+        let (has_succeeded, said) = self.attempt(line);
+        assert!(has_succeeded == succeeds && said.contains(part), "{line}: {said}");
+    }
+
+    fn status(&self) -> Value {
+        serde_json::from_str(&self.attempt("clinch status --json").1).unwrap_or_default()
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        self.attempt("kill -9 $(cat */pid)");
+    }
+}
+
+fn setup(host: u64, bundle: &str) -> String {
+    format!("ssh 10.0.0.{host} sudo clinch setup < {bundle}.tar")
+}
+
+#[test]
+#[ignore = "needs `ip` and permission to create network namespaces"]
+fn setup_guide_gives_a_closed_cluster_whose_backups_outlive_a_machine() {
+    let site = Site::new();
+    for line in PAGE.lines().filter_map(|line| line.strip_prefix("$ ")) {
+        site.says(
+            line,
+            true,
+            if line.contains("node-3") || line.contains("node-4") {
+                "is ready at https://"
+            } else {
+                ""
+            },
+        );
+    }
+    wait_until("node 1 has its new certificate", || {
+        site.status()["certificates"]
+            .as_array()?
+            .iter()
+            .any(|one| one["node"] == 1 && one["daysLeft"].as_u64() < Some(366))
+            .then_some(())
+    });
+    site.says(
+        "curl -s --cacert shop/ca.pem https://10.0.0.1:6420/cluster",
+        true,
+        "unauthorized",
+    );
+    site.says("curl -s http://10.0.0.1:6420/cluster; true", true, "tls_required");
+    site.says("clinch bench counter increment", false, "not_registered");
+    site.says("grep -rF -e \"$(cat shop/admin-token)\" -e \"$(sed -n 3p shop/ca.key)\" shop/*.tar */etc; echo status $?", true, "status 1");
+    site.says(
+        "CLINCH_ENDPOINT=10.0.0.5:6420 clinch status",
+        false,
+        "no gateway of the cluster",
+    );
+
+    site.says(&setup(2, "shop/node-3"), false, "this machine is node 2");
+    site.says(
+        "clinch init other/shop 10.0.0.1 10.0.0.2 && echo '# mine' >>10.0.0.2/etc/clinch/clinch.toml",
+        true,
+        "",
+    );
+    site.says(&setup(2, "other/shop/node-2"), false, "nothing was changed");
+    site.says("rm shop/runner-token && clinch init shop", true, "");
+    site.says(&setup(2, "shop/node-2"), true, "is ready");
+    site.says("cat 10.0.0.2/etc/clinch/clinch.toml", true, "# mine");
+
+    let backup = |is_wanted: &dyn Fn(&Value) -> bool| {
+        wait_until("a cut is stored", || {
+            Some(site.status()["automaticBackup"].clone())
+                .filter(|backup| backup["lastCut"].is_u64() && backup["node"].is_u64() && is_wanted(backup))
+        })
+    };
+    let lost = backup(&|_| true)["node"].as_u64().unwrap();
+    site.says(
+        &format!("cd 10.0.0.{lost} && kill -9 $(cat pid) && rm -r pid etc"),
+        true,
+        "",
+    );
+    let next = backup(&|backup| backup["node"] != lost);
+    backup(&|backup| backup["lastCut"] != next["lastCut"]);
+    site.says("clinch set backup /proc/none", false, "cannot be written");
+    site.says("clinch status", true, "the backup fails");
+    site.says("clinch backup verify backups/shop", true, "is intact");
+
+    site.says(&setup(lost, "other/shop/node-1"), false, "has the data of");
+    site.says(&format!("rm -r 10.0.0.{lost}/var"), true, "");
+    site.says(
+        &setup(lost, &format!("shop/node-{lost}")),
+        false,
+        &format!("replace-disk {lost}"),
+    );
+}
+
+#[test]
+#[ignore = "needs `ip` and permission to create network namespaces"]
+fn setup_names_a_blocked_udp_port_and_a_wrong_machine() {
+    let site = Site::new();
+    site.says("clinch init shop 10.0.0.1 10.0.0.2", true, "");
+    site.says(&setup(3, "shop/node-1"), false, "no address of this machine");
+    site.says(&setup(2, "shop/node-2"), true, "waits for");
+    site.says(
+        "ssh 10.0.0.2 ip rule add ipproto 17 sport 7420 blackhole",
+        true,
+        "",
+    );
+    site.says(
+        &setup(1, "shop/node-1"),
+        false,
+        "UDP port 7420 of 10.0.0.2 is blocked",
+    );
+    site.says(
+        "ssh 10.0.0.2 ip rule del ipproto 17 sport 7420 blackhole",
+        true,
+        "",
+    );
+    site.says(&setup(1, "shop/node-1"), true, "is ready");
+}
+
+#[test]
+fn setup_and_init_refuse_wrong_input_before_they_write() {
+    let dir = tempfile::tempdir().unwrap();
+    let shop = &format!("{}/shop", dir.path().display());
+    for (rest, part) in [
+        ("", "no machine"),
+        ("10.0.0.1:7420", "without a port"),
+        ("10.0.0.300", "IP address"),
+        ("a a", "twice"),
+        ("a --backup here", "absolute"),
+        ("--renew", "no cluster"),
+    ] {
+        let said = failure_of(
+            &Vec::from_iter(["init", shop].into_iter().chain(rest.split_whitespace())),
+            2,
+        );
+        assert!(said.contains(part) && !dir.path().join("shop").exists(), "{said}");
+    }
+    // An address for documentation, which no machine has.
+    stdout_of(&["init", shop, "192.0.2.1"]);
+    let path = &format!("{shop}/node-1.tar");
+    let (whole, mut changed) = (std::fs::read(path).unwrap(), std::fs::read(path).unwrap());
+    changed[600] ^= 1;
+    for damaged in [&whole[..whole.len() / 2], &changed, b""] {
+        std::fs::write(path, damaged).unwrap();
+        assert!(failure_of(&["setup", path], 2).contains("damaged"));
+    }
+}
