@@ -42,7 +42,7 @@ pub(crate) struct Authority {
 
 /// Where a command sends its requests.
 pub struct Aim {
-    /// The gateway that was given, or those of a cluster that accept connections. Empty if neither is given.
+    /// The gateway that was given, or those of a cluster that are ready. Empty if neither is given.
     pub gateways: Vec<String>,
     /// The token for them.
     pub token: Option<String>,
@@ -87,6 +87,7 @@ impl Authority {
             trust: Trust::default(),
             cluster_ca: None,
         };
+        let mut to_choose_from = None;
         if let Some(dir) = path(self.cluster.as_deref()) {
             let cluster = Cluster::read(&dir).usage()?;
             match gateway
@@ -94,7 +95,8 @@ impl Authority {
                 .transpose()
             {
                 Ok(own) => {
-                    aim.gateways = own.map_or_else(|| cluster.reachable_gateways(), |own| vec![own]);
+                    to_choose_from = own.is_none().then_some(cluster);
+                    aim.gateways = Vec::from_iter(own);
                     aim.token = Some(
                         aim.token
                             .map_or_else(|| read_token(&dir, token_file), Ok)
@@ -120,6 +122,9 @@ impl Authority {
             aim.trust = read
                 .and_then(|text| Trust::from_pem(&text))
                 .map_err(|why| Failure::usage(format!("{source}: {}: {why}", file.display())))?;
+        }
+        if let Some(cluster) = to_choose_from {
+            aim.gateways = cluster.best_gateways(&aim.trust);
         }
         Ok(aim)
     }

@@ -359,7 +359,14 @@ impl NodeConfig {
 
     /// The URL at which other machines reach the first gateway.
     pub(crate) fn gateway_url(&self) -> Option<String> {
-        Some(addresses::gateway_url(*self.gateway.first()?, &self.advertised()))
+        let first = *self.gateway.first()?;
+        let url = addresses::gateway_url(first, &self.advertised());
+        let needs_tls = self.http.cert.is_some() && !first.ip().is_loopback();
+        Some(if needs_tls {
+            url.replacen("http", "https", 1)
+        } else {
+            url
+        })
     }
 }
 

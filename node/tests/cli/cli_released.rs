@@ -17,7 +17,7 @@
 //!
 //! `layout-7.tar.gz` has the answers for idempotency keys: of a counter, of a destroyed one, and of a message that waits in its queue.
 //! `digests.tar.gz` has layout 7 with digests, a limit of a namespace, a paused counter and a failed send. Its clock was 50 years ahead, so
-//! that the send does not expire.
+//! that the send does not expire. `tails.tar.gz` has layout 7 in redb, with values that have tails, and automatic backups that fail.
 
 use std::path::Path;
 use std::process::Command;
@@ -152,6 +152,24 @@ fn a_data_directory_with_digests_opens_with_its_limit_pause_and_failed_send() {
         stdout_of(&args("actors resume 00000387e144990ff0c14b740a88ee83"));
         assert_eq!(stdout_of(&read).trim(), "4");
     }
+}
+
+#[test]
+fn a_data_directory_with_tails_opens_with_its_values_and_its_backup_setting() {
+    let (_dir, _node, gateway) = start("tails.tar.gz", None);
+    for length in [4100, 8200, 33_000] {
+        assert_eq!(
+            call(&gateway, &["kvStore", "a", "get", &format!("[\"{length}\"]")]),
+            format!("\"{}\"", "x".repeat(length))
+        );
+    }
+    let setting = curl(&[&format!("{gateway}/cluster/settings/backup")]).1;
+    assert!(
+        ["/proc/none", "\"keepS\":7200", "cannot be written"]
+            .iter()
+            .all(|part| setting.contains(part)),
+        "{setting}"
+    );
 }
 
 #[test]

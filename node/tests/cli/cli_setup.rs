@@ -132,9 +132,14 @@ fn setup_guide_gives_a_closed_cluster_whose_backups_outlive_a_machine() {
         "",
     );
     site.says(&setup(2, "other/shop/node-2"), false, "nothing was changed");
-    site.says("rm shop/runner-token && clinch init shop", true, "");
+    site.says(
+        "cp shop/node-2.tar old.tar && rm shop/runner-token && clinch init shop",
+        true,
+        "token was replaced",
+    );
     site.says(&setup(2, "shop/node-2"), true, "is ready");
     site.says("cat 10.0.0.2/etc/clinch/clinch.toml", true, "# mine");
+    site.says(&setup(2, "old"), false, "newer bundle");
 
     let backup = |is_wanted: &dyn Fn(&Value) -> bool| {
         wait_until("a cut is stored", || {
@@ -161,6 +166,12 @@ fn setup_guide_gives_a_closed_cluster_whose_backups_outlive_a_machine() {
         false,
         &format!("replace-disk {lost}"),
     );
+    wait_until("the disk is replaced", || {
+        site.attempt(&format!("clinch replace-disk {lost}"))
+            .0
+            .then_some(())
+    });
+    site.says("clinch status", true, "https://10.0.0.2:6420");
 }
 
 #[test]

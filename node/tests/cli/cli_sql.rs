@@ -72,6 +72,32 @@ fn sql_statement_fails_at_its_memory_limit_and_its_actor_goes_on() {
 }
 
 #[test]
+fn sql_statements_share_a_quarter_of_the_memory_budget_and_give_it_back() {
+    let nodes = Nodes::new();
+    let (_node, gateway) = (
+        nodes.start(1, "cluster.replicas = 1\nmemory-mib = 256"),
+        nodes.gateway(1),
+    );
+    nodes.wait_for(1, "/ready", 200, "");
+    stdout_of(&sql(
+        &gateway,
+        "acme",
+        &["--write", "INSERT INTO invoices (city) VALUES ('a')"],
+    ));
+    let query = |count| {
+        format!(
+            "SELECT length(max({})) FROM invoices",
+            Vec::from_iter((0..count).map(|n| format!("zeroblob({}) || city", 10_000_000 + n))).join(", ")
+        )
+    };
+    for _ in 0..2 {
+        let said = failure_of(&sql(&gateway, "acme", &[&query(10)]), 1);
+        assert!(said.contains("more than 64 MiB"), "{said}");
+        stdout_of(&sql(&gateway, "acme", &[&query(2)]));
+    }
+}
+
+#[test]
 fn sql_export_of_a_busy_actor_is_a_sound_database() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_base(1));
     let gateway = format!("http://127.0.0.1:{port}");

@@ -97,7 +97,10 @@ impl AutomaticBackups {
             };
             let attempt = async {
                 if let Err(error) = Box::pin(self.follow(node, setting)).await {
-                    let failure = format!("node {}: {}", node.node, text::visible(&error.to_string()));
+                    let mut failure = format!("node {}: {}", node.node, text::visible(&error.to_string()));
+                    if failure.contains("Read-only file system") {
+                        failure += ". The unit may write only to the folder of `clinch init --backup`, or to its `ReadWritePaths`";
+                    }
                     tracing::error!(failure, "the backup has failed, and is tried again in {RETRY:?}");
                     record(node, setting, Some(failure)).await;
                 }

@@ -130,7 +130,7 @@ impl Manifest {
     /// Names the node among those of all clusters.
     pub(super) fn identity(&self) -> String {
         format!(
-            "node {} of cluster {} ({})",
+            "node {} of cluster {} (folder id {})",
             self.node, self.cluster.name, self.cluster.id
         )
     }
@@ -186,4 +186,26 @@ pub(super) fn updated(file: &str, old: &str, new: &str) -> anyhow::Result<String
         file = file.replace(old, new);
     }
     Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As machines have it on their disks.
+    const FORMAT_1: &str = "format = 1\nnode = 1\nbootstrap = true\nadmin-sha256 = 'a'\nrunner-sha256 = 'b'\n[cluster]\nname = 'shop'\nid = 'c'\n\
+                            first-nodes = 2\nnodes = [{ id = 1, host = 'one' }, { id = 2, host = 'fd00::2' }]";
+
+    #[test]
+    fn a_changed_bundle_changes_only_its_own_lines() {
+        let config = |text: &str| Manifest::parse(text).unwrap().config(Path::new("/data"));
+        let (old, new) = (config(FORMAT_1), config(&FORMAT_1.replace("true", "false")));
+        assert!(new.contains("join = [\"[fd00::2]:7420\"]"), "{new}");
+        assert_eq!(
+            updated(&format!("zone = 'a'\n{old}"), &old, &new).unwrap(),
+            format!("zone = 'a'\n{new}")
+        );
+        assert!(updated(&old.replace("bootstrap", "# bootstrap"), &old, &new).is_err());
+        assert!(Manifest::parse(&FORMAT_1.replace("format = 1", "format = 2")).is_err());
+    }
 }

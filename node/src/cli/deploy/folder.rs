@@ -1,21 +1,24 @@
 //! The folder of a cluster, which stays with its operator.
 
-use std::net::{IpAddr, TcpStream, ToSocketAddrs as _};
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use clinch_types::{NodeId, text};
+use clinch_client::Trust;
+use clinch_types::{NodeId, WallMs, text};
 use serde::{Deserialize, Serialize};
 
 use super::{GATEWAY_PORT, address, read};
+use crate::api::model::Probe;
+use crate::cli::ask::{Reach, get};
 
 pub(super) const CLUSTER: &str = "cluster.toml";
 pub(crate) const CA: &str = "ca.pem";
 pub(crate) const ADMIN_TOKEN: &str = "admin-token";
 pub(crate) const RUNNER_TOKEN: &str = "runner-token";
 /// How long a command waits for a machine before it takes another one.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
+const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// The content of [`CLUSTER`]. Add only fields with a default.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -24,6 +27,9 @@ pub(crate) struct Cluster {
     pub(super) name: String,
     /// Tells it from other clusters of that name, also after its CA is replaced.
     pub(super) id: String,
+    /// The time of the last `init`. It orders the bundles.
+    #[serde(default)]
+    pub(super) written: WallMs,
     /// The number of nodes with which it is created.
     pub(super) first_nodes: u64,
     #[serde(default)]
@@ -47,12 +53,21 @@ impl Member {
         format!("https://{}", address(&self.host, GATEWAY_PORT))
     }
 
-    fn accepts_connections(&self) -> bool {
-        let mut addresses = (self.host.as_str(), GATEWAY_PORT)
-            .to_socket_addrs()
-            .into_iter()
-            .flatten();
-        addresses.any(|address| TcpStream::connect_timeout(&address, CONNECT_MAX).is_ok())
+    /// How fit its gateway is for a command; 0 is best.
+    async fn rank(&self, reach: &Reach) -> u8 {
+        match get(&self.gateway(), "/ready", None, reach).await {
+            Ok(answer) if answer.status == 200 => 0,
+            // A node that is in its cluster can say what that lacks.
+            Ok(answer) => {
+                1 + u8::from(
+                    answer
+                        .read::<Probe>()
+                        .reason
+                        .is_some_and(|reason| reason.contains("starting")),
+                )
+            }
+            Err(_) => 3,
+        }
     }
 }
 
@@ -117,23 +132,19 @@ impl Cluster {
             .map(Member::gateway)
     }
 
-    /// If none is reachable, all of them: a request then says why.
-    pub(crate) fn reachable_gateways(&self) -> Vec<String> {
-        let reachable: Vec<String> = std::thread::scope(|scope| {
-            let probes = Vec::from_iter(
-                self.members()
-                    .map(|member| scope.spawn(|| member.accepts_connections().then(|| member.gateway()))),
-            );
-            probes
-                .into_iter()
-                .filter_map(|probe| probe.join().ok()?)
-                .collect()
-        });
-        if reachable.is_empty() {
-            self.members().map(Member::gateway).collect()
-        } else {
-            reachable
-        }
+    /// The gateways that are ready, or else the next best ones.
+    pub(crate) fn best_gateways(&self, trust: &Trust) -> Vec<String> {
+        let reach = Reach {
+            trust: trust.clone(),
+            timeout: ANSWER_MAX,
+        };
+        let probes = futures_util::future::join_all(self.members().map(|member| member.rank(&reach)));
+        let ranks = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(probes));
+        let best = self
+            .members()
+            .zip(&ranks)
+            .filter(|(_, rank)| Some(*rank) == ranks.iter().min());
+        best.map(|(member, _)| member.gateway()).collect()
     }
 }
 

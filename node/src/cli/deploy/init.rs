@@ -1,6 +1,6 @@
 //! `clinch init`: creates or updates the folder of a cluster. It contacts no machine.
 //!
-//! Invariant: the CA, the tokens and the ids of nodes are never replaced.
+//! Invariant: no CA, token or id of a node in the folder is replaced.
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use clinch_transport::{CertBundle, ClusterCa, PeerId};
-use clinch_types::{Clock as _, NodeId, text};
+use clinch_types::{Clock as _, NodeId, WallMs, text};
 
 use super::bundle::{self, BACKUP_ENV, FORMAT, Files, Manifest, RUNNER_ENV, sha256};
 use super::folder::{self, ADMIN_TOKEN, CLUSTER, Cluster, Member, RUNNER_TOKEN, read_token};
@@ -69,7 +69,16 @@ pub(crate) fn run(args: &Args) -> Outcome {
     if let Some(keys) = keys {
         write(&dir.join(BACKUP_ENV), keys, SECRET, None)?;
     }
+    let has_new_token = known > 0
+        && [ADMIN_TOKEN, RUNNER_TOKEN]
+            .iter()
+            .any(|name| !dir.join(name).exists());
     write_bundles(dir, &cluster, ca, args)?;
+    if has_new_token {
+        say(
+            "note: a missing token was replaced. Each node accepts the old one, and refuses the new one, until its `setup`",
+        );
+    }
 
     if cluster.members().count() < 3 {
         say("note: with fewer than three machines, the cluster tolerates no loss of one");
@@ -82,7 +91,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
             "note: after the commands below, `clinch set backup TARGET` makes the running cluster use the target",
         );
     }
-    let only_adds = cluster.nodes.len() > known && !args.renew && args.backup.is_none();
+    let only_adds = cluster.nodes.len() > known && !args.renew && args.backup.is_none() && !has_new_token;
     let due = cluster
         .nodes
         .iter()
@@ -96,10 +105,15 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }));
     print(&format!(
         "{} has the CA, the admin token and the bundles of cluster {}. Keep it secret, and keep a copy.\nNext:\n{steps}  \
-         export CLINCH_CLUSTER={}\n  {program} status",
+         export CLINCH_CLUSTER={}\n  {program} {}",
         args.dir.display(),
         cluster.name,
-        for_shell(dir)
+        for_shell(&dir.canonicalize()?),
+        if args.await_restore {
+            "restore TARGET"
+        } else {
+            "status"
+        }
     ))
 }
 
@@ -139,6 +153,7 @@ fn open(dir: &Path, args: &Args) -> anyhow::Result<(Cluster, ClusterCa)> {
         Cluster {
             name,
             id: random()?[..12].to_owned(),
+            written: WallMs(0),
             first_nodes: args.hosts.len() as u64,
             await_restore: args.await_restore,
             backup: String::new(),
@@ -174,6 +189,9 @@ fn change(cluster: &mut Cluster, args: &Args) -> anyhow::Result<()> {
     if let Some(target) = &args.backup {
         text::setting(target).clone_into(&mut cluster.backup);
     }
+    cluster.written = SystemClock
+        .wall()
+        .max(cluster.written.after(Duration::from_millis(1)));
     cluster.check()
 }
 

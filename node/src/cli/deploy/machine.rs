@@ -28,6 +28,13 @@ pub(super) struct Machine {
     pub(super) installed: Option<Manifest>,
 }
 
+/// What a reload does not apply.
+#[derive(Clone, Copy)]
+pub(super) struct Changed {
+    unit: bool,
+    runner_token: bool,
+}
+
 /// Runs a command, and returns its output.
 pub(super) fn output(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = Command::new(program)
@@ -83,6 +90,12 @@ impl Machine {
                 etc.display()
             ),
         }
+        ensure!(
+            installed
+                .as_ref()
+                .is_none_or(|old| old.cluster.written <= manifest.cluster.written),
+            "this machine has a newer bundle, and the older one may have replaced tokens or keys: run `clinch init` again, and use its bundle"
+        );
         if config.exists() {
             data = Settings::load(&config)?.node.data_dir;
         }
@@ -112,8 +125,11 @@ impl Machine {
         clinch_storage::noted(&self.data, "cluster").is_some()
     }
 
-    /// Writes all files. Returns whether the unit has changed.
-    pub(super) fn install(&mut self, manifest: &Manifest, files: &Files) -> anyhow::Result<bool> {
+    /// Writes all files.
+    pub(super) fn install(&mut self, manifest: &Manifest, files: &Files) -> anyhow::Result<Changed> {
+        let runner_token =
+            read(&self.etc.join(RUNNER_ENV))?.is_some_and(|old| Some(&old) != files.get(RUNNER_ENV));
+
         // The node must be able to enter the new folders, whatever the mask of its operator is.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         let (certs, user) = (self.etc.join("certs"), Some(self.user));
@@ -137,11 +153,10 @@ impl Machine {
         self.give_folder(&self.data)?;
         write(&self.data.join(OWNER), manifest.identity(), SECRET, user)?;
         let backup = &manifest.cluster.backup;
-        if backup.starts_with('/') {
-            self.allow_writes(backup)
-        } else {
-            Ok(false)
-        }
+        Ok(Changed {
+            unit: backup.starts_with('/') && self.allow_writes(backup)?,
+            runner_token,
+        })
     }
 
     /// Writes the configuration and the manifest, in an order after which an interrupted `setup` can be repeated.
@@ -164,14 +179,18 @@ impl Machine {
     }
 
     /// Starts the unit, or makes its running node reload the files.
-    pub(super) fn start(&self, has_new_unit: bool) -> anyhow::Result<()> {
+    pub(super) fn start(&self, changed: Changed) -> anyhow::Result<()> {
         let name = &self.name;
-        if has_new_unit {
+        if changed.unit {
             output("systemctl", &["daemon-reload"])?;
+        }
+        // Before the reload, so that its actors can still save.
+        if changed.runner_token {
+            output("systemctl", &["try-restart", &format!("{name}-runner")])?;
         }
         if clinch_storage::FileDisk::is_in_use(&self.data) {
             output("systemctl", &["reload", name])?;
-            if has_new_unit {
+            if changed.unit {
                 say(&format!(
                     "note: the node can write to its new backup folder only after `systemctl restart {name}`"
                 ));
@@ -193,6 +212,7 @@ impl Machine {
         give().with_context(|| format!("{} must be a folder of the user {}", dir.display(), self.name))
     }
 
+    /// Returns whether the unit has changed.
     fn allow_writes(&self, folder: &str) -> anyhow::Result<bool> {
         self.give_folder(Path::new(folder))?;
         let dir = PathBuf::from(format!("/etc/systemd/system/{}.service.d", self.name));

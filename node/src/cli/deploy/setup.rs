@@ -105,7 +105,7 @@ async fn install(
             ..manifest.clone()
         },
     );
-    let has_new_unit = machine.install(if bootstrap { manifest } else { &joining }, files)?;
+    let changed = machine.install(if bootstrap { manifest } else { &joining }, files)?;
 
     let (name, node, config) = (
         machine.name.clone(),
@@ -129,7 +129,7 @@ async fn install(
         ));
     }
 
-    machine.start(has_new_unit)?;
+    machine.start(changed)?;
     // On loopback it speaks plain HTTP, whichever certificate its operator has given it.
     let local = settings
         .node

@@ -222,14 +222,22 @@ pub(super) fn of_machine(data_dir: &Path) -> (String, bool) {
 /// The gateway of a node with this configuration, if it accepts only TLS. A gateway with a certificate still accepts
 /// plain HTTP on loopback addresses.
 fn speaks_tls_alone(config: &NodeConfig) -> Option<SocketAddr> {
-    let address = config.gateway.first()?;
+    let address = nearest_gateway(config)?;
     let from_here = address.ip().is_loopback() || address.ip().is_unspecified();
     (config.http.cert.is_some() && !from_here).then_some(*address)
 }
 
+/// An address of the gateway, on loopback if there is one.
+fn nearest_gateway(config: &NodeConfig) -> Option<&SocketAddr> {
+    config
+        .gateway
+        .iter()
+        .min_by_key(|address| !address.ip().is_loopback())
+}
+
 /// The URL of the gateway in this configuration, if it has one.
 fn gateway_of(config: &NodeConfig) -> Option<String> {
-    let address = config.gateway.first()?;
+    let address = nearest_gateway(config)?;
     let host = match address.ip().is_unspecified() {
         true if address.is_ipv4() => "127.0.0.1".to_owned(),
         true => "[::1]".to_owned(),

@@ -57,8 +57,8 @@ fn explained(toml: &str, mut error: toml::de::Error) -> ParseError {
     let cause = match secret {
         Some(secret) => format!("{secret}: {bare}"),
         None if !is_about_a_setting(error.message()) => bare.clone(),
-        None if setting.is_empty() => error.message().to_owned(),
-        None => format!("{setting}: {}", error.message()),
+        None if setting.is_empty() => with_tuning(error.message(), setting),
+        None => format!("{setting}: {}", with_tuning(error.message(), setting)),
     };
     let place = error.span().filter(|_| !toml.is_empty()).map(|span| {
         let before = toml.get(..span.start).unwrap_or(toml);
@@ -71,6 +71,22 @@ fn explained(toml: &str, mut error: toml::de::Error) -> ParseError {
         cause: text::visible(&cause).into_owned(),
         bare,
     }
+}
+
+/// Adds the settings of [`Tuning`](crate::Tuning) to a list of the known ones of a section.
+fn with_tuning(message: &str, section: &str) -> String {
+    let all = toml::Table::try_from(crate::Tuning::default()).unwrap_or_default();
+    let known = if section.is_empty() {
+        Some(&all)
+    } else {
+        all.get(section).and_then(toml::Value::as_table)
+    };
+    let names = known
+        .into_iter()
+        .flat_map(toml::Table::keys)
+        .map(|name| format!("`{name}`"));
+    let missing = names.filter(|name| message.starts_with("unknown field") && !message.contains(name));
+    missing.fold(message.to_owned(), |message, name| format!("{message}, {name}"))
 }
 
 /// Whether the unknown field of a message, if it names one, looks like a setting. Anything else may be a token.

@@ -62,7 +62,9 @@ pub(super) struct Mix {
 }
 
 fn read(path: &Path) -> anyhow::Result<File> {
-    let file: File = toml::from_str(text::decode(&std::fs::read(path)?)?)?;
+    let file: File = toml::from_str(text::decode(&std::fs::read(path)?)?).map_err(|error| {
+        anyhow::anyhow!("{error}The sections are [[call]] and [[listen]], and placeholders need quotes")
+    })?;
     ensure!(
         !file.call.is_empty(),
         "it needs a section [[call]] with `type` and `action`"

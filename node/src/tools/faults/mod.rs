@@ -24,7 +24,7 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::time::Instant;
 
 use self::kinds::Fault;
-use self::report::{PAGE, Report};
+use self::report::{INTERRUPTED, PAGE, Report};
 use self::run::Run;
 use self::site::{Code, NODES, Site};
 
@@ -232,7 +232,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let failure = tokio::select! {
         ended = Box::pin(run.all()) => ended.err().map(|error| format!("{error:#}")),
         () = Box::pin(run.calls.follow(site, run.began)) => unreachable!("it follows without end"),
-        _ = asked_to_end() => Some("the run was interrupted".to_owned()),
+        _ = asked_to_end() => Some(INTERRUPTED.to_owned()),
     };
     site.end().await;
 

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::run::Run;
 
 pub(super) const PAGE: &str = "report.html";
+pub(super) const INTERRUPTED: &str = "the run was interrupted before its check";
 
 pub(super) fn line(span: &Span) -> String {
     format!("{:7.1} s  {}: {}", span.from, span.kind, span.text)
@@ -23,15 +24,15 @@ pub(super) struct Report<'a> {
 
 impl Report<'_> {
     fn title(&self) -> String {
-        let verdict = if self.failure.is_some() {
-            "Failed"
-        } else {
-            "Passed"
+        let verdict = match self.failure.as_deref() {
+            None => "Passed",
+            Some(INTERRUPTED) => "Interrupted",
+            Some(_) => "Failed",
         };
+        let (faults, calls) = (self.run.spans.borrow().len(), grouped(self.run.calls.succeeded()));
         format!(
-            "{verdict} after {} faults and about {} calls",
-            self.run.spans.borrow().len(),
-            grouped(self.run.calls.succeeded())
+            "{verdict} after {faults} fault{} and about {calls} calls",
+            if faults == 1 { "" } else { "s" }
         )
     }
 

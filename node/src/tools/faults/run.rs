@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -54,12 +54,13 @@ impl Run<'_> {
             .into_iter()
             .try_for_each(|node| self.site.start_node(node))?;
         self.site.recover().await.context("the cluster does not start")?;
+        say("the load runs");
         let (load, length) = (
             Group(self.site.shell("load", &self.args.load)?),
             Duration::from_secs_f64(self.args.minutes * 60.0),
         );
         let has_begun = tokio::select! {
-            has_begun = self.next_call(FIRST_CALL_MAX) => has_begun,
+            has_begun = self.next_call(length.clamp(FIRST_CALL_MAX / 3, FIRST_CALL_MAX)) => has_begun,
             _ = load.0.wait() => self.calls.succeeded() > 0 || self.next_call(QUIET).await,
         };
         let began = Instant::now();
@@ -77,17 +78,13 @@ impl Run<'_> {
         load.0.stop_group(sleep(STOP_MAX)).await;
         let status = load.0.wait().await;
         drop(load);
+        ensure!(has_begun, self.with_output("load", "the load did nothing: no call at CLINCH_ENDPOINT has succeeded. Your actors come from --program, or from the command after `--`"));
         let was_stopped = status.signal().is_some() || status.code() == Some(128 + libc::SIGTERM);
         ensure!(
             status.success() || !has_ended && was_stopped,
-            self.ended("load", status, ". It must go on after errors that faults cause")
-        );
-        ensure!(
-            has_begun,
-            self.ended(
+            self.with_output(
                 "load",
-                status,
-                ", and did nothing: no call at CLINCH_ENDPOINT has succeeded"
+                &format!("the load has failed ({status}). It must go on after errors that faults cause")
             )
         );
 
@@ -102,7 +99,10 @@ impl Run<'_> {
         let status = timeout(CHECK_MAX, check.0.wait())
             .await
             .map_err(|_| anyhow!("the check has not ended within {CHECK_MAX:?}"))?;
-        ensure!(status.success(), self.ended("check", status, ""));
+        ensure!(
+            status.success(),
+            self.with_output("check", &format!("the check has failed ({status})"))
+        );
         ensure!(
             loaded >= planned / 2,
             "the check holds, but the load was at work for only {} of {} s. It must make calls until it gets SIGTERM",
@@ -112,14 +112,11 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn ended(&self, name: &str, status: ExitStatus, more: &str) -> String {
+    fn with_output(&self, name: &str, text: &str) -> String {
         let output = Some(tail(&self.site.log(name)))
             .filter(|lines| !lines.is_empty())
-            .map(|lines| format!(". Its last lines:\n{lines}"));
-        format!(
-            "the {name} has ended ({status}){more}{}",
-            output.unwrap_or_default()
-        )
+            .map(|lines| format!(". The end of {name}.log:\n{lines}"));
+        format!("{text}{}", output.unwrap_or_default())
     }
 
     /// Whether a call succeeds within this time.
