@@ -4,6 +4,7 @@
 //! Not here: measuring the memory, and the calls that wait for it (`clinch`).
 
 use std::cmp::Reverse;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use clinch_types::keyed::KeyedOp;
@@ -17,6 +18,10 @@ use crate::{Activation, Context};
 pub(crate) const AWAKE_MIN: usize = 2;
 /// The pause after a search for idle actors, for each awake one.
 const SEARCH_PAUSE: Duration = Duration::from_micros(2);
+
+/// Actors that may be in their first turns while memory is short, besides an eighth of the awake ones, and for how long each counts.
+const STARTING_MIN: usize = 8;
+const STARTING_MAX: Duration = Duration::from_millis(250);
 
 /// The memory of a node.
 pub trait Memory: Send + Sync {
@@ -63,6 +68,32 @@ pub(crate) fn refusal(context: &Context) -> ActorError {
         context.node
     );
     ActorError::new(group::GUARD, code::OVERLOADED, message)
+}
+
+/// The actors that have woken while memory is short. What they need shows only when their turns run, which may be on other threads.
+#[derive(Default)]
+pub(crate) struct Starting(VecDeque<(ActorId, Instant)>);
+
+impl Starting {
+    pub(crate) fn add(&mut self, id: ActorId, now: Instant) {
+        while self
+            .0
+            .pop_front_if(|(_, since)| now >= *since + STARTING_MAX)
+            .is_some()
+        {}
+        self.0.push_back((id, now));
+    }
+
+    /// Whether a further wake must wait for them.
+    pub(crate) fn are_many(&mut self, actors: &Actors, now: Instant) -> bool {
+        let most = STARTING_MIN + actors.len() / 8;
+        if self.0.len() >= most {
+            self.0.retain(|(id, since)| {
+                now < *since + STARTING_MAX && actors.get(id).is_some_and(|actor| !actor.idle())
+            });
+        }
+        self.0.len() >= most
+    }
 }
 
 /// The actors of a shard that sleep next.

@@ -18,6 +18,7 @@ use super::Shard;
 use super::repair::Repair;
 use super::turns::TurnFor;
 use crate::diagnostics::misreads::Misread;
+use crate::memory::Pressure;
 use crate::runtime::hooks::start_up;
 use crate::runtime::run::panic_text;
 use crate::store::keys::{self, ActorRecord, KeyHash};
@@ -157,6 +158,9 @@ impl Shard {
             busy: None,
         };
         self.actors.insert(id, actor);
+        if self.context.memory.pressure() > Pressure::Low {
+            self.starting.add(id, self.clock.read());
+        }
     }
 
     /// Runs the hooks of the start. An actor without a `state` is created.

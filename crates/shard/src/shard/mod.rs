@@ -54,7 +54,7 @@ use crate::durable::pages::Pages;
 use crate::durable::pauses::Pauses;
 use crate::durable::queue_waiters::QueueWaiters;
 use crate::durable::schedules::Schedules;
-use crate::memory::EarlySleep;
+use crate::memory::{EarlySleep, Starting};
 use crate::overview::CallCounts;
 use crate::regions::copies::CopiesState;
 use crate::regions::moves::Moves;
@@ -88,6 +88,7 @@ pub struct Shard {
     slices: Slices,
     wakes: Wakes,
     early_sleep: EarlySleep,
+    starting: Starting,
     schedules: Schedules,
     queue_waiters: QueueWaiters,
     outbox: Outbox,
@@ -137,6 +138,7 @@ impl Shard {
             slices: Slices::default(),
             wakes: Wakes::default(),
             early_sleep: EarlySleep::default(),
+            starting: Starting::default(),
             schedules: Schedules::default(),
             queue_waiters: QueueWaiters::default(),
             outbox: Outbox::new(context.clone(), ownership, quiet.resumed()),

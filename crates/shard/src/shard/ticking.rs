@@ -85,6 +85,7 @@ impl Shard {
     pub fn make_room(&mut self) -> bool {
         match self.context.memory.pressure() {
             Pressure::Low => {}
+            Pressure::High if self.starting.are_many(&self.actors, self.clock.read()) => return false,
             Pressure::High => self.sleep_early(1, 0),
             Pressure::Full => {
                 self.sleep_early(self.actors.len() / 8, 0);
