@@ -10,6 +10,8 @@ customer() {
 		from=$((RANDOM % 8)) to=$((RANDOM % 8)) amount=$((RANDOM % 100 + 1)) id="$1-$((++attempt))"
 		until curl -fsS --noproxy '*' --max-time 5 -o /dev/null -d "{\"args\": [\"$id\", \"$to\", $amount]}" \
 			"$CLINCH_ENDPOINT/gateway/account/action/pay?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key=$from"; do
+			# curl cannot connect only if `clinch faults` has ended.
+			[ $? != 7 ] || exit 1
 			[ "$flag" != --without-key ] || id="$1-$((++attempt))"
 			sleep 0.1
 		done

@@ -495,3 +495,25 @@ fn restarted_node_is_not_ready_before_it_has_reached_another() -> anyhow::Result
     sim.heal();
     sim.settle(Duration::from_secs(30))
 }
+
+#[test]
+fn a_fault_test_is_no_pass_if_an_operation_panics_or_none_succeeds() {
+    let test = || clinch::simulate::FaultTest::<()>::new(clinch::cli::actors::registry());
+    let panics = test()
+        .operation(|_| async { panic!("out of stock") })
+        .check(|_| async { Ok(()) });
+    assert!(
+        panics
+            .unwrap_err()
+            .to_string()
+            .starts_with("seed 0: an operation has failed: out of stock")
+    );
+    let fails = test()
+        .operation(|_| async { Err(clinch::Error::user("closed", "the shop is closed").into()) })
+        .check(|_| async { Ok(()) });
+    let error = fails.unwrap_err().to_string();
+    assert!(
+        error.contains("nothing was tested") && error.contains("the shop is closed"),
+        "{error}"
+    );
+}

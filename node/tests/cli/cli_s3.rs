@@ -257,3 +257,26 @@ fn bucket_that_has_answered_outlasts_an_outage() {
         },
     );
 }
+
+#[test]
+#[ignore = "needs SeaweedFS"]
+fn node_takes_backups_to_a_bucket_with_the_keys_of_init() {
+    let (store, nodes) = (Seaweed::start(), Nodes::new());
+    stdout_of(
+        store.port,
+        &format!(
+            "init {}/shop 192.0.2.1 --backup s3://backups/shop",
+            nodes.dir.path().display()
+        ),
+    );
+    let config = nodes.configure(
+        1,
+        "cluster.replicas = 1\nbackup = { target = 's3://backups/shop', keys = 'shop/backup.env' }",
+    );
+    let mut start = clinch(&["start", "--config", config.to_str().unwrap()]);
+    start.env_clear();
+    let node = Running::start_command(start, nodes.dir.path().join("1.log"));
+    nodes.wait_for(1, "/cluster/settings/backup", 200, "\"lastCut\":1");
+    assert!(stdout_of(store.port, "backup verify s3://backups/shop").contains("is intact"));
+    assert!(!node.stderr().contains(SECRET));
+}

@@ -162,6 +162,11 @@ impl<L: Default + Send + 'static> FaultTest<L> {
             );
         }
         let counts = shared.counts.lock();
+        // The test harness shows it with `--nocapture`.
+        eprintln!(
+            "seed {seed} passes: {} operations have succeeded, and {} have failed",
+            counts.succeeded, counts.failed
+        );
         Ok(FaultReport {
             seed,
             succeeded: counts.succeeded,
