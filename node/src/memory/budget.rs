@@ -42,7 +42,9 @@ impl Budget {
     pub(super) fn pressure(self, used: u64) -> Pressure {
         // Calls and entries under way take about the same memory with any budget.
         let full = self.0 - (64 << 20).clamp(self.0 / 10, self.0 / 5);
-        if used >= full {
+        if used >= self.0 {
+            Pressure::Exceeded
+        } else if used >= full {
             Pressure::Full
         } else if used >= full - self.0 / 100 * 15 {
             Pressure::High

@@ -77,7 +77,7 @@ impl NodeMemory {
             let (pressure, (used_mib, budget_mib)) = (self.pressure(), self.mib());
             metrics::gauge!(MEMORY_USED).set((used_mib << 20) as f64);
             metrics::gauge!(MEMORY_BUDGET).set((budget_mib << 20) as f64);
-            if pressure == Pressure::Full && warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            if pressure >= Pressure::Full && warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                 warned = Some(Instant::now());
                 tracing::warn!(
                     used_mib,

@@ -39,8 +39,10 @@ pub enum Pressure {
     Low,
     /// Idle actors sleep early.
     High,
-    /// Also, sleeping actors wait.
+    /// Also, sleeping actors wait until nearly all others that can sleep have done so.
     Full,
+    /// All of it. Actors that cannot sleep keep others from waking, too.
+    Exceeded,
 }
 
 /// Whether this operation on a sleeping actor waits for memory. An operator can always inspect, move and destroy it.
@@ -102,9 +104,16 @@ pub(crate) struct EarlySleep {
     /// Each with the second of its last use. The last one is next.
     next: Vec<(u32, ActorId)>,
     no_search_before: Option<Instant>,
+    /// The actors that must stay awake, as far as the last search has shown.
+    pub(crate) pinned: usize,
 }
 
 impl EarlySleep {
+    /// The actors that may be awake at [`Pressure::Full`]. Caches may hold that much memory for good.
+    pub(crate) fn awake_max(&self) -> usize {
+        self.pinned + STARTING_MIN
+    }
+
     /// The idle actor that was used longest ago, unless that was after second `until`.
     pub(crate) fn pop(&mut self, actors: &Actors, until: u32, now: Instant) -> Option<ActorId> {
         if self.next.is_empty() && self.no_search_before <= Some(now) {
@@ -129,15 +138,16 @@ impl EarlySleep {
             .collect();
         idle.sort_unstable_by_key(|(used, size, _)| (*used, *size));
         self.next = idle.into_iter().map(|(used, _, id)| (used.0, id)).collect();
+        self.pinned = actors.iter().filter(|(_, actor)| is_pinned(actor)).count();
         self.no_search_before = Some(now + SEARCH_PAUSE * actors.len() as u32);
     }
 }
 
-fn may_sleep(actor: &Activation) -> bool {
+fn is_pinned(actor: &Activation) -> bool {
     let would_lose_state = actor.unsaved && !actor.must_save();
-    actor.actor_type.options().sleep_after.is_some()
-        && actor.idle()
-        && !actor.falls_asleep()
-        && !actor.life.is_held()
-        && !would_lose_state
+    actor.actor_type.options().sleep_after.is_none() || actor.life.is_held() || would_lose_state
+}
+
+fn may_sleep(actor: &Activation) -> bool {
+    !is_pinned(actor) && actor.idle() && !actor.falls_asleep()
 }

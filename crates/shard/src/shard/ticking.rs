@@ -32,7 +32,7 @@ impl Shard {
         match self.context.memory.pressure() {
             Pressure::Low => {}
             Pressure::High => self.sleep_early(self.actors.len() / 4, 2),
-            Pressure::Full => self.sleep_early(self.actors.len() / 4, 0),
+            Pressure::Full | Pressure::Exceeded => self.sleep_early(self.actors.len() / 4, 0),
         }
         self.actors.forget_sealed(self.clock.seconds());
         if !self.quiet.is_on() {
@@ -87,9 +87,14 @@ impl Shard {
             Pressure::Low => {}
             Pressure::High if self.starting.are_many(&self.actors, self.clock.read()) => return false,
             Pressure::High => self.sleep_early(1, 0),
-            Pressure::Full => {
+            pressure @ (Pressure::Full | Pressure::Exceeded) => {
                 self.sleep_early(self.actors.len() / 8, 0);
-                return self.actors.len() < AWAKE_MIN;
+                let most = if pressure == Pressure::Full {
+                    self.early_sleep.awake_max()
+                } else {
+                    AWAKE_MIN
+                };
+                return self.actors.len() < most;
             }
         }
         true
@@ -103,7 +108,9 @@ impl Shard {
             let Some(id) = self.early_sleep.pop(&self.actors, until, now) else {
                 return;
             };
-            if !self.kept_awake(id) {
+            if self.kept_awake(id) {
+                self.early_sleep.pinned += 1;
+            } else {
                 self.enqueue(id, Work::Sleep);
             }
         }

@@ -45,6 +45,12 @@ struct Resident;
 impl Resident {
     #[action]
     fn ping(&self) {}
+
+    #[action]
+    fn nap(&mut self, c: &Ctx<Self>) -> Result<()> {
+        c.sleep();
+        c.me().ping().after(SECOND * 10).map(drop)
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,11 +97,26 @@ async fn short_of_memory_idle_actors_sleep_and_their_schedules_wait() {
             .is("actor", "not_active")
     );
 
-    engine.set_pressure(Pressure::Full);
+    engine.set_pressure(Pressure::Exceeded);
     sleep(SECOND * 60).await;
     residents[0].ping().if_active().await.unwrap();
     engine.set_pressure(Pressure::Low);
     sleep(SECOND).await;
     // Only the schedule can have woken it, and only now.
     assert_eq!(tenant.count().if_active().await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn within_the_budget_actors_that_never_sleep_keep_no_other_from_waking() {
+    let engine = Engine::start(Registry::new().actor::<Resident>());
+    for key in 0..20 {
+        engine.get::<Resident>(key.to_string()).ping().await.unwrap();
+    }
+    let sleeper = engine.get::<Resident>("sleeper");
+    sleeper.nap().await.unwrap();
+    engine.set_pressure(Pressure::Full);
+    sleep(SECOND).await;
+    assert!(sleeper.ping().if_active().await.is_err());
+    sleep(SECOND * 20).await;
+    sleeper.ping().if_active().await.unwrap();
 }

@@ -76,7 +76,10 @@ pub(super) fn unpack(input: impl Read) -> anyhow::Result<(Manifest, Files)> {
         }
         (files.remove(DIGEST)? == digest(&files)).then_some(files)
     };
-    let files = read().context("the input is damaged, or is no bundle: give one of the files node-N.tar that `clinch init` has written")?;
+    let files = read().context(
+        "the input is damaged, or is no bundle: \
+                 give one of the files node-N.tar that `clinch init` has written",
+    )?;
     let file = |name: &str| {
         files
             .get(name)

@@ -98,7 +98,13 @@ pub(super) fn host(given: &str) -> Result<String, String> {
 impl Cluster {
     pub(crate) fn read(dir: &Path) -> anyhow::Result<Self> {
         let path = dir.join(CLUSTER);
-        let text = read(&path)?.with_context(|| format!("{} does not exist: --cluster and CLINCH_CLUSTER take the folder that `clinch init` has written", path.display()))?;
+        let text = read(&path)?.with_context(|| {
+            format!(
+                "{} does not exist: \
+                 --cluster and CLINCH_CLUSTER take the folder that `clinch init` has written",
+                path.display()
+            )
+        })?;
         let cluster: Self = toml::from_str(&text).with_context(|| path.display().to_string())?;
         cluster.check().with_context(|| path.display().to_string())?;
         Ok(cluster)

@@ -65,7 +65,12 @@ impl Machine {
             rustix::process::geteuid().is_root(),
             "this command needs root: run it with sudo"
         );
-        let user = output("id", &["-u", &name]).with_context(|| format!("the user {name} is missing: install the package, or run `useradd --system --user-group {name}`"))?;
+        let user = output("id", &["-u", &name]).with_context(|| {
+            format!(
+                "the user {name} is missing: install the package, \
+                 or run `useradd --system --user-group {name}`"
+            )
+        })?;
         let (etc, wanted) = (Path::new("/etc").join(&name), manifest.identity());
         let (config, mut data) = (
             etc.join(format!("{name}.toml")),

@@ -61,8 +61,12 @@ fn read_bundle(args: &Args) -> anyhow::Result<(Manifest, Files)> {
 
 fn check_machine(name: String, manifest: &Manifest, args: &Args) -> anyhow::Result<Machine> {
     let (machine, host) = (Machine::claim(name, manifest)?, &manifest.member().host);
-    std::net::UdpSocket::bind((host.as_str(), 0)).with_context(|| format!(
-"this bundle is for {host}, which is no address of this machine. Take its own bundle; behind NAT, give `clinch init` the private addresses"))?;
+    std::net::UdpSocket::bind((host.as_str(), 0)).with_context(|| {
+        format!(
+            "this bundle is for {host}, which is no address of this machine. \
+                 Take its own bundle; behind NAT, give `clinch init` the private addresses"
+        )
+    })?;
     if !args.no_start {
         output("systemctl", &["daemon-reload"])
             .context("systemd does not answer. With --no-start, you can start the node in another way")?;
@@ -116,8 +120,13 @@ async fn install(
         .validate()
         .context(config.clone())?;
     let mut problems = config_check::problems(&settings.node, &settings.tuning, SystemClock.wall());
-    problems.extend(peers.iter().filter_map(|peer| Some(format!(
-"UDP port {NODE_PORT} of {} is blocked: node {} answers this machine over TCP, but not over UDP. Allow that port between all nodes", peer.blocked?.host, peer.member.id))));
+    problems.extend(peers.iter().filter_map(|peer| {
+        Some(format!(
+            "UDP port {NODE_PORT} of {} is blocked: node {} answers this machine over TCP, but \
+                 not over UDP. Allow that port between all nodes",
+            peer.blocked?.host, peer.member.id
+        ))
+    }));
     ensure!(
         problems.is_empty(),
         "{}\nThe files are installed. Run this command again when that is repaired",

@@ -110,9 +110,19 @@ impl Resources {
                 ),
             )
         } else if self.nodes.is_empty() {
-            ("unknown", "Unknown, because the nodes have not reported their use. That needs an admin token, and nodes of this release.".to_owned())
+            (
+                "unknown",
+                "Unknown, because the nodes have not reported their use. \
+                 That needs an admin token, and nodes of this release."
+                    .to_owned(),
+            )
         } else {
-            ("callers", "Neither CPU nor disk of the nodes. Raise --callers. If that does not help, the calls wait for their actors or runners.".to_owned())
+            (
+                "callers",
+                "Neither CPU nor disk of the nodes. Raise --callers. \
+                 If that does not help, the calls wait for their actors or runners."
+                    .to_owned(),
+            )
         };
         Limit { kind, text }
     }

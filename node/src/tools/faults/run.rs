@@ -78,7 +78,14 @@ impl Run<'_> {
         load.0.stop_group(sleep(STOP_MAX)).await;
         let status = load.0.wait().await;
         drop(load);
-        ensure!(has_begun, self.with_output("load", "the load did nothing: no call at CLINCH_ENDPOINT has succeeded. Your actors come from --program, or from the command after `--`"));
+        ensure!(
+            has_begun,
+            self.with_output(
+                "load",
+                "the load did nothing: no call at CLINCH_ENDPOINT has succeeded. \
+                 Your actors come from --program, or from the command after `--`"
+            )
+        );
         let was_stopped = status.signal().is_some() || status.code() == Some(128 + libc::SIGTERM);
         ensure!(
             status.success() || !has_ended && was_stopped,
