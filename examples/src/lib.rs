@@ -105,4 +105,16 @@ mod guides {
     struct Testing;
     #[doc = include_str!("../../docs/guide/patterns.md")]
     struct Patterns;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/setup.md")]
+    struct Setup;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/bench.md")]
+    struct Bench;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/faults.md")]
+    struct Faults;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/bank.md")]
+    struct Bank;
 }

@@ -44,7 +44,7 @@ struct Resident;
 #[clinch::actor(name = "resident", sleep_after = "never")]
 impl Resident {
     #[action]
-    fn ping(&self) {}
+    fn ping(&mut self) {}
 
     #[action]
     fn nap(&mut self, c: &Ctx<Self>) -> Result<()> {
