@@ -70,7 +70,7 @@ impl Signals {
     /// instead. A node recovers from an end at any moment.
     ///
     /// # Errors
-    /// As [`Signals::listen`].
+    /// The system has refused to install a signal handler.
     pub(crate) async fn unless_stopped<T>(&mut self, part: impl Future<Output = T>) -> io::Result<Option<T>> {
         let (watcher, mut same) = (Tasks::default(), Self::listen()?);
         let _ends_watcher = watcher.stop().clone().drop_guard();
@@ -94,7 +94,7 @@ const STOPPED_EARLY: &str = "a signal has stopped this node during its start";
 /// Waits for a signal to stop.
 ///
 /// # Errors
-/// As [`Signals::listen`].
+/// The system has refused to install a signal handler.
 pub async fn asked_to_end() -> io::Result<()> {
     Signals::listen()?.next().await;
     Ok(())
