@@ -89,9 +89,14 @@ impl Clock for SystemClock {
     fn suspended(&self) -> Duration {
         since_boot(libc::CLOCK_BOOTTIME).saturating_sub(since_boot(libc::CLOCK_MONOTONIC))
     }
+
+    #[cfg(target_os = "macos")]
+    fn suspended(&self) -> Duration {
+        since_boot(libc::CLOCK_MONOTONIC_RAW).saturating_sub(since_boot(libc::CLOCK_UPTIME_RAW))
+    }
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(any(target_os = "linux", target_os = "macos"))]
 #[expect(
     unsafe_code,
     reason = "the standard library can read only one of these clocks"
@@ -103,7 +108,7 @@ fn since_boot(clock: libc::clockid_t) -> Duration {
     };
     // SAFETY: `time` is valid for writes for the whole call.
     let failed = unsafe { libc::clock_gettime(clock, &raw mut time) } != 0;
-    // Both clocks exist since Linux 2.6.39, and neither is ever negative.
+    // The clocks exist since Linux 2.6.39 and macOS 10.12, and none is ever negative.
     if failed {
         Duration::ZERO
     } else {

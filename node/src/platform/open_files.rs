@@ -4,6 +4,8 @@
 /// Handles in addition to those of the gateway's connections: files of the store, sockets between nodes, and the
 /// runtime.
 const OTHERS: u64 = 512;
+/// macOS may refuse a higher limit, whatever the hard one is.
+const OPEN_MAX_OF_MACOS: u64 = 10_240;
 
 /// Raises the limit of open files as far as needed for `connections`. Logs a warning when the system allows less.
 ///
@@ -65,6 +67,7 @@ pub fn raise(needed: u64) -> std::io::Result<u64> {
     // can continue to open files.
     match unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } {
         0 => Ok(limit.rlim_cur),
+        _ if cfg!(target_os = "macos") && needed > OPEN_MAX_OF_MACOS => raise(OPEN_MAX_OF_MACOS),
         _ => Ok(before),
     }
 }

@@ -8,8 +8,12 @@ use anyhow::{Context as _, ensure};
 /// Compiles the library into a folder.
 ///
 /// # Errors
-/// When this machine has no C compiler.
+/// When this machine has no C compiler, or this program would ignore `LD_PRELOAD`.
 pub fn build(dir: &Path) -> anyhow::Result<PathBuf> {
+    ensure!(
+        cfg!(all(target_os = "linux", not(target_feature = "crt-static"))),
+        "faults of disks and clocks need a dynamically linked program on Linux, as `cargo build` makes it"
+    );
     let (source, library) = (dir.join("disk.c"), dir.join("disk.so"));
     ensure!(
         !library.to_string_lossy().contains([' ', ':']),

@@ -152,10 +152,15 @@ extern "C" fn on_exit() {
 }
 
 extern "C" fn on_fault(signal: libc::c_int, info: *mut libc::siginfo_t, context: *mut libc::c_void) {
-    // SAFETY: the system passes a valid `siginfo_t`. It has the id of the sender if its code is not positive.
-    let (is_sent, is_foreign) = unsafe {
-        let is_sent = (*info).si_code <= 0;
-        (is_sent, is_sent && (*info).si_pid() != libc::getpid())
+    // SAFETY: the system passes a valid `siginfo_t`. On Linux it has the id of the sender if its code is not positive.
+    let (may_be_sent, is_foreign) = unsafe {
+        if cfg!(target_os = "linux") {
+            let is_sent = (*info).si_code <= 0;
+            (is_sent, is_sent && (*info).si_pid() != libc::getpid())
+        } else {
+            // On macOS the code does not tell a sent signal from a fault. A sender that is not known is 0.
+            (true, ![0, libc::getpid()].contains(&(*info).si_pid()))
+        }
     };
     // The code on this thread is not to blame for a signal of another process.
     if signal == libc::SIGABRT && !is_foreign {
@@ -190,7 +195,7 @@ extern "C" fn on_fault(signal: libc::c_int, info: *mut libc::siginfo_t, context:
         libc::sigaction(signal, &raw const default, ptr::null_mut());
     }
     // Otherwise the failed code runs again, fails again, and ends the process.
-    if is_sent {
+    if may_be_sent {
         end_by(signal);
     }
 }

@@ -51,7 +51,7 @@ impl Source {
             .with_context(|| {
                 format!(
                     "the crates of Clinch are not in {}. Install the package or the archive of Clinch, or name a clone of its \
-                     repository with --source DIR",
+                     repository with --source DIR. For a TypeScript project, add --lang typescript",
                     installed.display()
                 )
             })
@@ -107,12 +107,12 @@ impl Source {
 /// Unpacks a crate, and points its dependencies on other crates of Clinch to the folders beside it.
 fn unpack(file: &Path, folder: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(folder)?;
-    // With `--touch`, Cargo notices when these files replace those of an earlier release.
+    // With `-m`, Cargo notices when these files replace those of an earlier release.
     let tar = Command::new("tar")
         .args([
             "--extract",
             "--gzip",
-            "--touch",
+            "-m",
             "--no-same-owner",
             "--strip-components=1",
             "--file",
