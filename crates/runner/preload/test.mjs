@@ -655,12 +655,23 @@ async function testKills(prefix, cases, runner, options) {
 
 // ---- Loading ----
 
-/** Runs before the preload, and takes a method out of the native module. */
-const OTHER_VERSION = importOption(`
+/** Runs before the preload, and changes the module `native`. */
+const otherVersion = (change) => importOption(`
   const dlopen = process.dlopen;
   process.dlopen = (module, ...rest) => {
     dlopen(module, ...rest);
-    delete module.exports.ActorContext?.prototype.requestSaveAndWait;
+    const native = module.exports;
+    if (native.ActorContext) { ${change} }
+  };`);
+const OTHER_VERSION = otherVersion("delete native.ActorContext.prototype.requestSaveAndWait");
+const WITHOUT_STORES = otherVersion(`
+  for (const type of ["Kv", "Queue", "QueueMessage"]) delete native[type];
+  for (const method of ["kv", "queue"]) delete native.ActorContext.prototype[method];`);
+/** Runs after the preload. */
+const LATER_NUMBER = otherVersion(`
+  const { serve } = native.CoreRegistry.prototype;
+  native.CoreRegistry.prototype.serve = function (config) {
+    return serve.call(this, { ...config, serverlessPackageVersion: "9.0.0" });
   };`);
 
 const loading = {
@@ -670,6 +681,21 @@ const loading = {
     const sentences = runner.lines.filter((text) => text.startsWith("clinch:"));
     assert.equal(sentences.length, 1);
     assert.match(sentences[0], /requestSaveAndWait.*3\.0\.0 or 2\.3\.19.*--no-preload/);
+  },
+  async "a version whose KV cannot be wrapped is refused"() {
+    const runner = startRunner(`${otherVersion("delete native.Kv")} ${PRELOAD}`);
+    assert.equal((await runner.ended)[0], 1);
+    assert.match(runner.lines.join(), /lacks Kv;/);
+  },
+  async "a later version without KV and queues runs, and is called untested"() {
+    const runner = await connectRunner(`${WITHOUT_STORES} ${PRELOAD} ${LATER_NUMBER}`);
+    try {
+      await open("callee", "of a later version");
+      assert.ok(await isListedAsDurable());
+      assert.equal(runner.lines.filter((text) => text.includes("untested with RivetKit 9.0.0")).length, 1);
+    } finally {
+      await kill(runner);
+    }
   },
   async "a program without RivetKit and its worker run as ever"() {
     const program = `
