@@ -47,3 +47,23 @@ jobs:
         with:
           name: logs
           path: ${{ runner.temp }}/tmp.*/*.log
+
+  # The gate builds only for Linux with glibc.
+  other-systems:
+    strategy:
+      matrix:
+        include:
+          - { target: x86_64-unknown-linux-musl, machine: ubuntu-24.04 }
+          - { target: aarch64-apple-darwin, machine: macos-15 }
+    runs-on: ${{ matrix.machine }}
+    timeout-minutes: 30
+    env:
+      RUSTUP_TOOLCHAIN: "1.95"
+      CARGO_BUILD_TARGET: ${{ matrix.target }}
+    steps:
+      - uses: actions/checkout@v4
+      - if: runner.os == 'Linux'
+        run: sudo apt-get update && sudo apt-get install --yes musl-tools
+      - run: |
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$CARGO_BUILD_TARGET"
+          cargo check --locked --bin clinch --features s3,sql

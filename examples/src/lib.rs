@@ -58,6 +58,10 @@ mod guides {
     struct TypeScript;
     #[doc = include_str!("../../docs/guide/runners.md")]
     struct Runners;
+    #[doc = include_str!("../../docs/guide/npm.md")]
+    struct Npm;
+    #[doc = include_str!("../../docs/guide/developing.md")]
+    struct Developing;
     /// Has no Rust code: the documentation of `clinch::otlp` has the example.
     #[doc = include_str!("../../docs/guide/traces.md")]
     struct Traces;

@@ -31,8 +31,9 @@ Usage: cargo xtask <command>
   fuzz [PART] [--seconds N] [--keep]        fuzz each decoder whose name contains PART for N seconds (default 10); failing
                                             inputs are added to crates/fuzz/corpus, with --keep also inputs with new branches
   docs                                      build the manual into target/book/html and check its links; needs mdBook
-  package [--program FILE] [--out DIR]      build the program with the profile production, and make a Debian package and an
-          [--version VERSION]               archive in DIR (default target/dist). --program takes one that is already built
+  package [--program FILE] [--out DIR]      build the program with the profile production, and write npm archives to DIR (default
+          [--version VERSION] [--static]    target/dist), on Linux also a Debian package and an archive. --program takes one
+                                            that is already built; --static links it with musl
 
 Steps of check, in order: fmt, tidy, clippy, test, sim, doctest, doc, deny (licences, pinned versions), advisories.
 advisories needs the network and cargo-deny, and runs only when named with --only.

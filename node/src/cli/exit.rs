@@ -20,6 +20,8 @@ pub enum Kind {
     Removed,
     /// The cluster refuses the node, also after a restart. The operator has chosen the exit code.
     Refused(u8),
+    /// The command of `clinch test` has ended with this exit code.
+    OfCommand(u8),
 }
 
 impl From<Kind> for ExitCode {
@@ -29,7 +31,7 @@ impl From<Kind> for ExitCode {
             Kind::Usage => 2,
             Kind::Unavailable => 3,
             Kind::Removed => 4,
-            Kind::Refused(code) => code,
+            Kind::Refused(code) | Kind::OfCommand(code) => code,
         })
     }
 }

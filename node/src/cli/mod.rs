@@ -67,6 +67,7 @@ struct Cli {
 enum Command {
     New(new::Args),
     Dev(dev::Args),
+    Test(commands::test::Args),
     Up(up::Args),
     Demo(demo::Args),
     Init(deploy::init::Args),
@@ -169,6 +170,7 @@ fn run(arguments: &ArgMatches, app: App, extension: Extension) -> Outcome {
         match command {
             Command::New(args) => new::run(&args),
             Command::Dev(args) => Box::pin(dev::run(args, app)).await,
+            Command::Test(args) => Box::pin(commands::test::run(args, app)).await,
             Command::Up(args) => Box::pin(up::run(args)).await,
             Command::Demo(args) => Box::pin(demo::run(args)).await,
             Command::Start(args) => Box::pin(start::run(args, app)).await,

@@ -7,6 +7,7 @@ fn every_command_has_help_with_an_example() {
     let commands: &[&[&str]] = &[
         &["new"],
         &["dev"],
+        &["test"],
         &["up"],
         &["demo"],
         &["start"],

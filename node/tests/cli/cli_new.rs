@@ -87,6 +87,39 @@ fn new_removes_its_files_when_a_crate_is_damaged() {
 }
 
 #[test]
+fn new_names_each_npm_archive_by_the_path_of_its_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let (project, source) = (dir.path().join("shop"), dir.path().to_str().unwrap());
+    let new = [
+        "new",
+        project.to_str().unwrap(),
+        "--lang",
+        "ts",
+        "--source",
+        source,
+    ];
+    let packages = [
+        ("clinch-linux-x64", "optionalDependencies"),
+        ("clinch-darwin-arm64", "optionalDependencies"),
+        ("clinch", "dependencies"),
+    ];
+    let file_of = |name| format!("{name}-{}.tgz", env!("CARGO_PKG_VERSION"));
+    for (name, _) in packages {
+        assert!(failure_of(&new, 2).contains(&file_of("clinch")));
+        std::fs::write(dir.path().join(file_of(name)), name).unwrap();
+    }
+    assert!(stdout_of(&new).contains("darwin-arm64, linux-x64"));
+    let read = |file: &str| std::fs::read_to_string(project.join(file)).unwrap();
+    let manifest: serde_json::Value = serde_json::from_str(&read("package.json")).unwrap();
+    assert_eq!(manifest["optionalDependencies"].as_object().unwrap().len(), 2);
+    for (name, kind) in packages {
+        let copy = format!("vendor/{}", file_of(name));
+        assert_eq!(manifest[kind][name], format!("file:{copy}"));
+        assert_eq!(read(&copy), name);
+    }
+}
+
+#[test]
 fn completions_and_typescript_projects_have_the_name_of_the_program() {
     let dir = tempfile::tempdir().unwrap();
     let own = dir.path().join("my-shop");
@@ -105,6 +138,7 @@ fn completions_and_typescript_projects_have_the_name_of_the_program() {
     assert!(said.contains("export PATH="), "{said}");
     let package = std::fs::read(dir.path().join("web/package.json")).unwrap();
     let package: serde_json::Value = serde_json::from_slice(&package).unwrap();
+    assert!(package["dependencies"]["clinch"].is_null());
     assert!(
         package["scripts"]["dev"]
             .as_str()

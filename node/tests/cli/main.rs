@@ -44,6 +44,7 @@ mod cli_setup;
 #[cfg(feature = "sql")]
 mod cli_sql;
 mod cli_storage;
+mod cli_test;
 mod cli_tools;
 mod cli_tutorial;
 

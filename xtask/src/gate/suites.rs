@@ -161,7 +161,7 @@ pub(super) static SUITES: [Suite; 19] = [
     },
     Suite {
         name: "packages",
-        about: "the Debian package and the archive, and the projects of clinch new, outside the repository",
+        about: "the Debian package and the archives, and the projects of clinch new, outside the repository",
         lane: Lane::Clients,
         uses_build: true,
         run: packages,

@@ -18,6 +18,7 @@ import regions from "./scenarios/regions.mjs";
 import tenants from "./scenarios/tenants.mjs";
 import up from "./scenarios/up.mjs";
 import upgrades from "./scenarios/upgrades.mjs";
+import web from "./scenarios/web.mjs";
 
 const { values: opt } = parseArgs({
 	options: {
@@ -105,7 +106,7 @@ async function runGroup(group, job) {
 }
 
 // The longest first.
-const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, bank, dev, tenants, orders, withRust, limits];
+const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, bank, dev, tenants, orders, withRust, web, limits];
 const score = new Score();
 if (opt.list) {
 	for (const { name } of groups.flatMap(chosen)) console.log(name);

@@ -20,7 +20,7 @@ use crate::platform::signals::Signals;
 use crate::{NodeConfig, Settings, Tuning};
 
 /// Timeout for the node to become ready. It does not wait for other nodes, but reads its data first.
-const READY_MAX: Duration = Duration::from_secs(60);
+pub(super) const READY_MAX: Duration = Duration::from_secs(60);
 
 /// Run one node, for development
 #[derive(Debug, clap::Args)]
@@ -56,17 +56,13 @@ pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
     let mut signals = Signals::listen()?;
     let dir = std::path::absolute(&args.dir)?;
     local::claim(&dir, local::Kind::Dev).usage()?;
-    let certs = dir.join("certs");
-    let ca = certificates::ensure_authority(&certs, "dev")?;
-    certificates::ensure_node(&certs, &ca, NodeId(1))?;
-    certificates::ensure_client(&certs, &ca, local::CLIENT)?;
-    let config = config(&dir, &args)?;
+    let settings = prepare(&dir, args.port, args.listen_port)?;
     if args.program.is_given() {
         app.registry = crate::cli::actors::without_examples(app.registry);
     }
     let mut names: Vec<String> = app.registry.types().map(|t| t.name().to_owned()).collect();
     let start = async {
-        let node = app.node(Settings::new(config, Tuning::default())).await?;
+        let node = app.node(settings).await?;
         Outcome::Ok(node.start().await?)
     };
     let Some(node) = signals.unless_stopped(start).await?.transpose()? else {
@@ -110,7 +106,16 @@ pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
     outcome
 }
 
-fn config(dir: &Path, args: &Args) -> anyhow::Result<NodeConfig> {
+/// Creates the certificates that a single node in `dir` lacks, and returns its settings.
+pub(super) fn prepare(dir: &Path, port: u16, listen_port: u16) -> anyhow::Result<Settings> {
+    let certs = dir.join("certs");
+    let ca = certificates::ensure_authority(&certs, "dev")?;
+    certificates::ensure_node(&certs, &ca, NodeId(1))?;
+    certificates::ensure_client(&certs, &ca, local::CLIENT)?;
+    Ok(Settings::new(config(dir, port, listen_port)?, Tuning::default()))
+}
+
+fn config(dir: &Path, port: u16, listen_port: u16) -> anyhow::Result<NodeConfig> {
     let text = |path: PathBuf| path.into_os_string().into_string().map(Value::String);
     let text = |path| text(path).map_err(|path| anyhow::anyhow!("the path {} is not UTF-8", path.display()));
     let mut cluster = Table::new();
@@ -121,10 +126,8 @@ fn config(dir: &Path, args: &Args) -> anyhow::Result<NodeConfig> {
     table.insert("node".into(), 1.into());
     table.insert("data-dir".into(), text(dir.join("data"))?);
     table.insert("cert-dir".into(), text(dir.join("certs"))?);
-    table.insert("listen".into(), format!("127.0.0.1:{}", args.listen_port).into());
-    let gateways = gateways(args.port)
-        .into_iter()
-        .map(|g| Value::String(g.to_string()));
+    table.insert("listen".into(), format!("127.0.0.1:{listen_port}").into());
+    let gateways = gateways(port).into_iter().map(|g| Value::String(g.to_string()));
     table.insert("gateway".into(), gateways.collect::<Vec<_>>().into());
     table.insert("cluster".into(), cluster.into());
     let config: NodeConfig = table.try_into()?;

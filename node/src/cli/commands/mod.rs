@@ -22,6 +22,7 @@ pub(crate) mod shard;
 mod split;
 pub(crate) mod start;
 pub(crate) mod status;
+pub(crate) mod test;
 pub(crate) mod tokens;
 #[cfg(feature = "typescript")]
 pub(crate) mod typescript;

@@ -32,6 +32,7 @@ use tokio::time::Instant;
 pub use crate::node::certificates::CLIENT;
 pub(crate) use files::{Kind, claim};
 pub use ports::Ports;
+pub(crate) use ports::free_port;
 use process::{Process, Signal};
 pub use regions::Regions;
 pub(crate) use regions::round_trip;

@@ -91,6 +91,11 @@ fn check(place: Place) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// A port that is free for both TCP and UDP.
+pub(crate) fn free_port() -> anyhow::Result<u16> {
+    Ok(free()?.gateway.port())
+}
+
 /// Finds a free port. No two nodes of this process get the same, even if neither has started yet.
 fn free() -> anyhow::Result<Place> {
     static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());

@@ -1,9 +1,10 @@
 //! `clinch new`: writes a project with one actor and one test.
 //!
 //! Invariants: no existing file is changed, and a failure leaves nothing behind.
-//! Not here: where a Rust project gets Clinch from (`source`). The folders `rust` and `typescript` have the files, with
+//! Not here: where a project gets Clinch from (`source`, `archives`). The folders `rust` and `typescript` have the files, with
 //! placeholders such as `__NAME__`.
 
+mod archives;
 mod source;
 
 use std::fs;
@@ -12,14 +13,18 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 
+use self::archives::Archives;
 use self::source::Source;
-use super::exit::{Failure, Outcome, ResultExt as _};
+use super::exit::{Outcome, ResultExt as _};
 use super::program_name;
 use super::terminal::print;
 use crate::config::file as config_file;
 
 /// The name also becomes that of a Debian package and of its user, which has at most this many characters.
 const NAME_MAX: usize = 32;
+
+/// The folder of a project for its copy of Clinch.
+const VENDOR: &str = "vendor";
 
 /// Names that Cargo or npm refuse, or that a dependency of the project has.
 const TAKEN: &str = "alloc build clinch core deps examples incremental node_modules proc-macro proc_macro rivetkit self serde std \
@@ -60,7 +65,7 @@ pub(crate) struct Args {
     /// Language of the actor
     #[arg(long, value_enum, ignore_case = true, default_value_t = Language::Rust)]
     lang: Language,
-    /// Clone of Clinch, or folder with its `.crate` files, for a Rust project; default: those of this program
+    /// Clone of Clinch, or folder with its `.crate` files, or with its npm archives for TypeScript; default: those of this program
     #[arg(long, value_name = "DIR", value_parser = config_file::path_argument())]
     source: Option<PathBuf>,
 }
@@ -72,35 +77,58 @@ enum Language {
     Typescript,
 }
 
+/// The language of a project, and where it gets Clinch from.
+enum Project {
+    Rust(Source),
+    Typescript(Archives),
+    /// Its scripts look for this program on the `PATH`.
+    TypescriptOnPath,
+}
+
+impl Project {
+    /// A sentence for the user.
+    fn about(&self, program: &str) -> String {
+        match self {
+            Self::Rust(source) => source.about(),
+            Self::Typescript(archives) => archives.about(),
+            Self::TypescriptOnPath => format!("Its scripts need the program `{program}` on the PATH."),
+        }
+    }
+}
+
 pub(crate) fn run(args: &Args) -> Outcome {
     let folder = std::path::absolute(&args.folder)?;
     let name = name_of(&folder).usage()?;
     let exists = exists_empty(&folder).usage()?;
-    let source = match (args.lang, &args.source) {
-        (Language::Rust, given) => Some(Source::find(given.as_deref()).usage()?),
-        (Language::Typescript, None) => None,
-        (Language::Typescript, Some(_)) => {
-            return Err(Failure::usage(
-                "--source is for Rust projects: a TypeScript project gets RivetKit from npm",
-            ));
-        }
+    let given = args.source.as_deref();
+    let project = match args.lang {
+        Language::Rust => Project::Rust(Source::find(given).usage()?),
+        Language::Typescript => Archives::find(given)
+            .usage()?
+            .map_or(Project::TypescriptOnPath, Project::Typescript),
     };
-    let program = program_name()?;
-    if let Err(error) = write(&folder, name, &program, source.as_ref()) {
+    let program = match project {
+        Project::Typescript(_) => "clinch".to_owned(),
+        _ => program_name()?,
+    };
+    let about = project.about(&program);
+    if let Err(error) = write(&folder, name, &program, &project) {
         undo(&folder, exists);
         return Err(error.context(format!("folder {}", folder.display())).into());
     }
     let cd = format!("cd {}", for_shell(&args.folder));
-    print(&match source {
-        Some(source) => format!(
-            "{name} is a new Rust project. {}\nNext:\n  {cd}\n  cargo test\n  cargo run -- dev",
-            source.about()
-        ),
-        None => format!(
-            "{name} is a new TypeScript project. It needs Node.js 22.18 or later.\nNext:\n  {}{cd}\n  npm install\n  npm test\n  \
-             npm run dev",
-            path_step(&program)?
-        ),
+    let typescript = |first_step: &str| {
+        format!(
+            "{name} is a new TypeScript project. It needs Node.js 22.18 or later.\n{about}\nNext:\n  {first_step}{cd}\n  npm install\n  \
+             npm test\n  npm run dev"
+        )
+    };
+    print(&match project {
+        Project::Rust(_) => {
+            format!("{name} is a new Rust project. {about}\nNext:\n  {cd}\n  cargo test\n  cargo run -- dev")
+        }
+        Project::Typescript(_) => typescript(""),
+        Project::TypescriptOnPath => typescript(&path_step(&program)?),
     })
 }
 
@@ -119,7 +147,9 @@ fn name_of(folder: &Path) -> anyhow::Result<&str> {
         );
     };
     ensure!(
-        !TAKEN.split(' ').any(|taken| taken == name) && !source::is_crate(name),
+        !TAKEN.split(' ').any(|taken| taken == name)
+            && !source::is_crate(name)
+            && !archives::PLATFORMS.contains(&name),
         "{name:?} cannot name a project, because Cargo, npm or a dependency uses that name: choose another, such as `my-{name}`"
     );
     Ok(name)
@@ -136,18 +166,18 @@ fn exists_empty(folder: &Path) -> anyhow::Result<bool> {
     }
 }
 
-/// Writes a Rust project if there is a source, and otherwise one in TypeScript.
-fn write(folder: &Path, name: &str, program: &str, source: Option<&Source>) -> anyhow::Result<()> {
+fn write(folder: &Path, name: &str, program: &str, project: &Project) -> anyhow::Result<()> {
     fs::create_dir_all(folder)?;
-    let (files, clinch) = match source {
-        Some(source) => (&RUST[..], source.add_to(folder)?),
-        None => (&TYPESCRIPT[..], String::new()),
+    let (files, clinch) = match project {
+        Project::Rust(source) => (&RUST[..], toml::Value::String(source.add_to(folder)?).to_string()),
+        Project::Typescript(archives) => (&TYPESCRIPT[..], archives.add_to(folder)?),
+        Project::TypescriptOnPath => (&TYPESCRIPT[..], String::new()),
     };
-    let clinch = toml::Value::String(clinch).to_string();
     for (path, text) in files.iter().chain(&FAULTS) {
         let text = text
             .replace("__NAME__", name)
             .replace("__PROGRAM__", program)
+            .replace("__ABOUT__", &project.about(program))
             .replace("__CLINCH__", &clinch);
         let file = folder.join(path);
         fs::create_dir_all(file.parent().unwrap_or(folder))

@@ -9,11 +9,10 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
+use super::VENDOR;
+
 /// The crates that a project gets, without `clinch-`. Cargo also reads the optional ones.
 const PARTS: &str = "actor backup client gateway harness macros membership raft runner seams shard sim sql storage transport types";
-
-/// The folder of a project for its copies of the crates.
-const VENDOR: &str = "vendor";
 
 /// The code of Clinch on this machine.
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Programs with TypeScript actors as child processes: `clinch runner`, and the command after `--` of `dev` and `up`.
+//! Programs with TypeScript actors as child processes: `clinch runner`, and the command after `--` of `dev`, `up` and `test`.
 
 mod check;
 mod supervisor;
@@ -13,6 +13,7 @@ use clinch_types::text;
 pub(super) use self::supervisor::Supervisor;
 use super::deploy::folder::RUNNER_TOKEN;
 use super::exit::{Failure, Outcome};
+use super::local::process::Process;
 use super::remote;
 use super::terminal::{print, say};
 
@@ -85,6 +86,14 @@ impl Program {
             variables::add_preload(&mut command);
         }
         Ok(command)
+    }
+
+    /// Starts it as the command of `clinch test`. Call it on the main thread.
+    pub(super) fn start_tests(&self, endpoint: &str) -> Outcome<Process> {
+        let mut command = self.command(endpoint)?;
+        variables::replace_local_engine(&mut command, endpoint);
+        variables::isolate_tests(&mut command, endpoint);
+        Process::spawn(command.into()).map_err(|error| self.cannot_run(&error))
     }
 
     fn cannot_run(&self, error: &std::io::Error) -> Failure {

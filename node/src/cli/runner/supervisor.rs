@@ -164,6 +164,7 @@ impl Supervisor {
 
     fn spawn(&self, runner: &Runner) -> Outcome<Arc<Process>> {
         let mut command = self.program.command(&runner.gateway)?;
+        super::variables::replace_local_engine(&mut command, &runner.gateway);
         if self.is_json {
             command.stdout(std::io::stderr());
         }

@@ -1,4 +1,4 @@
-//! The variables that give a runner its preload, and that keep Rivet's engine from starting.
+//! The variables that give a runner its preload, that keep Rivet's engine from starting, and that isolate tests.
 //!
 //! They reach the runtime also through scripts and package managers.
 
@@ -10,6 +10,17 @@ use base64::Engine as _;
 
 // Linux allows 128 KiB for one variable. The rest is for the user's own options.
 const _: () = assert!(clinch_runner::PRELOAD.len() / 3 * 4 < 120 << 10);
+
+/// The variables besides the endpoints that choose a cluster, or a part of it.
+const OF_OTHER_CLUSTER: [&str; 7] = [
+    "CLINCH_CA_CERT",
+    "CLINCH_CLUSTER",
+    "CLINCH_TOKEN",
+    "RIVET_ENGINE",
+    "RIVET_NAMESPACE",
+    "RIVET_PUBLIC_TOKEN",
+    "RIVET_TOKEN",
+];
 
 /// As a URL a module needs no file, which another user could replace.
 fn url_of(module: &str) -> String {
@@ -72,4 +83,29 @@ pub(super) fn forbid_other_engine(command: &mut Command) {
     command
         .env("RIVET_RUN_SERVICES", "0")
         .env_remove("RIVET_RUN_ENGINE");
+}
+
+/// Leads a program that asks for Rivet's local engine to a node on this machine. The adapter for Next.js does under `next dev`.
+pub(super) fn replace_local_engine(command: &mut Command, endpoint: &str) {
+    // The preload then drops the option `startEngine`.
+    command.env("CLINCH_IS_LOCAL", "1");
+    // Without the preload and `RIVET_ENDPOINT`, RivetKit uses what listens on this port.
+    command.envs(
+        endpoint
+            .rsplit_once(':')
+            .map(|(_, port)| ("RIVET_RUN_ENGINE_PORT", port)),
+    );
+}
+
+/// Keeps tests away from the cluster that the user's variables name, and from each other's actors.
+pub(super) fn isolate_tests(command: &mut Command, endpoint: &str) {
+    for name in OF_OTHER_CLUSTER {
+        command.env_remove(name);
+    }
+    command.envs(["CLINCH_ENDPOINT", "RIVET_PUBLIC_ENDPOINT"].map(|name| (name, endpoint)));
+    let own = command.get_envs().find(|(name, _)| *name == "NODE_OPTIONS");
+    let rest = own.and_then(|(_, value)| value).map(OsString::from);
+    let mut options = OsString::from(format!("--import={} ", url_of(include_str!("setup-test.mjs"))));
+    options.extend(rest.or_else(|| std::env::var_os("NODE_OPTIONS")));
+    command.env("NODE_OPTIONS", options);
 }

@@ -97,7 +97,9 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
 ];
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 11] = [
+const OTHERS: [&str; 13] = [
+    "CLINCH_NPM_PACKAGE",
+    "CLINCH_IS_LOCAL",
     "CLINCH_CLUSTER",
     "CLINCH_FAULTS_DIR",
     "CLINCH_CA_CERT",

@@ -1,11 +1,14 @@
-//! `package`: builds the program, and makes the Debian package and the archive of Clinch.
+//! `package`: builds the program, and makes the Debian package, the archive and the npm archives of Clinch.
 //!
 //! Not here: what each package of a node has (`deploy/packages`, which programs of users share). This adds what only Clinch has:
 //! its documents, its licences, and the crates for `clinch new`.
 
+mod npm;
+
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value as Json;
@@ -15,6 +18,8 @@ use crate::{book, run};
 /// The features of the packaged program, beside the default ones.
 const FEATURES: &str = "s3,sql";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The licence of the C library in a static program.
+const MUSL_NOTICE: &str = "/usr/share/doc/musl/copyright";
 
 const COPYRIGHT: &str = "\
 Clinch is under the Apache License 2.0 or the MIT License, as you like. The first is in LICENSE-APACHE beside this file, and on Debian in
@@ -41,27 +46,36 @@ pub(crate) struct Options {
     program: Option<PathBuf>,
     out: Option<PathBuf>,
     version: Option<String>,
+    is_static: bool,
 }
 
 impl Options {
     pub(crate) fn parse(args: &[String]) -> Result<Self> {
         let mut options = Self::default();
-        for pair in args.chunks(2) {
-            let value = || pair.get(1).with_context(|| format!("{} needs a value", pair[0]));
-            match pair[0].as_str() {
+        let mut args = args.iter();
+        while let Some(flag) = args.next() {
+            let mut value = || args.next().with_context(|| format!("{flag} needs a value"));
+            match flag.as_str() {
+                "--static" => options.is_static = true,
                 "--program" => options.program = Some(std::path::absolute(value()?)?),
                 "--out" => options.out = Some(std::path::absolute(value()?)?),
                 "--version" => options.version = Some(value()?.clone()),
                 other => {
-                    bail!("package takes --program FILE, --out DIR and --version VERSION, not {other:?}")
+                    bail!(
+                        "package takes --static, --program FILE, --out DIR and --version VERSION, not {other:?}"
+                    )
                 }
             }
         }
+        ensure!(
+            !options.is_static || (cfg!(target_os = "linux") && options.program.is_none()),
+            "--static builds the program, so it needs Linux and no --program"
+        );
         Ok(options)
     }
 }
 
-/// Prints the paths of the two files. Returns whether they were made.
+/// Prints the paths of the files. Returns whether they were made.
 pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     if let Some(program) = &options.program {
         ensure!(program.is_file(), "--program {}: no such file", program.display());
@@ -81,30 +95,53 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     }
     let mit = fs::read_to_string(root.join("LICENSE-MIT"))?;
     fs::write(share.join("doc/clinch/copyright"), format!("{COPYRIGHT}\n{mit}"))?;
-    fs::write(share.join("doc/clinch/THIRD-PARTY"), third_party(root)?)?;
+    let notices = share.join("doc/clinch/THIRD-PARTY");
+    let mut text = third_party(root)?;
+    if options.is_static {
+        let musl = fs::read_to_string(MUSL_NOTICE)
+            .with_context(|| format!("--static needs {MUSL_NOTICE}: install musl-tools"))?;
+        writeln!(text, "\n== musl\n{musl}")?;
+    }
+    fs::write(&notices, text)?;
     // This needs no network, since `cargo metadata` has just fetched all dependencies.
     add_crates(root, &work, &share.join("clinch/crates"))?;
 
     let program = match &options.program {
         Some(program) => program.clone(),
-        None => {
-            let build = "build --locked --profile production --bin clinch --features";
-            let args: Vec<&str> = build.split(' ').chain([FEATURES]).collect();
-            ensure!(run::cargo(root, &args, &[])?, "the program could not be built");
-            target.join("production/clinch")
-        }
+        None => build(root, options.is_static)?,
     };
-    // The recipe names the package after the file.
-    std::os::unix::fs::symlink(program, work.join("clinch"))?;
-    let status = run::command(root, root.join("deploy/packages/build"))
-        .arg(work.join("clinch"))
-        .arg(options.version.as_deref().unwrap_or(VERSION))
-        .arg(options.out.clone().unwrap_or_else(|| target.join("dist")))
-        .arg(share)
-        .status()
-        .context("cannot start deploy/packages/build")?;
+    let out = options.out.clone().unwrap_or_else(|| target.join("dist"));
+    let mut is_made = true;
+    if cfg!(target_os = "linux") {
+        // The recipe names the package after the file.
+        std::os::unix::fs::symlink(&program, work.join("clinch"))?;
+        is_made = run::command(root, root.join("deploy/packages/build"))
+            .arg(work.join("clinch"))
+            .arg(options.version.as_deref().unwrap_or(VERSION))
+            .args([&out, &share])
+            .status()
+            .context("cannot start deploy/packages/build")?
+            .success();
+    }
+    if is_made {
+        npm::write(root, &program, &notices, &work.join("npm"), &out)?;
+    }
     fs::remove_dir_all(work)?;
-    Ok(status.success())
+    Ok(is_made)
+}
+
+/// Returns the path of the program.
+fn build(root: &Path, is_static: bool) -> Result<PathBuf> {
+    let musl = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
+    let build = "build --locked --profile production --bin clinch --features";
+    let mut args: Vec<&str> = build.split(' ').chain([FEATURES]).collect();
+    let mut target = run::target(root);
+    if is_static {
+        args.extend(["--target", &musl]);
+        target.push(&musl);
+    }
+    ensure!(run::cargo(root, &args, &[])?, "the program could not be built");
+    Ok(target.join("production/clinch"))
 }
 
 /// Takes only files that git knows, so that no token or key of this clone gets into the package.
@@ -199,9 +236,16 @@ fn dependencies(root: &Path, features: &[&str]) -> Result<Vec<(String, String)>>
 
 /// The output of a cargo command that must succeed.
 fn output(root: &Path, args: &[&str]) -> Result<String> {
-    let output = run::command(root, run::cargo_path()).args(args).output()?;
+    output_of(run::command(root, run::cargo_path()).args(args))
+}
+
+fn output_of(command: &mut Command) -> Result<String> {
+    let program = command.get_program().display().to_string();
+    let output = command
+        .output()
+        .with_context(|| format!("cannot start {program}"))?;
     let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "cargo {}: {}", args[0], said.trim());
+    ensure!(output.status.success(), "{program}: {}", said.trim());
     Ok(String::from_utf8(output.stdout)?)
 }
 
