@@ -20,8 +20,8 @@ use crate::directory::{Directory, Gossip, List, RunnerInfo};
 use crate::keyed::KeysInUse;
 use crate::pools::{PoolCache, PoolChange, Pools, Serverless, check_pool_name};
 use crate::protocol::{Close, TunnelId};
-use crate::serverless::{Requests, Web};
-use crate::socket::{Leaving, Sockets};
+use crate::serverless::{Handlers, Requests, Web};
+use crate::socket::{Leaving, Sockets, eviction};
 use crate::storage::{Record, SocketId};
 use crate::tunnel::Links;
 
@@ -96,6 +96,7 @@ pub struct Runners {
     pub(crate) places: Places,
     pub(crate) sleepers: Sleepers,
     pub(crate) web: Web,
+    pub(crate) handlers: Handlers,
     pub(crate) requests: Requests,
     pub(crate) starts: Arc<Semaphore>,
     pub(crate) stopping: CancellationToken,
@@ -114,6 +115,8 @@ pub(crate) enum PeerRequest {
     Drain(String, String),
     /// → whether the receiver still asks a serverless runner to take this place.
     HasRequest(SocketId),
+    /// Ends the runner of this socket for good.
+    Evict(SocketId),
 }
 
 impl Runners {
@@ -142,6 +145,7 @@ impl Runners {
             places: Places::default(),
             sleepers: Sleepers::default(),
             web: Web::default(),
+            handlers: Handlers::default(),
             requests: Requests::default(),
             starts: Arc::new(Semaphore::new(STARTS_MAX)),
             stopping: CancellationToken::new(),
@@ -204,6 +208,7 @@ impl Runners {
             }
             PeerRequest::Wake { generation, ids } => codec::encode(&self.sleepers.wake(generation, &ids)),
             PeerRequest::Drain(namespace, key) => codec::encode(&self.drain_here(&namespace, &key)),
+            PeerRequest::Evict(socket) => codec::encode(&self.evict_here(socket)),
             PeerRequest::HasRequest(socket) => codec::encode(&self.requests.has(socket)),
         });
         match answer {
@@ -247,6 +252,20 @@ impl Runners {
             |runner| runner.namespace == namespace && runner.key == key,
             Leaving::Drained,
         )
+    }
+
+    pub(crate) async fn evict(&self, runner: &RunnerInfo) {
+        match runner.node == self.node {
+            true => self.evict_here(runner.socket),
+            false => drop(
+                self.ask_peer(runner.node, &PeerRequest::Evict(runner.socket))
+                    .await,
+            ),
+        }
+    }
+
+    fn evict_here(&self, socket: SocketId) {
+        self.sockets.close(|runner| runner.socket == socket, &eviction());
     }
 
     /// The pools of a namespace.
@@ -306,10 +325,10 @@ impl Runners {
             while self.sockets.actors() > 0 || !self.keys_in_use.is_empty() {
                 tokio::time::sleep(STOP_LOOK).await;
             }
-            self.sockets.close_all(&Close::new(
-                1001,
-                "guard.service_unavailable#the node is stopping",
-            ));
+            self.sockets.close(
+                |_| true,
+                &Close::new(1001, "guard.service_unavailable#the node is stopping"),
+            );
         }
     }
 }

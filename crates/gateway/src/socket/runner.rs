@@ -108,14 +108,10 @@ fn admit(gateway: &Gateway, request: &Parts, token: Option<&str>) -> Result<Conn
     let protocol = number("protocol_version")?.ok_or_else(|| invalid("protocol_version"))?;
     // The numbers of the two protocols overlap.
     let is_envoy = request.uri.path().starts_with("/envoys");
-    if is_envoy != (protocol >= 8) {
-        let message =
-            format!("protocol {protocol} is not served: use RivetKit 3.0.0, 2.3.19, 2.2.1 or 2.0.33");
-        return Err(HttpError::new("ws", "invalid_request", message));
-    }
     let key_name = if is_envoy { "envoy_key" } else { "runner_key" };
     let version = number("version")?.unwrap_or(1);
     Ok(Connecting {
+        is_envoy,
         protocol,
         namespace: namespace.to_owned(),
         key: parameters

@@ -275,7 +275,7 @@ impl Call<'_> {
             });
         }
         match (&self.purpose, &found.failure) {
-            (Purpose::MoveAway, _) => return Ok(Located::Done),
+            (Purpose::MoveAway | Purpose::Sleep, _) => return Ok(Located::Done),
             (Purpose::Destroy, _) if change(&runners.router, id, Change::DestroyAsleep).await? => {
                 return Ok(Located::Done);
             }
@@ -302,14 +302,21 @@ impl Call<'_> {
             .await
             .map_err(not_executed)?;
         if let Some(serverless) = pools.serverless(&found.pool) {
-            let actor = HostedActor::by_id(id, &actor.namespace, &actor.name);
-            self.has_waited |= runners
-                .start_serverless(actor, id, &found, serverless)
-                .await
-                .map_err(not_executed)?;
-            return Ok(Located::Wait(
-                "its serverless runner has not connected yet".to_owned(),
-            ));
+            let handler = runners.handlers.of(&actor.namespace, &found.pool, serverless);
+            match handler.protocol(runners).await.transpose() {
+                Some(protocol) => {
+                    let actor = HostedActor::by_id(id, &actor.namespace, &actor.name);
+                    let started = runners.start_serverless(actor, (id, found.generation), handler, protocol);
+                    self.has_waited |= started.await.map_err(not_executed)?;
+                    return Ok(Located::Wait(
+                        "its serverless runner has not connected yet".to_owned(),
+                    ));
+                }
+                None => handler
+                    .ask_for_runner(runners)
+                    .await
+                    .map_err(|problem| start_failed(&actor.name, &problem))?,
+            }
         }
         let reason = runners.no_runner(actor, &found.pool);
         match self.without_runner.get_or_insert_with(Instant::now).elapsed() >= RUNNER_WAIT {
@@ -379,6 +386,30 @@ impl Runners {
                 tracing::debug!(%error, "a TypeScript actor stays on its runner for now");
             }
         })
+    }
+
+    /// Asks an actor to sleep, if it runs. Does not wait for that.
+    ///
+    /// # Errors
+    /// As any call, and before the cluster has layout 7.
+    pub async fn sleep(self: &Arc<Self>, actor: &HostedActor) -> Result<(), CallError> {
+        if !self.cluster.has_layout_7() {
+            let message =
+                "putting a TypeScript actor to sleep needs data layout 7: run `clinch set layout 7`";
+            return Err(ActorError::new("validation", "invalid_input", message).into());
+        }
+        self.call(actor, Purpose::Sleep)
+            .open(None, OWN_MAX)
+            .await
+            .map(drop)
+    }
+
+    /// Starts an actor that does not run, without waiting for the end of its backoff.
+    ///
+    /// # Errors
+    /// As any call.
+    pub async fn reschedule(self: &Arc<Self>, actor: &HostedActor) -> Result<(), CallError> {
+        self.start(actor).await
     }
 
     /// Destroys an actor. If it runs, it is stopped first, so that its hook runs.

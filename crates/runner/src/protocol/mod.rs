@@ -1,28 +1,19 @@
-//! The messages between a runner and its engine, in the three versions of RivetKit's protocol.
+//! The messages between a runner and its engine, in all versions of RivetKit's protocol.
 //!
-//! The types are those of version 8. `read` and `write` convert the earlier versions. Pure.
+//! The types are those of envoy version 8. `read` and `write` convert the other versions. Pure.
 
 pub mod bare;
 mod read;
 #[cfg(test)]
 mod tests;
+mod version;
 mod write;
 
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::read::state_in_entry;
-
-/// A version of the protocol.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Protocol {
-    /// RivetKit 2.0.33. All data are in KV.
-    V5 = 5,
-    /// RivetKit 2.2.1. All data are in KV.
-    V7 = 7,
-    /// RivetKit 2.3.19 and 3.0.0. The data are pages of SQLite.
-    V8 = 8,
-}
+pub(crate) use self::version::Protocol;
 
 /// Names and values of HTTP headers. Each name occurs once.
 pub type Headers = Vec<(String, String)>;
@@ -88,7 +79,7 @@ pub(crate) struct ResponseHead {
 pub(crate) enum FromRunner {
     /// The first message.
     Hello {
-        /// Pool and version of the program. Version 8 has them in the URL.
+        /// Pool and version of the program. Envoys have them in the URL.
         pool: Option<(String, u32)>,
         names: Vec<String>,
         metadata: Option<String>,
@@ -314,7 +305,7 @@ pub(crate) enum Input {
         is_last: bool,
     },
     Abort(Recipient),
-    /// Bytes of the response's body that the client has read. Only in version 8.
+    /// Bytes of the response's body that the client has read. Only from version 8 on.
     Window(u64),
     Open {
         to: Recipient,

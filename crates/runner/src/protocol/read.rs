@@ -18,7 +18,7 @@ pub(crate) fn state_in_entry(entry: &[u8]) -> Result<Vec<u8>, Malformed> {
 impl FromRunner {
     pub(crate) fn decode(protocol: Protocol, bytes: &[u8]) -> Result<Self, Malformed> {
         let r = &mut Reader::new(bytes);
-        let is_v8 = protocol == Protocol::V8;
+        let (is_envoy, first_sql) = (protocol.is_envoy(), protocol.first_sql_tag());
         let message = match r.u8()? {
             0 => hello(protocol, r)?,
             1 => Self::Events(r.list(|r| Ok((checkpoint(r)?, event(r)?)))?),
@@ -34,8 +34,8 @@ impl FromRunner {
                 let (id, _index) = (TunnelId(r.u64()?), r.u16()?);
                 Self::Tunnel(id, output(protocol, r)?)
             }
-            tag @ 7..=11 if is_v8 => sqlite(tag, r)?,
-            tag @ 12..=14 if is_v8 => return Ok(Self::Sql(request(tag, r)?)),
+            tag if is_envoy && tag < first_sql => sqlite(tag, r)?,
+            tag if is_envoy && tag < first_sql + 3 => return Ok(Self::Sql(request(tag, r)?)),
             tag => return unknown("a message", tag),
         };
         r.end().map(|()| message)
@@ -48,7 +48,7 @@ fn unknown<T>(what: &'static str, tag: u8) -> Read<T> {
 
 fn hello(protocol: Protocol, r: &mut Reader<'_>) -> Read<FromRunner> {
     let mut pool = None;
-    if protocol < Protocol::V8 {
+    if !protocol.is_envoy() {
         pool = Some((r.text()?, r.u32()?));
         let _slots = r.u32()?;
     }
@@ -101,18 +101,17 @@ fn kv(protocol: Protocol, r: &mut Reader<'_>) -> Read<KvOp> {
         },
         2 => KvOp::Put(r.list(Reader::data)?, r.list(Reader::data)?),
         3 => KvOp::Delete(r.list(Reader::data)?),
-        4 if protocol == Protocol::V5 => KvOp::Drop,
+        4 if protocol < Protocol::Runner7 => KvOp::Drop,
         4 => KvOp::DeleteRange(r.data()?, r.data()?),
-        5 if protocol > Protocol::V5 => KvOp::Drop,
+        5 if protocol >= Protocol::Runner7 => KvOp::Drop,
         tag => return unknown("a KV request", tag),
     })
 }
 
 fn output(protocol: Protocol, r: &mut Reader<'_>) -> Read<Output> {
-    let is_v8 = protocol == Protocol::V8;
     let tag = r.u8()?;
     // Version 8 has two more cases after the third.
-    let shifted = if is_v8 || tag < 3 {
+    let shifted = if protocol.has_windows() || tag < 3 {
         tag
     } else {
         tag.saturating_add(2)
@@ -129,7 +128,7 @@ fn output(protocol: Protocol, r: &mut Reader<'_>) -> Read<Output> {
             is_last: r.bool()?,
         },
         2 => {
-            if is_v8 {
+            if protocol.has_windows() {
                 let _reason = (r.u8()?, r.optional(Reader::slice)?);
             }
             Output::Abort

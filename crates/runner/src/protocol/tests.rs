@@ -64,16 +64,16 @@ fn of_runners() -> [(Vec<u8>, FromRunner); 4] {
 #[test]
 fn messages_of_runners_are_read_whole_or_refused() {
     for (mut bytes, message) in of_runners() {
-        assert_eq!(FromRunner::decode(Protocol::V8, &bytes), Ok(message));
+        assert_eq!(FromRunner::decode(Protocol::Envoy8, &bytes), Ok(message));
         for end in 0..bytes.len() {
             assert_eq!(
-                FromRunner::decode(Protocol::V8, &bytes[..end]),
+                FromRunner::decode(Protocol::Envoy8, &bytes[..end]),
                 Err(Malformed::Short(end))
             );
         }
         bytes.push(0);
         assert_eq!(
-            FromRunner::decode(Protocol::V8, &bytes),
+            FromRunner::decode(Protocol::Envoy8, &bytes),
             Err(Malformed::Trailing(1))
         );
     }
@@ -103,7 +103,7 @@ fn messages_to_runners_have_the_bytes_that_rivetkit_expects() {
             "070500000000010a00000000000000",
         ),
     ] {
-        assert_eq!(message.encode(Protocol::V8), bytes(hex), "{message:?}");
+        assert_eq!(message.encode(Protocol::Envoy8), bytes(hex), "{message:?}");
     }
 }
 
@@ -113,7 +113,7 @@ proptest! {
         let mut bytes = of_runners()[which].0.clone();
         let len = bytes.len();
         changes.into_iter().for_each(|(at, byte)| bytes[at % len] = byte);
-        for protocol in [Protocol::V5, Protocol::V7, Protocol::V8] {
+        for protocol in Protocol::ALL {
             if let Err(error) = FromRunner::decode(protocol, &bytes) {
                 prop_assert!(error.to_string().len() < 100, "the reason must fit a close frame");
             }

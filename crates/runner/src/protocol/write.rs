@@ -11,7 +11,7 @@ const CANCELLED: u8 = 1;
 impl ToRunner {
     pub(crate) fn encode(&self, protocol: Protocol) -> Vec<u8> {
         let mut w = Writer::default();
-        let is_v8 = protocol == Protocol::V8;
+
         match self {
             Self::Init {
                 runner,
@@ -21,9 +21,13 @@ impl ToRunner {
             } => {
                 let (lost, stop) = (lost_ms.to_le_bytes(), stop_ms.to_le_bytes());
                 match protocol {
-                    Protocol::V5 => w.tag(0).data(runner).raw(lost),
-                    Protocol::V7 => w.tag(0).data(runner).raw(lost).raw(stop).bool(false),
-                    Protocol::V8 => w.tag(0).raw(lost).raw(stop).raw(response_max.to_le_bytes()),
+                    Protocol::Runner5 => w.tag(0).data(runner).raw(lost),
+                    Protocol::Runner6 | Protocol::Runner7 => {
+                        w.tag(0).data(runner).raw(lost).raw(stop).bool(false)
+                    }
+                    Protocol::Envoy6 | Protocol::Envoy8 | Protocol::Envoy9 => {
+                        w.tag(0).raw(lost).raw(stop).raw(response_max.to_le_bytes())
+                    }
                 };
             }
             Self::Start(at, start) => {
@@ -35,14 +39,14 @@ impl ToRunner {
                 w.raw(start.created.to_le_bytes())
                     .optional(start.input.as_ref(), Writer::data);
                 w.list(&start.hibernating, |w, id| w.raw(id.0.to_le_bytes()));
-                if is_v8 {
+                if protocol.is_envoy() {
                     // No KV entries are sent in advance.
                     w.bool(false);
                 }
             }
             Self::Stop(at, reason) => {
                 alone(&mut w, 1, at).tag(1);
-                if is_v8 {
+                if protocol.is_envoy() {
                     w.tag(*reason as u8);
                 }
             }
@@ -52,7 +56,7 @@ impl ToRunner {
             Self::Kv(request, answer) => kv(w.tag(3).raw(request.to_le_bytes()), answer),
             Self::Tunnel { id, index, input } => {
                 w.tag(4).raw(id.0.to_le_bytes()).raw(index.to_le_bytes());
-                tunnel(&mut w, is_v8, input);
+                tunnel(&mut w, protocol.has_windows(), input);
             }
             Self::Ping(time) => {
                 w.tag(5).raw(time.to_le_bytes());
@@ -61,7 +65,23 @@ impl ToRunner {
                 sqlite(w.tag(request.tag).raw(request.number.to_le_bytes()), answer)
             }
         }
+        if protocol >= Protocol::Envoy9 {
+            w.raw(self.fields_of_version_9());
+        }
         w.0
+    }
+
+    /// Version 9 appends optional fields, which stay empty: the source of a fork, and a group.
+    fn fields_of_version_9(&self) -> &'static [u8] {
+        match self {
+            Self::Start(..) => &[0, 0],
+            Self::Stop(..)
+            | Self::Tunnel {
+                input: Input::Request { .. } | Input::Open { .. },
+                ..
+            } => &[0],
+            _ => &[],
+        }
     }
 }
 
@@ -102,22 +122,22 @@ fn sqlite(w: &mut Writer, answer: &SqliteAnswer) {
     };
 }
 
-fn tunnel(w: &mut Writer, is_v8: bool, input: &Input) {
+fn tunnel(w: &mut Writer, has_windows: bool, input: &Input) {
     let recipient = |w: &mut Writer, (actor, generation): &Recipient| {
         w.data(actor);
-        if is_v8 {
+        if has_windows {
             w.bool(true).raw(generation.to_le_bytes());
         }
     };
     // Version 8 has two more cases before those of WebSockets.
-    let of_socket = if is_v8 { 5 } else { 3 };
+    let of_socket = if has_windows { 5 } else { 3 };
     match input {
         Input::Request { to, head, body } => {
             recipient(w.tag(0), to);
             w.data(&head.method).data(&head.path).map(&head.headers);
             let whole = body.as_ref().filter(|body| !body.is_empty());
             w.optional(whole, Writer::data).bool(body.is_none());
-            if is_v8 {
+            if has_windows {
                 // The response may be streamed.
                 w.bool(true);
             }
@@ -127,7 +147,7 @@ fn tunnel(w: &mut Writer, is_v8: bool, input: &Input) {
         }
         Input::Abort(to) => {
             w.tag(2);
-            if is_v8 {
+            if has_windows {
                 recipient(w.bool(true), to);
                 w.tag(CANCELLED).bool(false);
             }

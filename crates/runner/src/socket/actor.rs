@@ -11,8 +11,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::generation::{Beginning, Generation, STOP_INDEX};
 use super::{Leaving, Socket};
 use crate::protocol::{
-    Checkpoint, Event, KvAnswer, KvOp, Output, Protocol, SqliteAnswer, SqliteOp, SqliteRequest, StopReason,
-    ToRunner, TunnelId,
+    Checkpoint, Event, KvAnswer, KvOp, Output, SqliteAnswer, SqliteOp, SqliteRequest, StopReason, ToRunner,
+    TunnelId,
 };
 use crate::storage::messages::{Adopted, Change, Claimed, FencedChange};
 use crate::storage::{Fence, Outcome, Store, StoreError, change};
@@ -200,10 +200,8 @@ impl Actor {
                     message,
                 },
             ),
-            // Before version 8, an acknowledgement holds for any generation of the actor.
-            Work::Event(generation, index, Event::Stopped { .. }, _)
-                if self.socket.protocol == Protocol::V8 =>
-            {
+            // In the runner protocol, an acknowledgement holds for any generation of the actor.
+            Work::Event(generation, index, Event::Stopped { .. }, _) if self.socket.protocol.is_envoy() => {
                 ToRunner::AckEvents(self.checkpoint(generation, index))
             }
             Work::Event(_, _, Event::Stopped { .. }, _)

@@ -9,7 +9,7 @@ use futures_util::{Sink, Stream, StreamExt as _};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::{Leaving, STOP_MAX, Socket, lost_after, session};
+use super::{Leaving, STOP_MAX, Socket, eviction, lost_after, session};
 use crate::directory::{RunnerInfo, RunnerStatus};
 use crate::pools::{PoolChange, check_pool_name};
 use crate::protocol::{Close, FromRunner, Protocol, ToRunner};
@@ -34,13 +34,15 @@ const ADOPTIONS_MAX: usize = 64;
 /// What the URL of a runner's WebSocket says.
 #[derive(Debug, Clone)]
 pub struct Connecting {
-    /// The version of RivetKit's protocol.
+    /// Whether the path is that of the envoy protocol, and not of the older runner protocol.
+    pub is_envoy: bool,
+    /// The version of that protocol.
     pub protocol: u32,
     /// A namespace that exists, and that its token is valid for.
     pub namespace: String,
     /// The key of its process.
     pub key: String,
-    /// Its pool and the version of its program. Before protocol 8, the first message has them.
+    /// Its pool and the version of its program. In the runner protocol, the first message has them.
     pub pool: Option<(String, u32)>,
 }
 
@@ -59,16 +61,7 @@ impl Runners {
         messages: &mut (impl Stream<Item = Result<Bytes, Close>> + Unpin),
         sink: &mut (impl Sink<Bytes> + Unpin),
     ) -> Result<Close, ActorError> {
-        let protocol = match connecting.protocol {
-            5 => Protocol::V5,
-            7 => Protocol::V7,
-            8 => Protocol::V8,
-            other => {
-                let message =
-                    format!("protocol {other} is not served: use RivetKit 3.0.0, 2.3.19, 2.2.1 or 2.0.33");
-                return Err(invalid(message));
-            }
-        };
+        let protocol = Protocol::find(connecting.is_envoy, connecting.protocol.into()).map_err(invalid)?;
         let hello = match tokio::time::timeout(HELLO_MAX, messages.next()).await {
             Ok(Some(Ok(bytes))) => {
                 FromRunner::decode(protocol, &bytes).map_err(|error| invalid(error.to_string()))?
@@ -78,7 +71,7 @@ impl Runners {
         };
         let mut info = self.describe(connecting, hello)?;
         let has_new_names = self
-            .record(&mut info)
+            .record(&mut info, protocol)
             .await
             .map_err(CallError::into_actor_error)?;
         let (to_runner, unsent) = mpsc::channel(UNSENT_MAX);
@@ -156,7 +149,7 @@ impl Runners {
     }
 
     /// Stores the pool and the names of a runner. Returns whether any of them is new.
-    async fn record(&self, info: &mut RunnerInfo) -> Result<bool, CallError> {
+    async fn record(&self, info: &mut RunnerInfo, protocol: Protocol) -> Result<bool, CallError> {
         self.enable().await?;
         let mut pools = self.pools.recent(&info.namespace).await?;
         let is_new = !pools.pools.contains_key(&info.pool)
@@ -165,7 +158,8 @@ impl Runners {
             let announce = PoolChange::Announce(info.names.clone());
             pools = self.pools.change(&info.namespace, &info.pool, announce).await?;
         }
-        info.is_serverless = pools.serverless(&info.pool).is_some();
+        // An older serverless runner gets its actors like any other.
+        info.is_serverless = protocol.is_envoy() && pools.serverless(&info.pool).is_some();
         Ok(is_new)
     }
 }
@@ -216,7 +210,7 @@ impl Listed {
                 .filter(|other| other.info.namespace == info.namespace),
         );
         if let Some(older) = of_namespace.iter().find(|other| other.info.key == info.key) {
-            older.close(Close::new(1000, "ws.eviction"));
+            older.close(eviction());
         } else if sockets.len() >= RUNNERS_MAX || of_namespace.len() >= RUNNERS_OF_NAMESPACE_MAX {
             let limits = format!("{RUNNERS_MAX} runners, and {RUNNERS_OF_NAMESPACE_MAX} of one namespace");
             return Err(ActorError::new(

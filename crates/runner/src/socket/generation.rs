@@ -160,8 +160,8 @@ impl Generation<'_> {
             }
             Beginning::Started => {}
             Beginning::Leftover => {
-                // Before version 8, KV requests of this generation could be taken for those of the next one.
-                let is_fenced = self.actor.socket.protocol == Protocol::V8;
+                // In the runner protocol, KV requests of this generation could be taken for those of the next one.
+                let is_fenced = self.actor.socket.protocol.is_envoy();
                 self.stop = Some(StopReason::GoingAway);
                 self.send_stop(if is_fenced { lost_after(false) } else { MOVE_WAIT })
                     .await;
@@ -211,7 +211,7 @@ impl Generation<'_> {
                     tracing::warn!(actor = %self.actor.id, runner = self.actor.socket.info.key, %error, "a TypeScript actor is stopped");
                     (is_given_up, self.stop) = (true, Some(StopReason::Lost));
                     self.send_stop(MOVE_WAIT).await;
-                    if self.actor.socket.protocol == Protocol::V8 {
+                    if self.actor.socket.protocol.is_envoy() {
                         return End::GivenUp(None);
                     }
                 }
@@ -300,7 +300,12 @@ impl Generation<'_> {
                 limits::CONNS_MAX,
             ),
         ] {
-            if count >= limit && !matches!(purpose, Purpose::Resume | Purpose::Destroy | Purpose::MoveAway) {
+            if count >= limit
+                && !matches!(
+                    purpose,
+                    Purpose::Resume | Purpose::Destroy | Purpose::MoveAway | Purpose::Sleep
+                )
+            {
                 let (what, limit) = (what.to_owned(), limit as u64);
                 return downlink.send(Down::Failed(CallError::Overloaded { what, limit }));
             }
@@ -308,6 +313,10 @@ impl Generation<'_> {
         match (purpose, self.phase) {
             (Purpose::MoveAway, _) => {
                 self.want_stop(StopReason::GoingAway);
+                downlink.send(Down::Done);
+            }
+            (Purpose::Sleep, _) => {
+                self.want_stop(StopReason::Sleep);
                 downlink.send(Down::Done);
             }
             (Purpose::Destroy, _) => {
@@ -440,13 +449,15 @@ impl Generation<'_> {
             End::Stopped { is_ok, message } => (is_ok, message),
         };
         // Version 7 reports an error after each sleep, and none after any stop of a runner that ends.
-        let hibernating = match is_ok || socket.protocol < Protocol::V8 {
+        let hibernating = match is_ok || !socket.protocol.is_envoy() {
             true => self.tunnels.hibernating(),
             false => Vec::new(),
         };
         match (self.stop, socket.protocol) {
-            (Some(StopReason::Asked), Protocol::V7) if is_stopping => Outcome::Lost,
-            (Some(StopReason::Asked), protocol) if is_ok || protocol == Protocol::V5 => Outcome::Destroyed,
+            (Some(StopReason::Asked), Protocol::Runner6 | Protocol::Runner7) if is_stopping => Outcome::Lost,
+            (Some(StopReason::Asked), protocol) if is_ok || protocol == Protocol::Runner5 => {
+                Outcome::Destroyed
+            }
             (Some(StopReason::GoingAway), _) => Outcome::Moved(hibernating),
             (Some(StopReason::Sleep), _) if is_stopping => Outcome::Moved(hibernating),
             (Some(StopReason::Sleep), _) => Outcome::Slept(hibernating),

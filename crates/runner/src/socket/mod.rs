@@ -85,12 +85,16 @@ impl Sockets {
             .sum()
     }
 
-    pub(crate) fn close_all(&self, close: &Close) {
-        self.0
-            .lock()
-            .values()
-            .for_each(|socket| socket.close(close.clone()));
+    pub(crate) fn close(&self, is_meant: impl Fn(&RunnerInfo) -> bool, close: &Close) {
+        for socket in self.0.lock().values().filter(|socket| is_meant(&socket.info)) {
+            socket.close(close.clone());
+        }
     }
+}
+
+/// The reason after which a runner does not connect again.
+pub(crate) fn eviction() -> Close {
+    Close::new(1000, "ws.eviction")
 }
 
 /// Which actors leave a runner. Later cases include the earlier ones.

@@ -125,7 +125,7 @@ impl Tunnels {
         }
         self.unanswered += 1;
         let (collected, first) = match body {
-            None if self.protocol < Protocol::V8 => (Some(Box::new((head, Vec::new()))), None),
+            None if !self.protocol.has_windows() => (Some(Box::new((head, Vec::new()))), None),
             body => (
                 None,
                 Some(Input::Request {
@@ -139,7 +139,7 @@ impl Tunnels {
     }
 
     pub(super) fn websocket(&mut self, downlink: Downlink, path: String, mut headers: Headers) {
-        if self.protocol == Protocol::V5 {
+        if self.protocol == Protocol::Runner5 {
             name_an_encoding(&mut headers);
         }
         let open = Input::Open {
@@ -216,7 +216,7 @@ impl Tunnels {
             (Up::Chunk { body, is_last }, Kind::Request { .. } | Kind::Response(..)) => {
                 Input::Chunk { body, is_last }
             }
-            (Up::Window(total), Kind::Response(sent, taken)) if self.protocol == Protocol::V8 => {
+            (Up::Window(total), Kind::Response(sent, taken)) if self.protocol.has_windows() => {
                 *taken = total.min(*sent);
                 Input::Window(*taken)
             }
@@ -256,7 +256,7 @@ impl Tunnels {
             (Output::Chunk { body, is_last }, Kind::Response(sent, taken)) => {
                 *sent += body.len() as u64;
                 // Before version 8 there are no windows.
-                let most = if self.protocol == Protocol::V8 {
+                let most = if self.protocol.has_windows() {
                     4 * WINDOW
                 } else {
                     PIECE_MAX as u64

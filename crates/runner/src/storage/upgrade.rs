@@ -50,7 +50,7 @@ impl OldData<'_> {
         let keys = [STATE.to_vec(), File::Main.size_key().to_vec(), UPGRADED.to_vec()];
         let found = store.get(&keys).await?;
         let [has_state, has_file, is_upgraded] = keys.map(|key| found.iter().any(|(found, _)| *found == key));
-        let (has_entries, reads_pages) = (has_state || has_file, protocol >= Protocol::V8);
+        let (has_entries, reads_pages) = (has_state || has_file, protocol.is_envoy());
         if reads_pages && !has_entries {
             return Ok(());
         }

@@ -51,6 +51,8 @@ pub(crate) enum Purpose {
     Destroy,
     /// An action or a message with an idempotency key, and its body. Only with layout 7.
     Keyed(Box<CallKey>, RequestHead, Vec<u8>),
+    /// Ends with [`Down::Done`]. Only with layout 7.
+    Sleep,
 }
 
 /// From the gateway.
