@@ -17,3 +17,10 @@ test.for(["first", "second"])("the %s registry has its own code and data", { tim
   const listed = await fetch(`${process.env.CLINCH_ENDPOINT}/runners?namespace=${process.env.RIVET_NAMESPACE}`);
   expect(await listed.json()).toMatchObject({ runners: [{ durable: true }] });
 });
+
+test("a registry that has started itself keeps its namespace", { timeout: 90_000 }, async (context) => {
+  const registry = setup({ use: { early: actor({ actions: { greet: () => "hello" } }) } });
+  registry.start();
+  const { client } = await setupTest(context, registry);
+  expect(await client.early.getOrCreate(["a"]).greet()).toBe("hello");
+});

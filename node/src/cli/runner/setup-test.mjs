@@ -10,26 +10,34 @@ import process from "node:process";
 /** @type {WeakMap<object, Promise<void>>} */
 const isolated = new WeakMap();
 
-/** @param {any} registry */
-async function createNamespace({ config, routes }) {
-  const endpoint = config.endpoint ?? process.env.RIVET_ENDPOINT;
-  if (config.namespace || !endpoint || endpoint !== process.env.CLINCH_ENDPOINT) return;
-  // One that has started itself is connected already.
-  const health = await (await routes?.health())?.text();
-  if (!health?.includes("not_started")) return;
+/** Tests may replace the global one. */
+const realFetch = fetch;
+
+/** @type {Promise<string> | undefined} RivetKit 2 connects only the first registry of a process, so all need its namespace. */
+let ofProcess;
+
+/** @param {string} endpoint */
+async function createNamespace(endpoint) {
   const name = `test-${randomUUID()}`;
   const response = await realFetch(`${endpoint}/namespaces`, { method: "POST", body: JSON.stringify({ name }) });
   const answer = await response.text();
   if (!response.ok) throw new Error(`clinch: this test cannot get a namespace: ${answer}`);
-  config.namespace = name;
+  return name;
 }
 
-/** Tests may replace the global one. */
-const realFetch = fetch;
+/** @param {any} registry */
+async function assignNamespace({ config, routes }) {
+  const endpoint = config.endpoint ?? process.env.RIVET_ENDPOINT;
+  if (!routes || config.namespace || !endpoint || endpoint !== process.env.CLINCH_ENDPOINT) return;
+  // One that has started itself keeps its namespace. Its health says so only after it has connected.
+  if ((await routes.prometheusMetrics()).status !== 503) return;
+  const { version } = await (await routes.health()).json();
+  config.namespace = await (version.startsWith("2.") ? (ofProcess ??= createNamespace(endpoint)) : createNamespace(endpoint));
+}
 
 /** @param {any} registry */
 async function isolate(registry) {
-  if (!isolated.has(registry)) isolated.set(registry, createNamespace(registry));
+  if (!isolated.has(registry)) isolated.set(registry, assignNamespace(registry));
   await isolated.get(registry);
   // For further clients of the test.
   if (registry.config.namespace) process.env.RIVET_NAMESPACE = registry.config.namespace;
