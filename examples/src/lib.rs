@@ -70,7 +70,7 @@ mod guides {
     struct Settings;
     #[doc = include_str!("../../docs/guide/embedding.md")]
     struct Embedding;
-    /// Has no Rust code: `node/tests/cli` runs its commands.
+    /// `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/access.md")]
     struct Access;
     /// Has no Rust code: `node/tests/cli` runs its commands.

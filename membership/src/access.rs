@@ -137,6 +137,10 @@ pub enum AccessCommand {
     SetBackup(Option<BackupSetting>),
     /// Records why the backups to this target fail, or that they work again. Needs layout 7.
     NoteBackupFailure(String, Option<String>),
+    /// Sets the secret that signs scoped tokens, unless there is one. Needs layout 7.
+    MakeScopedSecret([u8; 32]),
+    /// Deletes that secret, and so revokes all scoped tokens.
+    RevokeScoped,
 }
 
 impl Command {
@@ -208,6 +212,8 @@ impl ClusterState {
             AccessCommand::NoteBackupFailure(target, failure) => {
                 self.note_backup_failure(&target, failure)?
             }
+            AccessCommand::MakeScopedSecret(secret) => self.make_scoped_secret(secret)?,
+            AccessCommand::RevokeScoped => self.remove_scoped_secret(),
             AccessCommand::EndRemoval(name, since) => self.end_removal(&name, since),
         }
         Ok(())

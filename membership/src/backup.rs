@@ -127,6 +127,8 @@ impl ClusterState {
         saved.nodes.clear();
         // A restored cluster needs a target of its own.
         saved.notes.retain(|name, _| name != SETTING && name != FAILURE);
+        // A reader of the backup could sign tokens with it.
+        saved.remove_scoped_secret();
         saved
             .tokens
             .retain(|id, _| id == RUNNERS_NOTE || id == LAYOUT_7_NOTE);

@@ -7,8 +7,29 @@ use crate::{ClusterState, Rejected};
 const LIMIT: &str = "limit/";
 /// Most namespaces with a limit. Nodes tell each other the size of each.
 const LIMITS_MAX: usize = 1024;
+/// Has the 32 bytes of the secret that signs scoped tokens.
+const SCOPED_SECRET: &str = "scoped-secret";
 
 impl ClusterState {
+    /// The secret that signs scoped tokens. `None` before the first one is issued, and after all were revoked.
+    pub fn scoped_secret(&self) -> Option<&[u8; 32]> {
+        self.notes.get(SCOPED_SECRET)?.first_chunk()
+    }
+
+    pub(crate) fn make_scoped_secret(&mut self, secret: [u8; 32]) -> Result<(), Rejected> {
+        if !self.has_layout_7() {
+            return Err(Rejected::NeedsLayout7);
+        }
+        self.notes
+            .entry(SCOPED_SECRET.to_owned())
+            .or_insert_with(|| secret.into());
+        Ok(())
+    }
+
+    pub(crate) fn remove_scoped_secret(&mut self) {
+        self.notes.remove(SCOPED_SECRET);
+    }
+
     /// The namespaces whose size is limited, with their limits in bytes.
     pub fn namespace_limits(&self) -> impl Iterator<Item = (&str, u64)> {
         self.notes.iter().filter_map(|(name, value)| {

@@ -221,3 +221,27 @@ fn namespace_limit_needs_layout_7_keeps_its_bytes_and_ends_with_its_namespace() 
     );
     assert_eq!(after(state, [begin("shop", 5)]).namespace_limits().count(), 0);
 }
+
+#[test]
+fn scoped_secret_needs_layout_7_is_made_once_keeps_its_bytes_and_is_in_no_backup() {
+    let make = |byte| Command::Access(AccessCommand::MakeScopedSecret([byte; 32]));
+    let old = ClusterState::new(
+        Default::default(),
+        "c",
+        Default::default(),
+        Default::default(),
+        WallMs(1),
+    )
+    .unwrap();
+    assert_eq!(old.apply(make(1)), Err(Rejected::NeedsLayout7));
+    let state = after(old, [Command::set_layout_7(WallMs(2)), make(1), make(2)]);
+    let bytes = state.encode().unwrap();
+    assert!(bytes[0] == 7 && bytes.ends_with(&[&b"\x01\x0dscoped-secret\x20"[..], &[1; 32]].concat()));
+    assert_eq!(
+        ClusterState::decode(&bytes).unwrap().scoped_secret(),
+        Some(&[1; 32])
+    );
+    assert_eq!(state.for_backup(&Default::default()).scoped_secret(), None);
+    let renewed = after(state, [Command::Access(AccessCommand::RevokeScoped), make(3)]);
+    assert_eq!(renewed.scoped_secret(), Some(&[3; 32]));
+}

@@ -71,6 +71,7 @@ mod rpc;
 pub mod simulate;
 mod telemetry;
 
+pub use api::scoped::TokenIssuer;
 #[cfg(feature = "sql")]
 pub use clinch_actor::Sql;
 /// Defines an actor type with its actions, hooks and workflows.
@@ -114,6 +115,9 @@ pub use clinch_actor::{
 #[cfg(feature = "typescript")]
 pub use clinch_actor::{TypeScriptError, WideIntegers, ts_rs};
 pub use clinch_client::{Client, ClientConfig, Cluster, HttpClient, Trust, gateway_url};
+pub use clinch_gateway::scoped::{
+    Grant, IssuedToken, Operation as GrantOperation, Resource as GrantResource, TokenRequest,
+};
 pub use clinch_gateway::{GatewayConfig, Network};
 pub use clinch_raft::RaftConfig;
 pub use clinch_shard::{EventBatch, EventHub, EventStream, ProposerConfig};

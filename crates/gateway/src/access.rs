@@ -16,6 +16,7 @@ use crate::call::{actor_token, bearer};
 use crate::http::cors::{self, Page};
 use crate::http::error::HttpError;
 use crate::routes::parameters::Parameters;
+use crate::scoped::ScopedToken;
 use crate::state::Gateway;
 
 /// Who reaches the handler of a row, from the weakest to the strongest. Unless it is said here, the handler checks the namespace.
@@ -30,6 +31,8 @@ pub(crate) enum Access {
     /// A secret token for the namespace of the query, or else for `default`.
     SecretInNamespace,
     Admin,
+    /// A scoped token, and no other.
+    Scoped,
 }
 
 impl Access {
@@ -61,6 +64,12 @@ impl Access {
                 let namespace = query.text("namespace").unwrap_or("default");
                 Ok(backend.authorize(token, Scope::Secret, Some(namespace))?)
             }
+            // The table has let a scoped token pass before this.
+            Self::Scoped => Err(HttpError::new(
+                group::AUTH,
+                code::INVALID_TOKEN,
+                "this route takes only a token from `POST /auth/tokens`",
+            )),
             Self::Admin => {
                 backend.authorize(token, Scope::Admin, None)?;
                 refuse_pages().and_then(|()| started(gateway))
@@ -76,6 +85,7 @@ impl Access {
             Self::Publishable => "publishable",
             Self::SecretForActor | Self::Secret | Self::SecretInNamespace => "secret",
             Self::Admin => "admin",
+            Self::Scoped => "scoped",
         }
     }
 }
@@ -91,6 +101,9 @@ pub(crate) fn runners(gateway: &Gateway) -> Result<&Arc<Runners>, HttpError> {
 /// Checks that a request to an actor has a token that may call actors. `token` is that of its address.
 pub(crate) fn caller(gateway: &Gateway, headers: &HeaderMap, token: Option<&str>) -> Result<(), HttpError> {
     let token = token.or_else(|| actor_token(headers));
+    if ScopedToken::of(gateway, token)?.is_some() {
+        return Ok(());
+    }
     Ok(gateway.backend.authorize(token, Scope::Publishable, None)?)
 }
 

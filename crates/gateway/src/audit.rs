@@ -187,13 +187,16 @@ impl Drop for Act {
 /// A client may put a whole token where its id belongs.
 fn without_token(path: &str) -> String {
     match path.strip_prefix("/cluster/tokens/") {
-        None | Some("inspectors") => path.to_owned(),
+        None | Some("inspectors" | "issued") => path.to_owned(),
         Some(given) => format!("/cluster/tokens/{}", NewToken::id_in(given).unwrap_or("(no id)")),
     }
 }
 
 /// Cuts the secret from each token of the cluster in a text. An operator may give one in the place of any name.
 fn without_secrets(text: &str) -> String {
+    if let Some((before, _)) = text.split_once(crate::scoped::PREFIX) {
+        return format!("{}(a scoped token)", without_secrets(before));
+    }
     let mut parts = text.split("clinch_");
     let first = parts.next().unwrap_or_default().to_owned();
     parts.fold(first, |shown, part| match part.split_once('_') {

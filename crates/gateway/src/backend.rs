@@ -10,7 +10,7 @@ use clinch_membership::NodeChange;
 use clinch_runner::Runners;
 use clinch_types::{
     ActorError, ActorId, ActorView, ActorWarning, CallError, CallOp, CallReply, Door, Key, NodeId, RegionId,
-    ShardId, Target,
+    ShardId, Target, WallMs,
 };
 
 use crate::access_request::AccessRequest;
@@ -389,6 +389,11 @@ pub trait Backend: std::any::Any + Send + Sync {
         unsupported(text)
     }
 
+    /// When this namespace was created.
+    fn creation_of(&self, _namespace: &str) -> Option<WallMs> {
+        None
+    }
+
     /// Whether this namespace exists.
     fn namespace_exists(&self, namespace: &str) -> bool;
 
@@ -446,6 +451,11 @@ pub trait Backend: std::any::Any + Send + Sync {
 
     /// `http.allowed-origins` after [`origins_as_sent`](crate::origins_as_sent), if a reload has changed the setting.
     fn allowed_origins(&self) -> Option<Arc<Vec<String>>> {
+        None
+    }
+
+    /// The scoped tokens, if this backend has such. All other checks of tokens refuse them.
+    fn scoped_tokens(&self) -> Option<&dyn crate::scoped::ScopedTokens> {
         None
     }
 

@@ -12,8 +12,9 @@ use http::header::{AUTHORIZATION, HeaderMap, HeaderName, USER_AGENT};
 use crate::backend::{GatewayCall, Scope};
 use crate::codec::cbor::{CborError, Writer, from_json};
 use crate::codec::frames::Encoding;
-use crate::http::address::{Create, Who, shown};
+use crate::http::address::{Address, Create, Who, shown};
 use crate::http::error::HttpError;
+use crate::scoped::{self, ScopedToken};
 use crate::state::Gateway;
 
 const ENCODING: HeaderName = HeaderName::from_static("x-rivet-encoding");
@@ -70,23 +71,25 @@ pub(crate) fn admit(
     token: Option<String>,
 ) -> Result<(Target, Option<String>), HttpError> {
     let token = token.or_else(|| actor_token(headers).map(str::to_owned));
-    let allow = |namespace| {
-        gateway
+    match (ScopedToken::of(gateway, token.as_deref())?, &who) {
+        (Some(scoped), who) => scoped::caller::check(&scoped, who)?,
+        (None, Who::Id(_)) => gateway
             .backend
-            .authorize(token.as_deref(), Scope::Publishable, namespace)
-    };
-    match who {
-        Who::Id(id) => {
-            allow(None)?;
-            Ok((Target::Id(id), token))
+            .authorize(token.as_deref(), Scope::Publishable, None)?,
+        (None, Who::Key { namespace, .. }) => {
+            gateway
+                .backend
+                .authorize(token.as_deref(), Scope::Publishable, Some(namespace))?
         }
+    }
+    match who {
+        Who::Id(id) => Ok((Target::Id(id), token)),
         Who::Key {
             namespace,
             name,
             key,
             create,
         } => {
-            allow(Some(&namespace))?;
             known_namespace(gateway, &namespace)?;
             let create = create.map(|create| spec(gateway, create)).transpose()?;
             let target = Target::Key {
@@ -222,8 +225,8 @@ pub(crate) fn writer_of(headers: &HeaderMap) -> Writer {
 }
 
 /// Whether this client undoes markers in CBOR. All clients that address an actor by key do.
-pub(crate) fn undoes_markers(who: &Who, headers: &HeaderMap) -> bool {
-    matches!(who, Who::Key { .. }) || is_modern(headers)
+pub(crate) fn undoes_markers(address: &Address, headers: &HeaderMap) -> bool {
+    address.was_key || is_modern(headers)
 }
 
 /// Whether the client is of generation 2.3 or later. Those before do not undo markers, and other clients are not known

@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderValue};
 use crate::backend::GatewayCall;
 use crate::call::{self, latin_1};
 use crate::http::error::HttpError;
+use crate::scoped::caller::SUBJECT;
 use crate::state::Gateway;
 
 /// The key of a request, and the hash of its caller.
@@ -33,6 +34,8 @@ impl RequestKey {
             value("cookie").unwrap_or_default(),
             value("authorization").unwrap_or_default(),
         ]);
+        let caller =
+            value(SUBJECT.as_str()).map_or(caller, |subject| hash_128(&[&caller.to_be_bytes(), subject]));
         Some(Self(Box::new((text, caller))))
     }
 

@@ -9,7 +9,7 @@
 //! - `codec`: the encodings of the protocol, as pure functions;
 //! - `http`: what every request needs (address, body, errors, CORS, TLS);
 //! - `limits`: limits for each connection, client address and actor;
-//! - `state`, `call`, `access`: what all handlers share, how they call the backend, and who may send a request;
+//! - `state`, `call`, `access`, `scoped`: what all handlers share, how they call the backend, and who may send a request;
 //! - `lapse`, `audit`: the end of what a revoked token has opened, and the log of administrative requests;
 //! - `table`, `model`: what a route is and how it is found, and the answers that the commands share with the gateway;
 //! - `routes`, `hosted`, `socket`: the handlers, for requests, for those to TypeScript actors, and for WebSockets;
@@ -38,6 +38,7 @@ mod metric_names;
 pub mod model;
 mod router;
 mod routes;
+pub mod scoped;
 mod server;
 mod socket;
 mod state;

@@ -70,7 +70,7 @@ pub struct PoolDetails {
     pub endpoint_config_changed: bool,
 }
 
-/// A namespace. The answer to a `POST` repeats its name, as Rivet's engine does.
+/// A namespace. The answer to a `PUT` has only its name and its region.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Namespace {
@@ -81,6 +81,8 @@ pub struct Namespace {
     pub namespace_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub display_name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub create_ts: Option<WallMs>,
 }
 
 /// The answer of `GET /namespaces`.

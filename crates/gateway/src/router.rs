@@ -33,6 +33,7 @@ use crate::routes::actor::{action, queue, raw, status};
 use crate::routes::app::AppRoutes;
 use crate::routes::rows::built_in_routes;
 use crate::routes::{inspector, node};
+use crate::scoped::caller;
 use crate::state::{ConnectionContext, Gateway};
 use crate::table::Table;
 use crate::{hosted, lapse, socket};
@@ -197,6 +198,7 @@ pub fn embedded(
 /// Chooses the handler at once, so that the future holds no copy of the request.
 fn answer(gateway: &Arc<Gateway>, mut request: Request) -> impl Future<Output = Response> {
     add_http1_headers(&mut request);
+    request.headers_mut().remove(&caller::SUBJECT);
     let reloaded = gateway.backend.allowed_origins();
     let allowed_origins = reloaded.as_deref().unwrap_or(&gateway.config.allowed_origins);
     let origin = request.headers().get(ORIGIN).cloned();
@@ -260,14 +262,29 @@ fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpErro
     }
 }
 
-fn to_actor(gateway: &Gateway, mut request: Request, address: Address) -> Result<Handled<'_>, HttpError> {
+fn to_actor(gateway: &Gateway, mut request: Request, mut address: Address) -> Result<Handled<'_>, HttpError> {
     // The inspector has tokens of its own, and no limits for an actor: it is needed most when clients have reached them.
-    let is_inspector = address.kind() == "inspector";
-    if !is_inspector {
-        access::caller(gateway, request.headers(), address.token.as_deref())?;
-        access::has_actors(gateway)?;
+    if address.kind() == "inspector" {
+        return to_rust_actor(gateway, request, address);
     }
-    if !is_inspector && let Some(client) = request.extensions().get::<Client>() {
+    if caller::token_in(request.headers(), &address).is_some() {
+        return Ok(Box::pin(async move {
+            caller::admit(gateway, request.headers_mut(), &mut address).await?;
+            within_limits(gateway, request, address)?.await
+        }));
+    }
+    access::caller(gateway, request.headers(), address.token.as_deref())?;
+    access::has_actors(gateway)?;
+    within_limits(gateway, request, address)
+}
+
+/// Applies the limits of the actor and the lapse of the token.
+fn within_limits(
+    gateway: &Gateway,
+    mut request: Request,
+    address: Address,
+) -> Result<Handled<'_>, HttpError> {
+    if let Some(client) = request.extensions().get::<Client>() {
         let permit = client.begin_request(&address.who);
         // Held as long as the request, and by the body of a streamed response.
         if let Some(permit) = permit.map_err(|over| gateway.over_limit(&over))? {
@@ -290,7 +307,7 @@ fn to_actor(gateway: &Gateway, mut request: Request, address: Address) -> Result
 }
 
 fn to_any_actor(gateway: &Gateway, request: Request, address: Address) -> Result<Handled<'_>, HttpError> {
-    if address.kind() == "inspector" || !hosted::may_be(gateway, &address.who) {
+    if !hosted::may_be(gateway, &address.who) {
         return to_rust_actor(gateway, request, address);
     }
     Ok(Box::pin(async move {

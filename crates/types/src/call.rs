@@ -245,13 +245,26 @@ pub enum CallOp {
         /// Whether the pause begins.
         on: bool,
     },
+    /// Lets the actor with this id fall asleep when it has no work left. The output is that of [`CallOp::Look`]. The releases before
+    /// layout 7 cannot read this operation and the next two.
+    Sleep,
+    /// Puts the actor to sleep after the calls that wait, and wakes it again. The output is that of [`CallOp::Resolve`].
+    Restart,
+    /// Reads a KV entry without waking the actor. The output is an `Option<Vec<u8>>` encoded with [`codec`](crate::codec).
+    ReadKv {
+        /// Its key.
+        key: Vec<u8>,
+    },
 }
 
 impl CallOp {
     /// Whether the operation only reads information about an actor. Owners of an earlier release do not know these
     /// operations: they are sent as [`kind::LOOK`](crate::kind::LOOK), which such owners refuse.
     pub fn is_look(&self) -> bool {
-        matches!(self, Self::Look | Self::Turns { .. } | Self::Stored { .. })
+        matches!(
+            self,
+            Self::Look | Self::Turns { .. } | Self::Stored { .. } | Self::ReadKv { .. }
+        )
     }
 
     /// Checks the limits of operations for connections, raw requests and operators.
@@ -285,6 +298,7 @@ impl CallOp {
                 }
                 KeyedOp::Step(_) => Ok(()),
             },
+            Self::ReadKv { key } => over("KV key", key.len(), limits::KV_KEY_MAX),
             Self::ReplaceState { state } => over("state", state.len(), limits::STATE_MAX),
             Self::Stored { request } | Self::Sql { request } | Self::Sends { request } => {
                 over("request", request.len(), limits::INPUT_MAX)
@@ -301,6 +315,8 @@ impl CallOp {
             | Self::Look
             | Self::Move { .. }
             | Self::Pause { .. }
+            | Self::Sleep
+            | Self::Restart
             | Self::Receive { .. }
             | Self::Disconnect { .. } => Ok(()),
             Self::Turns { limit, .. } => {

@@ -100,6 +100,10 @@ pub mod code {
     pub const FORBIDDEN: &str = "forbidden";
     /// The token is unknown. Clients then request a new one from their application.
     pub const INVALID_TOKEN: &str = "invalid_token";
+    /// A scoped token has expired. Clients then request a new one, too.
+    pub const TOKEN_EXPIRED: &str = "token_expired";
+    /// A scoped token is valid, but has no grant for the request.
+    pub const INSUFFICIENT_PERMISSIONS: &str = "insufficient_permissions";
     /// The default code of an application error.
     pub const USER_ERROR: &str = "user_error";
 }

@@ -85,6 +85,9 @@ fn looks_are_written_as_they_always_will_be() {
     assert_eq!(written(&CallOp::Look), [1, 14]);
     assert_eq!(written(&CallOp::Sends { request: vec![7] }), [1, 22, 1, 7]);
     assert_eq!(written(&CallOp::Pause { on: true }), [1, 23, 1]);
+    assert_eq!(written(&CallOp::Sleep), [1, 24]);
+    assert_eq!(written(&CallOp::Restart), [1, 25]);
+    assert_eq!(written(&CallOp::ReadKv { key: vec![7] }), [1, 26, 1, 7]);
     let turns = CallOp::Turns {
         from: WallMs(1),
         to: WallMs(2),

@@ -10,12 +10,14 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use clinch_gateway::scoped::{ScopedToken, insufficient, is_scoped};
 use clinch_gateway::{NewToken, Scope};
 use clinch_membership::{AccessKind, ClusterState};
 use clinch_types::{ActorError, Clock, WallMs, code, group, planted};
 use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 
+use super::scoped::claims::{Claims, Issuer};
 use crate::config::tokens::{TokenConfig, TokenKind};
 
 /// The start of every token of a cluster.
@@ -208,9 +210,50 @@ impl Tokens {
     /// # Errors
     /// When the token is not valid any more.
     pub(crate) fn namespace_of(&self, token: &str) -> Result<Option<String>, ActorError> {
+        if is_scoped(token) {
+            return Ok(Some(self.verify_scoped(token)?.namespace));
+        }
         Ok(self
             .find(Some(token), |valid| valid.namespace.map(str::to_owned))?
             .flatten())
+    }
+
+    /// The holder of a token as the issuer of scoped tokens, and when that token expires.
+    pub(super) fn as_issuer(
+        &self,
+        token: Option<&str>,
+        secret: &[u8; 32],
+    ) -> Result<(Issuer, Option<WallMs>), ActorError> {
+        let found = self.find(token, |valid| match valid.name {
+            Name::InFile(_) => (Issuer::of_file(secret, &hash_of(token.unwrap_or_default())), None),
+            Name::Id(id) => (Issuer::Token(id.to_owned()), valid.expires),
+        });
+        Ok(found?.unwrap_or((Issuer::Open, None)))
+    }
+
+    /// Reads a scoped token. It is valid only while its issuer could issue it at this node.
+    pub(super) fn verify_scoped(&self, token: &str) -> Result<ScopedToken, ActorError> {
+        let state = self.state().ok_or_else(unknown)?;
+        let is_open = !self.are_required() && !self.is_closed(&state);
+        Claims::verify(token, &state, self.0.clock.wall(), |claims| match &claims.by {
+            Issuer::Node => true,
+            Issuer::Open => is_open,
+            // Its rights never change, and it does not expire before the scoped token.
+            Issuer::Token(id) => state.access.tokens.contains_key(id),
+            Issuer::File(_) => {
+                is_open
+                    || self.0.file.load().iter().any(|known| {
+                        known.kind.allows(Scope::Secret)
+                            && known
+                                .namespace
+                                .as_ref()
+                                .is_none_or(|only| *only == claims.namespace)
+                            && state
+                                .scoped_secret()
+                                .is_some_and(|secret| Issuer::of_file(secret, &known.sha256.0) == claims.by)
+                    })
+            }
+        })
     }
 
     /// Names the holder of a token, for the audit log.
@@ -222,6 +265,7 @@ impl Tokens {
         match named {
             Ok(Some(name)) => name,
             Ok(None) => "anybody: the gateway is open".to_owned(),
+            Err(error) if error.is(group::AUTH, code::INSUFFICIENT_PERMISSIONS) => "scoped token".to_owned(),
             Err(_) => "no valid token".to_owned(),
         }
     }
@@ -242,11 +286,17 @@ impl Tokens {
                 );
             }
             let rights = |valid: Valid<'_>| (valid.kind, valid.namespace.map(str::to_owned), valid.expires);
-            let expires = match self.find(token.as_deref(), rights) {
-                Ok(rights) if *first.get_or_insert_with(|| rights.clone()) == rights => {
-                    rights.and_then(|(_, _, end)| end)
-                }
-                Ok(_) | Err(_) => return refused("the token is not valid any more"),
+            let expires = match token.as_deref() {
+                Some(token) if is_scoped(token) => match self.verify_scoped(token) {
+                    Ok(scoped) => Some(scoped.expires_ts),
+                    Err(error) => return error,
+                },
+                token => match self.find(token, rights) {
+                    Ok(rights) if *first.get_or_insert_with(|| rights.clone()) == rights => {
+                        rights.and_then(|(_, _, end)| end)
+                    }
+                    Ok(_) | Err(_) => return refused("the token is not valid any more"),
+                },
             };
             let left = expires.map(|end| Duration::from_millis(end.0.saturating_sub(self.0.clock.wall().0)));
             // `self` has the sender, so there is no error.
@@ -267,17 +317,19 @@ impl Tokens {
         refused("the inspector token was revoked")
     }
 
-    /// Looks at a token. `None` if the gateway is open.
+    /// Looks at a token. `None` if the gateway is open. A scoped token is refused, also by an open gateway.
     fn find<T>(
         &self,
         token: Option<&str>,
         look: impl FnOnce(Valid<'_>) -> T,
     ) -> Result<Option<T>, ActorError> {
+        if let Some(scoped) = token.filter(|token| is_scoped(token)) {
+            self.verify_scoped(scoped)?;
+            return Err(insufficient(
+                "no grant of a scoped token allows this request: use a token of the cluster",
+            ));
+        }
         let state = self.state();
-        let unknown = || {
-            let message = "this node has not heard from its cluster which tokens are valid";
-            ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message)
-        };
         if !self.are_required() && !self.is_closed(state.as_deref().ok_or_else(unknown)?) {
             return Ok(None);
         }
@@ -348,8 +400,13 @@ impl Valid<'_> {
     }
 }
 
+fn unknown() -> ActorError {
+    let message = "this node has not heard from its cluster which tokens are valid";
+    ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message)
+}
+
 /// On this error clients request a new token from their application.
-fn refused(message: &str) -> ActorError {
+pub(super) fn refused(message: &str) -> ActorError {
     ActorError::new(group::AUTH, code::INVALID_TOKEN, message)
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod model;
 mod overview;
 mod regions;
 mod routes;
+pub(crate) mod scoped;
 pub(crate) mod sends;
 pub(crate) mod starting;
 pub(crate) mod status;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_actor::{Body, Registry};
 use clinch_client::{Recent, RoutedCall, Router};
+use clinch_gateway::scoped::ScopedTokens;
 use clinch_gateway::{
     AccessRequest, Backend, BoxFuture, CopyChange, DiffPage, DiffQuery, GatewayCall, HostedCall, ListQuery,
     Listing, NewRegion, Promotion, Scope, StreamBody,
@@ -35,7 +37,7 @@ use clinch_runner::Runners;
 use clinch_transport::Transport;
 use clinch_types::{
     ActorError, ActorId, ActorLook, CallError, CallOp, CallReply, Clock, NodeId, RegionId, RequestId,
-    ShardId, Target, code, codec, group,
+    ShardId, Target, WallMs, code, codec, group,
 };
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -284,6 +286,10 @@ impl Backend for NodeBackend {
             .is_some_and(|s| s.serves_namespace(namespace))
     }
 
+    fn creation_of(&self, namespace: &str) -> Option<WallMs> {
+        Some(self.control.state()?.namespaces.get(namespace)?.created)
+    }
+
     fn namespaces(&self) -> Vec<String> {
         self.control.state().map_or_else(Vec::new, |s| {
             s.namespaces
@@ -388,6 +394,10 @@ impl Backend for NodeBackend {
     fn authorize_runner(&self, token: Option<&str>, namespace: &str) -> Result<(), ActorError> {
         let checked = self.tokens.authorize_runner(token, namespace);
         checked.map_err(|error| waiting_for(error, || self.waits_for()))
+    }
+
+    fn scoped_tokens(&self) -> Option<&dyn ScopedTokens> {
+        Some(self)
     }
 
     fn runners(&self) -> Option<&Arc<Runners>> {

@@ -61,6 +61,7 @@ use crate::rpc::local::LocalDispatcher;
 use crate::rpc::{Dispatcher, Here};
 use crate::telemetry::scrape::Metrics;
 use crate::telemetry::start_stage::note_stage;
+use crate::{ActorError, IssuedToken, TokenIssuer, TokenRequest};
 use clinch_raft::{
     Doubts, GivenUp, GroupParts, Pace, RaftDispatcher, ask_all, elect_fast, recover, send_heartbeats,
 };
@@ -466,6 +467,19 @@ impl Node {
         embedded.retain(clinch_gateway::Embedded::is_used);
         embedded.push(gateway);
         router
+    }
+
+    /// Issues a scoped token, such as one that lets a browser call one actor.
+    ///
+    /// # Errors
+    /// As [`TokenIssuer::issue`].
+    pub async fn issue_token(&self, request: TokenRequest) -> Result<IssuedToken, ActorError> {
+        self.token_issuer().issue(request).await
+    }
+
+    /// Does what [`Node::issue_token`] does, for handlers that cannot borrow the node.
+    pub fn token_issuer(&self) -> TokenIssuer {
+        TokenIssuer(Arc::downgrade(&self.parts.backend))
     }
 
     /// The state of the cluster as this node sees it, as JSON.

@@ -34,6 +34,7 @@ fn every_command_has_help_with_an_example() {
         &["cert", "issue"],
         &["cert", "revoke"],
         &["tokens", "create"],
+        &["tokens", "issue"],
         &["tokens", "ls"],
         &["tokens", "revoke"],
         &["namespaces", "rm"],

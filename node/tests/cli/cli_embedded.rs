@@ -91,6 +91,7 @@ fn embedded_routes_get_only_the_paths_that_the_gateway_does_not_use() {
             Router::new()
                 .route("/from", get(from))
                 .route("/fails", get(fails))
+                .route("/auth/tokens/inspect", get(async || "mine"))
         })
         .routes(|node| {
             Router::new()
@@ -100,10 +101,23 @@ fn embedded_routes_get_only_the_paths_that_the_gateway_does_not_use() {
     let node = runtime.block_on(builder.start()).unwrap();
     assert_eq!(nodes.get(1, "/fails").0, 500);
     assert_eq!(nodes.get(1, "/from").1, "127.0.0.1");
-    for path in ["/", "/clusters", "/a/cluster"] {
+    for path in [
+        "/",
+        "/clusters",
+        "/a/cluster",
+        "/auth/login",
+        "/auth/tokens/inspect",
+    ] {
         assert_eq!(nodes.get(1, path), (200, "mine".into()), "{path}");
     }
-    for path in ["/cluster", "/api/cluster", "/actors", "/metrics", "/runners"] {
+    for path in [
+        "/cluster",
+        "/api/cluster",
+        "/actors",
+        "/metrics",
+        "/runners",
+        "/auth/tokens",
+    ] {
         assert_eq!(nodes.get(1, path).0, 401, "{path}");
     }
     assert_eq!(curl(&[&nodes.gateway(1), "-H", "x-rivet-target: actor"]).0, 401);

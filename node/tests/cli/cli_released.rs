@@ -206,6 +206,18 @@ fn a_cluster_of_an_earlier_release_gets_a_layout_only_by_the_command() {
     }
     assert_eq!(layout(), "6 splits");
     (5..8).for_each(say);
+    let refusal = failure_of(
+        &[
+            "tokens",
+            "issue",
+            "--actor",
+            &"0".repeat(32),
+            "--gateway",
+            &gateway,
+        ],
+        1,
+    );
+    assert!(refusal.contains("clinch set layout 7"), "{refusal}");
     for number in ["7", "6"] {
         stdout_of(&["set", "layout", number, "--gateway", &gateway]);
         assert_eq!(layout(), "7 splits");

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clinch_runner::{Headers, HostedActor, Runners, check_pool_name, creation_input};
-use clinch_types::{ActorId, CreateSpec, Target, code, group, hosted};
+use clinch_types::{ActorId, CallError, CreateSpec, Target, code, group, hosted};
 use http::HeaderMap;
 
 pub use self::from_rust::ACTION_CODEC;
@@ -23,6 +23,8 @@ use crate::call::{self, latin_1};
 use crate::codec::percent;
 use crate::http::address::{Address, Create, Who, shown};
 use crate::http::error::HttpError;
+use crate::routes::inspector::is_own_token;
+use crate::scoped::{self, ScopedToken};
 use crate::state::Gateway;
 
 /// Headers that concern the connection to the gateway, or the gateway itself.
@@ -41,6 +43,9 @@ const HIDDEN: [&str; 13] = [
     "x-rivet-target",
     "x-rivet-actor",
 ];
+
+/// Opens every inspector of a runner in RivetKit's test mode.
+const TEST_MODE_TOKEN: &str = "token";
 
 /// A hosted actor that the caller may call.
 pub(crate) struct Hosted<'a> {
@@ -111,9 +116,14 @@ pub(crate) fn check_namespace(
     hosted: &Hosted<'_>,
     id: ActorId,
 ) -> Result<(), HttpError> {
-    let allowed = gateway
-        .backend
-        .authorize(token, Scope::Publishable, Some(hosted.actor.namespace()));
+    let namespace = hosted.actor.namespace();
+    let allowed = match ScopedToken::of(gateway, token)? {
+        Some(scoped) => scoped.check_namespace(namespace),
+        None => gateway
+            .backend
+            .authorize(token, Scope::Publishable, Some(namespace))
+            .map_err(HttpError::from),
+    };
     allowed.map_err(|_| HttpError::new(group::ACTOR, code::NOT_FOUND, format!("there is no actor {id}")))
 }
 
@@ -172,6 +182,22 @@ pub(crate) fn path_of(address: &Address) -> Result<String, HttpError> {
     })
 }
 
+/// The token that the runner wants for the inspector of an actor. `given` is the token with which the caller was admitted.
+pub(crate) async fn inspector_token(
+    gateway: &Gateway,
+    hosted: &Hosted<'_>,
+    who: &Who,
+    given: Option<&str>,
+) -> Result<String, CallError> {
+    if let Some(stored) = hosted.runners.inspector_token(&hosted.actor).await? {
+        return Ok(stored);
+    }
+    // In its test mode RivetKit stores none. A test may choose another word than the usual one, and sends it to an open gateway.
+    let is_ours = gateway.backend.authorize(None, Scope::Admin, None).is_err()
+        || matches!(who, Who::Id(id) if is_own_token(gateway, *id, given));
+    Ok(given.filter(|_| !is_ours).unwrap_or(TEST_MODE_TOKEN).to_owned())
+}
+
 /// The headers of a request that its runner gets.
 pub(crate) fn headers_of(gateway: &Gateway, headers: &HeaderMap) -> Headers {
     let is_valid = |token: Option<&str>| gateway.backend.authorize(token, Scope::Publishable, None).is_ok();
@@ -182,6 +208,7 @@ pub(crate) fn headers_of(gateway: &Gateway, headers: &HeaderMap) -> Headers {
     {
         let (name, mut value) = (name.as_str(), latin_1(value.as_bytes()));
         match name {
+            "authorization" if value.contains(scoped::PREFIX) => continue,
             "authorization" if !is_valid(None) && is_valid(value.split_whitespace().last()) => continue,
             "sec-websocket-protocol" => {
                 let protocols = value.split(',').map(str::trim);

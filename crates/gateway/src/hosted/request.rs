@@ -60,9 +60,9 @@ pub(crate) async fn inspect(
     let token = call::with_permit(
         gateway,
         gateway.config.call_timeout(),
-        hosted.runners.inspector_token(&hosted.actor),
+        super::inspector_token(gateway, &hosted, &address.who, call::bearer(request.headers())),
     );
-    let token = token.await?.unwrap_or_default();
+    let token = token.await?;
     let is_forced = address.query.split('&').any(|pair| pair == "force=true");
     if request.method() == http::Method::PATCH && address.path == "/inspector/state" && !is_forced {
         let _permit = gateway.admit()?;

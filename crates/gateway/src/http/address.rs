@@ -26,6 +26,8 @@ const PARAMETER_PREFIX: &str = "rvt-";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) who: Who,
+    /// Whether the client has sent a key. For a scoped token, `who` then becomes an id.
+    pub(crate) was_key: bool,
     /// The path inside the actor, as sent: begins with `/`.
     pub(crate) path: String,
     /// The query inside the actor: as sent, without the parameters of the protocol.
@@ -134,6 +136,7 @@ fn by_header(path: &str, query: &str, headers: &HeaderMap) -> Result<Address, Ht
         .ok_or_else(|| HttpError::guard("missing_header", "Missing x-rivet-actor header."))?;
     Ok(Address {
         who: Who::Id(actor_id(id)?),
+        was_key: false,
         path: path.to_owned(),
         query: query.to_owned(),
         token: None,
@@ -147,6 +150,7 @@ fn by_id(segment: &str, inner: &str, query: &str) -> Result<Address, HttpError> 
     };
     Ok(Address {
         who: Who::Id(actor_id(&decoded(id, "path")?)?),
+        was_key: false,
         path: inner.to_owned(),
         query: query.to_owned(),
         token,
@@ -327,6 +331,7 @@ fn by_query(segment: &str, bare: bool, inner: &str, query: &str) -> Result<Addre
             create,
         },
         path: path.to_owned(),
+        was_key: true,
         query: kept,
         token,
     })

@@ -214,7 +214,7 @@ fn retry_after(ms: u64) -> Vec<u8> {
 
 /// Whether the error refuses a token that the client may replace by a new one.
 pub(crate) fn is_refused_token(error: &ActorError) -> bool {
-    error.is(group::AUTH, code::INVALID_TOKEN)
+    error.is(group::AUTH, code::INVALID_TOKEN) || error.is(group::AUTH, code::TOKEN_EXPIRED)
 }
 
 /// `{"group","code","message","metadata"?}`.
@@ -272,8 +272,10 @@ fn status_of(group: &str, code: &str) -> StatusCode {
         ("guard", "answer_lost") => StatusCode::BAD_GATEWAY,
         ("guard", "rate_limit") => StatusCode::TOO_MANY_REQUESTS,
         ("guard", "request_body_too_large") => StatusCode::PAYLOAD_TOO_LARGE,
-        ("api" | "inspector", "unauthorized") | ("auth", "invalid_token") => StatusCode::UNAUTHORIZED,
-        ("api" | "auth", "forbidden") => StatusCode::FORBIDDEN,
+        ("api" | "inspector", "unauthorized") | ("auth", code::INVALID_TOKEN | code::TOKEN_EXPIRED) => {
+            StatusCode::UNAUTHORIZED
+        }
+        ("api" | "auth", "forbidden") | ("auth", code::INSUFFICIENT_PERMISSIONS) => StatusCode::FORBIDDEN,
         ("api", "not_implemented") | ("guard", "not_supported") => StatusCode::NOT_IMPLEMENTED,
         _ => StatusCode::BAD_REQUEST,
     }

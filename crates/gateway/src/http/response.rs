@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::response::Response;
 use http::HeaderValue;
-use http::header::CONTENT_TYPE;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use serde_json::Value;
 
 pub(crate) const BINARY: &str = "application/octet-stream";
@@ -21,4 +21,13 @@ pub(crate) fn respond(content_type: &'static str, body: impl Into<Body>) -> Resp
 /// A response with this value as JSON.
 pub(crate) fn json_of(value: &Value) -> Response {
     respond(JSON, value.to_string())
+}
+
+/// As [`json_of`], for a value that no cache may keep.
+pub(crate) fn uncached_json_of(value: &Value) -> Response {
+    let mut response = json_of(value);
+    response
+        .headers_mut()
+        .insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }

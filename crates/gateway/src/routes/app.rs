@@ -1,6 +1,7 @@
 //! The routes that a program serves beside the gateway's.
 //!
-//! Invariant: they get no request for an actor, and none whose first segment the gateway uses.
+//! Invariant: they get no request for an actor, and none whose first segment the gateway uses. Only `/auth` is shared: programs have
+//! their logins there.
 
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
@@ -25,6 +26,8 @@ pub(crate) struct AppRoutes {
     router: Option<Router>,
     /// The first segments of the gateway's paths. `/` is the program's.
     reserved: BTreeSet<&'static str>,
+    /// The gateway's paths below `/auth`, without those that the program has, too.
+    below_auth: BTreeSet<&'static str>,
 }
 
 impl AppRoutes {
@@ -32,6 +35,7 @@ impl AppRoutes {
         let mut reserved: BTreeSet<_> = built_in_routes().iter().map(|row| row.first_segment).collect();
         reserved.insert("gateway");
         reserved.remove("");
+        reserved.remove("auth");
         // Only its debug output has the paths of a router.
         let described = format!("{router:?}");
         let is_hidden = |path: &&str| path.starts_with('/') && reserved.contains(first_segment(path));
@@ -41,12 +45,20 @@ impl AppRoutes {
                 "this route of the program gets no requests, because the gateway uses its first segment: move it, as to /api"
             );
         }
-        Self { router, reserved }
+        let mut below_auth: BTreeSet<_> = built_in_routes().iter().map(|row| row.pattern).collect();
+        below_auth
+            .retain(|path| first_segment(path) == "auth" && !described.split('"').any(|own| own == *path));
+        Self {
+            router,
+            reserved,
+            below_auth,
+        }
     }
 
     /// Whether a request is for the program.
     pub(crate) fn take<B>(&self, request: &http::Request<B>) -> bool {
         !self.reserved.contains(first_segment(request.uri().path()))
+            && !self.below_auth.contains(request.uri().path())
             && !address::is_by_header(request.headers())
     }
 

@@ -5,9 +5,11 @@
 pub(crate) mod actor;
 pub(crate) mod admin;
 pub(crate) mod app;
+mod auth;
 pub(crate) mod inspector;
 pub(crate) mod node;
 mod openapi;
+mod paging;
 pub(crate) mod parameters;
 pub(crate) mod rows;
 pub(crate) mod runners;

@@ -11,6 +11,9 @@ use crate::http::response::{json_of, respond};
 use crate::state::{Gateway, RUNTIME, VERSION};
 use crate::table::RouteRequest;
 
+/// The name of the one datacenter in Rivet's routes.
+pub(super) const DATACENTER: &str = "default";
+
 /// Whether a request is a probe of a load balancer or a supervisor. The limits of the node and of addresses do not hold for probes.
 pub(crate) fn is_probe<B>(request: &http::Request<B>) -> bool {
     matches!(request.uri().path(), "/health" | "/ready") && !address::is_by_header(request.headers())
@@ -27,6 +30,21 @@ pub(super) fn health(request: &RouteRequest) -> Value {
         return json!({"status": "ok", "runtime": "engine", "architecture": "v3", "version": VERSION});
     }
     json!({"status": "ok", "runtime": RUNTIME, "version": VERSION})
+}
+
+/// The answer of `/ready?shards=all`, in the form of Rivet 2.
+pub(super) fn fanout(gateway: &Gateway) -> Value {
+    let (status, response, error) = match gateway.backend.ready() {
+        Ok(()) => (
+            "ok",
+            json!({"status": "ok", "runtime": RUNTIME, "version": VERSION}),
+            None,
+        ),
+        Err(reason) => ("error", Value::Null, Some(reason)),
+    };
+    json!({"datacenters": [{
+        "datacenter_label": 1, "datacenter_name": DATACENTER, "status": status, "response": response, "error": error,
+    }]})
 }
 
 /// With `shards=all`, the question is whether every shard can be served, and not whether this node should get traffic.

@@ -4,16 +4,21 @@
 
 use axum::response::Response;
 
-use super::actor::{manager, stored};
+use super::actor::{kv, manager, stored};
 use super::admin::{access, backups, cluster, copies, lost, namespaces, regions, settings};
 use super::inspector::pages;
 use super::runners::{self, pools};
-use super::{node, openapi};
-use crate::access::Access::{Metrics, Public, Publishable, Secret, SecretForActor, SecretInNamespace};
+use super::{auth, node, openapi};
+use crate::access::Access::{
+    Metrics, Public, Publishable, Scoped, Secret, SecretForActor, SecretInNamespace,
+};
 use crate::audit::Audit::{IfRefused, Never};
 use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::{JSON, TEXT, json_of, respond};
+use crate::scoped::Need::{Nothing, OnActor, OnAny};
+use crate::scoped::Operation::{Create, Delete, List, Read, Update};
+use crate::scoped::Resource::{Actor, ActorKv};
 use crate::state::Gateway;
 use crate::table::{Route, RouteRequest};
 
@@ -73,16 +78,19 @@ fn public() -> Vec<Route> {
 #[rustfmt::skip]
 fn of_actors() -> Vec<Route> {
     let rows = [
-        row!("GET /actors", manager::list).open_to(Publishable).lenient(),
-        row!("PUT /actors", manager::create).open_to(Publishable).lenient().audit(Never),
-        row!("POST /actors", manager::create).open_to(Publishable).lenient().audit(Never),
-        row!("GET /actors/names", manager::names).open_to(Publishable).lenient(),
+        row!("GET /actors", manager::list).open_to(Publishable).or_grant(OnAny(Actor, List)).lenient(),
+        row!("PUT /actors", manager::create).open_to(Publishable).or_grant(OnAny(Actor, Create)).lenient().audit(Never),
+        row!("POST /actors", manager::create).open_to(Publishable).or_grant(OnAny(Actor, Create)).lenient().audit(Never),
+        row!("GET /actors/names", manager::names).open_to(Publishable).or_grant(OnAny(Actor, List)).lenient(),
         row!("GET /actors/stored", stored::answer).open_to(Secret).lenient(),
-        row!("DELETE /actors/{actor_id}", manager::destroy).open_to(SecretForActor).lenient().audit(Never),
+        row!("GET /actors/{actor_id}", manager::show).open_to(SecretForActor).or_grant(OnActor(Actor, Read)).lenient(),
+        row!("DELETE /actors/{actor_id}", manager::destroy).open_to(SecretForActor).or_grant(OnActor(Actor, Delete)).lenient().audit(Never),
+        row!("POST /actors/{actor_id}/sleep", manager::sleep).open_to(SecretForActor).or_grant(OnActor(Actor, Update)).parameters(&["namespace"]),
+        row!("POST /actors/{actor_id}/reschedule", manager::reschedule).open_to(SecretForActor).or_grant(OnActor(Actor, Update)).parameters(&["namespace"]),
         row!("POST /actors/{actor_id}/move", manager::move_to).open_to(SecretForActor).lenient(),
         row!("POST /actors/{actor_id}/pause", manager::pause).open_to(SecretForActor).parameters(&["namespace"]),
         row!("POST /actors/{actor_id}/resume", manager::resume).open_to(SecretForActor).parameters(&["namespace"]),
-        row!("GET /actors/{actor_id}/kv/keys/{key?}", manager::inspector_token).open_to(SecretForActor).lenient(),
+        row!("GET /actors/{actor_id}/kv/keys/{key?}", kv::answer).open_to(SecretForActor).or_grant(OnActor(ActorKv, Read)).lenient(),
     ];
     rows.map(Route::without_permit).into()
 }
@@ -94,6 +102,7 @@ fn of_cluster() -> Vec<Route> {
         at_once("GET /metrics", |gateway, _| Ok(node::metrics(gateway))).open_to(Metrics),
         row!("GET /cluster", cluster::status).lenient().without_permit(),
         row!("GET /cluster/overview", cluster::overview).lenient().without_permit(),
+        at_once("GET /health/fanout", |gateway, _| Ok(json_of(&node::fanout(gateway)))),
         row!("POST /cluster/nodes/{node}/{change}", cluster::change_node).lenient().only_if(cluster::has_change),
         row!("POST /cluster/shards/{shard}/split", cluster::split).lenient(),
         row!("PUT /cluster/settings", settings::answer).lenient(),
@@ -110,6 +119,15 @@ fn of_cluster() -> Vec<Route> {
 /// Most take no permit: a token must be revoked also while its holder floods the gateway.
 fn of_access() -> Vec<Route> {
     vec![
+        row!("POST /auth/tokens", auth::issue)
+            .open_to(Secret)
+            .parameters(&["namespace"])
+            .audit(IfRefused),
+        at_once("GET /auth/tokens/inspect", |_, request| {
+            Ok(auth::inspect(request))
+        })
+        .open_to(Scoped)
+        .or_grant(Nothing),
         row!("GET /cluster/tokens", access::list_tokens)
             .lenient()
             .without_permit(),
@@ -123,7 +141,7 @@ fn of_access() -> Vec<Route> {
 
 fn of_namespaces() -> Vec<Route> {
     vec![
-        at_once("GET /namespaces", |gateway, _| Ok(namespaces::list(gateway))),
+        at_once("GET /namespaces", namespaces::list),
         row!("PUT /namespaces", namespaces::create).lenient(),
         row!("POST /namespaces", namespaces::create).lenient(),
         row!("GET /namespaces/{namespace}", namespaces::show).lenient(),
@@ -143,15 +161,20 @@ fn of_runners() -> Vec<Route> {
     let rows = [
         at_once("GET /runners", runners::list).open_to(SecretInNamespace),
         at_once("GET /envoys", runners::list).open_to(SecretInNamespace),
+        at_once("GET /runners/names", runners::names).open_to(SecretInNamespace),
+        at_once("GET /pools/{pool}/nodes", runners::of_pool).open_to(SecretInNamespace),
         row!("POST /runners/{key}/drain", runners::drain).open_to(SecretInNamespace).without_permit(),
         at_once("GET /datacenters", pools::datacenters).open_to(SecretInNamespace),
         row!("GET /pools", pools::list).open_to(SecretInNamespace),
         row!("GET /pools/{pool?}", pools::show).open_to(SecretInNamespace),
         row!("PUT /pools/{pool?}", pools::set).open_to(SecretInNamespace).body_max(ACTION_MAX),
         row!("DELETE /pools/{pool?}", pools::remove),
+        row!("GET /runner-configs", pools::list_configs).open_to(SecretInNamespace),
         row!("GET /runner-configs/{pool?}", pools::show).open_to(SecretInNamespace),
         row!("PUT /runner-configs/{pool?}", pools::set).open_to(SecretInNamespace).body_max(ACTION_MAX),
         row!("DELETE /runner-configs/{pool?}", pools::remove),
+        row!("POST /runner-configs/{pool}/refresh-metadata", pools::refresh),
+        row!("POST /runner-configs/serverless-health-check", pools::check).body_max(ACTION_MAX),
     ];
     rows.map(Route::lenient).into()
 }

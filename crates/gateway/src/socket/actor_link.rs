@@ -78,6 +78,7 @@ impl ActorLink {
             path,
             query,
             token,
+            ..
         } = opening.address;
         let path = match query.as_str() {
             _ if kind != ConnKind::Raw => String::new(),

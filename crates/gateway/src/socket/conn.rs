@@ -61,7 +61,7 @@ pub(super) async fn serve(
             return close(socket, ending).await;
         }
     };
-    let modern = call::undoes_markers(&opening.address.who, headers);
+    let modern = call::undoes_markers(&opening.address, headers);
     let dialect = Dialect::new(encoding, modern, opening.protocols.writer());
     let lapse = lapse::of_caller(gateway, headers, &opening.address);
     let actor = match ActorLink::open(gateway, headers, opening, ConnKind::Events).await {

@@ -62,7 +62,8 @@ impl Ending {
     /// Closes with an error: the reason is its group and code, from which clients make an error again. After the code
     /// for a refused token they connect again with a new token.
     pub(super) fn of(error: &ActorError) -> Self {
-        let code = if is_refused_token(error) { 1008 } else { 1011 };
+        let is_about_token = is_refused_token(error) || error.is(group::AUTH, code::INSUFFICIENT_PERMISSIONS);
+        let code = if is_about_token { 1008 } else { 1011 };
         Self::new(code, format!("{}.{}", error.group, error.code))
     }
 

@@ -16,7 +16,7 @@ use super::handshake::{Ending, close, open, pause, refuse};
 use super::keepalive::KeepAlive;
 use crate::call::bearer;
 use crate::hosted::counting::SocketCalls;
-use crate::hosted::{Hosted, headers_of, path_of};
+use crate::hosted::{Hosted, headers_of, inspector_token, path_of};
 use crate::http::address::Who;
 use crate::lapse::{self, Lapse};
 use crate::routes::inspector::is_own_token;
@@ -46,8 +46,9 @@ pub(super) async fn serve(
     let connected = Box::pin(async {
         if opening.address.path == INSPECTOR {
             // The runner wants a token of its own.
-            let token = hosted.runners.inspector_token(&hosted.actor).await?;
-            let protocols = format!("rivet, rivet_inspector_token.{}", token.unwrap_or_default());
+            let given = opening.protocols.inspector_token.as_deref();
+            let token = inspector_token(gateway, &hosted, &opening.address.who, given).await?;
+            let protocols = format!("rivet, rivet_inspector_token.{token}");
             headers.retain(|(name, _)| !matches!(name.as_str(), "authorization" | "sec-websocket-protocol"));
             headers.push(("sec-websocket-protocol".to_owned(), protocols));
         }

@@ -43,6 +43,7 @@ use crate::http::address::{Address, shown};
 use crate::http::error::HttpError;
 use crate::limits::rate::OverLimit;
 use crate::routes::inspector::admit_socket;
+use crate::scoped::caller;
 use crate::state::{ConnectionContext, Gateway};
 
 /// Whether a request asks to become a WebSocket.
@@ -86,7 +87,7 @@ pub(crate) fn accept(
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(PROTOCOL));
     }
     let upgrade = hyper::upgrade::on(&mut request);
-    let (parts, _) = request.into_parts();
+    let (mut parts, _) = request.into_parts();
     let gateway = gateway.clone();
     context.tracker.clone().spawn(async move {
         if runner::is_runner(&parts) {
@@ -103,7 +104,7 @@ pub(crate) fn accept(
             return reject(upgrade, Ending::too_many("max-sockets", limit)).await;
         };
         gateway.metrics.sockets.increment(1.0);
-        serve(&gateway, upgrade, &parts, protocols, &context).await;
+        serve(&gateway, upgrade, &mut parts, protocols, &context).await;
         gateway.metrics.sockets.decrement(1.0);
         drop(permit);
     });
@@ -114,11 +115,11 @@ pub(crate) fn accept(
 async fn serve(
     gateway: &Arc<Gateway>,
     upgrade: OnUpgrade,
-    request: &http::request::Parts,
+    request: &mut http::request::Parts,
     protocols: SubProtocols,
     context: &ConnectionContext,
 ) {
-    let error = match access::has_actors(gateway).and_then(|()| opening_of(request, protocols)) {
+    let error = match Box::pin(opening_of(gateway, request, protocols)).await {
         Ok(mut opening) if matches!(opening.address.kind(), "connect" | "websocket") => {
             match context.client.begin_request(&opening.address.who) {
                 Ok(permit) => opening.permit = permit,
@@ -186,13 +187,21 @@ fn no_socket(opening: &Opening) -> HttpError {
     HttpError::new(group::ACTOR, code::NOT_FOUND, message)
 }
 
-/// Reads what an upgrade request asks for.
-fn opening_of(request: &http::request::Parts, protocols: SubProtocols) -> Result<Opening, HttpError> {
+/// Reads what an upgrade request asks for, and checks its scoped token if it has one.
+async fn opening_of(
+    gateway: &Gateway,
+    request: &mut http::request::Parts,
+    protocols: SubProtocols,
+) -> Result<Opening, HttpError> {
+    access::has_actors(gateway)?;
     let address = protocols.address(&request.uri, &request.headers)?;
-    let address = address.ok_or_else(|| {
+    let mut address = address.ok_or_else(|| {
         let path = shown(request.uri.path());
         HttpError::guard("no_route", format!("{path} leads to no actor"))
     })?;
+    if address.kind() != "inspector" {
+        caller::admit(gateway, &mut request.headers, &mut address).await?;
+    }
     Ok(Opening {
         address,
         params: protocols.params()?,

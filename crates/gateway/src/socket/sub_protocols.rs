@@ -90,6 +90,7 @@ impl SubProtocols {
             .ok_or_else(missing)?;
         Ok(Some(Address {
             who: Who::Id(actor_id(id)?),
+            was_key: false,
             path: uri.path().to_owned(),
             query: uri.query().unwrap_or_default().to_owned(),
             token: self.token.clone(),

@@ -16,8 +16,10 @@ pub use self::request::RouteRequest;
 pub use self::route::Route;
 use crate::access::{self, Access};
 use crate::audit::Audit;
+use crate::call::bearer;
 use crate::http::address::shown;
 use crate::http::error::HttpError;
+use crate::scoped::ScopedToken;
 use crate::state::Gateway;
 
 /// All rows of a gateway.
@@ -49,6 +51,11 @@ impl Table {
             .map(|row| row.pattern)
             .min_by_key(|pattern| pattern.matches('{').count());
         of_path.retain(|row| Some(row.pattern) == best);
+        // `/health/fanout` needs a token, although `/health` does not.
+        let section = match of_path.first() {
+            Some(row) if section == Access::Public => row.access,
+            _ => section,
+        };
         let method = if method == Method::HEAD {
             "GET"
         } else {
@@ -76,7 +83,18 @@ impl Found<'_> {
         }
     }
 
-    pub(crate) async fn answer(self, gateway: &Gateway, request: Request) -> Result<Response, HttpError> {
+    pub(crate) async fn answer(self, gateway: &Gateway, mut request: Request) -> Result<Response, HttpError> {
+        if let Some(row) = self.row
+            && let Some(need) = row.need
+            && let Some(token) = ScopedToken::of(gateway, bearer(request.headers()))?
+        {
+            need.check(
+                &token,
+                &row.placeholders_in(request.uri().path()).unwrap_or_default(),
+            )?;
+            request.extensions_mut().insert(token);
+            return row.answer(gateway, request).await;
+        }
         self.section.check(gateway, &request)?;
         let Some(row) = self.row else {
             // A foreign page gets the same refusal for every path below the id of an actor.

@@ -11,9 +11,11 @@ use serde::de::DeserializeOwned;
 
 use crate::call::bearer;
 use crate::codec::cbor::from_json;
+use crate::codec::percent;
 use crate::http::address::{decoded, shown};
 use crate::http::error::HttpError;
 use crate::routes::parameters::Parameters;
+use crate::scoped::ScopedToken;
 
 /// The request for the handler of a [`Route`](crate::Route).
 pub struct RouteRequest {
@@ -88,6 +90,25 @@ impl RouteRequest {
     /// Adds to the audit line of a successful request what its path does not say. The first call counts.
     pub fn audit(&self, details: String) {
         self.details.get_or_init(|| details);
+    }
+
+    /// The scoped token of the request. It has the grant that the row needs.
+    pub(crate) fn scoped(&self) -> Option<&ScopedToken> {
+        self.head.extensions.get()
+    }
+
+    /// Whether a value passes the filter with these names. Each parameter may be repeated, and may be a list with commas.
+    pub(crate) fn filter(&self, names: &[&str]) -> impl Fn(&str) -> bool + use<> {
+        let pairs = self.query().split('&').filter_map(|pair| pair.split_once('='));
+        let given = pairs.filter(|(name, list)| names.contains(name) && !list.is_empty());
+        let lists =
+            Vec::from_iter(given.map(|(_, list)| percent::form(list).unwrap_or_default().into_owned()));
+        move |value| {
+            lists.is_empty()
+                || lists
+                    .iter()
+                    .any(|list| list.split(',').any(|wanted| wanted == value))
+        }
     }
 
     pub(crate) fn token(&self) -> Option<&str> {

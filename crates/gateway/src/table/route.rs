@@ -18,6 +18,7 @@ use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
 use crate::routes::parameters::Parameters;
+use crate::scoped::Need;
 use crate::state::Gateway;
 
 type Handled<'a> = BoxFuture<'a, Result<Response, HttpError>>;
@@ -29,9 +30,11 @@ type Handler = Box<dyn for<'a> Fn(&'a Gateway, &'a RouteRequest) -> Handled<'a> 
 #[must_use]
 pub struct Route {
     pub(super) method: &'static str,
-    pub(super) pattern: &'static str,
+    pub(crate) pattern: &'static str,
     pub(crate) first_segment: &'static str,
     pub(super) access: Access,
+    /// `None` if it refuses scoped tokens.
+    pub(super) need: Option<Need>,
     pub(super) audit: Audit,
     /// `None` if unknown parameters are ignored.
     parameters: Option<&'static [&'static str]>,
@@ -78,6 +81,7 @@ impl Route {
             pattern,
             first_segment: first_segment(pattern),
             access: Access::Admin,
+            need: None,
             audit: Audit::Always,
             parameters: Some(&[]),
             needs_permit: true,
@@ -114,6 +118,14 @@ impl Route {
 
     pub(crate) fn open_to(self, access: Access) -> Self {
         Self { access, ..self }
+    }
+
+    /// Also takes a scoped token with this grant.
+    pub(crate) fn or_grant(self, need: Need) -> Self {
+        Self {
+            need: Some(need),
+            ..self
+        }
     }
 
     pub(crate) fn audit(self, audit: Audit) -> Self {

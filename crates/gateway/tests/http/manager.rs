@@ -36,7 +36,7 @@ async fn post_refuses_a_taken_key_and_names_its_actor() {
     let server = Server::start().await;
     let body = r#"{"name":"counter","key":"k"}"#;
     let first = server.post("/actors", body).await.json();
-    assert!(first.get("created").is_none());
+    assert_eq!(first["created"], true);
     let second = server.post("/actors", body).await;
     second.is_error(400, "actor/duplicate_key");
     let metadata = second.json()["metadata"].clone();
@@ -204,7 +204,7 @@ async fn wrong_requests_have_the_codes_of_the_catalogue() {
         .await
         .is_error(405, "api/method_not_allowed");
     server
-        .get("/actors/x")
+        .send("PUT /actors/x", &[], b"")
         .await
         .is_error(405, "api/method_not_allowed");
 }
@@ -260,14 +260,11 @@ async fn a_namespace_is_made_once_and_listed_by_administrators_only() {
         );
     }
     assert_eq!(server.send(find, &[], b"").await.json()["actors"], json!([]));
-    let names = [
-        json!({"name": "default"}),
-        json!({"name": "other"}),
-        json!({"name": "shop"}),
-    ];
+    let names = ["default", "other", "shop"]
+        .map(|name| json!({"name": name, "namespace_id": name, "display_name": name}));
     assert_eq!(
         server.get("/namespaces").await.json(),
-        json!({"namespaces": names})
+        json!({"namespaces": names, "pagination": {"cursor": null}})
     );
     server
         .send("PUT /namespaces", &[], b"{}")

@@ -186,6 +186,8 @@ impl Memory {
                 record.version += 1;
                 Vec::new()
             }
+            // No actor has KV entries.
+            CallOp::ReadKv { .. } => codec::encode(&None::<Vec<u8>>).expect("it fits a frame"),
             // The queue always has two messages.
             CallOp::ClearQueues => vec![2],
             CallOp::Http(request) => {
@@ -208,6 +210,8 @@ impl Memory {
             | CallOp::Sql { .. }
             | CallOp::Sends { .. }
             | CallOp::Pause { .. }
+            | CallOp::Sleep
+            | CallOp::Restart
             | CallOp::Move { .. }
             | CallOp::Receive { .. }
             | CallOp::Follow { .. } => {

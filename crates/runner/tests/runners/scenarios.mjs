@@ -15,6 +15,8 @@ import parts from "./scenarios/parts.mjs";
 import patches from "./scenarios/patches.mjs";
 import { starts, stops } from "./scenarios/processes.mjs";
 import regions from "./scenarios/regions.mjs";
+import rivetApi from "./scenarios/rivet-api.mjs";
+import scoped from "./scenarios/scoped.mjs";
 import tenants from "./scenarios/tenants.mjs";
 import up from "./scenarios/up.mjs";
 import upgrades from "./scenarios/upgrades.mjs";
@@ -106,7 +108,7 @@ async function runGroup(group, job) {
 }
 
 // The longest first.
-const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, bank, dev, tenants, orders, withRust, web, limits];
+const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, bank, dev, scoped, tenants, rivetApi, orders, withRust, web, limits];
 const score = new Score();
 if (opt.list) {
 	for (const { name } of groups.flatMap(chosen)) console.log(name);

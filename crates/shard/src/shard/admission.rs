@@ -127,6 +127,7 @@ impl Shard {
                 return Ok(());
             }
             CallOp::Pause { on } => return self.pause(&target, on, call),
+            CallOp::Sleep | CallOp::Restart => (self.ask_to_sleep(&target, &op), call),
             CallOp::Move { region } => return self.move_target(&target, region, call),
             op => (op, call),
         };

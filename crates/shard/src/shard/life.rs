@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clinch_actor::{
     ActionKind, ActorMeta, ActorType, Durability, Error, Hook, Life, Origin, StateArc, derived_request,
 };
-use clinch_types::{ActorId, CallError, CallReply, RequestId, Target, Version, fp, planted};
+use clinch_types::{ActorId, CallError, CallOp, CallReply, RequestId, Target, Version, fp, planted};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -422,6 +422,29 @@ impl Shard {
         }
         self.pump(id);
         Ok(())
+    }
+
+    /// Begins [`CallOp::Sleep`] or [`CallOp::Restart`], and returns the operation that answers the call. Only a restart ends work that
+    /// keeps the actor awake: its call waits behind the sleep, and so wakes the actor again.
+    pub(super) fn ask_to_sleep(&mut self, target: &Target, op: &CallOp) -> CallOp {
+        let restarts = *op == CallOp::Restart;
+        if let Target::Id(id) = *target
+            && !self.moves.is_under_way(id)
+            && let Some(activation) = self
+                .actors
+                .get_mut(&id)
+                .filter(|activation| !activation.falls_asleep())
+        {
+            let (limit, busy) = (activation.actor_type.options().queue_max, activation.busy());
+            // In a full queue the call would be refused, and nothing would wake the actor.
+            if restarts && busy.queue.len() + 1 < limit {
+                self.enqueue(id, Work::Sleep);
+            } else {
+                busy.sleep = true;
+                self.pump(id);
+            }
+        }
+        if restarts { CallOp::Resolve } else { CallOp::Look }
     }
 
     /// Puts an actor to sleep: ends its background work, runs `on_sleep`, and removes it from memory.

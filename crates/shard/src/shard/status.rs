@@ -107,6 +107,10 @@ impl Shard {
             return Ok(known.then_some(output));
         }
         let Some(bytes) = record else { return Ok(None) };
+        if let CallOp::ReadKv { key } = op {
+            let value = self.commit.get(&keys::kv(id, key))?.map(Vec::from);
+            return codec::encode(&value).map(Some).map_err(std::io::Error::other);
+        }
         let record: ActorRecord = codec::decode(&bytes).map_err(std::io::Error::other)?;
         let (namespace, name) = (record.namespace.clone(), record.name.clone());
         let paused = self.pauses.refusal(id).map(|error| ActorWarning {

@@ -42,6 +42,11 @@ struct Enforced {
     revoked_clients: BTreeSet<String>,
 }
 
+/// The parts of a cluster state that decide about access.
+fn deciding(state: &ClusterState) -> (&Access, [Option<&[u8; 32]>; 2]) {
+    (&state.access, [state.inspector_secret(), state.scoped_secret()])
+}
+
 /// See the module.
 pub(crate) struct Follower {
     enforced: Option<Enforced>,
@@ -97,9 +102,7 @@ impl Follower {
             loop {
                 states.mark_unchanged();
                 if let Some(state) = self.tokens.state() {
-                    if last.is_none_or(|last| {
-                        (&last.access, last.inspector_secret()) != (&state.access, state.inspector_secret())
-                    }) {
+                    if last.is_none_or(|last| deciding(&last) != deciding(&state)) {
                         self.enforce(&state);
                     }
                     self.report.enforced.send_replace(state.version);
@@ -116,11 +119,10 @@ impl Follower {
         let access = &state.access;
         self.tokens.check_again();
         self.transport.revoke_clients(access.revoked_clients.clone());
-        if self.enforced.is_none() && *access == Access::default() {
+        if self.enforced.is_none() && *access == Access::default() && state.scoped_secret().is_none() {
             return;
         }
-        let bytes =
-            codec::encode(&(access, state.inspector_secret())).expect("they are part of the cluster state");
+        let bytes = codec::encode(&deciding(state)).expect("they are part of the cluster state");
         let hash = hash_128(&[&bytes]);
         if self
             .enforced

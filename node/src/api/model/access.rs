@@ -52,7 +52,7 @@ pub(crate) struct TokenCreated {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct TokenRevoked {
-    /// Its id, or `inspectors`.
+    /// Its id, `inspectors` or `issued`.
     pub(crate) revoked: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_admin: Option<bool>,

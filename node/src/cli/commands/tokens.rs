@@ -1,11 +1,13 @@
-//! `clinch tokens`: creates, lists and revokes the tokens of a cluster.
+//! `clinch tokens`: creates, issues, lists and revokes the tokens of a cluster.
 //!
-//! Invariant: stdout of `create` has the token and nothing else, so that a script can keep it.
+//! Invariant: stdout of `create` and `issue` has the token and nothing else, so that a script can keep it.
 
 use clap::{ArgGroup, Subcommand};
+use clinch_client::percent_encode;
 use clinch_gateway::NewToken;
+use clinch_gateway::scoped::{IssuedToken, TokenRequest, is_scoped};
 use clinch_membership::AccessKind;
-use clinch_types::text;
+use clinch_types::{ActorId, text};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -22,7 +24,7 @@ const PATH: &str = "/cluster/tokens";
 const WAY_BACK: &str =
     "Without an admin token, add one to the configuration file of a node, and send that node SIGUSR1";
 
-/// Create, list and revoke the tokens of a cluster
+/// Create, issue, list and revoke the tokens of a cluster
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -53,6 +55,11 @@ enum TokensCommand {
         #[command(flatten)]
         common: Common,
     },
+    /// Issue a short-lived token that can call one actor and nothing else
+    #[command(
+        after_help = "Example:\n  clinch tokens issue --actor 000003ff0123456789abcdef00112233 --subject ada --expires 10m"
+    )]
+    Issue(IssueArgs),
     /// List the tokens, without their secrets
     #[command(after_help = "Example:\n  clinch tokens ls --json")]
     Ls {
@@ -61,8 +68,8 @@ enum TokensCommand {
     },
     /// Revoke a token, and close its sockets
     #[command(
-        group = ArgGroup::new("which").required(true).args(["id", "inspectors"]),
-        after_help = "Examples:\n  clinch tokens revoke 3f9c2a7e5b1d4c60\n  clinch tokens revoke --inspectors"
+        group = ArgGroup::new("which").required(true).args(["id", "inspectors", "issued"]),
+        after_help = "Examples:\n  clinch tokens revoke 3f9c2a7e5b1d4c60\n  clinch tokens revoke --inspectors\n  clinch tokens revoke --issued"
     )]
     Revoke {
         /// Id of the token, or the whole token
@@ -70,9 +77,30 @@ enum TokensCommand {
         /// Revoke the inspector tokens of all actors
         #[arg(long)]
         inspectors: bool,
+        /// Revoke all scoped tokens that were issued until now
+        #[arg(long)]
+        issued: bool,
         #[command(flatten)]
         common: Common,
     },
+}
+
+#[derive(Debug, clap::Args)]
+struct IssueArgs {
+    /// Id of the actor, which `clinch actors get` shows
+    #[arg(long, value_name = "ID")]
+    actor: ActorId,
+    /// The namespace of the actor
+    #[arg(long, value_name = "NAME", default_value = "default")]
+    namespace: String,
+    /// The user who gets it; the actor reads that from the header x-clinch-subject
+    #[arg(long, value_name = "TEXT")]
+    subject: Option<String>,
+    /// How long it is valid, from 1s to 24h
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = NewToken::lifetime_in)]
+    expires: std::time::Duration,
+    #[command(flatten)]
+    common: Common,
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
@@ -97,7 +125,10 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 list(&answer)
             })
         }
-        TokensCommand::Revoke { id, common, .. } => revoke(id.as_deref(), common).await,
+        TokensCommand::Issue(args) => issue(args).await,
+        TokensCommand::Revoke {
+            id, issued, common, ..
+        } => revoke(id.as_deref(), *issued, common).await,
     }
 }
 
@@ -143,7 +174,48 @@ async fn create(body: &Value, common: &Common) -> Outcome {
     Ok(())
 }
 
-async fn revoke(given: Option<&str>, common: &Common) -> Outcome {
+async fn issue(args: &IssueArgs) -> Outcome {
+    let IssueArgs {
+        actor,
+        namespace,
+        common,
+        ..
+    } = args;
+    let mut request = TokenRequest::for_actor(*actor)
+        .namespace(namespace)
+        .expires_in(args.expires);
+    if let Some(subject) = &args.subject {
+        request = request.subject(subject);
+    }
+    let client = common.remote.client()?;
+    let issued = client
+        .ask::<IssuedToken>(Method::POST, "/auth/tokens", Some(&json!(request)))
+        .await?;
+    // The route does not look for the actor. With a wrong id or namespace, the token would open nothing.
+    client
+        .get::<Value>(&format!(
+            "/actors/{actor}?namespace={}",
+            percent_encode(namespace)
+        ))
+        .await?;
+    print(&if common.json {
+        issued.json.to_string()
+    } else {
+        issued.token.escape_default().to_string()
+    })?;
+    say(&format!(
+        "the token can call actor {actor} until {}",
+        date(Some(issued.expires_ts.0)).unwrap_or_default()
+    ));
+    Ok(())
+}
+
+async fn revoke(given: Option<&str>, is_for_issued: bool, common: &Common) -> Outcome {
+    if given.map(text::setting).is_some_and(is_scoped) {
+        return Err(Failure::usage(
+            "a single scoped token cannot be revoked: revoke the token that has issued it, or all with `clinch tokens revoke --issued`",
+        ));
+    }
     // The text is not shown: it may be a token of a file.
     let no_id = || {
         Failure::usage(
@@ -154,7 +226,8 @@ async fn revoke(given: Option<&str>, common: &Common) -> Outcome {
     let id = given
         .map(|given| NewToken::id_in(text::setting(given)).ok_or_else(no_id))
         .transpose()?;
-    let path = format!("{PATH}/{}", id.unwrap_or("inspectors"));
+    let group = if is_for_issued { "issued" } else { "inspectors" };
+    let path = format!("{PATH}/{}", id.unwrap_or(group));
     let done = common
         .remote
         .client()?
@@ -163,6 +236,7 @@ async fn revoke(given: Option<&str>, common: &Common) -> Outcome {
     print(&match id {
         _ if common.json => done.json.to_string(),
         Some(id) => format!("token {id} revoked"),
+        None if is_for_issued => "all scoped tokens are revoked".to_owned(),
         None => "the inspector tokens of all actors are revoked".to_owned(),
     })?;
     if done.change.last_admin == Some(true) {

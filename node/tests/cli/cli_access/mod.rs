@@ -6,6 +6,7 @@ mod guide;
 mod namespaces;
 mod reload;
 mod routes;
+mod scoped;
 mod tokens;
 
 use std::net::TcpStream;

@@ -321,7 +321,7 @@ async fn a_region_or_a_namespace_is_refused_with_the_reason() {
     let late = world.cluster.node(1).cluster().in_namespace("late");
     assert_eq!(increment(&late, "a").await, 1);
     let (_, listed) = world.request("GET", "/namespaces", &Value::Null).await;
-    let is_late = |one: &Value| *one == json!({ "name": "late" });
+    let is_late = |one: &Value| one["name"] == "late" && one["region"].is_null();
     assert!(
         listed["namespaces"].as_array().unwrap().iter().any(is_late),
         "{listed}"

@@ -38,7 +38,7 @@ pub(crate) fn answer(
     }
     let (parts, body) = request.into_parts();
     let encoding = call::encoding_of(&parts.headers)?;
-    let modern = call::undoes_markers(&address.who, &parts.headers);
+    let modern = call::undoes_markers(&address, &parts.headers);
     let mut call = call::of_request(gateway, &parts.headers, address.who, address.token)?;
     let key = RequestKey::of(gateway, &parts.headers);
     let (writer, extensions) = (call::writer_of(&parts.headers), parts.extensions);

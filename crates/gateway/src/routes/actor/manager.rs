@@ -1,32 +1,36 @@
-//! `/actors`, the manager API: finds, creates, lists and destroys actors, and returns the tokens of their inspectors.
-//! JSON in both directions.
+//! `/actors`, the manager API: finds, creates, lists and destroys actors. JSON in both directions.
 //!
 //! Older clients look an actor up here before every action, so a look-up by key is one call to its owner and no
 //! listing. Unknown parameters and members are ignored, because client generations differ in them.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use clinch_runner::{HostedActor, Runners};
 use clinch_types::hosted::{POOLS, is_hosted, shown_name};
-use clinch_types::{ActorId, ActorInfo, ActorStatus, CallError, CallOp, Key, Target, code, group, limits};
+use clinch_types::{
+    ActorId, ActorInfo, ActorStatus, ActorView, CallError, CallOp, CallReply, Key, Target, code, group,
+    limits,
+};
 use http::Method;
 use http::header::{HeaderMap, USER_AGENT};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::status::{self, Crash, status_of};
-use crate::backend::{GatewayCall, ListQuery, Listing, Scope};
-use crate::call::{self, bearer};
+use crate::backend::{BoxFuture, GatewayCall, ListQuery, Listing, Scope};
+use crate::call;
 use crate::codec::percent;
 use crate::hosted;
 use crate::http::address::{self, Create, actor_id, checked_name, key_error, shown};
 use crate::http::error::HttpError;
 use crate::http::response::{JSON, json_of, respond};
-use crate::routes::inspector;
 use crate::routes::node::actor_names;
+use crate::routes::paging::keep_page;
 use crate::state::Gateway;
 use crate::table::RouteRequest;
 
@@ -68,7 +72,11 @@ impl Query {
                 "name" => &mut all.name,
                 "region" => &mut all.region,
                 "key" => &mut all.key,
-                "actor_ids" => &mut all.ids,
+                "actor_ids" | "actor_id" => {
+                    let earlier = all.ids.take().map_or_else(String::new, |ids| ids + ",");
+                    all.ids = Some(earlier + &decoded(name, value)?);
+                    continue;
+                }
                 "cursor" => &mut all.cursor,
                 "limit" => &mut all.limit,
                 "all" => &mut all.all,
@@ -100,21 +108,24 @@ fn decoded(name: &str, value: &str) -> Result<String, HttpError> {
         .map_err(|e| HttpError::bad_request(format!("{e} in the parameter {name}")))
 }
 
-fn admit(gateway: &Gateway, headers: &HeaderMap, scope: Scope, namespace: &str) -> Result<(), HttpError> {
-    gateway
-        .backend
-        .authorize(bearer(headers), scope, Some(namespace))?;
+fn admit(gateway: &Gateway, request: &RouteRequest, scope: Scope, namespace: &str) -> Result<(), HttpError> {
+    match request.scoped() {
+        Some(scoped) => scoped.check_namespace(namespace)?,
+        None => gateway
+            .backend
+            .authorize(request.token(), scope, Some(namespace))?,
+    }
     call::known_namespace(gateway, namespace)
 }
 
 pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    let (headers, query) = (&request.head.headers, Query::read(request.query())?);
+    let query = Query::read(request.query())?;
     // Looking an actor up by its key or id is part of calling it. Listing the actors of others needs more rights.
     let scope = match (&query.ids, &query.key) {
         (None, None) => Scope::Secret,
         _ => Scope::Publishable,
     };
-    admit(gateway, headers, scope, &query.namespace)?;
+    admit(gateway, request, scope, &query.namespace)?;
     let limit = query.limit()?;
     if let Some(text) = &query.ids {
         let (ids, count) = ids(text);
@@ -126,7 +137,7 @@ pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Re
         }
         // To the backend an empty list of ids means all actors.
         if ids.is_empty() {
-            return Ok(page(gateway, &Listing::default()));
+            return Ok(page(gateway, request, &Listing::default()));
         }
         let mut query = ListQuery {
             ids,
@@ -137,7 +148,7 @@ pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Re
             query.name =
                 Some(hosted::stored_name(gateway, &query.namespace, checked_name(&name)?, false).await?);
         }
-        return listing(gateway, query).await;
+        return listing(gateway, request, query).await;
     }
     if query.all.as_deref() == Some("true") && query.name.is_none() && query.key.is_none() {
         let region = call::region(gateway, query.region.as_deref())?;
@@ -151,7 +162,7 @@ pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Re
             })
             .await?;
         found.actors.retain(|actor| actor.info.name != POOLS);
-        return Ok(page(gateway, &found));
+        return Ok(page(gateway, request, &found));
     }
     let name = query
         .name
@@ -173,13 +184,13 @@ pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Re
                 Err(error) => return Err(error),
             };
             // A warning may quote a stored value.
-            warnings.retain(|_| admit(gateway, headers, Scope::Secret, &query.namespace).is_ok());
+            warnings.retain(|_| admit(gateway, request, Scope::Secret, &query.namespace).is_ok());
             let found = Listing {
                 actors,
                 warnings,
                 ..Listing::default()
             };
-            Ok(page(gateway, &found))
+            Ok(page(gateway, request, &found))
         }
         None => {
             let region = call::region(gateway, query.region.as_deref())?;
@@ -189,7 +200,7 @@ pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Re
                 limit,
                 ..query.listing()
             };
-            listing(gateway, query).await
+            listing(gateway, request, query).await
         }
     }
 }
@@ -215,20 +226,24 @@ fn ids(text: &str) -> (Vec<ActorId>, usize) {
     (ids, text.split(',').count())
 }
 
-async fn listing(gateway: &Gateway, query: ListQuery) -> Result<Response, HttpError> {
+async fn listing(gateway: &Gateway, request: &RouteRequest, query: ListQuery) -> Result<Response, HttpError> {
     let _permit = gateway.admit()?;
-    Ok(page(gateway, &gateway.backend.list(query).await?))
+    Ok(page(gateway, request, &gateway.backend.list(query).await?))
 }
 
 pub(crate) async fn names(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
     let namespace = &Query::read(request.query())?.namespace;
-    admit(gateway, &request.head.headers, Scope::Publishable, namespace)?;
+    admit(gateway, request, Scope::Publishable, namespace)?;
     let mut names = actor_names(gateway);
     if let Some(runners) = gateway.backend.runners() {
         let hosted = runners.hosted_names(namespace).await?.into_iter();
         names.extend(hosted.map(|name| (name, json!({"metadata": {}}))));
     }
-    Ok(json_of(&json!({"names": names, "pagination": {"cursor": null}})))
+    let mut names = Vec::from_iter(names);
+    let pagination = keep_page(request, &mut names, |(name, _)| name)?;
+    Ok(json_of(
+        &json!({"names": Value::from_iter(names), "pagination": pagination}),
+    ))
 }
 
 /// The body of PUT and POST.
@@ -269,7 +284,7 @@ pub(crate) fn read(query: &str, body: &[u8]) -> String {
 pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
     let (parts, query) = (&request.head, Query::read(request.query())?);
     let namespace = query.namespace.as_str();
-    admit(gateway, &parts.headers, Scope::Publishable, namespace)?;
+    admit(gateway, request, Scope::Publishable, namespace)?;
     let wanted: CreateBody = request.json()?;
     if wanted.name.is_empty() {
         return Err(HttpError::invalid_input("the name is empty"));
@@ -310,10 +325,9 @@ pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<
     let reply = call::send(gateway, call).await?;
     let info: ActorInfo = status::decoded(&reply.output)?;
     let actor = Actor::of(gateway, &info, None);
-    if fresh {
-        return Ok(json_of(&json!({"actor": actor})));
-    }
-    Ok(json_of(&json!({"actor": actor, "created": reply.meta.created})))
+    Ok(json_of(
+        &json!({"actor": actor, "created": fresh || reply.meta.created}),
+    ))
 }
 
 /// Reads an input: CBOR in standard base64. Clients before 2.3 write no markers, so what looks like one is a value of
@@ -331,9 +345,9 @@ fn decode_input(text: &str, headers: &HeaderMap) -> Result<address::Input, HttpE
 }
 
 /// The actor with the id in the path, for callers who may list the actors of its namespace.
-async fn named(gateway: &Gateway, request: &RouteRequest) -> Result<ActorInfo, HttpError> {
+pub(super) async fn named(gateway: &Gateway, request: &RouteRequest) -> Result<ActorView, HttpError> {
     let namespace = Query::read(request.query())?.namespace;
-    admit(gateway, &request.head.headers, Scope::Secret, &namespace)?;
+    admit(gateway, request, Scope::Secret, &namespace)?;
     let id = actor_id(&request.placeholder(0, "path")?)?;
     // An id does not tell its namespace, and the caller was checked for this one only.
     let found = gateway
@@ -345,47 +359,80 @@ async fn named(gateway: &Gateway, request: &RouteRequest) -> Result<ActorInfo, H
             ..ListQuery::default()
         })
         .await?;
-    found
-        .actors
-        .into_iter()
-        .next()
-        .map(|view| view.info)
-        .ok_or_else(|| {
-            let message = format!("There is no actor {id} in this namespace.");
-            HttpError::new(group::ACTOR, code::NOT_FOUND, message)
-        })
+    found.actors.into_iter().next().ok_or_else(|| {
+        let message = format!("There is no actor {id} in this namespace.");
+        HttpError::new(group::ACTOR, code::NOT_FOUND, message)
+    })
 }
 
-pub(crate) async fn inspector_token(
-    gateway: &Gateway,
-    request: &RouteRequest,
-) -> Result<Response, HttpError> {
-    let actor = named(gateway, request).await?;
-    inspector::token(gateway, &actor, &request.placeholder(1, "path")?).await
+/// Sends an operation to the owner of an actor that [`named`] has found.
+pub(super) async fn ask_owner(gateway: &Gateway, id: ActorId, op: CallOp) -> Result<CallReply, HttpError> {
+    call::send(
+        gateway,
+        GatewayCall::new(Target::Id(id), op, gateway.config.call_timeout()),
+    )
+    .await
+}
+
+pub(crate) async fn show(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    let _permit = gateway.admit()?;
+    let view = named(gateway, request).await?;
+    Ok(json_of(
+        &json!({ "actor": Actor::of(gateway, &view.info, Some(&view.status)) }),
+    ))
 }
 
 pub(crate) async fn destroy(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    let ActorInfo { id, name, .. } = named(gateway, request).await?;
+    change(gateway, request, CallOp::Destroy, |runners, actor| {
+        Box::pin(runners.destroy(actor))
+    })
+    .await
+}
+
+pub(crate) async fn sleep(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    change(gateway, request, CallOp::Sleep, |runners, actor| {
+        Box::pin(runners.sleep(actor))
+    })
+    .await
+}
+
+pub(crate) async fn reschedule(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    change(gateway, request, CallOp::Restart, |runners, actor| {
+        Box::pin(async {
+            runners.sleep(actor).await?;
+            runners.reschedule(actor).await
+        })
+    })
+    .await
+}
+
+type HostedChange = for<'a> fn(&'a Arc<Runners>, &'a HostedActor) -> BoxFuture<'a, Result<(), CallError>>;
+
+/// Changes the actor with the id in the path: a Rust actor with `op`, and a TypeScript actor with `if_hosted`.
+async fn change(
+    gateway: &Gateway,
+    request: &RouteRequest,
+    op: CallOp,
+    if_hosted: HostedChange,
+) -> Result<Response, HttpError> {
+    let ActorInfo { id, name, .. } = named(gateway, request).await?.info;
     if let Some(runners) = gateway.backend.runners().filter(|_| is_hosted(&name))
         && let Some(actor) = runners.hosted_by_id(id).await?
     {
-        call::with_permit(gateway, gateway.config.call_timeout(), runners.destroy(&actor)).await?;
-        return Ok(json_of(&json!({})));
+        call::with_permit(gateway, gateway.config.call_timeout(), if_hosted(runners, &actor)).await?;
+    } else {
+        ask_owner(gateway, id, op).await?;
     }
-    let token = request.token().map(str::to_owned);
-    let mut call = GatewayCall::resolve(Target::Id(id), token, gateway.config.call_timeout());
-    call.op = CallOp::Destroy;
-    call::send(gateway, call).await?;
     Ok(json_of(&json!({})))
 }
 
 /// Moves an actor to another region. The response leaves when it is there.
 pub(crate) async fn move_to(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
     let query = Query::read(request.query())?;
-    admit(gateway, &request.head.headers, Scope::Secret, &query.namespace)?;
+    admit(gateway, request, Scope::Secret, &query.namespace)?;
     let region = call::region(gateway, query.region.as_deref())?;
     let region = region.ok_or_else(|| HttpError::invalid_input("the parameter region is missing"))?;
-    let id = named(gateway, request).await?.id;
+    let id = named(gateway, request).await?.info.id;
     let token = request.token().map(str::to_owned);
     let mut call = GatewayCall::resolve(Target::Id(id), token.clone(), MOVE_MAX);
     call.op = CallOp::Move { region };
@@ -411,11 +458,8 @@ pub(crate) async fn resume(gateway: &Gateway, request: &RouteRequest) -> Result<
 }
 
 async fn set_paused(gateway: &Gateway, request: &RouteRequest, on: bool) -> Result<Response, HttpError> {
-    let id = named(gateway, request).await?.id;
-    let token = request.token().map(str::to_owned);
-    let mut call = GatewayCall::resolve(Target::Id(id), token, gateway.config.call_timeout());
-    call.op = CallOp::Pause { on };
-    call::send(gateway, call).await?;
+    let id = named(gateway, request).await?.info.id;
+    ask_owner(gateway, id, CallOp::Pause { on }).await?;
     Ok(json_of(&json!({ "actor_id": id.to_string(), "paused": on })))
 }
 
@@ -472,7 +516,7 @@ impl<'a> Actor<'a> {
     }
 }
 
-fn page(gateway: &Gateway, listing: &Listing) -> Response {
+fn page(gateway: &Gateway, request: &RouteRequest, listing: &Listing) -> Response {
     #[derive(Serialize)]
     struct Page<'a> {
         actors: Vec<Actor<'a>>,
@@ -492,7 +536,8 @@ fn page(gateway: &Gateway, listing: &Listing) -> Response {
         pagination: Pagination {
             cursor: listing.cursor.as_deref(),
         },
-        warnings: (!listing.warnings.is_empty()).then(|| status::warnings_of(&listing.warnings)),
+        warnings: (!listing.warnings.is_empty() && request.scoped().is_none())
+            .then(|| status::warnings_of(&listing.warnings)),
     };
     let body = serde_json::to_vec(&page).expect("texts, numbers and ids are always JSON");
     respond(JSON, body)

@@ -45,7 +45,7 @@ pub(crate) async fn answer(
 ) -> Result<Response, HttpError> {
     let (parts, body) = request.into_parts();
     let encoding = call::encoding_of(&parts.headers)?;
-    let modern = call::undoes_markers(&address.who, &parts.headers);
+    let modern = call::undoes_markers(&address, &parts.headers);
     let mut call = call::of_request(gateway, &parts.headers, address.who, address.token)?;
     let max = limits::QUEUE_MESSAGE_MAX + ACTION_MAX;
     let body = gateway.bodies.read(body, max).await?;

@@ -1,12 +1,11 @@
 //! `/cluster/tokens`, `/cluster/revoked-clients/{name}` and `/cluster/reload`: who may use the cluster.
 
 use axum::response::Response;
-use http::header::{CACHE_CONTROL, HeaderValue};
 use serde::Deserialize;
 
 use crate::access_request::{AccessRequest, NewToken};
 use crate::http::error::HttpError;
-use crate::http::response::json_of;
+use crate::http::response::{json_of, uncached_json_of};
 use crate::state::Gateway;
 use crate::table::RouteRequest;
 
@@ -74,9 +73,5 @@ pub(crate) async fn create_token(gateway: &Gateway, request: &RouteRequest) -> R
         Some(format!("{name}={value}"))
     });
     request.audit(shown.collect::<Vec<_>>().join(" "));
-    let mut response = json_of(&made);
-    response
-        .headers_mut()
-        .insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(response)
+    Ok(uncached_json_of(&made))
 }

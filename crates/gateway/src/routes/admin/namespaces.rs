@@ -11,6 +11,7 @@ use crate::access_request::AccessRequest;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
 use crate::model::{Namespace, NamespaceCreated, NamespaceList};
+use crate::routes::paging::keep_page;
 use crate::state::Gateway;
 use crate::table::RouteRequest;
 
@@ -22,18 +23,28 @@ struct CreateBody {
     region: Option<String>,
 }
 
+/// A namespace with the members that Rivet's engine has, too.
 fn described(gateway: &Gateway, name: String) -> Namespace {
     Namespace {
         region: gateway.backend.home_of(&name),
+        create_ts: gateway.backend.creation_of(&name),
+        namespace_id: Some(name.clone()),
+        display_name: Some(name.clone()),
         name,
-        ..Namespace::default()
     }
 }
 
-pub(crate) fn list(gateway: &Gateway) -> Response {
-    let names = gateway.backend.namespaces().into_iter();
-    let namespaces = names.map(|name| described(gateway, name)).collect();
-    json_of(&json!(NamespaceList { namespaces }))
+pub(crate) fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    let (mut names, is_wanted) = (
+        gateway.backend.namespaces(),
+        request.filter(&["name", "namespace_id", "namespace_ids"]),
+    );
+    names.retain(|name| is_wanted(name));
+    let pagination = keep_page(request, &mut names, |name| name)?;
+    let namespaces = names.into_iter().map(|name| described(gateway, name)).collect();
+    let mut answer = json!(NamespaceList { namespaces });
+    answer["pagination"] = pagination;
+    Ok(json_of(&answer))
 }
 
 pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
@@ -43,11 +54,13 @@ pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<
         None => gateway.backend.create_namespace(name.clone()).await?,
     };
     request.audit(format!("namespace={name}"));
-    let alias = (request.head.method == Method::POST).then(|| name.clone());
-    let namespace = Namespace {
-        namespace_id: alias.clone(),
-        display_name: alias,
-        ..described(gateway, name)
+    let namespace = match request.head.method {
+        Method::POST => described(gateway, name),
+        _ => Namespace {
+            region: gateway.backend.home_of(&name),
+            name,
+            ..Namespace::default()
+        },
     };
     Ok(json_of(&json!(NamespaceCreated { namespace, created })))
 }

@@ -14,7 +14,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use clinch_types::{
     ActorInfo, ActorLook, ActorStatus, CallOp, CallReply, Target, TurnsReply, Wait, WallMs, code, group,
@@ -37,6 +37,7 @@ use crate::http::address::{self, Address, Who, shown};
 use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::{JSON, json_of, respond};
+use crate::scoped::{self, ScopedToken};
 use crate::state::{Gateway, VERSION};
 use crate::table::dry_run;
 
@@ -44,8 +45,6 @@ use crate::table::dry_run;
 const EMPTY_MAP: u8 = 0xa0;
 /// The part of an inspection that says why the actor is shown as it is stored.
 const NOT_WOKEN: &str = "notWoken";
-/// The key under which tools look for the inspector token among the KV entries of an actor.
-const TOKEN_KEY: &[u8] = &[3];
 
 /// Answers a request below `/inspector`.
 pub(crate) async fn answer(
@@ -146,6 +145,12 @@ fn admit(
         // The token has no meaning to the backend, so it is not passed on.
         return Ok((Target::Id(*id), None));
     }
+    // Also in the places that the inspector does not read: a gateway without tokens would let the request pass.
+    if ScopedToken::of(gateway, scoped::caller::token_in(headers, &address).or(token))?.is_some() {
+        return Err(
+            scoped::insufficient("a scoped token does not open the inspector: use a secret token").into(),
+        );
+    }
     let namespace = match &address.who {
         Who::Key { namespace, .. } => Some(namespace.as_str()),
         Who::Id(_) => None,
@@ -166,24 +171,6 @@ fn admit(
 pub(crate) fn is_own_token(gateway: &Gateway, actor: clinch_types::ActorId, text: Option<&str>) -> bool {
     let token: Option<[u8; 32]> = text.and_then(|text| URL_SAFE_NO_PAD.decode(text).ok()?.try_into().ok());
     token.is_some_and(|token| gateway.backend.opens_inspector(actor, &token))
-}
-
-/// Answers `/actors/ID/kv/keys/KEY`, which has the key of the inspector token only. The caller must have been checked.
-pub(crate) async fn token(gateway: &Gateway, actor: &ActorInfo, key: &str) -> Result<Response, HttpError> {
-    let bytes = STANDARD
-        .decode(key)
-        .map_err(|e| HttpError::invalid_input(format!("the KV key {} is not base64: {e}", shown(key))))?;
-    if bytes != TOKEN_KEY {
-        let message = format!(
-            "The KV entry {} of an actor cannot be read here, only {:?}, the token of its inspector.",
-            shown(key),
-            STANDARD.encode(TOKEN_KEY)
-        );
-        return Err(HttpError::new("api", code::NOT_FOUND, message));
-    }
-    let token = gateway.backend.inspector_token(actor.id).await?;
-    let token = STANDARD.encode(URL_SAFE_NO_PAD.encode(token));
-    Ok(json_of(&json!({ "value": token, "update_ts": actor.created.0 })))
 }
 
 fn only(request: &Request, method: &Method, allow: &'static str) -> Result<(), HttpError> {

@@ -2,11 +2,14 @@
 
 pub(crate) mod pools;
 
+use std::collections::BTreeSet;
+
 use axum::response::Response;
 use clinch_runner::{RunnerInfo, RunnerStatus, Runners};
 use clinch_types::code;
 use serde_json::json;
 
+use super::paging::keep_page;
 use super::parameters::Parameters;
 use crate::backend::Scope;
 use crate::http::address::shown;
@@ -33,10 +36,48 @@ fn selected(gateway: &Gateway, request: &RouteRequest) -> Result<Vec<RunnerInfo>
 
 /// The list has the name of its path.
 pub(crate) fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    let (all, runners) = (selected(gateway, request)?, access::runners(gateway)?);
+    let (mut all, runners) = (selected(gateway, request)?, access::runners(gateway)?);
+    let is_wanted = request.filter(&["envoy_key", "runner_id", "runner_ids"]);
+    all.retain(|runner| is_wanted(&runner.key));
+    let pagination = keep_page(request, &mut all, |runner| &runner.key)?;
     let shown = Vec::from_iter(all.iter().map(|runner| view_of(gateway, runners, runner)));
     let list = request.head.uri.path().trim_start_matches('/');
-    Ok(json_of(&json!({ list: shown, "pagination": { "cursor": null } })))
+    Ok(json_of(&json!({ list: shown, "pagination": pagination })))
+}
+
+/// The names of the pools that have a runner.
+pub(crate) fn names(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    let pools = selected(gateway, request)?.into_iter().map(|runner| runner.pool);
+    let mut names = Vec::from_iter(BTreeSet::from_iter(pools));
+    let pagination = keep_page(request, &mut names, |name| name)?;
+    Ok(json_of(&json!({ "names": names, "pagination": pagination })))
+}
+
+/// The runners of one pool, which Rivet 3 calls its nodes.
+pub(crate) fn of_pool(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    let (namespace, pool) = (
+        pools::namespace_of(gateway, request)?,
+        request.placeholder(0, "pool name")?,
+    );
+    let mut all = access::runners(gateway)?.list(Some(&namespace));
+    all.retain(|runner| runner.pool == pool);
+    let pagination = keep_page(request, &mut all, |runner| &runner.key)?;
+    let nodes = all.iter().map(|runner| {
+        json!({
+            "key": runner.key,
+            "pool": pool,
+            "namespace": namespace,
+            "datacenter": gateway.backend.region_name(runner.region),
+            "create_ts": runner.connected,
+            // Nodes do not tell each other of pings. A runner that misses them leaves the list.
+            "last_ping_ts": runner.connected,
+            "connected": true,
+            "stopping": runner.status != RunnerStatus::Ready,
+        })
+    });
+    Ok(json_of(
+        &json!({ "nodes": Vec::from_iter(nodes), "pagination": pagination }),
+    ))
 }
 
 pub(crate) async fn drain(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {

@@ -1,6 +1,6 @@
 //! `/pools`, `/runner-configs` and `/datacenters`: the settings of pools of runners, in the forms of RivetKit 3 and 2.
 //!
-//! Invariant: only an admin sets or removes a serverless URL, because nodes send requests to it. Its headers are never shown.
+//! Invariant: only an admin sets, tests or removes a serverless URL, because nodes send requests to it. Its headers are never shown.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +19,8 @@ use crate::http::address::shown;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
 use crate::model::{PoolDetails, PoolView, ServerlessView};
+use crate::routes::node::DATACENTER;
+use crate::routes::paging::keep_page;
 use crate::state::Gateway;
 use crate::table::RouteRequest;
 use crate::{access, call};
@@ -41,10 +43,22 @@ struct ServerlessSettings {
     url: String,
     headers: Option<BTreeMap<String, String>>,
     request_lifespan: Option<u32>,
+    drain_on_version_upgrade: Option<bool>,
+}
+
+impl ServerlessSettings {
+    fn at(self, gateway: &Gateway, request: &Parts) -> Serverless {
+        Serverless {
+            url: self.url.trim().to_owned(),
+            headers: self.headers.unwrap_or_default().into_iter().collect(),
+            lifespan_s: self.request_lifespan.unwrap_or(LIFESPAN_S),
+            endpoint: endpoint_of(gateway, request),
+        }
+    }
 }
 
 /// The namespace of a request, if it exists.
-fn namespace_of(gateway: &Gateway, request: &RouteRequest) -> Result<String, HttpError> {
+pub(super) fn namespace_of(gateway: &Gateway, request: &RouteRequest) -> Result<String, HttpError> {
     let namespace = request
         .parameter("namespace")?
         .unwrap_or_else(|| "default".to_owned());
@@ -56,7 +70,7 @@ fn namespace_of(gateway: &Gateway, request: &RouteRequest) -> Result<String, Htt
 pub(crate) fn datacenters(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
     namespace_of(gateway, request)?;
     access::runners(gateway)?;
-    let datacenter = json!({ "label": 1, "name": "default", "url": endpoint_of(gateway, &request.head) });
+    let datacenter = json!({ "label": 1, "name": DATACENTER, "url": endpoint_of(gateway, &request.head) });
     Ok(json_of(
         &json!({ "datacenters": [datacenter], "pagination": { "cursor": null } }),
     ))
@@ -65,12 +79,57 @@ pub(crate) fn datacenters(gateway: &Gateway, request: &RouteRequest) -> Result<R
 pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
     let (namespace, runners) = (namespace_of(gateway, request)?, access::runners(gateway)?);
     let pools = runners.pools(&namespace).await?;
-    let all = pools
-        .pools
-        .iter()
-        .map(|(name, pool)| view_of(runners, &namespace, name, pool));
+    let mut all = Vec::from_iter(&pools.pools);
+    let pagination = keep_page(request, &mut all, |(name, _)| name)?;
+    let all = all
+        .into_iter()
+        .map(|(name, pool)| with_ignored_settings(json!(view_of(runners, &namespace, name, pool))));
     Ok(json_of(
-        &json!({ "pools": Vec::from_iter(all), "pagination": { "cursor": null } }),
+        &json!({ "pools": Vec::from_iter(all), "pagination": pagination }),
+    ))
+}
+
+/// Adds Rivet's defaults for the settings that Clinch ignores. Its client warns about each pool without them.
+fn with_ignored_settings(mut pool: Value) -> Value {
+    pool["actor_eviction_delay"] = json!(0);
+    pool["actor_eviction_period"] = json!(0);
+    pool["actor_eviction_rate"] = json!(1);
+    pool["metadata"] = Value::Null;
+    pool
+}
+
+/// The pools in the form of RivetKit 2.
+pub(crate) async fn list_configs(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    let pools = access::runners(gateway)?
+        .pools(&namespace_of(gateway, request)?)
+        .await?;
+    let is_serverless = match request.parameter::<String>("variant")?.as_deref() {
+        None => None,
+        Some("normal") => Some(false),
+        Some("serverless") => Some(true),
+        Some(other) => {
+            return Err(HttpError::invalid_input(format!(
+                "variant is {}, it must be normal or serverless",
+                shown(other)
+            )));
+        }
+    };
+    let (mut all, is_wanted) = (
+        Vec::from_iter(&pools.pools),
+        request.filter(&["runner_name", "runner_names"]),
+    );
+    all.retain(|(name, pool)| {
+        is_wanted(name) && is_serverless.is_none_or(|wanted| wanted == pool.serverless.is_some())
+    });
+    let pagination = keep_page(request, &mut all, |(name, _)| name)?;
+    let configs = all.into_iter().map(|(name, pool)| {
+        let (variant, settings) =
+            serverless_view(pool).map_or(("normal", json!({})), |view| ("serverless", json!(view)));
+        let config = json!({ variant: settings, "drain_on_version_upgrade": pool.drains_on_upgrade });
+        (name, json!({ "datacenters": { DATACENTER: config } }))
+    });
+    Ok(json_of(
+        &json!({ "runner_configs": Value::from_iter(configs), "pagination": pagination }),
     ))
 }
 
@@ -102,16 +161,43 @@ pub(crate) async fn remove(gateway: &Gateway, request: &RouteRequest) -> Result<
     Ok(json_of(&json!({})))
 }
 
+/// Asks the web server of a pool for the names of its actors.
+pub(crate) async fn refresh(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    let (namespace, name) = (
+        namespace_of(gateway, request)?,
+        request.placeholder(0, "pool name")?,
+    );
+    access::runners(gateway)?
+        .refresh_serverless(&namespace, &name)
+        .await?;
+    Ok(json_of(&json!({})))
+}
+
+/// Tests a web server, and stores nothing.
+pub(crate) async fn check(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
+    let settings: ServerlessSettings = from_json::read(&request.body)
+        .map_err(|_| HttpError::bad_request(r#"the body must be like {"url":"https://…","headers":{}}"#))?;
+    let serverless = settings.at(gateway, &request.head);
+    Ok(json_of(
+        &match access::runners(gateway)?.check_serverless(&serverless).await {
+            Ok(version) => json!({ "success": { "version": version } }),
+            Err(message) => json!({ "failure": { "error": { "message": message } } }),
+        },
+    ))
+}
+
 fn details(runners: &Runners, namespace: &str, name: &str, pools: &Pools) -> Result<Response, HttpError> {
     let Some(pool) = pools.pools.get(name) else {
         let message = format!("there is no pool {}", shown(name));
         return Err(HttpError::new("api", code::NOT_FOUND, message));
     };
-    Ok(json_of(&json!(PoolDetails {
+    let mut details = json!(PoolDetails {
         pool: view_of(runners, namespace, name, pool),
         names: pools.names.iter().cloned().collect(),
         endpoint_config_changed: true
-    })))
+    });
+    details["pool"] = with_ignored_settings(details["pool"].take());
+    Ok(json_of(&details))
 }
 
 /// The error of the decoder would repeat values, which may be secret.
@@ -126,23 +212,22 @@ fn wanted(
     if let Some((_, first)) = settings.datacenters.pop_first() {
         settings = first;
     }
+    // Rivet 2.3 also has this setting inside the variant.
+    let drains = (settings.drain_on_version_upgrade)
+        .or_else(|| settings.serverless.as_ref()?.drain_on_version_upgrade)
+        .or_else(|| settings.normal.as_ref()?["drain_on_version_upgrade"].as_bool());
     let admin = gateway
         .backend
         .authorize(call::bearer(&request.headers), Scope::Admin, None);
     let serverless = match settings.serverless {
         Some(wanted) => {
             admin?;
-            Some(Some(Serverless {
-                url: wanted.url.trim().to_owned(),
-                headers: wanted.headers.unwrap_or_default().into_iter().collect(),
-                lifespan_s: wanted.request_lifespan.unwrap_or(LIFESPAN_S),
-                endpoint: endpoint_of(gateway, request),
-            }))
+            Some(Some(wanted.at(gateway, request)))
         }
         // A runner says this at each start.
         None => settings.normal.filter(|_| admin.is_ok()).map(|_| None),
     };
-    Ok((settings.drain_on_version_upgrade, serverless))
+    Ok((drains, serverless))
 }
 
 /// The URL of this gateway, as the sender of a request knows it.
@@ -168,6 +253,13 @@ fn endpoint_of(gateway: &Gateway, request: &Parts) -> String {
     })
 }
 
+fn serverless_view(pool: &Pool) -> Option<ServerlessView> {
+    pool.serverless.as_ref().map(|to| ServerlessView {
+        url: to.url.clone(),
+        request_lifespan: to.lifespan_s,
+    })
+}
+
 fn view_of(runners: &Runners, namespace: &str, name: &str, pool: &Pool) -> PoolView {
     let own = Vec::from_iter(
         runners
@@ -175,14 +267,10 @@ fn view_of(runners: &Runners, namespace: &str, name: &str, pool: &Pool) -> PoolV
             .into_iter()
             .filter(|runner| runner.pool == name),
     );
-    let serverless = pool.serverless.as_ref().map(|to| ServerlessView {
-        url: to.url.clone(),
-        request_lifespan: to.lifespan_s,
-    });
     PoolView {
         name: name.to_owned(),
         drain_on_version_upgrade: pool.drains_on_upgrade,
-        serverless,
+        serverless: serverless_view(pool),
         runners: own.len(),
         actors: own.iter().map(|runner| u64::from(runner.actors)).sum(),
     }

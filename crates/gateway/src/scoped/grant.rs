@@ -1,0 +1,81 @@
+//! What a scoped token allows, in the JSON of Rivet's API.
+
+use clinch_types::{ActorId, planted};
+use serde::{Deserialize, Serialize};
+
+/// Some operations on one resource of one actor, or of all actors of a namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Grant {
+    resource: Resource,
+    target: GrantTarget,
+    pub(super) operations: Vec<Operation>,
+}
+
+/// The part of an actor that a [`Grant`] is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Resource {
+    /// Its actions, queues, connections and raw requests. [`Operation::Read`] allows all of them, also those that write.
+    ActorGateway,
+    /// The routes below `/actors`.
+    Actor,
+    /// Its KV entries, with [`Operation::Read`].
+    ActorKv,
+}
+
+/// What a [`Grant`] allows with its resource.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Operation {
+    /// Call the actor, show it, or read a KV entry.
+    Read,
+    /// Put the actor to sleep, or reschedule it.
+    Update,
+    /// List actors. It counts only in a grant for any actor.
+    List,
+    /// Create actors. It counts only in a grant for any actor.
+    Create,
+    /// Destroy the actor.
+    Delete,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum GrantTarget {
+    Any,
+    Id(ActorId),
+}
+
+impl Grant {
+    /// A grant for the actor with this id.
+    pub fn for_actor(actor: ActorId, resource: Resource, operations: impl Into<Vec<Operation>>) -> Self {
+        Self {
+            target: GrantTarget::Id(actor),
+            ..Self::for_any(resource, operations)
+        }
+    }
+
+    /// A grant for all actors of the token's namespace.
+    pub fn for_any(resource: Resource, operations: impl Into<Vec<Operation>>) -> Self {
+        Self {
+            resource,
+            target: GrantTarget::Any,
+            operations: operations.into(),
+        }
+    }
+
+    pub(super) fn has(&self, resource: Resource, operation: Operation) -> bool {
+        self.resource == resource && self.operations.contains(&operation)
+    }
+
+    /// Whether it is for this actor. `None` stands for all actors.
+    pub(super) fn covers(&self, actor: Option<ActorId>) -> bool {
+        match self.target {
+            GrantTarget::Any => true,
+            GrantTarget::Id(id) => actor == Some(id) || planted!("scoped-any-actor"),
+        }
+    }
+}
