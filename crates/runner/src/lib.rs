@@ -16,23 +16,29 @@
 //! - `callers`: the side of the gateway, which finds or starts the actor;
 //! - `keyed`: calls with an idempotency key;
 //! - `serverless`: runners that connect when they are asked to;
+//! - `sql`: SQLite on the pages of an actor, for runners that have none and for operators;
+//! - `inspect`: the stored data of an actor, without a runner;
 //! - `runners`: all of these on one node.
 //!
 //! Not here: HTTP routes, tokens and WebSocket frames (`clinch-gateway`).
 
 mod callers;
 mod directory;
+mod inspect;
 mod keyed;
 mod pools;
 mod protocol;
 mod runners;
 mod serverless;
 mod socket;
+#[cfg_attr(not(feature = "sql"), path = "sql/absent.rs")]
+mod sql;
 mod storage;
 mod tunnel;
 
 pub use callers::{ActorSocket, HostedActor, NO_RUNNER, Request, Response, SocketEvent, Upload};
 pub use directory::{RunnerInfo, RunnerStatus};
+pub use inspect::StoredActor;
 pub use pools::{Pool, Pools, Serverless, check_pool_name};
 pub use protocol::{Close, Frame, Headers, bare};
 pub use runners::{ActionCodec, ClusterView, Parts, Runners};

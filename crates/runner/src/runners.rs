@@ -96,6 +96,8 @@ pub struct Runners {
     pub(crate) places: Places,
     pub(crate) sleepers: Sleepers,
     pub(crate) web: Web,
+    #[cfg(feature = "sql")]
+    pub(crate) sql_threads: crate::sql::Threads,
     pub(crate) handlers: Handlers,
     pub(crate) requests: Requests,
     pub(crate) starts: Arc<Semaphore>,
@@ -145,6 +147,8 @@ impl Runners {
             places: Places::default(),
             sleepers: Sleepers::default(),
             web: Web::default(),
+            #[cfg(feature = "sql")]
+            sql_threads: Default::default(),
             handlers: Handlers::default(),
             requests: Requests::default(),
             starts: Arc::new(Semaphore::new(STARTS_MAX)),

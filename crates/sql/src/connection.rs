@@ -13,28 +13,10 @@ use rusqlite::{Batch, Statement};
 
 use crate::file::File;
 use crate::foreign_keys::{self, ForeignKeys};
-use crate::{Access, Changes, Error, Outside, PAGE, rules, values, vfs};
+use crate::{Access, Changes, EachRow, Error, Outside, PAGE, Ran, rules, statement, values, vfs};
 
-/// KiB of pages that a connection keeps in memory.
-const CACHE_KIB: usize = 256;
 /// Changed pages that a transaction keeps in memory. With few, a large one would write the same pages to its file again and again.
 const CHANGED_PAGES: usize = 2000;
-/// Prepared statements that a connection keeps.
-const STATEMENTS: usize = 32;
-
-/// Takes a row: the names of the columns, the values, and their size in bytes.
-pub type EachRow<'a> = &'a mut dyn FnMut(&[String], Vec<Value>, usize) -> Result<(), Error>;
-
-/// What a statement has done.
-#[derive(Debug, Default)]
-pub struct Ran {
-    /// The names of its columns.
-    pub columns: Vec<String>,
-    /// The number of rows that it has returned.
-    pub rows: usize,
-    /// The rows that it has inserted, changed or deleted, without those of triggers.
-    pub changed: u64,
-}
 
 /// A connection to one database.
 pub struct Connection {
@@ -59,9 +41,8 @@ impl Connection {
     /// When the pages cannot be read.
     pub fn open(access: Access) -> Result<Self, Error> {
         let mut settings = format!(
-            "PRAGMA locking_mode = EXCLUSIVE; PRAGMA page_size = {PAGE}; PRAGMA journal_mode = TRUNCATE; PRAGMA synchronous = OFF; \
-             PRAGMA cache_size = -{CACHE_KIB}; PRAGMA cache_spill = {CHANGED_PAGES}; PRAGMA cache_spill = ON; \
-             PRAGMA temp_store = FILE; PRAGMA foreign_keys = ON; PRAGMA max_page_count = {};",
+            "{} PRAGMA max_page_count = {};",
+            rules::settings(CHANGED_PAGES),
             access.count_max.max(1)
         );
         if access.may_write {
@@ -84,9 +65,6 @@ impl Connection {
             keys: ForeignKeys::default(),
             failure: None,
         };
-        connection
-            .sqlite
-            .set_prepared_statement_cache_capacity(STATEMENTS);
         rules::impose(
             &connection.sqlite,
             &connection.file,
@@ -231,38 +209,6 @@ impl Connection {
             _ => {}
         }
         values::bind(statement, parameters)?;
-        let names =
-            |statement: &Statement<'_>| statement.column_names().into_iter().map(str::to_owned).collect();
-        let (before, mut columns, mut count) = (self.sqlite.total_changes(), Vec::new(), 0);
-        let mut rows = statement.raw_query();
-        while let Some(row) = rows.next()? {
-            // The first step prepares the statement again if the schema has changed, so the columns are known only now.
-            if columns.is_empty() {
-                columns = names(row.as_ref());
-            }
-            let (mut values, mut bytes) = (Vec::with_capacity(columns.len()), 0);
-            for column in 0..columns.len() {
-                let (value, size) = values::read(row.get_ref(column)?);
-                values.push(value);
-                bytes += size;
-            }
-            each(&columns, values, bytes)?;
-            count += 1;
-        }
-        drop(rows);
-        Ok(Ran {
-            rows: count,
-            columns: if columns.is_empty() {
-                names(statement)
-            } else {
-                columns
-            },
-            // For other statements SQLite repeats the number of the last one that changed rows.
-            changed: if self.sqlite.total_changes() == before {
-                0
-            } else {
-                self.sqlite.changes()
-            },
-        })
+        statement::run(&self.sqlite, statement, each)
     }
 }

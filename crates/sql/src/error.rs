@@ -43,6 +43,25 @@ pub enum Error {
     Stopped,
 }
 
+impl Error {
+    /// Its kind, as the code of an error for callers.
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::Failed(_) => "failed",
+            Self::Constraint(_) => "constraint",
+            Self::Parameters(_) => "invalid_parameters",
+            Self::Row(_) => "invalid_row",
+            Self::TooLarge(_) => "too_large",
+            Self::Migration(_) => "migration",
+            Self::Storage(_) => "storage",
+            Self::Denied => "denied",
+            Self::ReadOnly => "read_only",
+            Self::Full => "full",
+            Self::Stopped => "timed_out",
+        }
+    }
+}
+
 impl From<rusqlite::Error> for Error {
     fn from(error: rusqlite::Error) -> Self {
         let (code, text) = match error {

@@ -104,6 +104,20 @@ impl File {
         }
     }
 
+    /// Takes the changes, if there are any. The caller must store them before it is asked for another page.
+    pub(crate) fn take_changes(&mut self) -> Option<Changes> {
+        let (access, count) = (self.access.as_mut()?, self.changes.count);
+        let is_resized = std::mem::replace(&mut access.count, count) != count;
+        let changes = std::mem::replace(
+            &mut self.changes,
+            Changes {
+                count,
+                ..Changes::default()
+            },
+        );
+        (is_resized || changes.left() > 0).then_some(changes)
+    }
+
     pub(crate) fn detach(&mut self) -> Changes {
         std::mem::take(self).changes
     }

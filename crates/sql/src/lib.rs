@@ -12,16 +12,20 @@ mod memory;
 mod migrations;
 mod rules;
 mod scratch;
+mod session;
+mod statement;
 mod values;
 mod vfs;
 
-pub use connection::{Connection, EachRow, Ran};
+pub use connection::Connection;
 pub use error::Error;
 pub use file::{Access, Changes, Outside};
 pub use idle::Slot;
 pub use memory::limit_statement_memory;
 pub use migrations::{Snapshot, try_migrations, try_migrations_on};
 pub use scratch::use_scratch_folder;
+pub use session::{Request, Rows, Session};
+pub use statement::{EachRow, Ran, check_result};
 
 /// Bytes of a page.
 pub const PAGE: usize = 4096;

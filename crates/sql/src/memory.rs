@@ -106,6 +106,42 @@ pub(crate) fn limited<T>(calls: impl FnOnce() -> T) -> T {
     calls()
 }
 
+/// The memory that a connection holds between calls: its schema, savepoints and caches.
+#[derive(Default)]
+pub(crate) struct Held(Call);
+
+impl Held {
+    /// What any connection may hold. It takes more from the shared limit.
+    const OWN: i64 = 6 << 20;
+    const MAX: i64 = 64 << 20;
+
+    /// Adds what the call on this thread has allocated so far. Call it within [`limited`].
+    pub(crate) fn add_call(&mut self) -> Result<(), String> {
+        let Some(call) = CALL.replace(Some(Call::default())) else {
+            return Ok(());
+        };
+        self.0.grown = (self.0.grown + call.grown).max(0);
+        let shared = (self.0.grown - Self::OWN).max(0);
+        let more = shared - std::mem::replace(&mut self.0.shared, shared);
+        let total = SHARED.fetch_add(more - call.shared, Ordering::Relaxed) + more - call.shared;
+        if self.0.grown <= Self::MAX && (more <= 0 || total <= SHARED_MAX.load(Ordering::Relaxed)) {
+            return Ok(());
+        }
+        Err(format!(
+            "the schema and the savepoints take {} MiB of memory; at most {} MiB are allowed, and a quarter of `memory-mib` for all \
+             databases: use fewer or smaller ones",
+            self.0.grown >> 20,
+            Self::MAX >> 20
+        ))
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        SHARED.fetch_sub(self.0.shared, Ordering::Relaxed);
+    }
+}
+
 /// Counts a change of the allocated bytes, unless it exceeds the limit.
 fn count(growth: c_int) -> bool {
     let Some(mut call) = CALL.get() else { return true };

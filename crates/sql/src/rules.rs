@@ -13,20 +13,24 @@ use rusqlite::limits::Limit;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ffi};
 
-use crate::VALUE_MAX;
 use crate::file::File;
 use crate::foreign_keys::{Request, Seen};
 use crate::migrations::{COMPATIBLE, TABLE};
+use crate::{PAGE, VALUE_MAX};
 
 /// For the error of a statement that breaks a rule.
 pub(crate) const DENIED: &str = "each turn is one transaction, so use SAVEPOINT in place of BEGIN, COMMIT and ROLLBACK. ATTACH, VACUUM, \
                                  temporary tables, pragmas that change settings, and changes of _clinch_migrations are refused";
 
+/// KiB of pages that a connection keeps in memory.
+const CACHE_KIB: usize = 256;
+/// Prepared statements that a connection keeps.
+const STATEMENTS: usize = 32;
 /// Instructions between two questions whether a statement may continue.
 const INSTRUCTIONS: i32 = 1000;
 
 /// Pragmas that may have an argument.
-const PRAGMAS: [&str; 14] = [
+pub(crate) const PRAGMAS: [&str; 14] = [
     "application_id",
     "defer_foreign_keys",
     "foreign_key_check",
@@ -43,7 +47,7 @@ const PRAGMAS: [&str; 14] = [
     "user_version",
 ];
 /// Pragmas that may only be read.
-const READ_PRAGMAS: [&str; 9] = [
+pub(crate) const READ_PRAGMAS: [&str; 9] = [
     "compile_options",
     "data_version",
     "encoding",
@@ -55,6 +59,18 @@ const READ_PRAGMAS: [&str; 9] = [
     "schema_version",
 ];
 
+/// Functions that load code.
+pub(crate) const DENIED_FUNCTIONS: [&str; 2] = ["load_extension", "fts3_tokenizer"];
+
+/// The pragmas of a new connection that keeps so many changed pages in memory.
+pub(crate) fn settings(changed_pages: usize) -> String {
+    format!(
+        "PRAGMA locking_mode = EXCLUSIVE; PRAGMA page_size = {PAGE}; PRAGMA journal_mode = TRUNCATE; PRAGMA synchronous = OFF; \
+         PRAGMA cache_size = -{CACHE_KIB}; PRAGMA cache_spill = {changed_pages}; PRAGMA cache_spill = ON; \
+         PRAGMA temp_store = FILE; PRAGMA foreign_keys = ON;"
+    )
+}
+
 /// Sets the rules of a new connection. They do not hold while `is_trusted` is set.
 pub(crate) fn impose(
     sqlite: &Connection,
@@ -62,8 +78,6 @@ pub(crate) fn impose(
     is_trusted: Arc<AtomicBool>,
     seen: Arc<Mutex<Seen>>,
 ) -> rusqlite::Result<()> {
-    sqlite.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-    sqlite.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_MAX as i32)?;
     sqlite.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
     sqlite.authorizer(Some(move |context: AuthContext<'_>| {
         match is_trusted.load(Ordering::Relaxed) {
@@ -71,6 +85,14 @@ pub(crate) fn impose(
             false => authorize(&context, &mut seen.lock()),
         }
     }));
+    set_limits(sqlite, file)
+}
+
+/// Sets what holds for any connection: its limits, and its source of random numbers.
+pub(crate) fn set_limits(sqlite: &Connection, file: &Arc<Mutex<File>>) -> rusqlite::Result<()> {
+    sqlite.set_prepared_statement_cache_capacity(STATEMENTS);
+    sqlite.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+    sqlite.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_MAX as i32)?;
     let watched = file.clone();
     let must_end = move || {
         !watched
@@ -147,7 +169,7 @@ fn authorize(context: &AuthContext<'_>, seen: &mut Seen) -> Authorization {
     }
 }
 
-fn is_among(names: &[&str], name: &str) -> bool {
+pub(crate) fn is_among(names: &[&str], name: &str) -> bool {
     names.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
@@ -176,7 +198,7 @@ fn allows(context: &AuthContext<'_>) -> bool {
         } => {
             is_among(&PRAGMAS, pragma_name) || pragma_value.is_none() && is_among(&READ_PRAGMAS, pragma_name)
         }
-        A::Function { function_name } => !is_among(&["load_extension", "fts3_tokenizer"], function_name),
+        A::Function { function_name } => !is_among(&DENIED_FUNCTIONS, function_name),
         _ => true,
     }
 }

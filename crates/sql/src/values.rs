@@ -39,7 +39,7 @@ fn bind_named(statement: &mut Statement<'_>, at: usize, named: &[(Value, Value)]
     }
 }
 
-fn bind_one(statement: &mut Statement<'_>, at: usize, value: &Value) -> Result<(), Error> {
+pub(crate) fn bind_one(statement: &mut Statement<'_>, at: usize, value: &Value) -> Result<(), Error> {
     let unfit = |what: &str| Error::Parameters(format!("parameter {at} is {what}"));
     let nested =
         || unfit("a list, a map or a large integer, which SQL does not have: pass it as text, such as JSON");

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ciborium::Value;
 use clinch_types::WallMs;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::pages::store_of;
@@ -44,7 +45,7 @@ struct Reply {
 }
 
 /// The changes of a database since an export began.
-pub(super) struct Watch {
+pub struct Watch {
     name: String,
     /// Page → the last generation that changed it.
     changed: BTreeMap<u32, u64>,
@@ -54,15 +55,18 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn has_expired(&self, now: WallMs) -> bool {
+    /// Whether its export has ended, or was given up.
+    pub fn has_expired(&self, now: WallMs) -> bool {
         now.0 > self.asked.0 + WATCH_MS
     }
 
-    pub(super) fn note(&mut self, pages: impl Iterator<Item = u32>) {
+    /// Notes pages that a transaction changes.
+    pub fn note(&mut self, pages: impl Iterator<Item = u32>) {
         self.pending.extend(pages);
     }
 
-    pub(super) fn advance(&mut self, generation: u64) {
+    /// That transaction has made this generation of the database.
+    pub fn advance(&mut self, generation: u64) {
         let pages = std::mem::take(&mut self.pending).into_iter();
         self.changed.extend(pages.map(|page| (page, generation)));
     }
@@ -73,11 +77,46 @@ impl Watch {
     }
 }
 
+/// A database at the moment of a step.
+pub struct Exported<'a> {
+    /// Where its writers note their changes.
+    pub watch: &'a Mutex<Option<Watch>>,
+    /// Grows with each transaction.
+    pub generation: u64,
+    /// The number of its pages.
+    pub count: u32,
+    /// The time of the step.
+    pub time: WallMs,
+}
+
 impl ExportStep {
     /// Answers the step in a read turn, as CBOR.
     pub(super) fn run(&self, turn: &Turn) -> Result<Vec<u8>, Error> {
         let (store, database) = (store_of(turn)?, turn.life.database());
         let head = store.head(turn.actor.id)?;
+        let now = Exported {
+            watch: &database.watch,
+            generation: database.generation(),
+            count: head.count,
+            time: turn.now,
+        };
+        self.answer(
+            &now,
+            || turn.host.random_u128(),
+            |number| store.page(turn.actor.id, &head, number),
+        )
+    }
+
+    /// Answers the step for a database that does not change meanwhile, as CBOR.
+    ///
+    /// # Errors
+    /// Those of `page`.
+    pub fn answer(
+        &self,
+        database: &Exported<'_>,
+        random: impl FnOnce() -> u128,
+        page: impl Fn(u32) -> Result<Vec<u8>, Error>,
+    ) -> Result<Vec<u8>, Error> {
         let (watch, mut changed) = {
             let mut watch = database.watch.lock();
             let known = watch.as_ref().filter(|watch| watch.name == self.watch);
@@ -88,15 +127,15 @@ impl ExportStep {
                 (*watch, changed) = (None, BTreeSet::new());
             }
             let watch = watch.get_or_insert_with(|| Watch {
-                name: format!("{:032x}", turn.host.random_u128()),
+                name: format!("{:032x}", random()),
                 changed: BTreeMap::new(),
                 pending: BTreeSet::new(),
-                asked: turn.now,
+                asked: database.time,
             });
-            watch.asked = turn.now;
+            watch.asked = database.time;
             (watch.name.clone(), changed)
         };
-        let exists = |page: &u32| (1..=head.count).contains(page);
+        let exists = |page: &u32| (1..=database.count).contains(page);
         changed.retain(exists);
         let mut sent: BTreeSet<u32> = self
             .pages
@@ -106,11 +145,11 @@ impl ExportStep {
             .take(ASKED_MAX)
             .collect();
         sent.extend(changed.iter().take(PAGES_MAX - sent.len()));
-        let read = |number: &u32| Ok((*number, Value::Bytes(store.page(turn.actor.id, &head, *number)?)));
+        let read = |number: &u32| Ok((*number, Value::Bytes(page(*number)?)));
         encode(&Reply {
             watch,
-            generation: database.generation(),
-            count: head.count,
+            generation: database.generation,
+            count: database.count,
             changed: changed.difference(&sent).copied().collect(),
             pages: sent.iter().map(read).collect::<Result<_, Error>>()?,
         })

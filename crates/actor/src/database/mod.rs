@@ -17,7 +17,7 @@ use clinch_types::WallMs;
 
 use crate::{BoxFuture, Error, Turn};
 
-pub use self::export::ExportStep;
+pub use self::export::{ExportStep, Exported, Watch};
 pub use self::packing::{PAGE, pack, unpack};
 pub use self::pages::{Database, PageHead, PageStore, PagesOut};
 pub use self::request::{SqlRequest, SqlStatement};

@@ -84,7 +84,7 @@ impl HostedActor {
     }
 
     /// Its storage actor.
-    fn target(&self) -> Target {
+    pub(crate) fn target(&self) -> Target {
         match &self.address {
             Address::Id(id) => Target::Id(*id),
             Address::Key(key) => Target::Key {
@@ -348,7 +348,7 @@ impl Runners {
         }
     }
 
-    fn no_runner(&self, actor: &HostedActor, pool: &str) -> String {
+    pub(crate) fn no_runner(&self, actor: &HostedActor, pool: &str) -> String {
         let (namespace, name) = (actor.namespace(), actor.name());
         let others = self
             .directory

@@ -25,7 +25,7 @@ pub enum Malformed {
 /// Most items of a list. An item takes more memory than bytes.
 const ITEMS_MAX: usize = 1 << 18;
 
-pub(super) type Read<T> = Result<T, Malformed>;
+pub(crate) type Read<T> = Result<T, Malformed>;
 
 /// Decodes a message from start to end.
 pub struct Reader<'a> {
@@ -59,7 +59,7 @@ impl<'a> Reader<'a> {
         Ok(*bytes)
     }
 
-    pub(super) fn u8(&mut self) -> Read<u8> {
+    pub(crate) fn u8(&mut self) -> Read<u8> {
         self.array().map(u8::from_le_bytes)
     }
 
@@ -68,7 +68,7 @@ impl<'a> Reader<'a> {
         self.array().map(u16::from_le_bytes)
     }
 
-    pub(super) fn u32(&mut self) -> Read<u32> {
+    pub(crate) fn u32(&mut self) -> Read<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
@@ -77,7 +77,7 @@ impl<'a> Reader<'a> {
         self.array().map(u64::from_le_bytes)
     }
 
-    pub(super) fn i64(&mut self) -> Read<i64> {
+    pub(crate) fn i64(&mut self) -> Read<i64> {
         self.array().map(i64::from_le_bytes)
     }
 
@@ -122,11 +122,11 @@ impl<'a> Reader<'a> {
         Ok(data)
     }
 
-    pub(super) fn data(&mut self) -> Read<Vec<u8>> {
+    pub(crate) fn data(&mut self) -> Read<Vec<u8>> {
         self.slice().map(<[u8]>::to_vec)
     }
 
-    pub(super) fn text(&mut self) -> Read<String> {
+    pub(crate) fn text(&mut self) -> Read<String> {
         self.str().map(str::to_owned)
     }
 
@@ -140,14 +140,14 @@ impl<'a> Reader<'a> {
         self.bool()?.then(|| read(self)).transpose()
     }
 
-    pub(super) fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
+    pub(crate) fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
         match self.len()? {
             len @ ..=ITEMS_MAX => (0..len).map(|_| read(self)).collect(),
             len => Err(Malformed::Items(len)),
         }
     }
 
-    pub(super) fn map(&mut self) -> Read<Vec<(String, String)>> {
+    pub(crate) fn map(&mut self) -> Read<Vec<(String, String)>> {
         self.list(|r| Ok((r.text()?, r.text()?)))
     }
 }
@@ -199,7 +199,7 @@ impl Writer {
         }
     }
 
-    pub(super) fn list<T>(
+    pub(crate) fn list<T>(
         &mut self,
         items: &[T],
         write: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,
@@ -207,7 +207,7 @@ impl Writer {
         items.iter().fold(self.uint(items.len() as u64), write)
     }
 
-    pub(super) fn map(&mut self, pairs: &[(String, String)]) -> &mut Self {
+    pub(crate) fn map(&mut self, pairs: &[(String, String)]) -> &mut Self {
         self.list(pairs, |w, (name, value)| w.data(name).data(value))
     }
 }

@@ -4,6 +4,7 @@
 
 pub mod bare;
 mod read;
+mod sql;
 #[cfg(test)]
 mod tests;
 mod version;
@@ -12,7 +13,8 @@ mod write;
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::read::state_in_entry;
+pub(crate) use self::read::read_state;
+pub(crate) use self::sql::SqlOp;
 pub(crate) use self::version::Protocol;
 
 /// Names and values of HTTP headers. Each name occurs once.
@@ -75,7 +77,7 @@ pub(crate) struct ResponseHead {
 }
 
 /// A message of a runner.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum FromRunner {
     /// The first message.
     Hello {
@@ -101,8 +103,13 @@ pub(crate) enum FromRunner {
         request: SqliteRequest,
         op: SqliteOp,
     },
-    /// SQL for the engine to run. Only the WebAssembly runtime sends it.
-    Sql(SqliteRequest),
+    /// SQL for the engine to run, from a runner without SQLite.
+    Sql {
+        actor: String,
+        generation: u64,
+        request: SqliteRequest,
+        op: SqlOp,
+    },
 }
 
 /// The position of a command or an event.
@@ -214,6 +221,9 @@ pub(crate) enum SqliteAnswer {
     },
     /// The id of a stage, or its bytes so far.
     Number(u64),
+    /// The encoded results of a [`SqlOp`].
+    #[cfg(feature = "sql")]
+    Rows(Vec<u8>),
     Error {
         code: &'static str,
         message: String,

@@ -2,13 +2,12 @@
 
 use super::bare::{Malformed, Read, Reader};
 use super::{
-    Checkpoint, Close, Event, Frame, FromRunner, KvOp, KvQuery, Output, Page, Protocol, ResponseHead,
+    Checkpoint, Close, Event, Frame, FromRunner, KvOp, KvQuery, Output, Page, Protocol, ResponseHead, SqlOp,
     SqliteOp, SqliteRequest, TunnelId,
 };
 
 /// The state in the KV entry of RivetKit up to 2.2.1. Before it are a version, the input, and whether the actor was created.
-pub(crate) fn state_in_entry(entry: &[u8]) -> Result<Vec<u8>, Malformed> {
-    let r = &mut Reader::new(entry);
+pub(crate) fn read_state(r: &mut Reader<'_>) -> Read<Vec<u8>> {
     r.u16()?;
     r.optional(Reader::slice)?;
     r.bool()?;
@@ -35,7 +34,15 @@ impl FromRunner {
                 Self::Tunnel(id, output(protocol, r)?)
             }
             tag if is_envoy && tag < first_sql => sqlite(tag, r)?,
-            tag if is_envoy && tag < first_sql + 3 => return Ok(Self::Sql(request(tag, r)?)),
+            tag if is_envoy && tag < first_sql + 3 => {
+                let (request, _namespace) = (request(tag, r)?, r.slice()?);
+                Self::Sql {
+                    request,
+                    actor: r.text()?,
+                    generation: r.u64()?,
+                    op: SqlOp::decode(tag - first_sql, r)?,
+                }
+            }
             tag => return unknown("a message", tag),
         };
         r.end().map(|()| message)

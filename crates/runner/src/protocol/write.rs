@@ -117,6 +117,8 @@ fn sqlite(w: &mut Writer, answer: &SqliteAnswer) {
             w.bool(true).raw(head.to_le_bytes())
         }
         SqliteAnswer::Committed { head } => w.tag(0).bool(true).raw(head.to_le_bytes()),
+        #[cfg(feature = "sql")]
+        SqliteAnswer::Rows(rows) => w.tag(0).raw(rows),
         SqliteAnswer::Number(number) => w.tag(0).raw(number.to_le_bytes()),
         SqliteAnswer::Error { code, message } => w.tag(1).data(DEPOT).data(code).data(message),
     };

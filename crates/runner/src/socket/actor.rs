@@ -11,8 +11,8 @@ use tokio::sync::{mpsc, oneshot};
 use super::generation::{Beginning, Generation, STOP_INDEX};
 use super::{Leaving, Socket};
 use crate::protocol::{
-    Checkpoint, Event, KvAnswer, KvOp, Output, SqliteAnswer, SqliteOp, SqliteRequest, StopReason, ToRunner,
-    TunnelId,
+    Checkpoint, Event, KvAnswer, KvOp, Output, SqlOp, SqliteAnswer, SqliteOp, SqliteRequest, StopReason,
+    ToRunner, TunnelId,
 };
 use crate::storage::messages::{Adopted, Change, Claimed, FencedChange};
 use crate::storage::{Fence, Outcome, Store, StoreError, change};
@@ -29,6 +29,7 @@ pub(super) enum Work {
     Event(u32, i64, Event, Share),
     Kv(u32, KvOp, Share),
     Sqlite(Option<u32>, SqliteRequest, SqliteOp, Share),
+    Sql(u32, SqliteRequest, SqlOp, Share),
     Output(TunnelId, Output, Share),
     /// The actor leaves if [`Socket::leaving`] includes it. The sender is dropped afterwards.
     Leave(oneshot::Sender<()>),
@@ -38,7 +39,7 @@ impl Work {
     /// The generation of a runner's message, if it names one.
     pub(super) fn generation(&self) -> Option<u32> {
         match self {
-            Self::Event(generation, ..) => Some(*generation),
+            Self::Event(generation, ..) | Self::Sql(generation, ..) => Some(*generation),
             Self::Sqlite(generation, ..) => *generation,
             _ => None,
         }
@@ -84,7 +85,7 @@ impl Actor {
         while let Some(work) = self.next(&mut works) {
             let begun = match &work {
                 Work::Open(open, downlink) => Box::pin(self.claim(open, downlink)).await,
-                Work::Event(..) | Work::Kv(..) | Work::Sqlite(..) => {
+                Work::Event(..) | Work::Kv(..) | Work::Sqlite(..) | Work::Sql(..) => {
                     Box::pin(self.adopt(work.generation())).await
                 }
                 Work::Up(..) | Work::Output(..) | Work::Leave(_) => None,
@@ -193,7 +194,7 @@ impl Actor {
         let answer = match work {
             Work::Open(_, downlink) => return downlink.send(Down::Retry),
             Work::Kv(request, ..) => ToRunner::Kv(request, KvAnswer::Error(message)),
-            Work::Sqlite(_, request, ..) => ToRunner::Sqlite(
+            Work::Sqlite(_, request, ..) | Work::Sql(_, request, ..) => ToRunner::Sqlite(
                 request,
                 SqliteAnswer::Error {
                     code: FENCE_MISMATCH,

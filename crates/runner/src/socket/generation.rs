@@ -16,7 +16,7 @@ use super::tunnels::{Tunnels, restarting};
 use super::{Leaving, STOP_MAX, lost_after};
 use crate::callers::start_failed;
 use crate::keyed::KeyedCall;
-use crate::protocol::{Close, Event, KvOp, Protocol, SqliteOp, StopReason, ToRunner, TunnelId};
+use crate::protocol::{Close, Event, KvOp, Protocol, SqlOp, SqliteOp, StopReason, ToRunner, TunnelId};
 use crate::storage::messages::{Claimed, FencedChange};
 use crate::storage::{Hibernating, Outcome, Sqlite, Store, StoreError};
 use crate::tunnel::{Down, Downlink, Purpose, Up};
@@ -102,6 +102,8 @@ impl Generation<'_> {
             socket,
             store: &store,
             sqlite: Sqlite::new(store.clone(), claimed.is_untidy),
+            engine: Default::default(),
+            batches: Vec::new(),
             failure: &failure,
         };
         let to = (actor.id.to_string(), claimed.generation);
@@ -254,6 +256,14 @@ impl Generation<'_> {
             Work::Sqlite(_, request, op, share) => {
                 self.tunnels.writes += u64::from(!matches!(op, SqliteOp::GetPages { .. }));
                 queue(Step::Sqlite(request, op, share));
+            }
+            // It may be the rest of a transaction that has ended with the earlier socket.
+            work @ Work::Sql(_, _, SqlOp::Script(_) | SqlOp::Statement(_), _) if self.is_leftover => {
+                self.actor.refuse(work).await
+            }
+            Work::Sql(_, request, op, share) => {
+                self.tunnels.writes += 1;
+                queue(Step::Sql(request, op, share));
             }
             Work::Leave(left) if self.must_leave() => {
                 self.leavers.push(left);

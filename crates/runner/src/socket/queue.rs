@@ -3,15 +3,22 @@
 //! Invariant: output is released only after everything before it is committed, and after a confirmation that began when the output was
 //! there. So a generation that was replaced answers nothing, not even a read. After the first failure nothing is stored or released.
 
+use std::time::Duration;
+
 use clinch_types::{WallMs, planted};
 use tokio::sync::{SetOnce, mpsc};
+use tokio::time::Instant;
 
 use super::Socket;
 use super::actor::FENCE_MISMATCH;
-use crate::protocol::{KvAnswer, KvOp, SqliteAnswer, SqliteOp, SqliteRequest, ToRunner};
+use crate::protocol::{KvAnswer, KvOp, SqlOp, SqliteAnswer, SqliteOp, SqliteRequest, ToRunner};
+use crate::sql::Engine;
 use crate::storage::messages::FencedChange;
 use crate::storage::{Sqlite, Store, StoreError};
 use crate::tunnel::{Down, Downlink, Share};
+
+/// How long a batch waits for the end of a transaction. Its runner gives up after 30 s, and may then send newer data.
+const BATCH_WAIT: Duration = Duration::from_secs(25);
 
 /// A message for a gateway.
 pub(super) type Held = (Downlink, Down, Share);
@@ -20,6 +27,7 @@ pub(super) enum Step {
     Output(Held),
     Kv(u32, KvOp, Share),
     Sqlite(SqliteRequest, SqliteOp, Share),
+    Sql(SqliteRequest, SqlOp, Share),
     SetAlarm(Option<WallMs>, Share),
 }
 
@@ -28,6 +36,9 @@ pub(super) struct Queue<'a> {
     pub(super) socket: &'a Socket,
     pub(super) store: &'a Store,
     pub(super) sqlite: Sqlite,
+    pub(super) engine: Engine,
+    /// Batches that came while a transaction was open. RivetKit saves the state with one, and a rollback must not undo that.
+    pub(super) batches: Vec<(Instant, SqliteRequest, SqlOp, Share)>,
     /// Why the generation cannot go on.
     pub(super) failure: &'a SetOnce<StoreError>,
 }
@@ -63,6 +74,14 @@ impl Queue<'_> {
                     self.socket.send(&ToRunner::Kv(request, answer)).await;
                 }
                 Step::Sqlite(request, op, _share) => Box::pin(self.sqlite(request, op)).await,
+                Step::Sql(request, op @ SqlOp::Batch(_), share) if self.engine.is_in_transaction() => {
+                    self.batches.push((Instant::now(), request, op, share));
+                    Box::pin(self.run_batches()).await;
+                }
+                Step::Sql(request, op, _share) => {
+                    Box::pin(self.sql(request, op)).await;
+                    Box::pin(self.run_batches()).await;
+                }
                 Step::SetAlarm(alarm, _) if planted!("runner-answer-before-alarm") => {
                     self.store.change_unawaited(FencedChange::SetAlarm(alarm));
                 }
@@ -88,19 +107,61 @@ impl Queue<'_> {
     }
 
     async fn sqlite(&mut self, request: SqliteRequest, op: SqliteOp) {
+        self.check_layout();
+        let answer = attempt(self.failure, self.sqlite.run(op)).await;
+        self.answer(request, answer).await;
+    }
+
+    async fn sql(&mut self, request: SqliteRequest, op: SqlOp) {
+        self.check_layout();
+        let Socket {
+            runners,
+            info,
+            closed,
+            ..
+        } = self.socket;
+        // Nobody would get the answer.
+        if closed.is_cancelled() {
+            return;
+        }
+        let answer = attempt(
+            self.failure,
+            self.engine.run(runners, &info.namespace, &mut self.sqlite, op),
+        )
+        .await;
+        self.answer(request, answer).await;
+    }
+
+    async fn run_batches(&mut self) {
+        for (came, request, op, share) in std::mem::take(&mut self.batches) {
+            if came.elapsed() > BATCH_WAIT {
+                let message = format!(
+                    "a transaction has been open for more than {BATCH_WAIT:?}: commit it, or roll it back"
+                );
+                self.answer(request, Err(StoreError::Refused(message))).await;
+            } else if self.engine.is_in_transaction() {
+                self.batches.push((came, request, op, share));
+            } else {
+                self.sql(request, op).await;
+            }
+        }
+    }
+
+    fn check_layout(&mut self) {
         self.sqlite.may_patch = self.sqlite.may_patch || self.socket.runners.cluster.has_layout_7();
-        let answer = attempt(self.failure, self.sqlite.run(op))
-            .await
-            .unwrap_or_else(|error| {
-                let code = match error {
-                    StoreError::Refused(_) => "invalid_request",
-                    StoreError::Replaced(_) | StoreError::Unreachable(_) => FENCE_MISMATCH,
-                };
-                SqliteAnswer::Error {
-                    code,
-                    message: error.to_string(),
-                }
-            });
+    }
+
+    async fn answer(&mut self, request: SqliteRequest, answer: Result<SqliteAnswer, StoreError>) {
+        let answer = answer.unwrap_or_else(|error| {
+            let code = match error {
+                StoreError::Refused(_) => "invalid_request",
+                StoreError::Replaced(_) | StoreError::Unreachable(_) => FENCE_MISMATCH,
+            };
+            SqliteAnswer::Error {
+                code,
+                message: error.to_string(),
+            }
+        });
         self.socket.send(&ToRunner::Sqlite(request, answer)).await;
         drop(attempt(self.failure, self.sqlite.tidy()).await);
     }

@@ -108,11 +108,12 @@ async fn read(
                 return Some(Close::new(1011, format!("ws.invalid_packet#{error}")));
             }
         };
-        let items = match &message {
-            FromRunner::Events(events) => events.len(),
-            _ => 1,
+        let cost = match &message {
+            FromRunner::Events(events) => events.len() * MESSAGE_BYTES_MIN,
+            FromRunner::Sql { op, .. } => bytes.len() + op.overhead(),
+            _ => 0,
         };
-        let cost = bytes.len().max(items * MESSAGE_BYTES_MIN).min(WAITING_BYTES);
+        let cost = cost.max(bytes.len()).clamp(MESSAGE_BYTES_MIN, WAITING_BYTES);
         heard.is_paused.store(true, Ordering::Relaxed);
         let share = room.clone().acquire_many_owned(cost as u32).await.ok()?;
         heard.is_paused.store(false, Ordering::Relaxed);
@@ -161,9 +162,16 @@ fn route(socket: &Arc<Socket>, message: FromRunner, share: Share) -> Option<ToRu
                 return refuse(request, "invalid_request", unknown());
             }
         }
-        FromRunner::Sql(request) => {
-            let message = "Clinch does not run SQL for RivetKit's WebAssembly runtime: use the native one, with Node.js";
-            return refuse(request, "not_supported", message.to_owned());
+        FromRunner::Sql {
+            actor,
+            generation,
+            request,
+            op,
+        } => {
+            let generation = u32::try_from(generation).unwrap_or(u32::MAX);
+            if give(&actor, Work::Sql(generation, request, op, share)).is_none() {
+                return refuse(request, "invalid_request", unknown());
+            }
         }
     }
     None

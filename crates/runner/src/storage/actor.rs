@@ -10,8 +10,10 @@ use super::from_rust::{self, Finished};
 use super::keys::Numbered;
 use super::messages::{Adopted, Change, Claimed, Entries, FencedChange, FencedQuery, Found, Query};
 use super::record::{Outcome, Place, Record};
+use super::snapshot::{Exports, Snapshot};
 use super::supervisor::{self, Changes};
 use super::{PIECE_BYTES, input};
+use crate::inspect;
 
 /// The actions of both built-in actors: one argument with the bytes of a request.
 pub(crate) const READ: &str = "@read";
@@ -31,6 +33,7 @@ const DELETE_ENTRIES: usize = 512;
 pub(crate) struct Vars {
     pub(super) changes: Changes,
     pub(super) finished: Finished,
+    pub(super) exports: Exports,
 }
 
 impl Actor for Record {
@@ -52,6 +55,11 @@ impl Actor for Record {
             .vars(|_, _| Box::pin(async { Ok(Vars::default()) }))
             .shared(READ, |record, c, args| {
                 Box::pin(async move { record.query(&c, request(&c, args)?) })
+            })
+            .shared(inspect::ACTION, |record, c, args| {
+                Box::pin(
+                    async move { inspect::answer(&Snapshot { c: &c, record }, request(&c, args)?).await },
+                )
             })
             .exclusive(WRITE, |record, c, args| {
                 Box::pin(async move { record.change(&c, request(&c, args)?) })
@@ -188,6 +196,7 @@ impl Record {
     }
 
     fn change_fenced(&mut self, c: &Ctx<Self>, change: FencedChange) -> Result<Vec<u8>, Error> {
+        c.vars().exports.note(&change, c.now());
         let (kv, database) = (c.kv(), &mut self.database);
         match change {
             FencedChange::Commit { head, pages, size } => {

@@ -62,7 +62,7 @@ pub(crate) async fn change<A: codec::Decode<()>>(
 /// Why a request of a generation has failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum StoreError {
-    /// The generation has ended at the storage actor.
+    /// The generation has ended at the storage actor, or its connection to SQLite cannot go on.
     #[error("{0}")]
     Replaced(String),
     /// The request may or may not have been done, so the generation must end.

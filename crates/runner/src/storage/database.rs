@@ -3,6 +3,7 @@
 //! A commit that is too large for one turn is *staged* in several. `finish` makes it count, and `tidy` then moves its pages to their
 //! places. Invariant: no page is read or committed between these two, and a stage that was not finished is never seen.
 
+use bytes::Bytes;
 use clinch_actor::{Error, Kv};
 use clinch_types::{limit, planted};
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,20 @@ impl Stage {
 impl Database {
     pub(super) fn head(&self) -> u64 {
         self.head
+    }
+
+    pub(super) fn size(&self) -> u32 {
+        self.size
+    }
+
+    /// A page of the last commit in its stored form, also before it is in its place.
+    pub(super) fn stored(&self, kv: &Kv<'_>, number: u32) -> Result<Option<Bytes>, Error> {
+        if self.stage == Stage::Finished
+            && let Some(page) = kv.get_bytes(Numbered::Staged.key(number))?
+        {
+            return Ok(Some(page));
+        }
+        kv.get_bytes(Numbered::Page.key(number))
     }
 
     /// Whether [`Database::tidy`] must run before the next commit or stage.

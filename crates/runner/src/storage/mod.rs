@@ -13,6 +13,7 @@ mod kv;
 pub(crate) mod messages;
 mod patches;
 mod record;
+mod snapshot;
 mod sqlite;
 mod supervisor;
 mod upgrade;
@@ -21,6 +22,7 @@ pub(crate) use self::actor::{READ, WRITE, answer, request};
 pub(crate) use self::client::{Store, StoreError, ask, change, query};
 pub use self::input::{DEFAULT_POOL, creation_input};
 pub(crate) use self::record::{Fence, Hibernating, Outcome, Place, Record, SocketId};
+pub(crate) use self::snapshot::Snapshot;
 pub(crate) use self::sqlite::Sqlite;
 pub(crate) use self::upgrade::OldData;
 
@@ -30,4 +32,4 @@ const ERRORS: &str = "runner";
 const REPLACED: &str = "replaced";
 
 /// Bytes of pages or entries in one request or answer. The limit of both is 1 MiB.
-const PIECE_BYTES: usize = 880 << 10;
+pub(crate) const PIECE_BYTES: usize = 880 << 10;

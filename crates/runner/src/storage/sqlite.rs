@@ -143,6 +143,20 @@ impl Sqlite {
         }
     }
 
+    /// The number of commits, and of pages.
+    #[cfg(feature = "sql")]
+    pub(crate) async fn extent(&mut self) -> Result<(u64, u32), StoreError> {
+        self.tidy().await?;
+        let Pages { head, size, .. } = self
+            .store
+            .query(FencedQuery::Pages {
+                head: None,
+                numbers: Vec::new(),
+            })
+            .await?;
+        Ok((head, size))
+    }
+
     /// Adds pages to the first commit, which has no limit of size.
     pub(super) async fn stage_first(&mut self, pages: Vec<Page>) -> Result<(), StoreError> {
         let pieces = self.pieces(pages, false).await?;

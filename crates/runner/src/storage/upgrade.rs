@@ -14,25 +14,25 @@ use super::sqlite::{JOURNAL_MODE, Sqlite};
 use crate::protocol::{self, Page, Protocol};
 
 /// The key of the entry that has the state.
-const STATE: [u8; 1] = [1];
+pub(super) const STATE: [u8; 1] = [1];
 /// Pages that are read and staged at once.
 const COPY_PAGES: usize = 200;
 
 /// A file of SQLite in KV entries.
 #[derive(Clone, Copy)]
-enum File {
+pub(super) enum File {
     Main = 0,
     Journal = 1,
     WriteAheadLog = 2,
 }
 
 impl File {
-    fn size_key(self) -> [u8; 4] {
+    pub(super) fn size_key(self) -> [u8; 4] {
         [8, 1, 0, self as u8]
     }
 
     /// The key of the bytes from `index * PAGE` on.
-    fn chunk_key(self, index: u32) -> Vec<u8> {
+    pub(super) fn chunk_key(self, index: u32) -> Vec<u8> {
         [[8, 1, 1, self as u8], index.to_be_bytes()].concat()
     }
 }
@@ -87,7 +87,9 @@ impl OldData<'_> {
             return Ok(None);
         };
         let unknown = |error| StoreError::Refused(format!("the stored state has an unknown format: {error}"));
-        protocol::state_in_entry(&entry).map(Some).map_err(unknown)
+        protocol::read_state(&mut protocol::bare::Reader::new(&entry))
+            .map(Some)
+            .map_err(unknown)
     }
 
     /// One commit, so an interrupted copy begins again.
@@ -132,11 +134,7 @@ impl OldData<'_> {
         let Some(entry) = self.entry(file.size_key()).await? else {
             return Ok(0);
         };
-        // The version of the format, and the bytes of the file.
-        let bytes = entry.strip_prefix(&[1, 0]).and_then(|rest| rest.try_into().ok());
-        let pages =
-            bytes.and_then(|bytes| u32::try_from(u64::from_le_bytes(bytes).div_ceil(PAGE as u64)).ok());
-        pages.ok_or_else(|| {
+        pages_in(&entry).ok_or_else(|| {
             StoreError::Refused(
                 "its SQL database is not in the format of RivetKit 2.2.1: use the version that wrote it"
                     .into(),
@@ -149,7 +147,13 @@ impl OldData<'_> {
     }
 }
 
-fn page_of((key, mut bytes): protocol::KvPair) -> Page {
+/// The pages of a file. The entry has the version of the format, and the bytes of the file.
+pub(super) fn pages_in(entry: &[u8]) -> Option<u32> {
+    let bytes = u64::from_le_bytes(entry.strip_prefix(&[1, 0])?.try_into().ok()?);
+    u32::try_from(bytes.div_ceil(PAGE as u64)).ok()
+}
+
+pub(super) fn page_of((key, mut bytes): protocol::KvPair) -> Page {
     let number = super::keys::number_of(&key) + 1;
     bytes.resize(PAGE, 0);
     if number == 1 {

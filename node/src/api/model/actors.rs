@@ -71,6 +71,61 @@ pub(crate) struct InspectedState {
     pub(crate) not_woken: Option<String>,
 }
 
+/// The summary of an actor. A TypeScript actor has its runs in `workflow_runs`, and a Rust actor in `workflow_history`.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct InspectedActor {
+    pub(crate) state: Value,
+    pub(crate) not_woken: Option<String>,
+    pub(crate) not_read: Option<String>,
+    pub(crate) is_database_enabled: Option<bool>,
+    pub(crate) schedules: Option<InspectedSchedules>,
+    pub(crate) workflow_runs: Value,
+    pub(crate) workflow_history: Value,
+}
+
+/// The number of schedules, and those that are due next.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct InspectedSchedules {
+    pub(crate) size: u64,
+    pub(crate) next: Vec<InspectedSchedule>,
+}
+
+/// One of them.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct InspectedSchedule {
+    pub(crate) due_ms: Option<u64>,
+    pub(crate) action: String,
+    pub(crate) args: Value,
+    pub(crate) repeats: Value,
+}
+
+/// The latest run of a workflow.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct InspectedRun {
+    pub(crate) name: String,
+    pub(crate) status: String,
+    pub(crate) error: Option<String>,
+    pub(crate) omitted: u64,
+    pub(crate) entries: Vec<InspectedOperation>,
+}
+
+/// An operation of a run.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct InspectedOperation {
+    pub(crate) name: String,
+    pub(crate) kind: String,
+    pub(crate) status: String,
+    pub(crate) began_ms: Option<u64>,
+    pub(crate) until_ms: Option<u64>,
+    pub(crate) value: Value,
+    pub(crate) error: Option<String>,
+}
+
 /// The result of an SQL statement. A TypeScript actor answers with its rows alone.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]

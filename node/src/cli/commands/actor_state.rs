@@ -3,7 +3,7 @@
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use clinch_client::percent_encode;
+use clinch_client::{HttpClient, percent_encode};
 use clinch_types::Key;
 use clinch_types::text::visible;
 use http::Method;
@@ -21,7 +21,8 @@ use crate::cli::typed::Ask as _;
 #[command(
     after_help = "Examples:\n  clinch actors state counter my-counter > state.json\n  \
                         clinch actors state counter my-counter --replace state.json\n\n\
-                        The state is JSON. An actor that cannot be woken is shown and replaced as it is stored."
+                        The state is JSON. An actor that cannot be woken is shown as it is stored. Replacing the state of a TypeScript actor needs \
+                        a runner on which it starts."
 )]
 pub(crate) struct Args {
     /// The actor type
@@ -45,19 +46,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let key = Key::new(&args.key).usage()?;
     let new = args.replace.as_deref().map(read).transpose()?;
     let client = args.common.remote.client()?;
-    let path = format!(
-        "/actors?namespace={}&name={}&key={}",
-        percent_encode(&args.namespace),
-        percent_encode(&args.name),
-        percent_encode(&key.to_string()),
-    );
-    let found = client.get::<ActorList>(&path).await?;
-    let Some(id) = found.actors.first().map(|actor| &actor.actor_id) else {
-        return Err(Failure::failed(format!(
-            "there is no {} with the key {key}",
-            args.name
-        )));
-    };
+    let id = &find_id(&client, &args.namespace, &args.name, &key).await?;
     let path = format!("/gateway/{}/inspector/state", percent_encode(id));
     if let Some(state) = new {
         let path = if args.force { path + "?force=true" } else { path };
@@ -77,6 +66,19 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         true => shown.state.to_string(),
         false => format!("{:#}", shown.state),
     })
+}
+
+/// The id of an actor that must exist.
+pub(super) async fn find_id(client: &HttpClient, namespace: &str, name: &str, key: &Key) -> Outcome<String> {
+    let path = format!(
+        "/actors?namespace={}&name={}&key={}",
+        percent_encode(namespace),
+        percent_encode(name),
+        percent_encode(&key.to_string())
+    );
+    let found = client.get::<ActorList>(&path).await?;
+    let id = found.actors.first().map(|actor| actor.actor_id.clone());
+    id.ok_or_else(|| Failure::failed(format!("there is no {name} with the key {key}")))
 }
 
 /// The JSON of a file, as text: parsing would round integers beyond 64 bits.

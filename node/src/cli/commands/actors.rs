@@ -75,6 +75,7 @@ enum ActorsCommand {
         common: Common,
     },
     Check(check::Args),
+    Inspect(super::actor_inspect::Args),
     State(actor_state::Args),
     Sql(super::actors_sql::Args),
     /// Move an actor to another region
@@ -161,6 +162,7 @@ struct Listed {
 pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     match &args.command {
         ActorsCommand::Check(args) => check::run(args, registry).await,
+        ActorsCommand::Inspect(args) => super::actor_inspect::run(args).await,
         ActorsCommand::State(args) => actor_state::run(args).await,
         ActorsCommand::Ls {
             name,

@@ -17,7 +17,7 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::api::model::{PoolDetails, SqlRows};
+use crate::api::model::SqlRows;
 use crate::cli::exit::{Failure, Outcome, ResultExt as _};
 use crate::cli::remote::Common;
 use crate::cli::terminal::{print, table};
@@ -105,17 +105,9 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
     let is_missing = answer
         .as_ref()
         .is_err_and(|error| error.is(group::ACTOR, code::NOT_FOUND));
-    let pool = format!("/pools/default?namespace={}", percent_encode(&args.namespace));
-    let is_typescript = is_missing
-        && client
-            .get::<PoolDetails>(&pool)
-            .await
-            .is_ok_and(|pool| pool.names.contains(&args.name));
     let answer = answer.map_err(|mut error| {
         if error.is(group::ACTOR, "read_only") {
             error.message += ": add --write";
-        } else if is_typescript {
-            error.message += ". This command works only for Rust actors: ask a TypeScript actor through one of its actions";
         } else if is_missing && key.is_empty() {
             error.message += ". The last word is read as the statement";
         }

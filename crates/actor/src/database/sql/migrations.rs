@@ -1,15 +1,13 @@
-//! The [`Schema`] of an actor type: its list of migrations, and the statements of operators.
+//! The [`Schema`] of an actor type: its list of migrations.
 
 use std::sync::Arc;
 
-use ciborium::Value;
 use clinch_sql::{Error as SqlError, Snapshot};
-use clinch_types::{WallMs, group, hash_128, limits};
-use serde::Serialize;
+use clinch_types::{WallMs, hash_128};
 
-use super::{Session, check_result, session};
+use super::{Session, session};
 use crate::database::{PAGE, Schema, SqlStatement, TrialError, TrialPages};
-use crate::{BoxFuture, Error, Turn, encode};
+use crate::{BoxFuture, Error, Turn};
 
 /// The migrations of an actor type, each with its hash.
 pub(crate) struct Migrations {
@@ -34,15 +32,6 @@ impl Migrations {
         let hash = list.iter().fold(0, chain);
         Self { list, hash }
     }
-}
-
-/// The answer to an operator.
-#[derive(Serialize)]
-struct Answer {
-    columns: Vec<String>,
-    /// Each is a map by the names of the columns.
-    rows: Vec<Value>,
-    changes: u64,
 }
 
 impl Schema for Migrations {
@@ -81,45 +70,10 @@ impl Schema for Migrations {
     }
 
     fn operate(&self, turn: &Turn, statement: &SqlStatement) -> Result<Vec<u8>, Error> {
-        let parameters = match (&statement.args, &statement.properties) {
-            (Some(_), Some(_)) => {
-                return Err(Error::invalid_request("give either args or properties, not both"));
-            }
-            (Some(given), None) | (None, Some(given)) => &given.0,
-            (None, None) => &Value::Null,
-        };
-        let (mut rows, mut total) = (Vec::new(), 0);
-        let mut each = |columns: &[String], values: Vec<Value>, bytes: usize| {
-            total += bytes + columns.iter().map(|name| name.len() + 4).sum::<usize>();
-            rows.push(values);
-            check_result(total, limits::REPLY_MAX)
-        };
-        let ran = session::with(turn, |connection| {
-            connection.run_all(&statement.sql, parameters, &mut each)
-        });
-        let ran = ran.map_err(|error| match error.is(group::ACTOR, "read_only") {
-            true => Error::new(
-                group::ACTOR,
-                "read_only",
-                "the statement writes, and only reads were allowed",
-            ),
-            false => error,
-        })?;
-        let columns = distinct(ran.columns);
-        let named = |values: Vec<Value>| {
-            Value::Map(
-                columns
-                    .iter()
-                    .map(|name| name.as_str().into())
-                    .zip(values)
-                    .collect(),
-            )
-        };
-        let rows = rows.drain(rows.len() - ran.rows..).map(named).collect();
-        encode(&Answer {
-            columns,
-            rows,
-            changes: ran.changed,
+        statement.answer(|parameters, each| {
+            session::with(turn, |connection| {
+                connection.run_all(&statement.sql, parameters, each)
+            })
         })
     }
 
@@ -130,14 +84,4 @@ impl Schema for Migrations {
     fn leave(&self, turn: &Turn) {
         turn.sql.lock().take();
     }
-}
-
-/// Adds its position to each name that an earlier column has, because a map has each key once.
-fn distinct(mut names: Vec<String>) -> Vec<String> {
-    for at in 0..names.len() {
-        while names[..at].contains(&names[at]) {
-            names[at] += &format!(":{}", at + 1);
-        }
-    }
-    names
 }

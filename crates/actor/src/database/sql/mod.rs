@@ -3,11 +3,12 @@
 //! Not here: the transaction of a turn (`session`), rows as Rust values (`rows`), what a node asks for (`migrations`).
 
 mod migrations;
+mod operator;
 mod outside;
 mod rows;
 mod session;
 
-use clinch_sql::Error as SqlError;
+use clinch_sql::{Error as SqlError, check_result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -139,13 +140,4 @@ impl Sql<'_> {
 
 fn value_of(parameters: &impl Serialize) -> Result<ciborium::Value, Error> {
     Ok(cbor::value(&cbor::to_vec(parameters)?)?)
-}
-
-fn check_result(bytes: usize, max: usize) -> Result<(), SqlError> {
-    if bytes <= max {
-        return Ok(());
-    }
-    Err(SqlError::TooLarge(format!(
-        "the result has reached {bytes} bytes, at most {max} are allowed: read it in parts, with WHERE and LIMIT"
-    )))
 }

@@ -174,25 +174,17 @@ fn refusal(turn: &Turn) -> Error {
 }
 
 fn explain(turn: &Turn, error: SqlError) -> Error {
-    let code = match error {
-        SqlError::Failed(_) => "failed",
-        SqlError::Constraint(_) => "constraint",
-        SqlError::Parameters(_) => "invalid_parameters",
-        SqlError::Row(_) => "invalid_row",
-        SqlError::TooLarge(_) => "too_large",
-        SqlError::Migration(_) => "migration",
-        SqlError::Storage(_) => "storage",
-        SqlError::Denied => "denied",
+    match error {
         SqlError::Full => {
             let max = turn.life.actor_type().options().sql_max;
             let message =
                 format!("the database would have more than {max} bytes: delete rows, or raise `sql_max`");
-            return Error::new(GROUP, "full", message);
+            Error::new(GROUP, "full", message)
         }
         SqlError::ReadOnly => {
             let message =
                 "the statement writes, and this turn only reads: take `&mut self`, or use `c.try_update`";
-            return Error::new(group::ACTOR, "read_only", message);
+            Error::new(group::ACTOR, "read_only", message)
         }
         SqlError::Stopped => {
             let ms = turn
@@ -201,8 +193,8 @@ fn explain(turn: &Turn, error: SqlError) -> Error {
             let message = format!(
                 "the statement was ended at the turn's limit of {ms} ms: add an index, or raise `action_timeout`"
             );
-            return Error::new(group::ACTOR, code::ACTION_TIMED_OUT, message);
+            Error::new(group::ACTOR, code::ACTION_TIMED_OUT, message)
         }
-    };
-    Error::new(GROUP, code, error.to_string())
+        other => Error::new(GROUP, other.code(), other.to_string()),
+    }
 }

@@ -15,6 +15,7 @@ use crate::http::address::shown;
 use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::{JSON, respond};
+use crate::state::Gateway;
 
 /// Answers the request for `what`, which follows `database/` in the path.
 pub(super) async fn answer(
@@ -22,6 +23,16 @@ pub(super) async fn answer(
     what: &str,
     request: Request,
 ) -> Result<Response, HttpError> {
+    let request = request_of(actor.gateway, what, request).await?;
+    response_of(&actor.output_of(CallOp::Sql { request }).await?)
+}
+
+/// The request as CBOR for the owner.
+pub(super) async fn request_of(
+    gateway: &Gateway,
+    what: &str,
+    request: Request,
+) -> Result<Vec<u8>, HttpError> {
     let members = match what {
         "execute" | "query" => ["sql", "args", "properties"],
         "export" => ["watch", "generation", "pages"],
@@ -31,7 +42,7 @@ pub(super) async fn answer(
         }
     };
     only(&request, &Method::POST, "POST")?;
-    let body = actor.gateway.bodies.read(request.into_body(), ACTION_MAX).await?;
+    let body = gateway.bodies.read(request.into_body(), ACTION_MAX).await?;
     // The CBOR of `{what: {member: value, ..}}`.
     let mut request = [&[EMPTY_MAP + 1], &short_text(what)[..], &[EMPTY_MAP]].concat();
     let inner = request.len() - 1;
@@ -42,9 +53,12 @@ pub(super) async fn answer(
             request.extend(value);
         }
     }
-    let output = actor.output_of(CallOp::Sql { request }).await?;
+    Ok(request)
+}
+
+pub(super) fn response_of(output: &[u8]) -> Result<Response, HttpError> {
     let mut out = Vec::new();
-    cbor::json::write(&output, &mut out).map_err(broken_output)?;
+    cbor::json::write(output, &mut out).map_err(broken_output)?;
     Ok(respond(JSON, out))
 }
 

@@ -6,6 +6,7 @@
 
 mod database;
 pub(crate) mod pages;
+mod stored;
 mod workflows;
 
 use std::fmt::Display;
@@ -67,7 +68,7 @@ pub(crate) async fn answer(
     access::by_hand(gateway, &request)?;
     let request = dry_run::refuse_in(request, &gateway.bodies).await?;
     if let Some(found) = find_hosted(gateway, &address.who, target.clone(), token.as_deref()).await? {
-        return Box::pin(hosted::inspect(gateway, request, &address, found)).await;
+        return Box::pin(stored::answer(gateway, request, &address, found)).await;
     }
     let actor = Inspected {
         gateway,

@@ -219,21 +219,14 @@ impl Patches {
         &self,
         stored: BTreeMap<u32, Vec<u8>>,
     ) -> Result<BTreeMap<u32, Vec<u8>>, StoreError> {
-        let copies = stored
-            .values()
-            .flat_map(|page| coding::steps(page))
-            .filter(|(_, [.., len])| *len > 0);
-        let numbers = Vec::from_iter(BTreeSet::from_iter(copies.map(|(_, [number, ..])| number as u32)));
+        let numbers = Vec::from_iter(BTreeSet::from_iter(
+            stored.values().flat_map(|page| sources(page)),
+        ));
         let dictionary = Box::pin(self.get(Numbered::Dictionary, numbers)).await?;
-        let page_of = |(number, page): (u32, Vec<u8>)| {
-            let page = unpack(&page)
-                .or_else(|| coding::apply(&page, |number| Some(dictionary.get(&(number as u32))?)));
-            Ok((
-                number,
-                page.ok_or_else(|| StoreError::Refused(format!("page {number} is not in a known format")))?,
-            ))
-        };
-        stored.into_iter().map(page_of).collect()
+        let pages = stored
+            .into_iter()
+            .map(|(number, page)| Ok((number, restore(number, &page, &dictionary)?)));
+        pages.collect()
     }
 
     async fn head(&self) -> Result<Head, StoreError> {
@@ -262,6 +255,23 @@ impl Patches {
         }
         Ok(())
     }
+}
+
+/// The pages of the dictionary that a stored page needs.
+pub(super) fn sources(stored: &[u8]) -> impl Iterator<Item = u32> {
+    let copies = coding::steps(stored).filter(|(_, [.., len])| *len > 0);
+    copies.map(|(_, [number, ..])| number as u32)
+}
+
+/// The page for its stored form. The dictionary has at least its [`sources`].
+pub(super) fn restore(
+    number: u32,
+    stored: &[u8],
+    dictionary: &BTreeMap<u32, Vec<u8>>,
+) -> Result<Vec<u8>, StoreError> {
+    let page =
+        unpack(stored).or_else(|| coding::apply(stored, |number| Some(dictionary.get(&(number as u32))?)));
+    page.ok_or_else(|| StoreError::Refused(format!("page {number} is not in a known format")))
 }
 
 fn damaged() -> StoreError {

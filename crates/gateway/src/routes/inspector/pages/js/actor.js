@@ -40,6 +40,12 @@ function crashOf(crash) {
 	return problemList("Crash", [{ level: "critical", found, next }]);
 }
 
+/** @param {any} summary Of a TypeScript actor, it says what could not be asked or read. */
+function storedOf({ notWoken, notRead }) {
+	if (notWoken) return problemList("Not running", [{ level: "warning", found: notWoken, next: "this page shows its stored data. Actions and changes need a runner" }]);
+	return Boolean(notRead) && problemList("Not read", [{ level: "warning", found: notRead, next: "its schedules and its workflow are not shown" }]);
+}
+
 /** @param {import("./types.js").Route} route */
 export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	const path = `gateway/${encodeURIComponent(id)}/inspector`;
@@ -48,7 +54,7 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	const describe = () => ask(`actors?${new URLSearchParams({ namespace, actor_ids: id })}`).then((found) => listed(found.actors)[0], () => undefined);
 	const [first, info = {}] = await Promise.all([ask(`${path}/summary`), describe()]);
 	const label = info.name ? `${info.name} ${keyOf(info.key)}` : id;
-	// The summary of a TypeScript actor has no status. Its runner has no route for SQL that only reads.
+	// The summary of a TypeScript actor has no status.
 	const isRust = first.status !== undefined;
 	let last = first;
 	const [status, notes, trouble] = [el("span"), el("div", { class: "rows" }), el("div")];
@@ -56,13 +62,14 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	/** @param {any} summary */
 	async function show(summary) {
 		last = summary;
+		turns.card.hidden = Boolean(summary.notWoken);
 		patch(status, statusPill(summary.status ?? info.status));
-		patch(notes, crashOf(summary.crash), warningList(summary.warnings));
-		await Promise.all([...wide, ...narrow].map((part) => part.update(summary)));
+		patch(notes, crashOf(summary.crash), storedOf(summary), warningList(summary.warnings));
+		await Promise.all([...wide, ...narrow].filter((part) => part !== turns || !summary.notWoken).map((part) => part.update(summary)));
 	}
 	const actor = { path, refresh: async () => show(await ask(`${path}/summary`)) };
 	const turns = turnsPart(actor, isRust);
-	const wide = [workflowsPart(actor), statePart(actor), ...(isRust && first.isDatabaseEnabled ? [databasePart(actor)] : []), turns];
+	const wide = [workflowsPart(actor), statePart(actor), ...(first.isDatabaseEnabled ? [databasePart(actor)] : []), turns];
 	const timed = [schedulesPart(), queuesPart(actor)];
 	const narrow = [actionsPart(actor), ...timed, connectionsPart()];
 	await show(first);

@@ -14,7 +14,7 @@ const SHOWN = 1000;
  */
 function cell(value) {
 	if (value === null) return faint(code("NULL"));
-	if (!Array.isArray(value)) return code(plain(value));
+	if (!Array.isArray(value) || typeof value[1] !== "string") return code(plain(value));
 	if (value[0] === "$BigInt") return code(value[1]);
 	return code(`x'${Array.from(atob(value[1]), (byte) => byte.charCodeAt(0).toString(16).padStart(2, "0")).join("")}'`);
 }
@@ -30,9 +30,12 @@ export function databasePart({ path, refresh }) {
 	async function run() {
 		place.replaceChildren();
 		const result = await ask(`${path}/database/${writes.checked ? "execute" : "query"}`, { method: "POST", body: JSON.stringify({ sql: sql.value }) });
-		const [columns, rows] = [listed(result.columns), listed(result.rows)];
+		// The runner of a TypeScript actor reports only the rows.
+		const rows = listed(result.rows);
+		const columns = listed(result.columns ?? Object.keys(rows[0] ?? {}));
 		if (rows.length) place.append(table("Rows", columns, rows.slice(0, SHOWN).map((row) => columns.map((name) => cell(row[name])))));
 		await refresh();
+		if (!columns.length && result.changes === undefined) return "Done.";
 		return columns.length ? `${counted(rows.length, "row")}${rows.length > SHOWN ? `, the first ${SHOWN} are shown` : ""}.` : `${counted(result.changes, "row")} changed.`;
 	}
 	const fields = form(button, said, run, sql, el("div", { class: "buttons" }, button, el("label", { class: "check" }, writes, "Allow changes"), said));

@@ -14,7 +14,7 @@ const TONES = { done: "good", running: "notice", waiting: "notice", undoing: "wa
  */
 function timeline(run) {
 	const entries = listed(run.entries);
-	const first = run.omitted ? entries[0]?.beganMs : run.beganMs;
+	const first = (run.omitted && entries[0]?.beganMs) || run.beganMs;
 	const last = run.endedMs ?? Math.max(Date.now(), ...entries.map((entry) => entry.endedMs ?? entry.beganMs));
 	const span = Math.max(last - first, 1);
 	const rows = entries.map((entry) => {
@@ -29,8 +29,10 @@ function timeline(run) {
 			entry.value !== null && JSON.stringify(entry.value),
 			entry.error,
 		];
-		const track = bar([[TONES[entry.status] ?? "waited", (entry.beganMs - first) / span, took / span]]);
-		return [[entry.name, el("p", {}, notes.filter(Boolean).join(" · "))], pill(entry.status, TONES[entry.status]), track, duration(took)];
+		// RivetKit records times only for steps.
+		const isTimed = entry.beganMs !== null;
+		const track = isTimed && bar([[TONES[entry.status] ?? "waited", (entry.beganMs - first) / span, took / span]]);
+		return [[entry.name, el("p", {}, notes.filter(Boolean).join(" · "))], pill(entry.status, TONES[entry.status]), track, isTimed && duration(took)];
 	});
 	return rows.length > 0 && table(`Timeline of ${run.name}`, [{ title: "Operation", class: "breaks" }, "Status", optional("Timeline", "track"), numbers("Took")], rows);
 }
@@ -58,29 +60,33 @@ export function workflowsPart({ path, refresh }) {
 		}));
 		return made;
 	}
-	/** @param {any} run */
-	function runOf(run) {
+	/**
+	 * @param {any} run
+	 * @param {boolean} isRust Only such a run has a version and commands.
+	 */
+	function runOf(run, isRust) {
 		/** @param {...string} all */
 		const is = (...all) => all.includes(run.status);
 		const again = is("failed", "cancelled") ? `Start ${run.name} again, with the same arguments? All its steps run again.` : undefined;
 		return el("div", {},
 			facts([
-				["Workflow", [run.name, " ", faint(`version ${run.version}`)]], ["Status", pill(run.status, TONES[run.status])], ["Began", time(run.beganMs)],
+				["Workflow", [run.name, " ", isRust && faint(`version ${run.version}`)]], ["Status", pill(run.status, TONES[run.status])], ["Began", run.beganMs && time(run.beganMs)],
 				["Parked", plain(run.parked)], ["Error", plain(run.error)], ["Not shown", run.omitted ? `${run.omitted} earlier operations` : ""],
 			]),
 			timeline(run),
-			el("div", { class: "buttons" },
+			isRust && el("div", { class: "buttons" },
 				!is("done") && button(run.name, "retry", "Retry", again),
 				is("running", "parked") && button(run.name, "cancel", "Cancel the run", `Cancel ${run.name}, and undo its steps?`),
 				is("parked", "undoing") && button(run.name, "discard", "Discard", `End ${run.name} without undoing its steps?`)));
 	}
 	return {
 		card: shown,
-		update({ isWorkflowEnabled, workflowHistory }) {
-			// The history of a TypeScript actor has another shape.
-			shown.hidden = !isWorkflowEnabled || !Array.isArray(workflowHistory);
+		update({ isWorkflowEnabled, workflowHistory, workflowRuns }) {
+			// The history of a TypeScript actor has the shape of RivetKit, so the gateway adds its runs.
+			const all = workflowRuns ?? workflowHistory;
+			shown.hidden = !isWorkflowEnabled || !Array.isArray(all);
 			const focused = place.contains(document.activeElement) && document.activeElement?.textContent;
-			const runs = listed(workflowHistory).map(runOf);
+			const runs = listed(all).map((run) => runOf(run, !workflowRuns));
 			place.replaceChildren(...(runs.length ? runs : [empty("None was started")]));
 			[...place.querySelectorAll("button")].find((each) => each.textContent === focused)?.focus();
 		},

@@ -1,0 +1,77 @@
+//! The statements of operators, and their answers.
+
+use ciborium::Value;
+use clinch_sql::{EachRow, Ran, check_result};
+use clinch_types::{group, limits};
+use serde::Serialize;
+
+use crate::database::SqlStatement;
+use crate::{Error, encode};
+
+/// The answer to an operator.
+#[derive(Serialize)]
+struct Answer {
+    columns: Vec<String>,
+    /// Each is a map by the names of the columns.
+    rows: Vec<Value>,
+    changes: u64,
+}
+
+impl SqlStatement {
+    /// The answer as CBOR. `run` gets the parameters, and runs the statements.
+    ///
+    /// # Errors
+    /// Those of `run`, and when the rows do not fit a reply.
+    pub fn answer(
+        &self,
+        run: impl FnOnce(&Value, EachRow<'_>) -> Result<Ran, Error>,
+    ) -> Result<Vec<u8>, Error> {
+        let parameters = match (&self.args, &self.properties) {
+            (Some(_), Some(_)) => {
+                return Err(Error::invalid_request("give either args or properties, not both"));
+            }
+            (Some(given), None) | (None, Some(given)) => &given.0,
+            (None, None) => &Value::Null,
+        };
+        let (mut rows, mut total) = (Vec::new(), 0);
+        let mut each = |columns: &[String], values: Vec<Value>, bytes: usize| {
+            total += bytes + columns.iter().map(|name| name.len() + 4).sum::<usize>();
+            rows.push(values);
+            check_result(total, limits::REPLY_MAX)
+        };
+        let ran = run(parameters, &mut each).map_err(|error| match error.is(group::ACTOR, "read_only") {
+            true => Error::new(
+                group::ACTOR,
+                "read_only",
+                "the statement writes, and only reads were allowed",
+            ),
+            false => error,
+        })?;
+        let columns = distinct(ran.columns);
+        let named = |values: Vec<Value>| {
+            Value::Map(
+                columns
+                    .iter()
+                    .map(|name| name.as_str().into())
+                    .zip(values)
+                    .collect(),
+            )
+        };
+        let rows = rows.drain(rows.len() - ran.rows..).map(named).collect();
+        encode(&Answer {
+            columns,
+            rows,
+            changes: ran.changed,
+        })
+    }
+}
+
+/// Adds its position to each name that an earlier column has, because a map has each key once.
+fn distinct(mut names: Vec<String>) -> Vec<String> {
+    for at in 0..names.len() {
+        while names[..at].contains(&names[at]) {
+            names[at] += &format!(":{}", at + 1);
+        }
+    }
+    names
+}

@@ -1,0 +1,128 @@
+//! The inspector of a hosted actor: its runner answers, and its stored data stand in where the runner cannot.
+//!
+//! Invariant: an answer of the runner keeps all its members. Not here: who has permission (`super`).
+
+use axum::extract::Request;
+use axum::response::Response;
+use clinch_runner::StoredActor;
+use clinch_types::group;
+use http::Method;
+use serde_json::{Value, json};
+
+use super::{NOT_WOKEN, database};
+use crate::call::{self, broken_output};
+use crate::codec::cbor::{self, rewrite::inbound};
+use crate::hosted::{self, Hosted};
+use crate::http::address::Address;
+use crate::http::error::HttpError;
+use crate::http::response::{JSON, json_of, respond};
+use crate::state::Gateway;
+
+/// Bytes of the summary that a runner sends.
+const SUMMARY_MAX: usize = 64 << 20;
+
+pub(super) async fn answer(
+    gateway: &Gateway,
+    request: Request,
+    address: &Address,
+    hosted: Hosted<'_>,
+) -> Result<Response, HttpError> {
+    let actor = hosted.actor.clone();
+    let stored = StoredActor {
+        runners: hosted.runners,
+        actor: &actor,
+    };
+    let path = address.path.strip_prefix("/inspector/").unwrap_or_default();
+    if let Some(what @ ("query" | "export")) = path.strip_prefix("database/") {
+        let request = database::request_of(gateway, what, request).await?;
+        let output = call::with_permit(gateway, gateway.config.call_timeout(), stored.sql(request));
+        return database::response_of(&output.await?);
+    }
+    if request.method() != Method::GET || !["state", "summary", "workflow-history"].contains(&path) {
+        return hosted::inspect(gateway, request, address, hosted).await;
+    }
+    let live = tokio::select! {
+        biased;
+        live = Box::pin(hosted::inspect(gateway, request, address, hosted)) => match live {
+            Err(error) if error.error().group == group::GUARD => Err(error.error().message.clone()),
+            live => Ok(live?),
+        },
+        Ok(reason) = stored.until_without_runner() => Err(reason),
+    };
+    let _permit = gateway.admit()?;
+    match live {
+        Ok(live) if path == "summary" && live.status().is_success() => with_work(live, &stored).await,
+        // Older versions lack some of these routes.
+        Ok(live) if live.status() == http::StatusCode::NOT_FOUND => Ok(json_of(&shown(&stored, path).await?)),
+        Ok(live) => Ok(live),
+        Err(reason) => {
+            let mut shown = shown(&stored, path).await?;
+            shown[NOT_WOKEN] = reason.into();
+            Ok(json_of(&shown))
+        }
+    }
+}
+
+/// Adds what the summary of a runner lacks.
+async fn with_work(live: Response, stored: &StoredActor<'_>) -> Result<Response, HttpError> {
+    let summary = axum::body::to_bytes(live.into_body(), SUMMARY_MAX).await;
+    let summary = summary.map_err(|error| {
+        HttpError::guard(
+            clinch_types::code::SERVICE_UNAVAILABLE,
+            format!("the runner's summary broke off: {error}"),
+        )
+    })?;
+    let Some(members) = summary.strip_prefix(b"{") else {
+        return Ok(respond(JSON, summary.to_vec()));
+    };
+    let work = work(stored)
+        .await
+        .unwrap_or_else(|error| json!({ "notRead": error.error().message }))
+        .to_string();
+    Ok(respond(
+        JSON,
+        [&work.as_bytes()[..work.len() - 1], b",", members].concat(),
+    ))
+}
+
+/// The answer for a path, from the stored data alone.
+async fn shown(stored: &StoredActor<'_>, path: &str) -> Result<Value, HttpError> {
+    let mut shown = json!({});
+    if path != "state" {
+        shown = work(stored).await?;
+        shown["isWorkflowEnabled"] = shown["workflowRuns"][0].is_object().into();
+        shown["workflowState"] = shown["workflowRuns"][0]["status"].clone();
+        shown[if path == "summary" {
+            "workflowHistory"
+        } else {
+            "history"
+        }] = shown["workflowRuns"].clone();
+    }
+    if path != "workflow-history" {
+        let state = json_in(cbor::or_undefined(&stored.state().await?))?;
+        (shown["isStateEnabled"], shown["state"]) = ((!state.is_null()).into(), state);
+    }
+    if path == "summary" {
+        shown["queueSize"] = shown["queue"]["size"].clone();
+        (shown["isDatabaseEnabled"], shown["connections"], shown["rpcs"]) =
+            (true.into(), json!([]), json!([]));
+    }
+    Ok(shown)
+}
+
+async fn work(stored: &StoredActor<'_>) -> Result<Value, HttpError> {
+    json_in(&stored.work().await?)
+}
+
+/// The JSON of CBOR with the markers of RivetKit.
+fn json_in(item: &[u8]) -> Result<Value, HttpError> {
+    let mut text = Vec::new();
+    cbor::json::write(&inbound(item, true).unwrap_or(item.into()), &mut text).map_err(broken_output)?;
+    serde_json::from_slice(&text).map_err(|error| {
+        HttpError::new(
+            "sql",
+            "storage",
+            format!("the stored data cannot be shown as JSON: {error}"),
+        )
+    })
+}

@@ -1,0 +1,39 @@
+//! What a program without the feature `sql` answers in place of running SQLite.
+
+use ciborium::Value;
+use clinch_actor::Error;
+use clinch_actor::database::SqlStatement;
+
+use crate::protocol::{SqlOp, SqliteAnswer};
+use crate::runners::Runners;
+use crate::storage::{Snapshot, Sqlite, StoreError};
+
+const MISSING: &str =
+    "this node cannot run SQL for an actor of RivetKit: build Clinch with the feature `sql`";
+
+#[derive(Default)]
+pub(crate) struct Engine {}
+
+impl Engine {
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        false
+    }
+
+    pub(crate) async fn run(
+        &mut self,
+        _: &Runners,
+        _: &str,
+        _: &mut Sqlite,
+        _: SqlOp,
+    ) -> Result<SqliteAnswer, StoreError> {
+        Err(StoreError::Refused(MISSING.to_owned()))
+    }
+}
+
+pub(crate) async fn answer(_: &Snapshot<'_>, _: SqlStatement) -> Result<Vec<u8>, Error> {
+    Err(Error::new("sql", "unavailable", MISSING))
+}
+
+pub(crate) async fn fold<T>(_: &Snapshot<'_>, _: String, _: fn(&mut T, Vec<Value>)) -> Result<T, Error> {
+    Err(Error::new("sql", "unavailable", MISSING))
+}

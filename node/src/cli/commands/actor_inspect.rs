@@ -1,0 +1,129 @@
+//! `clinch actors inspect`: what the inspector shows of one actor, in a terminal.
+
+use clinch_client::percent_encode;
+use clinch_types::text::visible;
+use clinch_types::{Key, WallMs};
+use http::Method;
+use serde_json::{Value, json};
+
+use super::actor_state::find_id;
+use crate::api::model::{InspectedActor, InspectedOperation, InspectedRun, InspectedSchedule, SqlRows};
+use crate::cli::exit::{Outcome, ResultExt as _};
+use crate::cli::remote::Common;
+use crate::cli::terminal::{print, say, table};
+use crate::cli::typed::{Ask as _, read};
+
+/// The tables of the actor's own code.
+const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '_rivet_*' \
+                      AND name NOT GLOB '_clinch_*' ORDER BY name";
+
+/// Show the state, tables, schedules and workflows of an actor
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Example:\n  clinch actors inspect counter my-counter\n\nAn actor that cannot be woken is shown as it is stored."
+)]
+pub(crate) struct Args {
+    /// The actor type
+    name: String,
+    /// The parts of the key
+    key: Vec<String>,
+    /// The namespace of the actor
+    #[arg(long, default_value = "default")]
+    namespace: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    let (key, client) = (Key::new(&args.key).usage()?, args.common.remote.client()?);
+    let id = find_id(&client, &args.namespace, &args.name, &key).await?;
+    let path = format!("/gateway/{}/inspector", percent_encode(&id));
+    let actor = client.get::<InspectedActor>(&format!("{path}/summary")).await?;
+    if let Some(why) = &actor.not_woken {
+        say(&format!("warning: the actor cannot be woken: {}", visible(why)));
+    }
+    let mut tables = Vec::new();
+    if let Some(why) = &actor.not_read {
+        say(&format!("warning: only the state is shown: {}", visible(why)));
+    } else if actor.is_database_enabled == Some(true) {
+        let (path, query) = (format!("{path}/database/query"), json!({ "sql": TABLES }));
+        let found = client.ask::<SqlRows>(Method::POST, &path, Some(&query)).await?;
+        let rows = found.rows.as_array().into_iter().flatten();
+        tables.extend(rows.filter_map(|row| row["name"].as_str().map(str::to_owned)));
+    }
+    let runs = [&actor.workflow_runs, &actor.workflow_history]
+        .into_iter()
+        .find(|runs| runs.is_array());
+    let runs = runs.cloned().unwrap_or(json!([]));
+    if args.common.json {
+        let (state, schedules) = (&actor.state, &actor.json["schedules"]);
+        return print(&json!({ "actor_id": id, "state": state, "tables": tables, "schedules": schedules, "workflows": runs }).to_string());
+    }
+    let mut parts = vec![format!("State: {:#}", actor.state)];
+    if !tables.is_empty() {
+        parts.push(format!("Tables: {}", visible(&tables.join(", "))));
+    }
+    if let Some(schedules) = actor.schedules.as_ref().filter(|schedules| schedules.size > 0) {
+        let rows = Vec::from_iter(schedules.next.iter().map(schedule_row));
+        parts.push(format!(
+            "Schedules: {}\n{}",
+            schedules.size,
+            table(&["DUE", "ACTION", "ARGUMENTS", "REPEATS"], &rows)
+        ));
+    }
+    parts.extend(read::<Vec<InspectedRun>>(&runs)?.iter().map(run_text));
+    print(&parts.join("\n\n"))
+}
+
+fn schedule_row(schedule: &InspectedSchedule) -> Vec<String> {
+    vec![
+        time(schedule.due_ms),
+        schedule.action.clone(),
+        text(&schedule.args),
+        text(&schedule.repeats),
+    ]
+}
+
+fn run_text(run: &InspectedRun) -> String {
+    let row = |entry: &InspectedOperation| {
+        let until = entry
+            .until_ms
+            .filter(|_| entry.status == "waiting")
+            .map(|at| format!("until {}", time(Some(at))));
+        let note = entry
+            .error
+            .clone()
+            .or(until)
+            .unwrap_or_else(|| text(&entry.value));
+        vec![
+            entry.name.clone(),
+            entry.kind.clone(),
+            entry.status.clone(),
+            time(entry.began_ms),
+            note,
+        ]
+    };
+    let mut title = format!("Workflow {}: {}", run.name, run.status);
+    title.extend(run.error.iter().map(|error| format!(": {error}")));
+    if run.omitted > 0 {
+        title += &format!(" ({} earlier operations are not shown)", run.omitted);
+    }
+    let rows = Vec::from_iter(run.entries.iter().map(row));
+    format!(
+        "{}\n{}",
+        visible(&title),
+        table(&["OPERATION", "KIND", "STATUS", "BEGAN", "RESULT"], &rows)
+    )
+}
+
+fn time(ms: Option<u64>) -> String {
+    ms.map_or("-".to_owned(), |ms| clinch_backup::time::show(WallMs(ms)))
+}
+
+fn text(value: &Value) -> String {
+    if value.is_null() {
+        "-".to_owned()
+    } else {
+        value.to_string()
+    }
+}
