@@ -23,6 +23,8 @@ const HELLO_MAX: Duration = Duration::from_secs(10);
 /// Most runners of one node, and of one namespace there.
 const RUNNERS_MAX: usize = 1024;
 const RUNNERS_OF_NAMESPACE_MAX: usize = 256;
+/// So many serverless runners count as one, if their names are short enough: on WebAssembly, each actor has a runner of its own.
+const SERVERLESS_FOR_ONE: usize = 4;
 /// Most bytes of the key of a runner, and of all its names.
 const KEY_MAX: usize = 128;
 const NAMES_BYTES_MAX: usize = 8 << 10;
@@ -167,7 +169,7 @@ impl Runners {
 /// The names of a runner's actors in order, without that of the preload.
 pub(crate) fn check_names(mut names: Vec<String>) -> Result<Vec<String>, String> {
     let most = limits::ACTOR_NAME_MAX - hosted::PREFIX.len();
-    let bytes: usize = names.iter().map(|name| name.len() + 1).sum();
+    let bytes = bytes_of(&names);
     if bytes > NAMES_BYTES_MAX {
         return Err(format!(
             "the actor names have {bytes} bytes, at most {NAMES_BYTES_MAX} are allowed: use several pools"
@@ -188,6 +190,25 @@ pub(crate) fn check_names(mut names: Vec<String>) -> Result<Vec<String>, String>
     names.sort_unstable();
     names.dedup();
     Ok(names)
+}
+
+/// The number of runners for the limits, which bound the list that nodes exchange.
+fn counted<'a>(sockets: impl Iterator<Item = &'a Arc<Socket>>) -> usize {
+    let is_small = |info: &RunnerInfo| {
+        info.is_serverless && bytes_of(&info.names) * SERVERLESS_FOR_ONE <= NAMES_BYTES_MAX
+    };
+    let parts = sockets.map(|socket| {
+        if is_small(&socket.info) {
+            1
+        } else {
+            SERVERLESS_FOR_ONE
+        }
+    });
+    parts.sum::<usize>() / SERVERLESS_FOR_ONE
+}
+
+fn bytes_of(names: &[String]) -> usize {
+    names.iter().map(|name| name.len() + 1).sum()
 }
 
 /// Keeps a socket among those of its node. Dropping it ends the socket.
@@ -211,7 +232,9 @@ impl Listed {
         );
         if let Some(older) = of_namespace.iter().find(|other| other.info.key == info.key) {
             older.close(eviction());
-        } else if sockets.len() >= RUNNERS_MAX || of_namespace.len() >= RUNNERS_OF_NAMESPACE_MAX {
+        } else if counted(sockets.values()) >= RUNNERS_MAX
+            || counted(of_namespace.iter().copied()) >= RUNNERS_OF_NAMESPACE_MAX
+        {
             let limits = format!("{RUNNERS_MAX} runners, and {RUNNERS_OF_NAMESPACE_MAX} of one namespace");
             return Err(ActorError::new(
                 "guard",
@@ -219,6 +242,10 @@ impl Listed {
                 format!("a node takes {limits}: use another node"),
             ));
         }
+        let is_further = info.is_serverless
+            && of_namespace
+                .iter()
+                .any(|other| other.info.pool == info.pool && !other.info.is_durable);
         sockets.insert(info.socket, socket.clone());
         drop(sockets);
         runners.sockets.publish(&runners.directory);
@@ -231,7 +258,7 @@ impl Listed {
             durable = info.is_durable,
             "a runner has connected"
         );
-        if !info.is_durable {
+        if !info.is_durable && !is_further {
             tracing::warn!(runner, namespace, pool, "{}", crate::PLAIN_WARNING);
         }
         for name in info.names.iter().filter(|name| runners.is_own_type(name)) {

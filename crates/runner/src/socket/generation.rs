@@ -511,6 +511,7 @@ impl Generation<'_> {
                 "runner {} disconnected before the actor answered",
                 socket.info.key
             ),
+            Err(error) if failure.is_some() => format!("the actor was stopped, because {error}"),
             _ => "the actor stopped before it answered".to_owned(),
         };
         if ended.is_err() && !is_closed {

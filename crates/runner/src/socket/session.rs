@@ -25,6 +25,8 @@ const PING: Duration = Duration::from_millis(400);
 /// Pings without an answer after which a runner gets no actors, and after which its socket is closed: 2 s and 10 s.
 const SILENT_PINGS: u32 = 5;
 const LOST_PINGS: u32 = 25;
+/// Least time between two searches for a better runner, for a serverless one. There may be thousands, which come and go with their actors.
+const SERVERLESS_PAUSE: Duration = Duration::from_secs(1);
 /// Actors that stop at the same time, when a runner is drained.
 const LEAVING_AT_ONCE: usize = 64;
 
@@ -204,6 +206,9 @@ async fn watch_other_runners(socket: &Socket) -> Option<()> {
             names.clear();
         }
         socket.leave(Leaving::Names(Arc::new(names)));
+        if own.is_serverless {
+            tokio::time::sleep(SERVERLESS_PAUSE).await;
+        }
         changes.changed().await.ok()?;
     }
 }
