@@ -1,7 +1,5 @@
 //! `limit` and `cursor` for the lists that a node has in memory. Without them, a list is whole.
 
-use std::num::NonZeroUsize;
-
 use serde_json::{Value, json};
 
 use crate::http::error::HttpError;
@@ -13,7 +11,12 @@ pub(crate) fn keep_page<T>(
     items: &mut Vec<T>,
     name_of: impl Fn(&T) -> &str,
 ) -> Result<Value, HttpError> {
-    let limit = request.parameter("limit")?.map(NonZeroUsize::get);
+    let limit = request.parameter("limit")?;
+    if limit == Some(0) {
+        return Err(HttpError::invalid_input(
+            "limit is 0, it must be at least 1: leave it out for the whole list",
+        ));
+    }
     let after = request.parameter::<String>("cursor")?;
     if limit.is_some() || after.is_some() {
         items.sort_by(|one, other| name_of(one).cmp(name_of(other)));
