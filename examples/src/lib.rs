@@ -58,6 +58,9 @@ mod guides {
     struct TypeScript;
     #[doc = include_str!("../../docs/guide/runners.md")]
     struct Runners;
+    /// Has no Rust code: `.ci/runners` runs its commands.
+    #[doc = include_str!("../../docs/guide/import.md")]
+    struct Import;
     #[doc = include_str!("../../docs/guide/npm.md")]
     struct Npm;
     #[doc = include_str!("../../docs/guide/developing.md")]

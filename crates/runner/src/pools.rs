@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::protocol::Headers;
-use crate::storage::{READ, WRITE, answer, ask, request};
+use crate::storage::{READ, WRITE, answer, ask, import, request};
 
 /// Most names and pools of a namespace.
 const NAMES_MAX: usize = 4096;
@@ -142,6 +142,9 @@ impl Actor for Pools {
             .shared(READ, |pools, c, args| {
                 Box::pin(async move { request(&c, args).and_then(|()| answer(pools)) })
             })
+            .exclusive(import::ACTION, |_, c, args| {
+                Box::pin(async move { import::origins::run(&c.kv(), request(&c, args)?) })
+            })
             .exclusive(WRITE, |pools, c, args| {
                 Box::pin(async move {
                     let (pool, change) = request(&c, args)?;
@@ -252,7 +255,7 @@ impl PoolCache {
     }
 }
 
-fn target(namespace: &str, create: Option<CreateSpec>) -> Target {
+pub(crate) fn target(namespace: &str, create: Option<CreateSpec>) -> Target {
     Target::Key {
         namespace: namespace.to_owned(),
         name: hosted::POOLS.to_owned(),

@@ -6,7 +6,7 @@ use clinch_gateway::Route;
 
 use super::access::limits;
 use super::backup::setting;
-use super::{NodeBackend, overview, scoped, sends, verify};
+use super::{NodeBackend, import, overview, scoped, sends, verify};
 
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
 macro_rules! row {
@@ -25,6 +25,7 @@ pub(super) fn rows() -> Vec<Route> {
         row!("PUT /cluster/limits/{namespace}", limits::set),
         row!("DELETE /cluster/limits/{namespace}", limits::remove),
         row!("DELETE /cluster/tokens/issued", scoped::revoke_all).without_permit(),
+        row!("POST /cluster/import/{namespace}", import::step),
         row!("GET /cluster/usage", overview::usage),
         row!("GET /cluster/settings/backup", setting::show),
         row!("PUT /cluster/settings/backup", setting::set),

@@ -1,4 +1,4 @@
-//! How the program `clinch` adds its commands `bench` and `faults`, and what they use of this crate. It is no stable interface.
+//! How the program `clinch` adds its commands `bench`, `faults` and `import`, and what they use of this crate. It is no stable interface.
 //!
 //! These commands are not in the library, so that programs that link Clinch do not compile them.
 
@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 pub use super::exit::{Failure, Kind, Outcome, ResultExt};
 pub use super::local::process::Process;
 pub use super::local::ready::tail;
-pub use super::remote::{Aim, Remote};
+pub use super::remote::{Aim, Remote, base_in};
 pub use super::terminal::{Progress, grouped, print, say, table};
 pub use crate::config::file::{setting, settings};
 pub use crate::platform::open_files::raise as raise_open_files;
@@ -30,14 +30,14 @@ impl Extension {
         add: |all| {
             let rest = clap::Arg::new("rest").num_args(0..).allow_hyphen_values(true);
             all.subcommands(
-                ["bench", "faults"]
+                ["bench", "faults", "import"]
                     .map(|name| Command::new(name).hide(true).disable_help_flag(true).arg(&rest)),
             )
         },
         run: |_| {
             Box::pin(async {
                 Err(Failure::usage(format!(
-                    "only the program `clinch` has this command: run `clinch bench`, or `clinch faults --program {}`",
+                    "only the program `clinch` has this command: run `clinch import`, `clinch bench`, or `clinch faults --program {}`",
                     std::env::current_exe()?.display()
                 )))
             })

@@ -186,9 +186,14 @@ pub(crate) fn token(given: Option<&str>) -> Outcome<Option<String>> {
 
 /// The base URL of a gateway, which may be given as `host:port`.
 pub(crate) fn base(gateway: &str) -> Outcome<String> {
+    base_in("--gateway", gateway)
+}
+
+/// The base URL in the value of this flag.
+pub fn base_in(flag: &str, gateway: &str) -> Outcome<String> {
     let gateway = text::setting(gateway).trim_end_matches('/');
     let shown = text::without_credentials(gateway);
-    let refused = |why: &str| Failure::usage(format!("--gateway {shown}: {why}"));
+    let refused = |why: &str| Failure::usage(format!("{flag} {shown}: {why}"));
     let parts = gateway.split_once("://");
     let url = match parts.map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest)) {
         Some((scheme, rest)) if scheme == "http" || scheme == "https" => format!("{scheme}://{rest}"),

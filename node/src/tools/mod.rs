@@ -4,6 +4,7 @@
 
 mod bench;
 mod faults;
+mod import;
 
 use clap::{FromArgMatches as _, Subcommand};
 use clinch::cli::extension::{Extension, ResultExt as _};
@@ -12,6 +13,7 @@ use clinch::cli::extension::{Extension, ResultExt as _};
 enum Tool {
     Bench(bench::Args),
     Faults(faults::Args),
+    Import(import::Args),
 }
 
 pub(crate) const EXTENSION: Extension = Extension {
@@ -20,6 +22,7 @@ pub(crate) const EXTENSION: Extension = Extension {
         Box::pin(async {
             match Tool::from_arg_matches(arguments).usage()? {
                 Tool::Bench(args) => Box::pin(bench::run(&args)).await,
+                Tool::Import(args) => Box::pin(import::run(&args)).await,
                 Tool::Faults(args) => Box::pin(faults::run(&args)).await,
             }
         })

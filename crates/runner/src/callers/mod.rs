@@ -22,7 +22,7 @@ use crate::directory::Wanted;
 use crate::protocol::{ResponseHead, TunnelId};
 use crate::runners::Runners;
 use crate::storage::messages::{Change, Found, Query};
-use crate::storage::{Fence, OldData, SocketId, Store, change, query};
+use crate::storage::{Fence, OldData, SocketId, Store, change, import, query};
 use crate::tunnel::{Down, Open, Purpose, Tunnel};
 
 /// The code of a call that has found no runner, in the group `guard`.
@@ -280,6 +280,7 @@ impl Call<'_> {
                 return Ok(Located::Done);
             }
             (Purpose::Destroy, _) => return Ok(Located::Wait("it keeps starting".to_owned())),
+            (_, Some(message)) if message == import::UNFINISHED => return Err(import::unfinished().into()),
             (_, Some(message)) if self.has_waited => return Err(start_failed(&actor.name, message)),
             _ => {}
         }

@@ -59,7 +59,8 @@ impl<'a> Reader<'a> {
         Ok(*bytes)
     }
 
-    pub(crate) fn u8(&mut self) -> Read<u8> {
+    /// One byte.
+    pub fn u8(&mut self) -> Read<u8> {
         self.array().map(u8::from_le_bytes)
     }
 
@@ -68,7 +69,8 @@ impl<'a> Reader<'a> {
         self.array().map(u16::from_le_bytes)
     }
 
-    pub(crate) fn u32(&mut self) -> Read<u32> {
+    /// Four bytes in little endian.
+    pub fn u32(&mut self) -> Read<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
@@ -140,7 +142,8 @@ impl<'a> Reader<'a> {
         self.bool()?.then(|| read(self)).transpose()
     }
 
-    pub(crate) fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
+    /// Items after their number.
+    pub fn list<T>(&mut self, mut read: impl FnMut(&mut Self) -> Read<T>) -> Read<Vec<T>> {
         match self.len()? {
             len @ ..=ITEMS_MAX => (0..len).map(|_| read(self)).collect(),
             len => Err(Malformed::Items(len)),
@@ -199,7 +202,8 @@ impl Writer {
         }
     }
 
-    pub(crate) fn list<T>(
+    /// Items, with their number.
+    pub fn list<T>(
         &mut self,
         items: &[T],
         write: impl for<'w> Fn(&'w mut Self, &T) -> &'w mut Self,

@@ -7,6 +7,7 @@ use clinch_actor::{Actor, ActorOptions, Any, Args, Ctx, Error, Hook, Input, Kv, 
 use clinch_types::{code, codec, group, hosted, limit, planted};
 
 use super::from_rust::{self, Finished};
+use super::import::{self, turns};
 use super::keys::Numbered;
 use super::messages::{Adopted, Change, Claimed, Entries, FencedChange, FencedQuery, Found, Query};
 use super::record::{Outcome, Place, Record};
@@ -57,9 +58,12 @@ impl Actor for Record {
                 Box::pin(async move { record.query(&c, request(&c, args)?) })
             })
             .shared(inspect::ACTION, |record, c, args| {
-                Box::pin(
-                    async move { inspect::answer(&Snapshot { c: &c, record }, request(&c, args)?).await },
-                )
+                Box::pin(async move {
+                    if record.is_being_imported() {
+                        return Err(import::unfinished().into());
+                    }
+                    inspect::answer(&Snapshot { c: &c, record }, request(&c, args)?).await
+                })
             })
             .exclusive(WRITE, |record, c, args| {
                 Box::pin(async move { record.change(&c, request(&c, args)?) })
@@ -70,6 +74,9 @@ impl Actor for Record {
                     record.schedule = None;
                     record.settle(&c).map(|()| Vec::new())
                 })
+            })
+            .exclusive(import::ACTION, |record, c, args| {
+                Box::pin(async move { turns::run(record, &c, request(&c, args)?) })
             })
             .interleaved(hosted::CALL, |c, args| Box::pin(from_rust::call(c, args)))
             .hook(Hook::OnWake, |record, c| {
@@ -108,6 +115,9 @@ pub(crate) fn answer(value: &impl codec::Encode) -> Result<Vec<u8>, Error> {
 impl Record {
     fn create(c: &Ctx<Self>, input: &Input) -> Result<Self, Error> {
         let (pool, input) = input::split(input.0.as_deref());
+        if pool == turns::NO_POOL {
+            return Ok(turns::reserved(turns::Import::default()));
+        }
         input::store(&c.kv(), input.unwrap_or_default())?;
         Ok(Self {
             pool: pool.to_owned(),

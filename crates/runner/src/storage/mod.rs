@@ -7,6 +7,7 @@ mod actor;
 mod client;
 mod database;
 mod from_rust;
+pub mod import;
 mod input;
 mod keys;
 mod kv;

@@ -1,6 +1,6 @@
 //! The state of a storage actor: where its hosted actor runs, and when it must start again. Pure.
 //!
-//! Invariant: only the generation in the record, on the socket of its place, passes [`Record::check`].
+//! Invariant: only the generation in the record, on the socket of its place, passes [`Record::check`]. Before the first one, an import may.
 //! The format is on disk: add only fields with a default.
 
 use std::time::Duration;
@@ -11,6 +11,7 @@ use clinch_types::{NodeId, WallMs, planted};
 use serde::{Deserialize, Serialize};
 
 use super::database::Database;
+use super::import::turns::Import;
 use super::{ERRORS, REPLACED};
 use crate::protocol::TunnelId;
 
@@ -88,6 +89,8 @@ pub(crate) struct Record {
     pub(super) losses: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) hibernating: Vec<Hibernating>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) import: Option<Box<Import>>,
 }
 
 impl Record {
@@ -96,7 +99,8 @@ impl Record {
             .place
             .as_ref()
             .is_some_and(|place| place.socket == fence.socket || planted!("runner-fence-without-key"));
-        if (is_there && self.generation == fence.generation) || planted!("runner-no-fence") {
+        let is_import = self.import.as_ref().is_some_and(|import| import.admits(fence));
+        if (is_there && self.generation == fence.generation) || is_import || planted!("runner-no-fence") {
             return Ok(());
         }
         let message = format!("generation {} of the actor has ended", fence.generation);
@@ -108,6 +112,9 @@ impl Record {
         if last != self.generation || self.place.as_ref().is_some_and(|old| old.socket != place.socket) {
             return false;
         }
+        if self.is_being_imported() {
+            return false;
+        }
         let has_rung = self.alarm.take_if(|alarm| *alarm <= now).is_some();
         // An actor whose first start fails waits for a caller: its input may be wrong.
         self.restart = has_rung || (self.restart && last > 0) || self.place.is_some();
@@ -115,6 +122,10 @@ impl Record {
         self.claimed = Some(now);
         self.set_place(Some(place));
         true
+    }
+
+    pub(super) fn is_being_imported(&self) -> bool {
+        self.import.as_deref().is_some_and(Import::is_unfinished)
     }
 
     pub(super) fn set_place(&mut self, place: Option<Place>) {

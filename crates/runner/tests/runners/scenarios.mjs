@@ -7,6 +7,7 @@ import { Cluster } from "./lib/cluster.mjs";
 import { Ledger } from "./lib/ledger.mjs";
 import dev from "./scenarios/dev.mjs";
 import { bank, orders, withRust } from "./scenarios/examples.mjs";
+import imports from "./scenarios/imports.mjs";
 import keys from "./scenarios/keys.mjs";
 import kills from "./scenarios/kills.mjs";
 import limits from "./scenarios/limits.mjs";
@@ -108,7 +109,7 @@ async function runGroup(group, job) {
 }
 
 // The longest first.
-const groups = [moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, bank, dev, scoped, tenants, rivetApi, orders, withRust, web, limits];
+const groups = [...imports(opt.all), moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, bank, dev, scoped, tenants, rivetApi, orders, withRust, web, limits];
 const score = new Score();
 if (opt.list) {
 	for (const { name } of groups.flatMap(chosen)) console.log(name);

@@ -7,7 +7,7 @@ pub(crate) mod certificates;
 pub(crate) mod follow;
 pub(super) mod limits;
 pub(crate) mod reload;
-mod removal;
+pub(super) mod removal;
 mod tokens;
 
 use std::sync::Arc;

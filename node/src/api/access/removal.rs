@@ -243,7 +243,7 @@ impl NodeBackend {
     }
 }
 
-pub(super) fn check_exists(state: &ClusterState, name: &str) -> Result<(), ActorError> {
+pub(crate) fn check_exists(state: &ClusterState, name: &str) -> Result<(), ActorError> {
     if state.namespaces.contains_key(name) {
         return Ok(());
     }

@@ -113,6 +113,12 @@ export class Cluster {
 		return child;
 	}
 
+	/** Starts any program, with the log `name`. `exit` is a promise of its status. */
+	launch(name, [file, ...args], variables) {
+		const child = this.#spawn(name, args, { file, variables });
+		return Object.assign(new Process(child.pid), { exit: new Promise((resolve) => child.on("exit", resolve)) });
+	}
+
 	/** Runs a command of `clinch` that must succeed, and returns what it has printed. */
 	async command(...args) {
 		const all = [...args.map(String), "--gateway", this.gateway.url];

@@ -1,0 +1,57 @@
+// The actors of a program that moves from Rivet's engine to Clinch. `SIDE` says which of its runners this is.
+import { createHash } from "node:crypto";
+import { appendFileSync } from "node:fs";
+
+const witness = (key, what) => appendFileSync(process.env.WITNESS, `${key} ${what} ${process.env.SIDE}\n`);
+
+/** The time between two ticks, and between two steps. A small import is over before that. */
+const PERIOD_MS = 12_000;
+
+export async function buildActors({ actor, load }) {
+	const [{ db }, { workflow }] = await Promise.all([load("db"), load("workflow")]);
+	const options = { sleepTimeout: 500 };
+	const keeper = actor({
+		options,
+		createState: (_, input) => ({ input, fills: new Map() }),
+		db: db({ onMigrate: async (sql) => void (await sql.execute("CREATE TABLE IF NOT EXISTS rows (text TEXT)")) }),
+		actions: {
+			/** Each row has 10,000 bytes. */
+			async fill(c, rows) {
+				await c.db.execute(`INSERT INTO rows WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ${rows}) SELECT hex(randomblob(5000)) FROM n`);
+				await c.kv.put("last", String(Math.random()));
+				c.state.fills = new Map([...c.state.fills, [Math.random(), rows]]);
+				await c.saveState({ immediate: true });
+				return true;
+			},
+			async show(c) {
+				const [hash, [{ rows }]] = [createHash("sha256"), await c.db.execute("SELECT count(*) AS rows FROM rows")];
+				for (let done = 0; done < rows; done += 100) {
+					for (const { text } of await c.db.execute(`SELECT text FROM rows WHERE rowid > ${done} LIMIT 100`)) hash.update(text);
+				}
+				const state = [...c.state.fills].join();
+				return { input: c.state.input ?? null, state, rows, hash: hash.digest("hex"), last: await c.kv.get("last"), check: await c.db.execute("PRAGMA quick_check") };
+			},
+		},
+	});
+	const clock = actor({
+		options,
+		actions: {
+			async tick(c) {
+				await c.schedule.after(PERIOD_MS, "tick");
+				witness(c.key[0], "ticks");
+				return true;
+			},
+		},
+	});
+	const journey = actor({
+		options,
+		createState: (c) => ({ key: c.key[0] }),
+		run: workflow(async (flow) => {
+			for (let round = 0; round < 1000; round++) {
+				await flow.step(`step ${round}`, async (step) => witness((step ?? flow).state.key, round === 0 ? "begins" : "goes on"));
+				await flow.sleep(`pause ${round}`, PERIOD_MS);
+			}
+		}),
+	});
+	return { keeper, clock, journey };
+}
