@@ -126,7 +126,9 @@ const reaches = (place, key) => line((text) => text === `at ${place} ${key}`);
 // ---- Running tests ----
 
 const results = { passed: 0, failed: 0 };
-const isChosen = (name) => new RegExp(process.argv[2] ?? "").test(name);
+/** RivetKit 2.3.11 reads a response to its end before it sends it, so an endless one fills its memory. */
+const isPossible = (name) => VERSION !== "2.3.11" || !/stream|stalled reader/.test(name);
+const isChosen = (name) => isPossible(name) && new RegExp(process.argv[2] ?? "").test(name);
 
 function limited(promise, ms = TEST_MS, problem = () => "no result") {
   const late = delay(ms).then(() => assert.fail(`after ${ms} ms, ${problem()}`));
