@@ -357,6 +357,10 @@ const refused = ["answer", "error", "broadcast", "head of a raw response", "chun
   .concat("answer after a change of connection state", "answer after a put that is not awaited")
   .concat("raw WebSocket message", "fetch", "call to an actor", "call to an actor without a change")
   .map((name) => [name, outputs[name]]);
+// In RivetKit 2.3.11 the refusal races with a call of `onDestroy`, which wins about every third time.
+for (let round = 2; VERSION === "2.3.11" && round <= 12; round++) {
+  refused.push([`connection state, round ${round}`, outputs["answer after a change of connection state"]]);
+}
 
 // ---- What the preload must not cost or break ----
 

@@ -1,7 +1,6 @@
 //! Findings about this machine: the build of the program, the system, its limits, and the disk of the data directory.
 
 use std::io::Write as _;
-use std::mem::MaybeUninit;
 use std::path::Path;
 use std::time::Duration;
 
@@ -143,7 +142,7 @@ fn clock() -> Finding {
 #[expect(unsafe_code, reason = "the kernel's clock has no safe interface")]
 fn clock() -> Finding {
     const ABOUT: &str = "clock";
-    let mut clock = MaybeUninit::<libc::timex>::zeroed();
+    let mut clock = std::mem::MaybeUninit::<libc::timex>::zeroed();
     // SAFETY: all zeroes is a valid `timex` and asks for nothing to be changed; the kernel fills in the one it is given.
     let state = unsafe { libc::adjtimex(clock.as_mut_ptr()) };
     let finding = match state {
