@@ -77,6 +77,8 @@ pub(super) struct Generation<'a> {
     /// The end of the phase, or while it runs, of the time to resume WebSockets.
     deadline: Option<Instant>,
     stop: Option<StopReason>,
+    /// Whether the runner was ending already when the actor was told to stop.
+    was_runner_ending: bool,
     tunnels: Tunnels,
     /// Tunnels that wait for the start or the end.
     waiting: Vec<(Purpose, Downlink)>,
@@ -115,6 +117,7 @@ impl Generation<'_> {
             phase: Phase::Starting,
             deadline: Some(Instant::now() + START_MAX),
             stop: None,
+            was_runner_ending: false,
             tunnels: Tunnels::new(to, socket.protocol, &claimed.hibernating),
             waiting: Vec::new(),
             leavers: Vec::new(),
@@ -426,6 +429,7 @@ impl Generation<'_> {
 
     async fn send_stop(&mut self, within: Duration) {
         (self.phase, self.deadline) = (Phase::Stopping, Some(Instant::now() + within));
+        self.was_runner_ending = *self.actor.socket.leaving.borrow() == Leaving::Stopping;
         let reason = self.stop.unwrap_or(StopReason::Lost);
         self.actor
             .socket
@@ -469,7 +473,12 @@ impl Generation<'_> {
                 Outcome::Destroyed
             }
             (Some(StopReason::GoingAway), _) => Outcome::Moved(hibernating),
-            (Some(StopReason::Sleep), _) if is_stopping => Outcome::Moved(hibernating),
+            // On WebAssembly, a serverless runner ends because its only actor has stopped.
+            (Some(StopReason::Sleep), _)
+                if is_stopping && (self.was_runner_ending || !socket.info.is_serverless) =>
+            {
+                Outcome::Moved(hibernating)
+            }
             (Some(StopReason::Sleep), _) => Outcome::Slept(hibernating),
             (None, _) if is_stopping => Outcome::Lost,
             _ => {

@@ -29,15 +29,15 @@ const { values: opt } = parseArgs({
 let running;
 process.on("exit", () => running?.kill("SIGKILL"));
 
-async function start(cluster, { rivetkit, isServerless, isPlain }) {
+async function start(cluster, { rivetkit, isServerless, isPlain, runtime, isWasm, isWorker }) {
 	const serverless = isServerless ? cluster.port + 9 : undefined;
 	const options = [...(serverless ? ["--serverless", `http://127.0.0.1:${serverless}/api/rivet`] : []), ...(isPlain ? ["--no-preload"] : [])];
-	await cluster.up({ rest: [...options, "--", ...program({ rivetkit, actors: "reference", serverless })] });
+	await cluster.up({ rest: [...options, "--", ...program({ rivetkit, actors: "reference", serverless, runtime, isWasm, isWorker })] });
 	if (!serverless) await cluster.untilRunners(3);
 }
 
 /** The example actors have the same names, and would pass the cases too. Only the TypeScript actors have the action `servedBy`. */
-async function proveTypeScript(cluster, { rivetkit, isServerless, isDurable }) {
+async function proveTypeScript(cluster, { rivetkit, isServerless, isDurable, isOld }) {
 	const queue = rivetkit === "2.0.33" ? undefined : () => {};
 	const names = Object.keys(buildActors({ actor: () => {}, queue })).sort();
 	const listed = async () => Object.keys((await cluster.gateway.must("GET", "/actors/names?namespace=default")).names).sort();
@@ -53,7 +53,7 @@ async function proveTypeScript(cluster, { rivetkit, isServerless, isDurable }) {
 		assert.ok(cluster.runners.some((runner) => runner.process.pid === served.pid), `${name} runs in the unknown process ${served.pid}`);
 	}
 	for (const { durable, serverless, hidden_names } of await cluster.gateway.runners()) {
-		const expected = { durable: Boolean(isDurable), serverless: Boolean(isServerless), hidden_names: [] };
+		const expected = { durable: Boolean(isDurable), serverless: Boolean(isServerless && !isOld), hidden_names: [] };
 		assert.equal({ durable, serverless, hidden_names }, expected, "a runner");
 	}
 }

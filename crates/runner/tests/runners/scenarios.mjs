@@ -6,22 +6,27 @@ import { Score, inParallel } from "./lib/checks.mjs";
 import { Cluster } from "./lib/cluster.mjs";
 import { Ledger } from "./lib/ledger.mjs";
 import dev from "./scenarios/dev.mjs";
+import engine from "./scenarios/engine.mjs";
 import { bank, orders, withRust } from "./scenarios/examples.mjs";
 import imports from "./scenarios/imports.mjs";
+import inspect from "./scenarios/inspect.mjs";
 import keys from "./scenarios/keys.mjs";
 import kills from "./scenarios/kills.mjs";
 import limits from "./scenarios/limits.mjs";
 import moves from "./scenarios/moves.mjs";
+import oldServerless from "./scenarios/old-serverless.mjs";
 import parts from "./scenarios/parts.mjs";
 import patches from "./scenarios/patches.mjs";
 import { starts, stops } from "./scenarios/processes.mjs";
 import regions from "./scenarios/regions.mjs";
 import rivetApi from "./scenarios/rivet-api.mjs";
 import scoped from "./scenarios/scoped.mjs";
+import rustSdk from "./scenarios/rust-sdk.mjs";
 import tenants from "./scenarios/tenants.mjs";
 import up from "./scenarios/up.mjs";
 import upgrades from "./scenarios/upgrades.mjs";
 import web from "./scenarios/web.mjs";
+import worker from "./scenarios/worker.mjs";
 
 const { values: opt } = parseArgs({
 	options: {
@@ -109,7 +114,10 @@ async function runGroup(group, job) {
 }
 
 // The longest first.
-const groups = [...imports(opt.all), moves, upgrades, kills, keys, stops, up, parts, starts, regions, patches, bank, dev, scoped, tenants, rivetApi, orders, withRust, web, limits];
+const groups = [
+	moves, engine, upgrades, ...imports(opt.all), kills, keys, stops, up, parts, starts, inspect, worker, oldServerless,
+	rustSdk, regions, patches, bank, dev, scoped, tenants, rivetApi, orders, withRust, web, limits,
+];
 const score = new Score();
 if (opt.list) {
 	for (const { name } of groups.flatMap(chosen)) console.log(name);

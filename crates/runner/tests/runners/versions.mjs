@@ -2,6 +2,7 @@
 //
 //   cases       the client version whose cases it gets, if they know none of its own
 //   quirks      defects of the runner itself, which it has with any engine; the cases tolerate them. Those of Rivet's engines are not here.
+//   isOld       in its serverless mode, an ordinary runner connects
 //   impossible  patterns of cases that the runner cannot pass with any engine
 
 const NATIVE_QUIRKS = [
@@ -45,7 +46,13 @@ export const RUNNERS = [
 	{ name: "2.3.19 durable", ...V2_3, isDurable: true },
 	{ name: "2.3.19 plain", ...V2_3, isPlain: true },
 	{ name: "2.3.19 serverless", ...V2_3, isDurable: true, isServerless: true },
+	{ name: "3.0.0 on Bun", ...V3_0, isDurable: true, runtime: ["bun"] },
+	{ name: "3.0.0 on WebAssembly", ...V3_0, isPlain: true, isWasm: true },
+	{ name: "2.3.19 on workerd", ...V2_3, isPlain: true, isServerless: true, isWorker: true },
+	{ name: "2.3.11", ...V2_3, rivetkit: "2.3.11", cases: "2.3.19", isPlain: true },
 	{ name: "2.2.1", ...V2_2 },
+	{ name: "2.2.1 serverless", ...V2_2, isServerless: true, isOld: true },
+	{ name: "2.1.5", ...V2_2, rivetkit: "2.1.5" },
 	{ name: "2.0.33", ...V2_0 },
 ];
 

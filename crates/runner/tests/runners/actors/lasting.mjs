@@ -14,7 +14,7 @@ const VALUES = {
 	plain: () => ({ empty: {}, none: null, unset: undefined, time: new Date(5).toISOString(), now: 1.8e12, long: "x".repeat(100_000) }),
 };
 
-export async function buildActors({ actor, queue, load }) {
+export async function buildActors({ actor, queue, load, version }) {
 	const room = actor({
 		state: { values: [] },
 		actions: {
@@ -44,7 +44,7 @@ export async function buildActors({ actor, queue, load }) {
 	const journey = actor({
 		queues: { jobs: queue() },
 		run: workflow(async (flow) => {
-			for (const round of [0, 1, 2]) {
+			for (const round of [0, 1, 2, 3, 4]) {
 				const { body: key } = await flow.queue.next(`job ${round}`);
 				await flow.step(`step ${round}`, async () => witness({ key: [key] }, `step ${round}`));
 			}
@@ -52,7 +52,7 @@ export async function buildActors({ actor, queue, load }) {
 	});
 	const agent = actor({
 		state: { thoughts: 0 },
-		options: { sleepGracePeriod: 180_000, actionTimeout: 180_000 },
+		options: version === "2.1.5" ? {} : { sleepGracePeriod: 180_000, actionTimeout: 180_000 },
 		actions: {
 			async think(c, ms) {
 				witness(c, "thinks");
@@ -63,5 +63,26 @@ export async function buildActors({ actor, queue, load }) {
 			thoughts: (c) => c.state.thoughts,
 		},
 	});
-	return { room, books, journey, agent };
+	const order = actor({
+		state: { note: "" },
+		db: db({ onMigrate: async (sql) => void (await sql.execute("CREATE TABLE IF NOT EXISTS lines (n, text)")) }),
+		queues: { jobs: queue() },
+		onWake(c) {
+			if (c.state.note) throw new Error("this state is not expected");
+		},
+		run: workflow(async (flow) => {
+			await flow.step("reserve", async () => ({ seats: 2 }));
+			await flow.sleep("cool off", 3_600_000);
+		}),
+		actions: {
+			sql: (c, text) => c.db.execute(text),
+			plan: (c) => c.schedule.at(4e12, "note", "late").then(() => true),
+			async note(c, text, times) {
+				c.state.note = text.repeat(times);
+				await c.saveState({ immediate: true });
+				return true;
+			},
+		},
+	});
+	return { room, books, journey, agent, order };
 }

@@ -54,9 +54,9 @@ class Process {
 }
 
 /** The command of a runner. */
-export function program({ rivetkit = "3.0.0", actors = "scenarios", serverless, runtime = [process.execPath] } = {}) {
-	const server = join(import.meta.dirname, "../server.mjs");
-	return [...runtime, server, "--rivetkit", rivetkit, "--actors", actors, ...(serverless ? ["--serverless", String(serverless)] : [])];
+export function program({ rivetkit = "3.0.0", actors = "scenarios", serverless, runtime = [process.execPath], isWasm, isWorker } = {}) {
+	const server = join(import.meta.dirname, isWorker ? "../workerd.mjs" : "../server.mjs");
+	return [...runtime, server, "--rivetkit", rivetkit, "--actors", actors, ...(serverless ? ["--serverless", String(serverless)] : []), ...(isWasm ? ["--wasm"] : [])];
 }
 
 export class Cluster {

@@ -82,7 +82,7 @@ const survives = (options, statements) => async (t) => {
 
 const scenarios = {
 	async "state, schedule, SQL, KV, queue and workflow go from each version to the next"(t) {
-		await upgrade(t, ["2.0.33", "2.2.1", "2.3.19", "3.0.0"]);
+		await upgrade(t, ["2.0.33", "2.1.5", "2.2.1", "2.3.11", "2.3.19", "3.0.0"]);
 	},
 
 	async "they go from 2.2.1 to 3.0.0, and the way back is refused"(t) {
