@@ -48,7 +48,7 @@ pub(super) struct Run {
     entries: Vec<Operation>,
 }
 
-/// RivetKit records times only for steps.
+/// RivetKit records times only for steps and loops.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Operation {
@@ -219,7 +219,11 @@ impl Operation {
                     self.status = "waiting";
                 }
             }
-            "message" => self.value = r.str().and_then(|_| r.slice()).map(small)?,
+            "message" => {
+                // RivetKit wraps the body.
+                let (_queue, fields) = (r.str()?, small(r.slice()?).and_then(|message| message.into_map().ok()));
+                self.value = fields.into_iter().flatten().find(|(name, _)| name.as_text() == Some("body")).map(|(_, body)| body);
+            }
             "race" => {
                 self.winner = r.optional(Reader::str)?.map(short);
                 if self.winner.is_none() {

@@ -40,7 +40,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let path = format!("/gateway/{}/inspector", percent_encode(&id));
     let actor = client.get::<InspectedActor>(&format!("{path}/summary")).await?;
     if let Some(why) = &actor.not_woken {
-        say(&format!("warning: the actor cannot be woken: {}", visible(why)));
+        say(&format!("warning: these are the stored data: {}", visible(why)));
     }
     let mut tables = Vec::new();
     if let Some(why) = &actor.not_read {

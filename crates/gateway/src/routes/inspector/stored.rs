@@ -46,7 +46,7 @@ pub(super) async fn answer(
         live = Box::pin(hosted::inspect(gateway, request, address, hosted)) => match live {
             Err(error) if error.error().group == group::GUARD => Err(error.error().message.clone()),
             // Up to 2.2.1, a runner reports an actor as running although its start has failed.
-            Ok(live) if live.status().is_server_error() => Err(format!("its runner answers {}, and logs the cause", live.status())),
+            Ok(live) if live.status().is_server_error() => Err(format!("its runner answers {}, as after a failed start or for a state with a BigInt", live.status())),
             live => Ok(live?),
         },
         Ok(reason) = stored.until_without_runner() => Err(reason),

@@ -63,7 +63,7 @@ export async function actorPage({ parts: [id = ""], query, signal, reload }) {
 	async function show(summary) {
 		last = summary;
 		turns.card.hidden = Boolean(summary.notWoken);
-		patch(status, statusPill(summary.status ?? info.status));
+		patch(status, !summary.notWoken && statusPill(summary.status ?? info.status));
 		patch(notes, crashOf(summary.crash), storedOf(summary), warningList(summary.warnings));
 		await Promise.all([...wide, ...narrow].filter((part) => part !== turns || !summary.notWoken).map((part) => part.update(summary)));
 	}

@@ -29,7 +29,7 @@ function timeline(run) {
 			entry.value !== null && JSON.stringify(entry.value),
 			entry.error,
 		];
-		// RivetKit records times only for steps.
+		// RivetKit records times only for steps and loops.
 		const isTimed = entry.beganMs !== null;
 		const track = isTimed && bar([[TONES[entry.status] ?? "waited", (entry.beganMs - first) / span, took / span]]);
 		return [[entry.name, el("p", {}, notes.filter(Boolean).join(" · "))], pill(entry.status, TONES[entry.status]), track, isTimed && duration(took)];
