@@ -65,6 +65,10 @@ mod guides {
     struct Npm;
     #[doc = include_str!("../../docs/guide/developing.md")]
     struct Developing;
+    #[doc = include_str!("../../docs/guide/workers.md")]
+    struct Workers;
+    #[doc = include_str!("../../docs/guide/support.md")]
+    struct Support;
     /// Has no Rust code: the documentation of `clinch::otlp` has the example.
     #[doc = include_str!("../../docs/guide/traces.md")]
     struct Traces;

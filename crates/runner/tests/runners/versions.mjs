@@ -13,6 +13,9 @@ const NATIVE_QUIRKS = [
 	"concurrent-actions-unordered",
 ];
 
+/** That runtime lacks a method with which RivetKit ends a connection. */
+const NOT_ON_WASM = ["the actor can disconnect a connection", "onConnect failing ends the connection"];
+
 const V3_0 = { rivetkit: "3.0.0", quirks: NATIVE_QUIRKS };
 const V2_3 = { rivetkit: "2.3.19", quirks: NATIVE_QUIRKS };
 const V2_2 = {
@@ -47,9 +50,9 @@ export const RUNNERS = [
 	{ name: "2.3.19 plain", ...V2_3, isPlain: true },
 	{ name: "2.3.19 serverless", ...V2_3, isDurable: true, isServerless: true },
 	{ name: "3.0.0 on Bun", ...V3_0, isDurable: true, runtime: ["bun"] },
-	{ name: "3.0.0 on WebAssembly", ...V3_0, isPlain: true, isWasm: true },
-	{ name: "2.3.19 on workerd", ...V2_3, isPlain: true, isServerless: true, isWorker: true },
-	{ name: "2.3.11", ...V2_3, rivetkit: "2.3.11", cases: "2.3.19", isPlain: true },
+	{ name: "3.0.0 on WebAssembly", ...V3_0, impossible: NOT_ON_WASM, isPlain: true, isWasm: true },
+	{ name: "2.3.19 on workerd", ...V2_3, impossible: NOT_ON_WASM, isPlain: true, isServerless: true, isWorker: true },
+	{ name: "2.3.11", ...V2_3, rivetkit: "2.3.11", cases: "2.3.19", isDurable: true },
 	{ name: "2.2.1", ...V2_2 },
 	{ name: "2.2.1 serverless", ...V2_2, isServerless: true, isOld: true },
 	{ name: "2.1.5", ...V2_2, rivetkit: "2.1.5" },

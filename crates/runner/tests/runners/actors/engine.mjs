@@ -19,7 +19,8 @@ export async function buildActors({ actor, load }) {
 	});
 
 	const books = actor({
-		state: { saves: 0 },
+		state: { saves: 0, wakes: 0 },
+		onWake: (c) => void c.state.wakes++,
 		db: db({ onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS items (value UNIQUE)") }),
 		actions: {
 			sql: (c, ...statement) => c.db.execute(...statement).catch((error) => `error: ${error.message}`),
@@ -33,7 +34,7 @@ export async function buildActors({ actor, load }) {
 				c.state.saves++;
 				await Promise.all([c.saveState({ immediate: true }), pause(300).then(() => c.db.execute("ROLLBACK"))]);
 			},
-			nap: (c) => c.sleep(),
+			nap: (c) => (c.sleep(), c.state.wakes),
 			saves: (c) => c.state.saves,
 		},
 	});
