@@ -34,7 +34,7 @@ impl Problem {
         let text = format!("{server}: {error}");
         if matches!(&*error.code, "unauthorized" | "forbidden") || matches!(&*error.group, "auth" | "acl") {
             Self::Fatal(format!("{text}. Put its admin token into {token}"))
-        } else if error.group == group::GUARD || error.code == code::OVERLOADED {
+        } else if error.group == group::GUARD || matches!(&*error.code, code::OVERLOADED | "unavailable") {
             Self::Unavailable(text)
         } else {
             Self::Refused(text)

@@ -9,6 +9,8 @@ import { Gateway } from "./gateway.mjs";
 const TOKEN = "the-secret-of-rivet";
 /** How long the engine waits for a killed runner. By default that is up to 40 s. */
 const LOST_MS = 10_000;
+/** Without these, Rivet 3 does not start on a disk that is nine tenths full. */
+const DISK = { log_shard: { max_disk_bytes: 2 ** 33 }, cold_store: { disk_cache_bytes: 2 ** 30 } };
 
 /** Calls an action by the actor's id, at either engine. */
 export const callById = async (gateway, id, action, ...args) => (await gateway.must("POST", `/gateway/${id}/action/${action}`, { args }, gateway.token && { "x-rivet-token": gateway.token })).output;
@@ -22,7 +24,7 @@ export class Rivet {
 		const folder = (part) => (mkdirSync(join(t.cluster.dir, name, part), { recursive: true }), join(t.cluster.dir, name, part));
 		const [guard, api_peer, metrics] = [0, 1, 2].map((index) => ({ host: "127.0.0.1", port: port + index }));
 		const storage = is3
-			? { storage: { log_directory: folder("log"), auto_provision_partitions: true, balancing: { enabled: false } }, object_storage: { primary: { file_system: { path: folder("objects") } } } }
+			? { storage: { log_directory: folder("log"), auto_provision_partitions: true, balancing: { enabled: false }, ...DISK }, object_storage: { primary: { file_system: { path: folder("objects") } } } }
 			: { file_system: { path: folder("data") } };
 		const pegboard = t.isThorough ? {} : { [is3 ? "node_lost_threshold" : "envoy_lost_threshold"]: LOST_MS };
 		// Without `worker_cpu_max` it starts no actors on a busy machine.

@@ -47,8 +47,10 @@ async function arrivesWhole(t, version) {
 	const unstarted = await rivet.create("keeper", "never started");
 	await rivet.untilListed(unstarted, true);
 
-	const killed = rivet.import(...NAMES, "--jobs", 2);
-	await until("a part of the import", () => killed.rows().length >= total / 5 || !killed.isAlive, 2);
+	const killed = rivet.import(...NAMES, "--jobs", t.isThorough ? 8 : 2);
+	for (let count = 1; count <= total / 5; count++) {
+		await until(`the import of ${count} actors`, () => killed.rows().length >= count || !killed.isAlive, 10);
+	}
 	await killed.end("SIGKILL");
 	await killed.ends(null);
 	await Promise.all([runnerAtClinch(t, version), runnerAtClinch(t, version, shop)]);
