@@ -14,7 +14,7 @@ const NATIVE_QUIRKS = [
 ];
 
 /** That runtime lacks a method with which RivetKit ends a connection. */
-const NOT_ON_WASM = ["the actor can disconnect a connection", "onConnect failing ends the connection"];
+const NOT_ON_WASM = ["the actor can disconnect a connection"];
 
 const V3_0 = { rivetkit: "3.0.0", quirks: NATIVE_QUIRKS };
 const V2_3 = { rivetkit: "2.3.19", quirks: NATIVE_QUIRKS };
