@@ -190,7 +190,7 @@ pub(super) static SUITES: [Suite; 19] = [
     // Alone, because it demands that no call fails.
     Suite {
         name: "runners",
-        about: "TypeScript actors in RivetKit's runners of four versions",
+        about: "TypeScript actors in RivetKit's runners, of each version and runtime",
         lane: Lane::Alone,
         uses_build: true,
         run: runners,

@@ -221,8 +221,15 @@ impl Operation {
             }
             "message" => {
                 // RivetKit wraps the body.
-                let (_queue, fields) = (r.str()?, small(r.slice()?).and_then(|message| message.into_map().ok()));
-                self.value = fields.into_iter().flatten().find(|(name, _)| name.as_text() == Some("body")).map(|(_, body)| body);
+                let (_queue, fields) = (
+                    r.str()?,
+                    small(r.slice()?).and_then(|message| message.into_map().ok()),
+                );
+                self.value = fields
+                    .into_iter()
+                    .flatten()
+                    .find(|(name, _)| name.as_text() == Some("body"))
+                    .map(|(_, body)| body);
             }
             "race" => {
                 self.winner = r.optional(Reader::str)?.map(short);

@@ -107,6 +107,58 @@ fn messages_to_runners_have_the_bytes_that_rivetkit_expects() {
     }
 }
 
+#[test]
+fn version_9_appends_empty_fields_to_commands_and_to_the_beginnings_of_tunnels() {
+    let start = Start {
+        name: "a".into(),
+        key: "b".into(),
+        created: 0,
+        input: None,
+        hibernating: Vec::new(),
+    };
+    let (to, path) = (("a".to_owned(), 1), "/".to_owned());
+    let head = RequestHead {
+        method: "GET".into(),
+        path: path.clone(),
+        headers: Vec::new(),
+    };
+    let tunnel = |input| ToRunner::Tunnel {
+        id: TunnelId(1),
+        index: 0,
+        input,
+    };
+    for (message, added) in [
+        (ToRunner::Start(at(), start), 2),
+        (ToRunner::Stop(at(), StopReason::Sleep), 1),
+        (
+            tunnel(Input::Request {
+                to: to.clone(),
+                head,
+                body: None,
+            }),
+            1,
+        ),
+        (
+            tunnel(Input::Open {
+                to,
+                path,
+                headers: Vec::new(),
+            }),
+            1,
+        ),
+        (tunnel(Input::Window(1)), 0),
+        (ToRunner::AckEvents(at()), 0),
+    ] {
+        let expected = [message.encode(Protocol::Envoy8), vec![0; added]].concat();
+        assert_eq!(
+            message.encode(Protocol::find(true, 9).unwrap()),
+            expected,
+            "{message:?}"
+        );
+    }
+    assert!(Protocol::find(false, 9).is_err() && Protocol::find(true, 5).is_err());
+}
+
 proptest! {
     #[test]
     fn changed_messages_never_panic(which in 0..4_usize, changes in prop::collection::vec(any::<(usize, u8)>(), 1..4)) {

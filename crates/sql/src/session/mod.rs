@@ -4,6 +4,7 @@
 //! session is broken: otherwise the next statements of that transaction would commit alone.
 
 mod rules;
+mod searches;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -85,6 +86,7 @@ impl Session {
         let (sqlite, failure) = vfs::at_time(0, || {
             let sqlite = vfs::connect(file.clone())?;
             crate::rules::set_limits(&sqlite, &file)?;
+            searches::limit(&sqlite)?;
             let settings = crate::rules::settings(CHANGED_PAGES);
             sqlite.execute_batch(&format!(
                 "{settings} PRAGMA temp.max_page_count = {}",

@@ -34,6 +34,9 @@ export async function buildActors({ actor, load }) {
 				c.state.saves++;
 				await Promise.all([c.saveState({ immediate: true }), pause(300).then(() => c.db.execute("ROLLBACK"))]);
 			},
+			async hoard(c) {
+				for (;;) await c.db.execute(`SAVEPOINT ${"a".repeat(4 << 20)}`);
+			},
 			nap: (c) => (c.sleep(), c.state.wakes),
 			saves: (c) => c.state.saves,
 		},

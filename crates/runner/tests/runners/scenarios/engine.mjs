@@ -63,7 +63,7 @@ const scenarios = {
 	},
 
 	async "SQL reaches no file, and has limits"({ cluster }) {
-		const [{ sql, values }, file] = [newBooks(cluster), join(cluster.dir, "outside.db")];
+		const [{ call, sql, values }, file] = [newBooks(cluster), join(cluster.dir, "outside.db")];
 		await sql("INSERT INTO items VALUES ('kept')");
 		for (const [statement, error] of [
 			[`ATTACH '${file}' AS other`, /not allowed/],
@@ -74,6 +74,7 @@ const scenarios = {
 			["PRAGMA hard_heap_limit = 1", /not allowed/],
 			["PRAGMA max_page_count = 1000000000", /not allowed/],
 			["PRAGMA writable_schema = ON", /not allowed/],
+			["SELECT instr(hex(zeroblob(4000000)), hex(zeroblob(2000000)) || 1)", /their product/],
 			["SELECT zeroblob(20000000)", /more than 16777216 bytes/],
 			[`${ENDLESS} SELECT zeroblob(100000) FROM n`, /the result has reached/],
 			["INSERT INTO items VALUES (1), (2) RETURNING zeroblob(9000000)", /the result has reached/],
@@ -89,6 +90,8 @@ const scenarios = {
 		const ended = sql("INSERT INTO items VALUES (1), (2) RETURNING zeroblob(9000000)");
 		assert.match(await ended.catch(({ message }) => message), /stopped.*the result has reached/, "the end of the generation");
 		assert.equal(await until("the next generation", values), ["kept"], "the rows after it");
+		assert.match(await call("hoard").catch(({ message }) => message), /savepoints take \d+ MiB/, "memory that outlasts its request");
+		assert.equal(await sql("SELECT replace(trim('-ä1-', '-'), 1, instr('äb', 'b')) AS text"), [{ text: "ä2" }], "searches within the limit");
 	},
 
 	async "an endless query ends, and delays no other actor"({ cluster }) {
