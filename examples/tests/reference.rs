@@ -110,7 +110,7 @@ fn errors_page_has_each_error_that_the_code_constructs() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut sources = Vec::new();
     add_sources(root.join("node/src"), &mut sources);
-    for name in ["actor", "client", "gateway", "runner", "shard", "types"] {
+    for name in ["actor", "client", "gateway", "runner", "shard", "sql", "types"] {
         add_sources(root.join("crates").join(name).join("src"), &mut sources);
     }
     let mut constructed = BTreeSet::new();

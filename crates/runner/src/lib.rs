@@ -47,7 +47,8 @@ pub use storage::{DEFAULT_POOL, creation_input, import};
 
 /// What a user must know when a runner connects without the preload.
 pub const PLAIN_WARNING: &str = "a runner is not durable: a crash can lose answered changes of `c.state`. It needs the preload of \
-    `clinch runner -- COMMAND`, and RivetKit 2.3.19 or 3.0.0 on Node.js, Bun or Deno";
+    `clinch runner -- COMMAND`, and RivetKit 2.3.19 or 3.0.0 on Node.js, Bun or Deno. Elsewhere, await \
+    `c.saveState({ immediate: true })` before each reply";
 
 /// The module that makes a runner durable, for `node --import`.
 pub const PRELOAD: &str = include_str!("../preload/durable.mjs");

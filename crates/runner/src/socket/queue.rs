@@ -17,7 +17,7 @@ use crate::storage::messages::FencedChange;
 use crate::storage::{Sqlite, Store, StoreError};
 use crate::tunnel::{Down, Downlink, Share};
 
-/// How long a batch waits for the end of a transaction. Its runner gives up after 30 s, and may then send newer data.
+/// How long a batch waits for the end of a transaction. Its runner gives up after 30 s.
 const BATCH_WAIT: Duration = Duration::from_secs(25);
 
 /// A message for a gateway.
@@ -50,7 +50,7 @@ impl Queue<'_> {
         loop {
             let step = match ahead.take() {
                 Some(step) => step,
-                None => match steps.recv().await {
+                None => match self.next(&mut steps).await {
                     Some(step) => step,
                     None => return,
                 },
@@ -76,7 +76,6 @@ impl Queue<'_> {
                 Step::Sqlite(request, op, _share) => Box::pin(self.sqlite(request, op)).await,
                 Step::Sql(request, op @ SqlOp::Batch(_), share) if self.engine.is_in_transaction() => {
                     self.batches.push((Instant::now(), request, op, share));
-                    Box::pin(self.run_batches()).await;
                 }
                 Step::Sql(request, op, _share) => {
                     Box::pin(self.sql(request, op)).await;
@@ -91,6 +90,24 @@ impl Queue<'_> {
                 }
             }
         }
+    }
+
+    /// The next step. Meanwhile it ends the generation if a transaction keeps a batch waiting for too long.
+    async fn next(&mut self, steps: &mut mpsc::UnboundedReceiver<Step>) -> Option<Step> {
+        if let Some(deadline) = self.batches.first().map(|(came, ..)| *came + BATCH_WAIT) {
+            if Instant::now() < deadline
+                && let Ok(step) = Box::pin(tokio::time::timeout_at(deadline, steps.recv())).await
+            {
+                return step;
+            }
+            let reason = format!(
+                "an open SQL transaction has delayed a save for {BATCH_WAIT:?}: commit it before its action returns"
+            );
+            drop(self.failure.set(StoreError::Replaced(reason)));
+            self.engine = Engine::default();
+            Box::pin(self.run_batches()).await;
+        }
+        steps.recv().await
     }
 
     async fn release(&self, held: Vec<Held>) {
@@ -133,15 +150,8 @@ impl Queue<'_> {
     }
 
     async fn run_batches(&mut self) {
-        for (came, request, op, share) in std::mem::take(&mut self.batches) {
-            if came.elapsed() > BATCH_WAIT {
-                let message = format!(
-                    "a transaction has been open for more than {BATCH_WAIT:?}: commit it, or roll it back"
-                );
-                self.answer(request, Err(StoreError::Refused(message))).await;
-            } else if self.engine.is_in_transaction() {
-                self.batches.push((came, request, op, share));
-            } else {
+        if !self.engine.is_in_transaction() {
+            for (_, request, op, _share) in std::mem::take(&mut self.batches) {
                 self.sql(request, op).await;
             }
         }

@@ -11,21 +11,31 @@ const [dir, name, bindings] = [resolve(mkdtempSync("worker-")), `rivetkit-${opt.
 const contents = `
 import * as rivetkit from "${name}";
 import * as db from "${name}/db";
+import * as workflow from "${name}/workflow";
 import * as bindings from "${bindings}";
 import initInput from "./core.wasm";
 import { buildActors } from "./actors/${opt.actors}.mjs";
 import { withServedBy } from "./lib/served-by.mjs";
 
 const actor = withServedBy(rivetkit.actor, { rivetkit: "${opt.rivetkit}", pid: ${process.pid} });
-const use = await buildActors({ ...rivetkit, actor, load: (part) => ({ db })[part] });
+const use = await buildActors({ ...rivetkit, actor, load: (part) => ({ db, workflow })[part] });
 const registry = rivetkit.setup({ use, runtime: "wasm", wasm: { bindings, initInput } });
-export default { fetch: (request) => registry.handler(request) };`;
+export default {
+	async fetch(request, env, context) {
+		const response = await registry.handler(request);
+		// Lets the actor stop if its node crashes. Otherwise its workflow would not start again in this Worker.
+		context.waitUntil(response.clone().body?.pipeTo(new WritableStream()));
+		return response;
+	},
+};`;
 await build({
 	stdin: { contents, resolveDir: import.meta.dirname },
 	bundle: true,
 	format: "esm",
 	conditions: ["workerd", "worker"],
 	external: ["node:*", "./core.wasm", ...process.getBuiltinModule("module").builtinModules],
+	// The dependencies of workflows load modules of Node.js with `require`.
+	banner: { js: 'const require = process.getBuiltinModule;' },
 	outfile: join(dir, "worker.mjs"),
 });
 await stop();

@@ -80,6 +80,7 @@ pub(crate) struct InspectedActor {
     pub(crate) not_read: Option<String>,
     pub(crate) is_database_enabled: Option<bool>,
     pub(crate) schedules: Option<InspectedSchedules>,
+    pub(crate) queue_size: Option<u64>,
     pub(crate) workflow_runs: Value,
     pub(crate) workflow_history: Value,
 }

@@ -57,7 +57,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let runs = runs.cloned().unwrap_or(json!([]));
     if args.common.json {
         let (state, schedules) = (&actor.state, &actor.json["schedules"]);
-        return print(&json!({ "actor_id": id, "state": state, "tables": tables, "schedules": schedules, "workflows": runs }).to_string());
+        return print(&json!({ "actor_id": id, "state": state, "tables": tables, "schedules": schedules, "queue": actor.json["queue"], "workflows": runs }).to_string());
     }
     let mut parts = vec![format!("State: {:#}", actor.state)];
     if !tables.is_empty() {
@@ -70,6 +70,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             schedules.size,
             table(&["DUE", "ACTION", "ARGUMENTS", "REPEATS"], &rows)
         ));
+    }
+    if let Some(size @ 1..) = actor.queue_size {
+        parts.push(format!("Queued messages: {size}"));
     }
     parts.extend(read::<Vec<InspectedRun>>(&runs)?.iter().map(run_text));
     print(&parts.join("\n\n"))

@@ -36,7 +36,8 @@ const BEGINNINGS_MAX: u32 = 10;
     after_help = "Examples:\n  clinch actors sql tenant acme \"SELECT * FROM invoices LIMIT 5\"\n  \
                         clinch actors sql tenant acme --write \"DELETE FROM invoices WHERE city = ?\" --args '[\"Oslo\"]'\n  \
                         clinch actors sql tenant acme --export acme.db\n\n\
-                        Several statements are one transaction. The rows of the last one are printed."
+                        Several statements are one transaction. The rows of the last one are printed. With --write, a TypeScript actor \
+                        takes only one."
 )]
 pub(crate) struct Args {
     /// The actor type
@@ -101,7 +102,22 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
     };
     let path = args.path(key, if args.write { "execute" } else { "query" })?;
     let client = args.common.remote.client()?;
-    let answer = client.ask::<SqlRows>(Method::POST, &path, Some(&body)).await;
+    let mut answer = client.ask::<SqlRows>(Method::POST, &path, Some(&body)).await;
+    // The runner of a TypeScript actor hides the message of SQLite. A query finds a wrong name or syntax, too.
+    if let Err(hidden) = &mut answer
+        && args.write
+        && hidden.is("core", code::INTERNAL_ERROR)
+    {
+        match client
+            .request(Method::POST, &args.path(key, "query")?, Some(&body))
+            .await
+        {
+            Err(found) if found.is("sql", "failed") => *hidden = found,
+            _ => {
+                hidden.message += ". A TypeScript actor takes one statement at a time, and the log of its runner has the cause"
+            }
+        }
+    }
     let is_missing = answer
         .as_ref()
         .is_err_and(|error| error.is(group::ACTOR, code::NOT_FOUND));
@@ -126,6 +142,7 @@ fn rows_text(answer: &SqlRows) -> String {
         return match answer.changes {
             Some(1) => "1 row changed".to_owned(),
             Some(changes) => format!("{changes} rows changed"),
+            None if answer.rows == json!([]) => "done".to_owned(),
             None => answer.rows.to_string(),
         };
     }

@@ -2,6 +2,8 @@
 //!
 //! Invariant: an answer of the runner keeps all its members. Not here: who has permission (`super`).
 
+use std::time::Duration;
+
 use axum::extract::Request;
 use axum::response::Response;
 use clinch_runner::StoredActor;
@@ -18,6 +20,8 @@ use crate::http::error::HttpError;
 use crate::http::response::{JSON, json_of, respond};
 use crate::state::Gateway;
 
+/// How long the runner may take, before the stored data are shown.
+const RUNNER_MAX: Duration = Duration::from_secs(15);
 /// Bytes of the summary that a runner sends.
 const SUMMARY_MAX: usize = 64 << 20;
 
@@ -50,6 +54,7 @@ pub(super) async fn answer(
             live => Ok(live?),
         },
         Ok(reason) = stored.until_without_runner() => Err(reason),
+        () = tokio::time::sleep(RUNNER_MAX) => Err(format!("its runner has not answered within {RUNNER_MAX:?}")),
     };
     let _permit = gateway.admit()?;
     match live {

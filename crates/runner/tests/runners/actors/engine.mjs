@@ -1,8 +1,8 @@
 // Actors whose SQL the engine runs, on RivetKit's WebAssembly runtime.
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
-export async function buildActors({ actor, load }) {
-	const { db } = await load("db");
+export async function buildActors({ actor, queue, load }) {
+	const [{ db }, { workflow }] = await Promise.all([load("db"), load("workflow")]);
 
 	// As the ledger of the other scenarios. An increment is a transaction of several requests, over two tables.
 	const ledger = actor({
@@ -37,9 +37,24 @@ export async function buildActors({ actor, load }) {
 			async hoard(c) {
 				for (;;) await c.db.execute(`SAVEPOINT ${"a".repeat(4 << 20)}`);
 			},
+			async leaveOpen(c) {
+				await c.db.execute("BEGIN; INSERT INTO items VALUES ('undone')");
+				c.state.saves++;
+				await c.saveState({ immediate: true });
+			},
 			nap: (c) => (c.sleep(), c.state.wakes),
 			saves: (c) => c.state.saves,
 		},
 	});
-	return { ledger, books };
+	const order = actor({
+		state: { status: "new" },
+		queues: { payments: queue() },
+		run: workflow(async (flow) => {
+			await flow.step("open", async (c) => void (c.state.status = "open"));
+			await flow.queue.next("payment");
+			await flow.step("close", async (c) => void (c.state.status = "paid"));
+		}),
+		actions: { status: (c) => c.state.status },
+	});
+	return { ledger, books, order };
 }

@@ -94,13 +94,16 @@ const scenarios = {
 		assert.equal(await sql("SELECT replace(trim('-ä1-', '-'), 1, instr('äb', 'b')) AS text"), [{ text: "ä2" }], "searches within the limit");
 	},
 
-	async "an endless query ends, and delays no other actor"({ cluster }) {
-		const [busy, other] = [newBooks(cluster), newBooks(cluster)];
+	async "an endless query and a forgotten transaction end, and delay no other actor"({ cluster }) {
+		const [busy, other, forgetful] = [newBooks(cluster), newBooks(cluster), newBooks(cluster)];
 		await busy.values();
+		const forgotten = forgetful.call("leaveOpen").catch(({ message }) => message);
 		const endless = busy.sql(`${ENDLESS} SELECT count(*) FROM n`);
 		assert.equal(await Promise.race([endless, other.values()]), [], "the first answer");
 		assert.match(await endless, /more than 20s/, "the endless query");
 		assert.equal(await busy.values(), [], "the next query");
+		assert.match(await forgotten, /open SQL transaction has delayed a save/, "the forgotten transaction");
+		assert.equal(await until("the next generation", forgetful.values), [], "its rows");
 	},
 };
 

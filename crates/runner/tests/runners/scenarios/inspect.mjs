@@ -45,6 +45,8 @@ const scenarios = {
 		const [key, { cluster }, { gateway }] = [unique(), t, t.cluster];
 		const runner = await t.runner(1, { actors: "lasting" });
 		await gateway.call("order", key, "sql", `${FILL} 700`);
+		const wrong = cluster.command("actors", "sql", "order", key, "--write", "DELETE FROM missing");
+		assert.match(await wrong.catch(({ stderr }) => stderr), /no such table: missing/, "a wrong statement");
 		let isDone = false;
 		const transfers = (async () => {
 			while (!isDone) await gateway.call("order", key, "sql", "UPDATE lines SET n = n + iif(rowid = 1, -1, 1) WHERE rowid IN (1, 700)");
