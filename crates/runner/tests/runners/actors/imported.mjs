@@ -5,7 +5,7 @@ import { appendFileSync } from "node:fs";
 const witness = (key, what) => appendFileSync(process.env.WITNESS, `${key} ${what} ${process.env.SIDE}\n`);
 
 /** The time between two ticks, and between two steps. A small import is over before that. */
-const PERIOD_MS = 12_000;
+export const PERIOD_MS = 12_000;
 
 export async function buildActors({ actor, load }) {
 	const [{ db }, { workflow }] = await Promise.all([load("db"), load("workflow")]);

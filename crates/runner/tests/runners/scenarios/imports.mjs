@@ -1,4 +1,5 @@
 // `clinch import rivet` from Rivet's real engines. With `--all`, each scenario runs for both, with 1,000 actors and a database of 50 MB.
+import { PERIOD_MS } from "../actors/imported.mjs";
 import { assert, inParallel, until } from "../lib/checks.mjs";
 import { Rivet, callById } from "../lib/rivet.mjs";
 
@@ -18,13 +19,18 @@ async function keeper(rivet, key, place, { fills = 1, rows = 1 } = {}) {
 
 /** Starts a schedule and a workflow for each key. Returns a check that they go on at a side, without a caller. */
 async function startWork(rivet, keys, place) {
-	const { cluster } = rivet.t;
+	const [{ cluster }, began, ids] = [rivet.t, Date.now(), []];
 	for (const key of keys) {
-		await callById(rivet.gateway, await rivet.create("journey", key, place), "servedBy");
+		ids.push(await rivet.create("journey", key, place), await rivet.create("clock", key, place));
+		await callById(rivet.gateway, ids.at(-2), "servedBy");
 		await cluster.untilSeen(key, "begins at first");
-		await callById(rivet.gateway, await rivet.create("clock", key, place), "tick");
+		await callById(rivet.gateway, ids.at(-1), "tick");
 	}
 	return async (side) => {
+		// Also without an import, Rivet 3 leaves an actor asleep whose alarm has found no runner. It needs a moment to know a new runner.
+		if (rivet.is3 && side === "back at Rivet" && Date.now() - began > PERIOD_MS - 2000) {
+			for (const id of ids) await until("an answer at Rivet", () => callById(rivet.gateway, id, "servedBy"));
+		}
 		for (const key of keys) {
 			await Promise.all([cluster.untilSeen(key, `ticks ${side}`), cluster.untilSeen(key, `goes on ${side}`)]);
 			assert.equal(cluster.seen(key, `begins ${side}`), 0, "repeats of a finished step");
