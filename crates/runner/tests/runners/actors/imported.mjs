@@ -47,8 +47,10 @@ export async function buildActors({ actor, load }) {
 		options,
 		createState: (c) => ({ key: c.key[0] }),
 		run: workflow(async (flow) => {
+			const step = (name, what) => flow.step(name, async (c) => witness((c ?? flow).state.key, what));
+			await step("first", "begins");
 			for (let round = 0; round < 1000; round++) {
-				await flow.step(`step ${round}`, async (step) => witness((step ?? flow).state.key, round === 0 ? "begins" : "goes on"));
+				await step(`step ${round}`, "goes on");
 				await flow.sleep(`pause ${round}`, PERIOD_MS);
 			}
 		}),

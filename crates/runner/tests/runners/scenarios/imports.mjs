@@ -23,12 +23,14 @@ async function startWork(rivet, keys, place) {
 	for (const key of keys) {
 		ids.push(await rivet.create("journey", key, place), await rivet.create("clock", key, place));
 		await callById(rivet.gateway, ids.at(-2), "servedBy");
-		await cluster.untilSeen(key, "begins at first");
+		await cluster.untilSeen(key, "goes on at first");
 		await callById(rivet.gateway, ids.at(-1), "tick");
 	}
 	return async (side) => {
 		// Also without an import, Rivet 3 leaves an actor asleep whose alarm has found no runner. It needs a moment to know a new runner.
-		if (rivet.is3 && side === "back at Rivet" && Date.now() - began > PERIOD_MS - 2000) {
+		const isLate = rivet.is3 && Date.now() - began > PERIOD_MS - 2000;
+		// A runner of 2.2.1 may stop before a workflow has set its alarm.
+		if (side === "back at Rivet" && (isLate || place?.rivetkit === "2.2.1")) {
 			for (const id of ids) await until("an answer at Rivet", () => callById(rivet.gateway, id, "servedBy"));
 		}
 		for (const key of keys) {

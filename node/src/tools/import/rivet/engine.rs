@@ -59,7 +59,7 @@ pub(crate) struct Engine {
     pub(super) client: HttpClient,
     pub(super) trust: Trust,
     pub(super) timeout: Duration,
-    is_version_2: bool,
+    pub(super) is_version_2: bool,
     namespace_in_url: Option<String>,
 }
 

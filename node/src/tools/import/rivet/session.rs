@@ -21,7 +21,10 @@ pub(super) struct Session {
     /// The actors that the import is waking or reading.
     wanted: BTreeSet<String>,
     /// The generations that were put to sleep, until the engine has confirmed that.
-    stopping: BTreeSet<(String, u32)>,
+    stopping: BTreeMap<(String, u32), Checkpoint>,
+    /// Whether an actor asks for sleep and stops in one message. If the import were killed between the two, Rivet 2 would wait half an
+    /// hour for the second. Rivet 3 handles each event by itself, and one can fail, so there the actor waits for the command.
+    pub(super) stops_at_once: bool,
     /// The messages to send.
     pub(super) out: Vec<Vec<u8>>,
 }
@@ -49,7 +52,12 @@ impl Session {
                 self.tell(&at.actor, &[Event::Stopped]);
                 self.running.remove(&at.actor);
             }
-            Command::Stop => drop(self.stopping.remove(&(at.actor, at.generation))),
+            Command::Stop => {
+                let next = self.stopping.remove(&(at.actor, at.generation));
+                if let Some(mut next) = next.filter(|_| !self.stops_at_once) {
+                    self.out.push(wire::events(&mut next, &[Event::Stopped]));
+                }
+            }
         }
     }
 
@@ -75,13 +83,17 @@ impl Session {
             return;
         };
         one.has_work |= !may_sleep;
-        if !one.has_work {
-            self.stopping
-                .insert((actor.to_owned(), one.next_event.generation));
-            // In one message: if the import were killed between the two, Rivet 2 would wait half an hour for the second.
-            self.tell(actor, &[Event::WantsSleep, Event::Stopped]);
-            self.running.remove(actor);
+        if one.has_work {
+            return;
         }
+        let events: &[Event] = match self.stops_at_once {
+            true => &[Event::WantsSleep, Event::Stopped],
+            false => &[Event::WantsSleep],
+        };
+        self.out.push(wire::events(&mut one.next_event, events));
+        let next = one.next_event.clone();
+        self.stopping.insert((actor.to_owned(), next.generation), next);
+        self.running.remove(actor);
     }
 
     pub(super) fn is_stopping_actors(&self) -> bool {

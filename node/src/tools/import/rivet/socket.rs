@@ -65,6 +65,7 @@ impl Socket {
             timeout: engine.timeout,
             ..Self::default()
         });
+        socket.session(|session| session.stops_at_once = engine.is_version_2);
         tokio::spawn(socket.clone().serve(stream));
         Ok(socket)
     }
