@@ -42,6 +42,8 @@ mod guides {
     struct Dependency;
     #[doc = include_str!("../../docs/guide/workflows.md")]
     struct Workflows;
+    #[doc = include_str!("../../docs/guide/find.md")]
+    struct Find;
     #[doc = include_str!("../../docs/guide/changes.md")]
     struct Changes;
     #[doc = include_str!("../../docs/guide/connections.md")]

@@ -114,7 +114,7 @@ pub use clinch_actor::{
 };
 #[cfg(feature = "typescript")]
 pub use clinch_actor::{TypeScriptError, WideIntegers, ts_rs};
-pub use clinch_client::{Client, ClientConfig, Cluster, HttpClient, Trust, gateway_url};
+pub use clinch_client::{Client, ClientConfig, Cluster, Find, FoundActor, HttpClient, Trust, gateway_url};
 pub use clinch_gateway::scoped::{
     Grant, IssuedToken, Operation as GrantOperation, Resource as GrantResource, TokenRequest,
 };

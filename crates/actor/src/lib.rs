@@ -15,6 +15,7 @@ mod define;
 mod error;
 mod handle;
 mod raw_http;
+pub mod stored;
 mod workflow;
 
 pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to_vec as encode};

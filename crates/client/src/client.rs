@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::Find;
 use crate::router::request::Prepared;
 use crate::router::{RoutedCall, Router, RouterConfig};
 
@@ -65,6 +66,16 @@ impl Cluster {
     /// A handle to a TypeScript actor, for its actions. A call takes effect at most once.
     pub fn hosted(&self, name: &str, key: impl IntoKey) -> RawHandle {
         self.raw(&clinch_types::hosted::stored_name(name), key)
+    }
+
+    /// Begins a search for actors of a type by their stored states.
+    pub fn find<A: Actor>(&self) -> Find {
+        self.find_by_name(A::NAME)
+    }
+
+    /// As [`Cluster::find`], for a Rust or TypeScript type of which only the name is known.
+    pub fn find_by_name(&self, name: &str) -> Find {
+        Find::new(self.clone(), &self.0.namespace, name.to_owned())
     }
 
     /// The same cluster in another namespace.

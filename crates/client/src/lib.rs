@@ -6,6 +6,7 @@
 mod client;
 mod exchange;
 mod feed_frame;
+mod find;
 mod http;
 mod metric_names;
 mod recent;
@@ -17,8 +18,9 @@ pub use client::{Client, ClientConfig, ClientError, Cluster};
 pub use clinch_actor::Answered;
 pub use exchange::Frame as ExchangeFrame;
 pub use feed_frame::FeedFrame;
+pub use find::{Find, FoundActor};
 pub use http::{HttpClient, encode as percent_encode, gateway_url};
 pub use recent::Recent;
-pub use router::{BoxFuture, LocalShards, RoutedCall, Router, RouterConfig};
+pub use router::{BoxFuture, FindCursor, FindStep, LocalShards, RoutedCall, Router, RouterConfig};
 pub use session::Session;
 pub use trust::{Trust, with_tls_advice};

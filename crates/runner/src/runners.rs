@@ -161,7 +161,9 @@ impl Runners {
             .clone()
             .built_in::<Pools>(hosted::POOLS)
             .built_in::<Record>(hosted::PREFIX);
-        let registry = registry.data(Arc::downgrade(&runners));
+        let registry = registry
+            .data(Arc::downgrade(&runners))
+            .data(crate::inspect::READER);
         (runners, registry)
     }
 

@@ -22,6 +22,7 @@
 //! | `crashes` | turns that end or block the process |
 //! | `diagnostics` | turn log, warnings, wake failures |
 //! | `overview` | counters of calls and actors, for the inspector |
+//! | `find` | searches through the committed states |
 //! | `stored` | pages of stored actors, for the check of a new build |
 //! | `store` | record kinds, keys, formats, and the only way to write |
 //!
@@ -34,6 +35,7 @@ mod context;
 mod crashes;
 mod diagnostics;
 mod durable;
+mod find;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

@@ -255,6 +255,13 @@ pub enum CallOp {
         /// Its key.
         key: Vec<u8>,
     },
+    /// Reads a page of a search, without waking an actor. The target only leads to the shard. Releases before 0.1.1 cannot read it.
+    Find {
+        /// The namespace of the actors.
+        namespace: String,
+        /// A [`Request`](crate::find::Request) as CBOR.
+        request: Vec<u8>,
+    },
 }
 
 impl CallOp {
@@ -263,7 +270,7 @@ impl CallOp {
     pub fn is_look(&self) -> bool {
         matches!(
             self,
-            Self::Look | Self::Turns { .. } | Self::Stored { .. } | Self::ReadKv { .. }
+            Self::Look | Self::Turns { .. } | Self::Stored { .. } | Self::ReadKv { .. } | Self::Find { .. }
         )
     }
 
@@ -299,6 +306,10 @@ impl CallOp {
                 KeyedOp::Step(_) => Ok(()),
             },
             Self::ReadKv { key } => over("KV key", key.len(), limits::KV_KEY_MAX),
+            Self::Find { namespace, request } => {
+                over("namespace", namespace.len(), limits::NAMESPACE_MAX)?;
+                over("request", request.len(), limits::ARGS_MAX)
+            }
             Self::ReplaceState { state } => over("state", state.len(), limits::STATE_MAX),
             Self::Stored { request } | Self::Sql { request } | Self::Sends { request } => {
                 over("request", request.len(), limits::INPUT_MAX)

@@ -88,6 +88,11 @@ fn looks_are_written_as_they_always_will_be() {
     assert_eq!(written(&CallOp::Sleep), [1, 24]);
     assert_eq!(written(&CallOp::Restart), [1, 25]);
     assert_eq!(written(&CallOp::ReadKv { key: vec![7] }), [1, 26, 1, 7]);
+    let (namespace, request) = ("a".to_owned(), vec![7]);
+    assert_eq!(
+        written(&CallOp::Find { namespace, request }),
+        [1, 27, 1, 97, 1, 7]
+    );
     let turns = CallOp::Turns {
         from: WallMs(1),
         to: WallMs(2),

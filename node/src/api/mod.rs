@@ -6,6 +6,7 @@ pub(crate) mod access;
 pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod copies;
+mod find;
 mod import;
 mod inspector_tokens;
 mod listing;

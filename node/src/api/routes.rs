@@ -1,4 +1,5 @@
-//! The rows that the node adds to the gateway's table of routes. Each needs an admin token, and refuses parameters that it does not list.
+//! The rows that the node adds to the gateway's table of routes. Each refuses parameters that it does not list. Those below
+//! `/cluster/` need an admin token.
 //!
 //! Invariant: `/openapi.json` and `docs/reference/routes.md` have exactly the rows of the whole table. The tests below compare them.
 
@@ -6,7 +7,7 @@ use clinch_gateway::Route;
 
 use super::access::limits;
 use super::backup::setting;
-use super::{NodeBackend, import, overview, scoped, sends, verify};
+use super::{NodeBackend, find, import, overview, scoped, sends, verify};
 
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
 macro_rules! row {
@@ -17,6 +18,10 @@ macro_rules! row {
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
+        Route::reading_namespace::<NodeBackend, _>("POST /actors/find", |node, request| {
+            Box::pin(find::page(node, request))
+        })
+        .parameters(&["namespace", "cursor"]),
         row!("GET /cluster/sends", sends::list).parameters(sends::PARAMETERS),
         row!("POST /cluster/sends/retry", sends::retry).parameters(sends::PARAMETERS),
         row!("POST /cluster/sends/drop", sends::delete).parameters(sends::PARAMETERS),

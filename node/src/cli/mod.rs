@@ -19,6 +19,7 @@ mod doctor;
 mod exit;
 #[doc(hidden)]
 pub mod extension;
+mod find;
 pub mod local;
 mod new;
 mod observe;
@@ -77,6 +78,7 @@ enum Command {
     Status(status::StatusArgs),
     Shards(status::ShardsArgs),
     Actors(commands::actors::Args),
+    Workflows(find::workflows::Args),
     Sends(commands::sends::Args),
     Namespaces(namespaces::Args),
     Tokens(commands::tokens::Args),
@@ -179,6 +181,7 @@ fn run(arguments: &ArgMatches, app: App, extension: Extension) -> Outcome {
             Command::Config(args) => config::run(&args),
             Command::Status(args) => status::status(&args).await,
             Command::Verify(args) => commands::verify::run(&args).await,
+            Command::Workflows(args) => find::workflows::run(&args).await,
             Command::Sends(args) => commands::sends::run(&args).await,
             Command::Shards(args) => status::shards(&args).await,
             Command::Actors(args) => commands::actors::run(&args, &app.registry).await,

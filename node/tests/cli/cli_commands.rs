@@ -20,6 +20,8 @@ fn every_command_has_help_with_an_example() {
         &["shard", "recover"],
         &["actors", "ls"],
         &["actors", "get"],
+        &["actors", "find"],
+        &["workflows", "ls"],
         &["actors", "call"],
         &["actors", "check"],
         &["actors", "state"],

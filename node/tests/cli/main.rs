@@ -16,6 +16,7 @@ mod cli_disk_space;
 mod cli_doctor;
 mod cli_embedded;
 mod cli_file_owner;
+mod cli_find;
 mod cli_growth;
 mod cli_guides;
 mod cli_hosts;

@@ -127,6 +127,14 @@ impl GroupReader {
         cold::preload(self.cell.driver, reads)
     }
 
+    /// Runs the reads of a search on another thread, when one of the few for searches is free. `None` if they panic.
+    pub fn search<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
+        &self,
+        reads: F,
+    ) -> impl Future<Output = Option<T>> + Send + use<T, F> {
+        cold::on_thread(self.cell.driver, &cold::SEARCH_THREADS, reads)
+    }
+
     /// Runs reads on this thread, while another thread of the runtime takes over its other tasks.
     pub fn blocking<T>(&self, reads: impl FnOnce() -> T) -> T {
         crate::blocking::blocking(self.cell.driver, reads)

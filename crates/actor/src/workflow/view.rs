@@ -5,6 +5,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use clinch_types::find::{Run, RunFilter};
 use clinch_types::{ActorId, WallMs};
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,7 @@ use super::deadline::is_deadline;
 use super::records::{self, Failure, Head, History, Kind, Phase, Progress, Record};
 use super::replay::unknown;
 use crate::context::kv::after_prefix;
+use crate::stored::StoredKv;
 use crate::{ActorType, Any, Ctx, Error, Host, KvEntry, Turn, cbor};
 
 /// Operations that one reply shows, so that it stays within the limit of replies.
@@ -218,21 +220,11 @@ fn history(turn: &Arc<Turn>, name: &str, head: &Head, entries_max: usize) -> Res
         }
     });
     let parked = why_parked(&**turn.life.actor_type(), name, head);
-    let (status, failure) = match &head.phase {
-        Phase::Running => (FlowStatus::Running, None),
-        Phase::Undoing(failure) => (FlowStatus::Undoing, Some(failure)),
-        Phase::Done(_) => (FlowStatus::Done, None),
-        Phase::Failed(failure) if failure.is_cancelled() => (FlowStatus::Cancelled, Some(failure)),
-        Phase::Failed(failure) => (FlowStatus::Failed, Some(failure)),
-    };
+    let (status, failure) = status_of(head, parked.is_some());
     Ok(FlowHistory {
         name: name.to_owned(),
         version: head.version,
-        status: if parked.is_some() {
-            FlowStatus::Parked
-        } else {
-            status
-        },
+        status,
         parked,
         error: failure.map(text_of),
         began_ms: head.began.0,
@@ -240,6 +232,47 @@ fn history(turn: &Arc<Turn>, name: &str, head: &Head, entries_max: usize) -> Res
         entries: entries.collect(),
         omitted,
     })
+}
+
+fn status_of(head: &Head, is_parked: bool) -> (FlowStatus, Option<&Failure>) {
+    let (status, failure) = match &head.phase {
+        Phase::Running => (FlowStatus::Running, None),
+        Phase::Undoing(failure) => (FlowStatus::Undoing, Some(failure)),
+        Phase::Done(_) => (FlowStatus::Done, None),
+        Phase::Failed(failure) if failure.is_cancelled() => (FlowStatus::Cancelled, Some(failure)),
+        Phase::Failed(failure) => (FlowStatus::Failed, Some(failure)),
+    };
+    (if is_parked { FlowStatus::Parked } else { status }, failure)
+}
+
+/// The wanted runs of an actor, from its stored entries. `actor_type` is `None` if this program has no code for it.
+///
+/// # Errors
+/// When the head of a run cannot be read.
+pub fn stored_runs(
+    kv: &dyn StoredKv,
+    actor_type: Option<&dyn ActorType>,
+    wanted: &RunFilter,
+) -> Result<Vec<Run>, Error> {
+    let mut runs = Vec::new();
+    kv.scan(&records::head_key(""), &mut |rows| {
+        for (workflow, head) in records::heads(rows) {
+            let head = head?;
+            let parked =
+                actor_type.map_or_else(|| head.parked.clone(), |code| why_parked(code, &workflow, &head));
+            let (status, failure) = status_of(&head, parked.is_some());
+            let run = Run {
+                workflow,
+                status: format!("{status:?}").to_lowercase(),
+                error: parked.or_else(|| failure.map(text_of)),
+                began_ms: Some(head.began.0),
+                ended_ms: head.ended.map(ms),
+            };
+            runs.extend(wanted.has(&run).then_some(run));
+        }
+        Ok(())
+    })?;
+    Ok(runs)
 }
 
 fn ms(time: WallMs) -> u64 {

@@ -8,6 +8,7 @@
 mod call;
 mod delivery;
 mod failure;
+mod find;
 mod lookup;
 mod ordering;
 mod owners;
@@ -38,6 +39,7 @@ use crate::session::{Session, Ticket};
 use call::Patience;
 pub use call::{LocalShards, RoutedCall, RouterConfig};
 use failure::{Failure, NOT_SUPPORTED, of_shard};
+pub use find::{FindCursor, FindStep};
 use ordering::{CallOrder, Place, Waited};
 use owners::KnownOwners;
 use regions::feeds::Feeds;

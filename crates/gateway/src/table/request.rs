@@ -63,6 +63,16 @@ impl RouteRequest {
         given.text(name).map(parse).transpose()
     }
 
+    /// The query parameter `namespace`. Default: `default`.
+    ///
+    /// # Errors
+    /// When the query cannot be read.
+    pub fn namespace(&self) -> Result<String, ActorError> {
+        Ok(self
+            .parameter("namespace")?
+            .unwrap_or_else(|| "default".to_owned()))
+    }
+
     /// A query parameter that is `true` or `false`. Default: `false`.
     ///
     /// # Errors

@@ -23,6 +23,19 @@ use crate::state::Gateway;
 
 type Handled<'a> = BoxFuture<'a, Result<Response, HttpError>>;
 type Handler = Box<dyn for<'a> Fn(&'a Gateway, &'a RouteRequest) -> Handled<'a> + Send + Sync>;
+type BackendHandler<B, T> = for<'a> fn(&'a B, &'a RouteRequest) -> BoxFuture<'a, Result<T, ActorError>>;
+
+async fn ask_backend<B: Backend, T: Serialize>(
+    gateway: &Gateway,
+    request: &RouteRequest,
+    handler: BackendHandler<B, T>,
+) -> Result<Response, HttpError> {
+    let backend = (&*gateway.backend as &dyn Any)
+        .downcast_ref()
+        .ok_or_else(HttpError::internal)?;
+    let answer = handler(backend, request).await?;
+    Ok(json_of(&serde_json::json!(answer)))
+}
 
 /// A method and a pattern, with their handler and its rules. A `GET` also answers `HEAD`.
 ///
@@ -53,22 +66,37 @@ impl Route {
     /// If the path is not below `/cluster/`. Any other first segment may belong to the routes of a program.
     pub fn of_backend<B: Backend, T: Serialize + 'static>(
         name: &'static str,
-        handler: for<'a> fn(&'a B, &'a RouteRequest) -> BoxFuture<'a, Result<T, ActorError>>,
+        handler: BackendHandler<B, T>,
     ) -> Self {
         let route = Self::new(name, move |gateway, request| {
-            Box::pin(async move {
-                let backend = (&*gateway.backend as &dyn Any)
-                    .downcast_ref()
-                    .ok_or_else(HttpError::internal)?;
-                let answer = handler(backend, request).await?;
-                Ok(json_of(&serde_json::json!(answer)))
-            })
+            Box::pin(ask_backend(gateway, request, handler))
         });
         assert!(
             route.pattern.starts_with("/cluster/"),
             "{name} is not below /cluster/"
         );
         route
+    }
+
+    /// As [`Route::of_backend`], for a row that only reads the actors of [`RouteRequest::namespace`]. A secret token for it is enough.
+    ///
+    /// # Panics
+    /// If the path is not below `/actors/`.
+    pub fn reading_namespace<B: Backend, T: Serialize + 'static>(
+        name: &'static str,
+        handler: BackendHandler<B, T>,
+    ) -> Self {
+        let route = Self::new(name, move |gateway, request| {
+            Box::pin(async move {
+                crate::call::known_namespace(gateway, &request.namespace()?)?;
+                ask_backend(gateway, request, handler).await
+            })
+        });
+        assert!(
+            route.pattern.starts_with("/actors/"),
+            "{name} is not below /actors/"
+        );
+        route.open_to(Access::SecretInNamespace).audit(Audit::IfRefused)
     }
 
     pub(crate) fn new(

@@ -206,6 +206,7 @@ impl Memory {
                 codec::encode(&reply).expect("it fits a frame")
             }
             CallOp::Keyed(_)
+            | CallOp::Find { .. }
             | CallOp::Stored { .. }
             | CallOp::Sql { .. }
             | CallOp::Sends { .. }

@@ -3,10 +3,12 @@
 //! Invariant: nothing is written. A tenant's runner wrote these data, so each list and value that is shown has a limit.
 //!
 //! - `client`: the side of the gateway;
+//! - `search`: the state and the workflow, outside of a turn;
 //! - `schedules`, `workflow`: RivetKit's records, in the form that the inspector has for Rust actors.
 
 mod client;
 mod schedules;
+mod search;
 mod workflow;
 
 use bincode::{Decode, Encode};
@@ -17,6 +19,7 @@ use serde::Serialize;
 
 pub use self::client::StoredActor;
 use self::schedules::Schedules;
+pub(crate) use self::search::READER;
 use self::workflow::{History, Run};
 use crate::storage::{self, PIECE_BYTES, Snapshot};
 use crate::{protocol, sql};
@@ -102,16 +105,18 @@ pub(crate) async fn answer(data: &Snapshot<'_>, question: Question) -> Result<Ve
 
 async fn state(data: &Snapshot<'_>, from: usize) -> Result<Vec<u8>, Error> {
     if data.head() == 0 {
-        let state = data
-            .old_entry()?
-            .map(|entry| protocol::read_state(&mut protocol::bare::Reader::new(&entry)));
-        return state.unwrap_or(Ok(Vec::new())).map_err(unknown_format);
+        return data.old_entry()?.map_or(Ok(Vec::new()), |entry| state_in(&entry));
     }
     let piece = format!("SELECT substr(state, {from} + 1, {PIECE_BYTES}) FROM _rivet_actor_state LIMIT 1");
     sql::fold(data, piece, |piece, mut row| {
         *piece = row.remove(0).into_bytes().unwrap_or_default()
     })
     .await
+}
+
+/// The state in the entry of RivetKit up to 2.2.1.
+fn state_in(entry: &[u8]) -> Result<Vec<u8>, Error> {
+    protocol::read_state(&mut protocol::bare::Reader::new(entry)).map_err(unknown_format)
 }
 
 async fn work(data: &Snapshot<'_>) -> Result<Work, Error> {

@@ -6,6 +6,8 @@ use std::collections::VecDeque;
 
 use ciborium::Value;
 use clinch_actor::Error;
+use clinch_actor::stored::StoredKv;
+use clinch_types::find;
 use serde::Serialize;
 
 use super::{SHOWN_MAX, VALUE_MAX, short, small};
@@ -46,6 +48,18 @@ pub(super) struct Run {
     /// Operations that are not among `entries`.
     omitted: usize,
     entries: Vec<Operation>,
+}
+
+impl Run {
+    pub(super) fn summary(self) -> find::Run {
+        find::Run {
+            workflow: self.name.to_owned(),
+            status: self.status.to_owned(),
+            error: self.error,
+            began_ms: self.began_ms,
+            ended_ms: self.ended_ms,
+        }
+    }
 }
 
 /// RivetKit records times only for steps and loops.
@@ -89,6 +103,18 @@ impl History {
                 .for_each(|entry| history.add(&entry.key, &entry.value));
             tokio::task::yield_now().await;
         }
+    }
+
+    /// As [`History::in_entries`], outside of a turn.
+    pub(super) fn in_stored(kv: &dyn StoredKv) -> Result<Self, Error> {
+        let mut history = Self::default();
+        kv.scan(&PREFIX, &mut |entries| {
+            entries
+                .iter()
+                .for_each(|entry| history.add(&entry.key, &entry.value));
+            Ok(())
+        })?;
+        Ok(history)
     }
 
     /// Adds a row of [`QUERY`].

@@ -1,12 +1,15 @@
 //! What a program without the feature `sql` answers in place of running SQLite.
 
+use std::sync::Arc;
+
 use ciborium::Value;
 use clinch_actor::Error;
 use clinch_actor::database::SqlStatement;
+use clinch_actor::stored::StoredKv;
 
 use crate::protocol::{SqlOp, SqliteAnswer};
 use crate::runners::Runners;
-use crate::storage::{Snapshot, Sqlite, StoreError};
+use crate::storage::{Record, Snapshot, Sqlite, StoreError};
 
 const MISSING: &str =
     "this node cannot run SQL for an actor of RivetKit: build Clinch with the feature `sql`";
@@ -35,5 +38,14 @@ pub(crate) async fn answer(_: &Snapshot<'_>, _: SqlStatement) -> Result<Vec<u8>,
 }
 
 pub(crate) async fn fold<T>(_: &Snapshot<'_>, _: String, _: fn(&mut T, Vec<Value>)) -> Result<T, Error> {
+    Err(Error::new("sql", "unavailable", MISSING))
+}
+
+pub(crate) fn fold_stored<T>(
+    _: Record,
+    _: Arc<dyn StoredKv>,
+    _: &str,
+    _: fn(&mut T, Vec<Value>),
+) -> Result<T, Error> {
     Err(Error::new("sql", "unavailable", MISSING))
 }

@@ -1,16 +1,18 @@
-//! Queries on the stored pages of an actor, in a read turn of its storage actor. The actor's commits wait meanwhile.
+//! Queries on the stored pages of an actor. In a read turn of its storage actor, its commits wait meanwhile. In a search they do not.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ciborium::Value;
 use clinch_actor::Error;
 use clinch_actor::database::SqlStatement;
-use clinch_sql::{Access, Connection, Error as SqlError};
+use clinch_actor::stored::StoredKv;
+use clinch_sql::{Access, Connection, Error as SqlError, Outside};
 use clinch_types::group;
 
 use super::job::{Job, Message, explain};
 use crate::runners::Runners;
-use crate::storage::Snapshot;
+use crate::storage::{Record, Snapshot};
 
 /// How long a query may run. It is far less than a commit waits.
 const TIME_MAX: Duration = Duration::from_secs(5);
@@ -33,18 +35,62 @@ pub(crate) async fn fold<T: Default + Send + 'static>(
     sql: String,
     add: fn(&mut T, Vec<Value>),
 ) -> Result<T, Error> {
-    read(database, move |connection| {
-        let mut all = T::default();
-        let ran = connection.run(&sql, &Value::Null, &mut |_, row, _| {
-            add(&mut all, row);
-            Ok(())
-        });
-        match ran {
-            Err(SqlError::Failed(text)) if text.starts_with("no such table") => Ok(all),
-            ran => ran.map(|_| all).map_err(failure),
-        }
-    })
-    .await
+    read(database, move |connection| fold_rows(connection, &sql, add)).await
+}
+
+/// As [`fold`], on this thread and outside of a turn.
+pub(crate) fn fold_stored<T: Default>(
+    record: Record,
+    kv: Arc<dyn StoredKv>,
+    sql: &str,
+    add: fn(&mut T, Vec<Value>),
+) -> Result<T, Error> {
+    let count = record.page_count();
+    let access = Access {
+        outside: Arc::new(StoredPages { record, kv }),
+        count,
+        count_max: count,
+        now_ms: 0,
+        may_write: false,
+    };
+    fold_rows(&mut Connection::open(access).map_err(failure)?, sql, add)
+}
+
+struct StoredPages {
+    record: Record,
+    kv: Arc<dyn StoredKv>,
+}
+
+impl Outside for StoredPages {
+    fn page(&self, number: u32) -> Result<Vec<u8>, SqlError> {
+        let page = self.record.page(number, |key| self.kv.get(key));
+        page.map_err(|error| SqlError::Storage(error.to_string()))
+    }
+
+    fn goes_on(&self) -> bool {
+        self.kv.goes_on()
+    }
+
+    /// The queries of a search need none.
+    fn random(&self) -> u128 {
+        0
+    }
+}
+
+fn fold_rows<T: Default>(
+    connection: &mut Connection,
+    sql: &str,
+    add: fn(&mut T, Vec<Value>),
+) -> Result<T, Error> {
+    let mut all = T::default();
+    let ran = connection.run(sql, &Value::Null, &mut |_, row, _| {
+        add(&mut all, row);
+        Ok(())
+    });
+    match ran {
+        Err(SqlError::Failed(text)) if text.starts_with("no such table") => Ok(all),
+        ran => ran.map(|_| all).map_err(failure),
+    }
 }
 
 async fn read<T: Send + 'static>(

@@ -55,13 +55,17 @@ impl Database {
     }
 
     /// A page of the last commit in its stored form, also before it is in its place.
-    pub(super) fn stored(&self, kv: &Kv<'_>, number: u32) -> Result<Option<Bytes>, Error> {
+    pub(super) fn stored(
+        &self,
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, Error>,
+        number: u32,
+    ) -> Result<Option<Bytes>, Error> {
         if self.stage == Stage::Finished
-            && let Some(page) = kv.get_bytes(Numbered::Staged.key(number))?
+            && let Some(page) = get(&Numbered::Staged.key(number))?
         {
             return Ok(Some(page));
         }
-        kv.get_bytes(Numbered::Page.key(number))
+        get(&Numbered::Page.key(number))
     }
 
     /// Whether [`Database::tidy`] must run before the next commit or stage.

@@ -25,7 +25,7 @@ pub use self::input::{DEFAULT_POOL, creation_input};
 pub(crate) use self::record::{Fence, Hibernating, Outcome, Place, Record, SocketId};
 pub(crate) use self::snapshot::Snapshot;
 pub(crate) use self::sqlite::Sqlite;
-pub(crate) use self::upgrade::OldData;
+pub(crate) use self::upgrade::{OldData, STATE as OLD_STATE};
 
 /// The group of the errors of storage actors.
 const ERRORS: &str = "runner";

@@ -35,7 +35,7 @@ impl Snapshot<'_> {
     /// The number of pages.
     pub(crate) fn size(&self) -> Result<u32, Error> {
         if self.head() > 0 {
-            return Ok(self.record.database.size());
+            return Ok(self.record.page_count());
         }
         let kv = self.c.kv();
         let pages_of = |file: File| match kv.get_bytes(file.size_key())? {
@@ -60,18 +60,7 @@ impl Snapshot<'_> {
             let chunk = kv.get_bytes(&key)?.unwrap_or_default();
             return Ok(upgrade::page_of((key, chunk.into())).1);
         }
-        // SQLite does not write each free page.
-        let Some(stored) = self.record.database.stored(&kv, number)? else {
-            return Ok(vec![0; PAGE]);
-        };
-        let mut dictionary = BTreeMap::new();
-        for source in patches::sources(&stored) {
-            dictionary.extend(
-                kv.get_bytes(Numbered::Dictionary.key(source))?
-                    .map(|page| (source, page.into())),
-            );
-        }
-        patches::restore(number, &stored, &dictionary).map_err(unreadable)
+        self.record.page(number, |key| kv.get_bytes(key))
     }
 
     /// Answers a step of an export.
@@ -85,6 +74,34 @@ impl Snapshot<'_> {
         };
         let random = || Runners::of(self.c).map_or(0, |runners| runners.rng.u128());
         step.answer(&now, random, |number| self.page(number))
+    }
+}
+
+impl Record {
+    /// Whether the actor has committed pages, as from RivetKit 2.3 on.
+    pub(crate) fn has_pages(&self) -> bool {
+        self.database.head() > 0
+    }
+
+    pub(crate) fn page_count(&self) -> u32 {
+        self.database.size()
+    }
+
+    /// A page of the last commit. `get` reads a KV entry.
+    pub(crate) fn page(
+        &self,
+        number: u32,
+        get: impl Fn(&[u8]) -> Result<Option<Bytes>, Error>,
+    ) -> Result<Vec<u8>, Error> {
+        // SQLite does not write each free page.
+        let Some(stored) = self.database.stored(&get, number)? else {
+            return Ok(vec![0; PAGE]);
+        };
+        let mut dictionary = BTreeMap::new();
+        for source in patches::sources(&stored) {
+            dictionary.extend(get(&Numbered::Dictionary.key(source))?.map(|page| (source, page.into())));
+        }
+        patches::restore(number, &stored, &dictionary).map_err(unreadable)
     }
 }
 

@@ -14,7 +14,7 @@ use super::sqlite::{JOURNAL_MODE, Sqlite};
 use crate::protocol::{self, Page, Protocol};
 
 /// The key of the entry that has the state.
-pub(super) const STATE: [u8; 1] = [1];
+pub(crate) const STATE: [u8; 1] = [1];
 /// Pages that are read and staged at once.
 const COPY_PAGES: usize = 200;
 

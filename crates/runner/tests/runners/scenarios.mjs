@@ -8,6 +8,7 @@ import { Ledger } from "./lib/ledger.mjs";
 import dev from "./scenarios/dev.mjs";
 import engine from "./scenarios/engine.mjs";
 import { bank, orders, withRust } from "./scenarios/examples.mjs";
+import find from "./scenarios/find.mjs";
 import imports from "./scenarios/imports.mjs";
 import inspect from "./scenarios/inspect.mjs";
 import keys from "./scenarios/keys.mjs";
@@ -116,7 +117,7 @@ async function runGroup(group, job) {
 // The longest first.
 const groups = [
 	moves, engine, upgrades, ...imports(opt.all), kills, keys, stops, up, parts, starts, inspect, worker, oldServerless,
-	rustSdk, regions, patches, bank, dev, scoped, tenants, rivetApi, orders, withRust, web, limits,
+	rustSdk, regions, patches, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, web, limits,
 ];
 const score = new Score();
 if (opt.list) {

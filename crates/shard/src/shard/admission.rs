@@ -56,7 +56,7 @@ impl Shard {
         if let Err(error) = request.check() {
             return reply.send(Err(error.into()));
         }
-        let reply = reply.over(&request);
+        let reply = crate::find::with_page(reply.over(&request), &request.op, &self.context, deadline);
         let keyed = Arrived::take(&mut request);
         let id = request.request;
         let reply = match self.calls.admit(id, request.acked_below, reply) {

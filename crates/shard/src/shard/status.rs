@@ -57,6 +57,10 @@ impl Shard {
 
     /// Answers a look.
     pub(super) fn look_at(&mut self, target: &Target, op: &CallOp, call: PendingCall) -> std::io::Result<()> {
+        if let CallOp::Find { namespace, .. } = op {
+            self.confirm_search(namespace, call);
+            return Ok(());
+        }
         let id = match target {
             Target::Id(id) => Some(*id),
             Target::Key {
@@ -174,6 +178,13 @@ impl Shard {
         });
         self.answer_after(self.commit.horizon(), call, result);
         Ok(())
+    }
+
+    /// Lets a search read the store, once this node is known to be the owner. All answered writes are there, so it waits for no batch.
+    fn confirm_search(&mut self, namespace: &str, call: PendingCall) {
+        let empty = self.reply_of(ActorId::default(), &call, Vec::new());
+        let result = crate::find::refusal(&self.serving(), namespace).map_or(Ok(empty), Err);
+        self.answer_after(0, call, result);
     }
 
     /// Warnings about runs of workflows that the code cannot continue.

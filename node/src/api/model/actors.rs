@@ -159,3 +159,12 @@ pub(crate) struct Probe {
     /// Why the node is not ready.
     pub(crate) reason: Option<String>,
 }
+
+/// The answer of `POST /actors/find`.
+#[derive(Debug, serde::Serialize, Deserialize)]
+pub(crate) struct FoundPage {
+    #[serde(flatten)]
+    pub(crate) page: clinch_types::find::Page<Value>,
+    /// `None` at the end of the search.
+    pub(crate) cursor: Option<String>,
+}

@@ -42,6 +42,7 @@ enum ActorsCommand {
         #[command(flatten)]
         common: Common,
     },
+    Find(crate::cli::find::actors::Args),
     /// Find one actor by its key
     #[command(after_help = "Example:\n  clinch actors get room europe lobby")]
     Get {
@@ -170,6 +171,7 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
             limit,
             common,
         } => ls(common, name, region.as_deref(), *limit).await,
+        ActorsCommand::Find(args) => crate::cli::find::actors::run(args).await,
         ActorsCommand::Get { name, key, common } => get(common, name, key).await,
         ActorsCommand::Call {
             name,

@@ -4,6 +4,7 @@ mod background;
 mod churn;
 mod connections;
 mod endings;
+mod find;
 mod guarantees;
 mod kv_limit;
 mod loaded;

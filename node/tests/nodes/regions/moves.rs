@@ -205,3 +205,33 @@ async fn g5_a_late_copy_of_a_request_does_not_run_again_in_the_new_region() {
     assert_eq!(us.router().call(increment(2)).await.unwrap(), second);
     assert_eq!(us.get::<Counter>("a").get_count().await.unwrap(), 2);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn find_returns_each_actor_once_wherever_it_was_created_and_has_moved() {
+    let (world, eu) = two_regions(Registry::new().actor::<Counter>()).await;
+    for number in 0..24 {
+        let near = world.cluster.node(number % 2).cluster();
+        near.get::<Counter>(number.to_string())
+            .increment(1)
+            .await
+            .unwrap();
+    }
+    let ids = || async {
+        let found = eu.find::<Counter>().eq("count", 1).all().await.unwrap();
+        let mut ids = Vec::from_iter(found.iter().map(|actor| actor.id));
+        ids.sort();
+        ids
+    };
+    let before = ids().await;
+    assert_eq!(
+        (before.len(), before[0].region(), before[23].region()),
+        (24, RegionId(0), RegionId(1))
+    );
+    for (index, region) in [(0, "us"), (11, "us"), (12, "eu"), (23, "eu")] {
+        move_to(&world, &Target::Id(before[index]), region).await;
+    }
+    eventually("both regions have ended the moves", || async {
+        ids().await == before
+    })
+    .await;
+}

@@ -29,6 +29,8 @@ const STEP: usize = 16;
 
 /// The threads of this process that preload. More would fill the queue of a cloud volume, in which the writes of the log wait too.
 static THREADS: Semaphore = Semaphore::const_new(8);
+/// The threads of this process that search. They are apart from those above, so that no call waits for a search.
+pub(super) static SEARCH_THREADS: Semaphore = Semaphore::const_new(2);
 
 /// What a group knows of its reads.
 #[derive(Debug, Default)]
@@ -123,18 +125,28 @@ fn read_ahead(cell: &Cell, key: &[u8], pairs: usize, has_waited: bool) {
 
 /// See [`GroupReader::preload`](super::GroupReader::preload).
 pub(super) async fn preload(driver: Driver, reads: impl FnOnce() + Send + 'static) {
+    let _only_a_hint = on_thread(driver, &THREADS, reads).await;
+}
+
+/// Runs reads on one of these threads. `None` if they panic.
+pub(super) async fn on_thread<T: Send + 'static>(
+    driver: Driver,
+    threads: &'static Semaphore,
+    reads: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
     if driver == Driver::Task {
         // Entries are applied both before and after the reads.
         let half = times::simulated_latency().unwrap_or_default() / 2;
         tokio::time::sleep(half).await;
-        reads();
-        return tokio::time::sleep(half).await;
+        let read = reads();
+        tokio::time::sleep(half).await;
+        return Some(read);
     }
-    let permit = THREADS.acquire().await;
+    let permit = threads.acquire().await;
     #[expect(clippy::disallowed_methods, reason = "a simulation has returned above")]
     let thread = tokio::task::spawn_blocking(move || {
-        reads();
-        drop(permit);
+        let _permit = permit;
+        reads()
     });
-    let _only_a_hint = thread.await;
+    thread.await.ok()
 }

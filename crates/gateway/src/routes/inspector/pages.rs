@@ -57,6 +57,7 @@ const MODULES: &[(&str, &str)] = modules![
     "problems",
     "queues",
     "rates",
+    "search",
     "state",
     "states",
     "theme",

@@ -53,6 +53,24 @@ export default {
 		await page.close();
 	},
 
+	async "the list is searched by state and key prefix, and a wrong condition can be corrected"(browser) {
+		const ids = [];
+		for (const count of [5, 150, 250, 900]) {
+			ids.push(await made("counter", `sum-${count}`));
+			await ask("POST", `gateway/${ids.at(-1)}/action/increment`, { args: [count] });
+		}
+		const page = await open(browser, "#/actors?name=counter&prefix=sum-&where=count");
+		await page.page.getByText("needs one of the operators").waitFor();
+		await page.part("Find").getByLabel("Where").fill("count>100 and count<900");
+		await page.part("Find").getByRole("button", { name: "Find" }).click();
+		await page.page.getByRole("button", { name: "Count all" }).click();
+		await page.page.getByText("Matches: 2 of").waitFor();
+		assert.deepEqual(await page.page.locator("tbody td:nth-child(3)").allTextContents(), ["150", "250"]);
+		await page.isSound("search");
+		await page.close();
+		for (const id of ids) await ask("DELETE", `actors/${id}`);
+	},
+
 	async "an actor is found in the list, called, changed and destroyed"(browser) {
 		const id = await made("counter", "first");
 		await ask("POST", `gateway/${id}/action/increment`, { args: [3] });

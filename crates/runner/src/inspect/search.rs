@@ -1,0 +1,48 @@
+//! Reads the state and the workflow of a hosted actor for a search: on the search's thread, and without a turn of the storage actor.
+//!
+//! Not here: reading again after a commit in between, and the limit of time (`clinch-shard`).
+
+use std::sync::Arc;
+
+use clinch_actor::Error;
+use clinch_actor::stored::{HostedReader, StoredKv};
+use clinch_types::find::Run;
+
+use super::workflow::{self, History};
+use crate::sql;
+use crate::storage::{OLD_STATE, Record};
+
+pub(crate) const READER: HostedReader = HostedReader { state, run };
+
+fn state(record: &[u8], kv: Arc<dyn StoredKv>) -> Result<Option<(Vec<u8>, bool)>, Error> {
+    let record: Record = ciborium::from_reader(record).map_err(Error::internal)?;
+    if record.has_pages() {
+        let query = "SELECT state FROM _rivet_actor_state LIMIT 1";
+        let value = sql::fold_stored(
+            record,
+            kv.clone(),
+            query,
+            |value: &mut Option<ciborium::Value>, mut row| *value = row.pop(),
+        )?;
+        if let Some(value) = value {
+            return value
+                .into_bytes()
+                .map(|state| Some((state, true)))
+                .map_err(|_| Error::internal("its stored state is not a blob"));
+        }
+    }
+    // An actor of an earlier RivetKit has this entry until a later one has written the row.
+    kv.get(&OLD_STATE)?
+        .map(|entry| Ok((super::state_in(&entry)?, false)))
+        .transpose()
+}
+
+fn run(record: &[u8], kv: Arc<dyn StoredKv>) -> Result<Option<Run>, Error> {
+    let record: Record = ciborium::from_reader(record).map_err(Error::internal)?;
+    let history = if record.has_pages() {
+        sql::fold_stored(record, kv, workflow::QUERY, History::add_row)?
+    } else {
+        History::in_stored(&*kv)?
+    };
+    Ok(history.run().map(workflow::Run::summary))
+}

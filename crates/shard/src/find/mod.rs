@@ -1,0 +1,113 @@
+//! Finds actors by their committed states.
+//!
+//! The task of the shard only confirms that it is the owner, as for any read. Then another thread reads a page from the applied store.
+//! Invariant: nothing here wakes an actor, writes, or reads the store in the task of the shard.
+//!
+//! - `walk`: the actors of a page, in the order of the search;
+//! - `actor`: the state and the runs of one actor, at one moment;
+//! - `item`, `filter`: values in CBOR, and the conditions on them.
+//!
+//! Not here: the messages (`clinch-types`), the order of the shards (`clinch-client`).
+
+mod actor;
+mod filter;
+mod item;
+mod walk;
+
+use std::sync::Arc;
+
+use clinch_types::find::{Request, invalid};
+use clinch_types::{CallError, CallOp, CallReply, Grant};
+use tokio::time::Instant;
+
+use self::walk::Walk;
+use crate::regions::copies::Serving;
+use crate::{Context, RemoteCaller, ReplyTo};
+
+/// Why this shard cannot search a namespace.
+pub(crate) fn refusal(serving: &Serving<'_>, namespace: &str) -> Option<CallError> {
+    serving
+        .not_served(namespace)
+        .map(|error| match Grant::of(&error) {
+            // A position in this region means nothing in another one.
+            Some(_) => CallError::Unavailable {
+                shard: serving.context.id,
+                reason: format!("namespace {namespace:?} lives in another region"),
+            },
+            None => error,
+        })
+}
+
+/// For a search, returns a receiver that adds the page to the owner's empty answer. For other operations, returns `reply`.
+#[inline]
+pub(crate) fn with_page(reply: ReplyTo, op: &CallOp, context: &Arc<Context>, deadline: Instant) -> ReplyTo {
+    let CallOp::Find { namespace, request } = op else {
+        return reply;
+    };
+    let search = Search {
+        context: context.clone(),
+        namespace: namespace.clone(),
+        request: request.clone(),
+    };
+    ReplyTo::Remote(Box::new(Waiting {
+        search,
+        deadline,
+        reply,
+    }))
+}
+
+struct Search {
+    context: Arc<Context>,
+    namespace: String,
+    request: Vec<u8>,
+}
+
+impl Search {
+    fn page(&self) -> Result<Vec<u8>, CallError> {
+        let request: Request = ciborium::from_reader(&self.request[..])
+            .map_err(|error| invalid(format!("the search cannot be read: {error}")))?;
+        let page = Walk::new(&self.context, &self.namespace, &request)?.page();
+        page.map(|page| crate::stored::to_cbor(&page))
+            .map_err(|error| CallError::Unavailable {
+                shard: self.context.id,
+                reason: format!("the store cannot be searched: {error}"),
+            })
+    }
+}
+
+/// A search that waits for the confirmation of the owner.
+struct Waiting {
+    search: Search,
+    deadline: Instant,
+    reply: ReplyTo,
+}
+
+impl RemoteCaller for Waiting {
+    fn answer(self: Box<Self>, confirmed: Result<CallReply, CallError>) {
+        let Self {
+            search,
+            deadline,
+            reply,
+        } = *self;
+        let meta = match confirmed {
+            Ok(empty) => empty.meta,
+            Err(error) => return reply.send(Err(error)),
+        };
+        let context = search.context.clone();
+        let page = context.reader.search(move || search.page());
+        context.tasks.spawn_until_stop(async move {
+            let page = tokio::time::timeout_at(deadline, page)
+                .await
+                .ok()
+                .flatten()
+                .unwrap_or_else(|| {
+                    let reason = "a page of the search was not read in time".into();
+                    Err(CallError::Unavailable {
+                        shard: meta.shard,
+                        reason,
+                    })
+                });
+            reply.send(page.map(|output| CallReply { meta, output }));
+        });
+    }
+}

@@ -1,0 +1,180 @@
+//! The commands that search the stored actors, and their walk over the pages of `POST /actors/find`.
+//!
+//! Invariant: stdout has only matches. If an actor could not be read, the command names it on stderr and fails at its end.
+
+pub(crate) mod actors;
+pub(crate) mod workflows;
+
+use std::collections::BTreeMap;
+
+use clinch_client::percent_encode;
+use clinch_types::find::{Found, Query};
+use clinch_types::limits;
+use clinch_types::text::visible;
+use http::Method;
+use serde::de::IgnoredAny;
+use serde_json::{Value, json};
+
+use super::exit::{Failure, Outcome};
+use super::remote::Remote;
+use super::terminal::{grouped, print, say, table};
+use super::typed::Ask as _;
+use crate::api::model::FoundPage;
+
+/// Rows after which a new table begins, so that memory does not grow with the result.
+const TABLE_ROWS: usize = 10_000;
+/// Characters of a value in a table.
+const CELL_MAX: usize = 80;
+
+/// The arguments of both commands.
+#[derive(Debug, clap::Args)]
+struct Search {
+    /// A condition on the state, such as status=open or 'total>100'; repeat it for several
+    #[arg(long = "where", value_name = "CONDITION")]
+    conditions: Vec<String>,
+    /// Only keys that begin with this text; the parts of a key are joined by /
+    #[arg(long, value_name = "TEXT")]
+    key_prefix: Option<String>,
+    /// Print only the number of matches
+    #[arg(long, conflicts_with = "limit")]
+    count: bool,
+    /// Stop after this many matches
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    limit: Option<u64>,
+    /// The namespace of the actors
+    #[arg(long, default_value = "default")]
+    namespace: String,
+    /// Print one JSON object on each line
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+/// A match, in both forms of output.
+struct Row {
+    json: Value,
+    cells: Vec<String>,
+}
+
+/// The beginning of a long text.
+fn cell(text: &str) -> String {
+    text.char_indices()
+        .nth(CELL_MAX)
+        .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// Prints the rows in the order of their cells, and forgets them.
+fn print_table(head: &[&str], rows: &mut Vec<Vec<String>>) -> Outcome {
+    rows.sort();
+    print(&table(head, &std::mem::take(rows)))
+}
+
+impl Search {
+    fn query(&self) -> Query {
+        Query {
+            key_prefix: self.key_prefix.clone().unwrap_or_default(),
+            conditions: self.conditions.clone(),
+            count: self.count,
+            // One more than the limit shows whether the list is cut.
+            limit: Some(
+                self.limit
+                    .unwrap_or(u64::MAX)
+                    .saturating_add(1)
+                    .min(limits::LIST_MAX.into()) as u32,
+            ),
+            ..Query::default()
+        }
+    }
+
+    async fn run(&self, query: Query, head: &[&str], rows_of: impl Fn(Found<Value>) -> Vec<Row>) -> Outcome {
+        query.parse().map_err(|error| Failure::usage(error.message))?;
+        let (client, body, limit) = (
+            self.remote.client()?,
+            json!(query),
+            self.limit.unwrap_or(u64::MAX),
+        );
+        let (mut next, mut rows) = (Some(String::new()), Vec::new());
+        let (mut count, mut searched, mut unreadable) = (0, 0, 0);
+        while let Some(cursor) = next.filter(|_| count <= limit) {
+            let path = format!(
+                "/actors/find?namespace={}&cursor={}",
+                percent_encode(&self.namespace),
+                percent_encode(&cursor)
+            );
+            let FoundPage { page, cursor } = client.ask(Method::POST, &path, Some(&body)).await?.value;
+            for (row, _) in page.actors.into_iter().flat_map(&rows_of).zip(count..limit) {
+                if self.json {
+                    print(&row.json.to_string())?;
+                } else {
+                    rows.push(row.cells);
+                }
+            }
+            if rows.len() >= TABLE_ROWS {
+                print_table(head, &mut rows)?;
+            }
+            for Found {
+                actor_id,
+                name,
+                key,
+                error,
+                ..
+            } in page.unreadable
+            {
+                unreadable += 1;
+                say(&visible(&format!(
+                    "{name} {key} ({actor_id}) cannot be read: {}",
+                    error.unwrap_or_default()
+                )));
+            }
+            (next, count, searched) = (cursor, count + page.count, searched + page.searched);
+        }
+        if let Some(name) = query.name.filter(|_| searched == 0) {
+            self.check_type(&name).await?;
+        }
+        if self.count {
+            print(&if self.json {
+                json!({ "count": count }).to_string()
+            } else {
+                count.to_string()
+            })?;
+        } else if !rows.is_empty() {
+            print_table(head, &mut rows)?;
+        } else if count == 0 {
+            say(&format!(
+                "nothing matches (actors searched: {})",
+                grouped(searched)
+            ));
+        }
+        if count > limit {
+            say(&format!(
+                "there are more matches than {limit}: raise --limit to see them"
+            ));
+        }
+        match unreadable {
+            0 => Ok(()),
+            _ => Err(Failure::failed(format!(
+                "the result may be incomplete: {} of the actors cannot be read",
+                grouped(unreadable)
+            ))),
+        }
+    }
+
+    /// Tells a misspelt type from one without actors.
+    async fn check_type(&self, name: &str) -> Outcome {
+        #[derive(serde::Deserialize)]
+        struct Types {
+            names: BTreeMap<String, IgnoredAny>,
+        }
+        let path = format!("/actors/names?namespace={}", percent_encode(&self.namespace));
+        let Types { names } = self.remote.client()?.get(&path).await?.value;
+        if names.contains_key(name) {
+            return Ok(());
+        }
+        let known = Vec::from_iter(names.into_keys()).join(", ");
+        Err(Failure::failed(format!(
+            "namespace {:?} has no actor type {name:?}; its types are: {known}",
+            self.namespace
+        )))
+    }
+}

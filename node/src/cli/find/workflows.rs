@@ -1,0 +1,89 @@
+//! `clinch workflows ls`.
+
+use clinch_types::WallMs;
+use clinch_types::find::{Found, Query, Run, RunFilter};
+use serde_json::{Value, json};
+
+use super::{Row, Search, cell};
+use crate::cli::exit::Outcome;
+
+/// List the runs of workflows
+#[derive(Debug, clap::Args)]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    /// List the latest run of each workflow, without waking its actor
+    #[command(
+        after_help = "Examples:\n  clinch workflows ls --status failed\n  clinch workflows ls purchase --status running,parked --count"
+    )]
+    Ls {
+        /// Only actors of this type
+        name: Option<String>,
+        /// Only these, separated by commas: running, undoing, parked, done, failed, cancelled
+        #[arg(long, value_delimiter = ',')]
+        status: Vec<String>,
+        /// Only runs of this workflow
+        #[arg(long, value_name = "NAME")]
+        workflow: Option<String>,
+        #[command(flatten)]
+        search: Search,
+    },
+}
+
+/// A line of `--json`.
+#[derive(serde::Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    actor: &'a Found<Value>,
+    #[serde(flatten)]
+    run: &'a Run,
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    let Command::Ls {
+        name,
+        status,
+        workflow,
+        search,
+    } = &args.command;
+    let workflows = Some(RunFilter {
+        name: workflow.clone(),
+        status: status.clone(),
+    });
+    let query = Query {
+        name: name.clone(),
+        workflows,
+        ..search.query()
+    };
+    search
+        .run(
+            query,
+            &["TYPE", "KEY", "WORKFLOW", "STATUS", "BEGAN", "ERROR"],
+            rows,
+        )
+        .await
+}
+
+fn rows(mut actor: Found<Value>) -> Vec<Row> {
+    let runs = std::mem::take(&mut actor.workflows);
+    let row = |run: Run| Row {
+        json: json!(Line {
+            actor: &actor,
+            run: &run
+        }),
+        cells: vec![
+            actor.name.clone(),
+            actor.key.clone(),
+            run.workflow,
+            run.status,
+            run.began_ms
+                .map_or_else(|| "-".to_owned(), |ms| clinch_backup::time::show(WallMs(ms))),
+            cell(run.error.as_deref().unwrap_or("-")),
+        ],
+    };
+    runs.into_iter().map(row).collect()
+}
