@@ -89,6 +89,9 @@ mod guides {
     #[doc = include_str!("../../docs/guide/backups.md")]
     struct Backups;
     /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/images.md")]
+    struct Images;
+    /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/storage.md")]
     struct Storage;
     /// Has no Rust code.

@@ -62,6 +62,7 @@ mod config;
 mod control;
 mod driver;
 mod health;
+mod images;
 mod memory;
 mod node;
 mod platform;

@@ -8,6 +8,7 @@
 //! | [`protocol`] | what a command asks a gateway |
 //! | [`rows`] | writes as bytes |
 //! | `files` | the files of a backup, and [`Archive`], which reads and checks them |
+//! | [`image`] | the file with the records of some actors |
 //! | [`target`] | folders and buckets |
 //! | `take`, `restore` | [`back_up`] and [`restore()`] |
 //!
@@ -16,6 +17,7 @@
 mod error;
 mod files;
 mod gateway;
+pub mod image;
 pub mod protocol;
 mod restore;
 pub mod rows;

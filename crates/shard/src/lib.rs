@@ -19,6 +19,7 @@
 //! | `space` | what turns add to the store, and the sizes of namespaces |
 //! | `split` | a shard's part in its split |
 //! | `backup` | which records a backup has, and how a restored shard waits |
+//! | `images` | export and import of one actor |
 //! | `crashes` | turns that end or block the process |
 //! | `diagnostics` | turn log, warnings, wake failures |
 //! | `overview` | counters of calls and actors, for the inspector |
@@ -39,6 +40,7 @@ mod find;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod images;
 pub mod memory;
 mod metric_names;
 pub mod overview;

@@ -262,6 +262,11 @@ pub enum CallOp {
         /// A [`Request`](crate::find::Request) as CBOR.
         request: Vec<u8>,
     },
+    /// A step of the export or the import of the actor with this key. The releases before layout 7 cannot read it.
+    Image {
+        /// The step, in the format of the owners. So is the output.
+        request: Vec<u8>,
+    },
 }
 
 impl CallOp {
@@ -310,6 +315,11 @@ impl CallOp {
                 over("namespace", namespace.len(), limits::NAMESPACE_MAX)?;
                 over("request", request.len(), limits::ARGS_MAX)
             }
+            Self::Image { request } => over(
+                "part of an image",
+                request.len(),
+                limits::STATE_MAX + limits::ARGS_MAX,
+            ),
             Self::ReplaceState { state } => over("state", state.len(), limits::STATE_MAX),
             Self::Stored { request } | Self::Sql { request } | Self::Sends { request } => {
                 over("request", request.len(), limits::INPUT_MAX)

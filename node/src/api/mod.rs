@@ -7,6 +7,7 @@ pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod copies;
 mod find;
+mod images;
 mod import;
 mod inspector_tokens;
 mod listing;
@@ -518,7 +519,10 @@ impl Backend for NodeBackend {
     }
 
     fn backup(&self, path: String, message: Bytes) -> BoxFuture<'_, Result<Bytes, ActorError>> {
-        Box::pin(backup::answer(self, path, message))
+        match path.starts_with("/cluster/images/") {
+            true => Box::pin(images::answer(self, path, message)),
+            false => Box::pin(backup::answer(self, path, message)),
+        }
     }
 
     fn resume(&self) -> BoxFuture<'_, Result<bool, ActorError>> {

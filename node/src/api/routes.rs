@@ -7,7 +7,7 @@ use clinch_gateway::Route;
 
 use super::access::limits;
 use super::backup::setting;
-use super::{NodeBackend, find, import, overview, scoped, sends, verify};
+use super::{NodeBackend, find, images, import, overview, scoped, sends, verify};
 
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
 macro_rules! row {
@@ -35,6 +35,9 @@ pub(super) fn rows() -> Vec<Route> {
         row!("GET /cluster/settings/backup", setting::show),
         row!("PUT /cluster/settings/backup", setting::set),
         row!("DELETE /cluster/settings/backup", setting::remove),
+        Route::of_actor::<NodeBackend, _>("POST /actors/{actor_id}/fork", |node, request, actor| {
+            Box::pin(images::fork(node, request, actor))
+        }),
     ]
 }
 

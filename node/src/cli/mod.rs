@@ -20,6 +20,7 @@ mod exit;
 #[doc(hidden)]
 pub mod extension;
 mod find;
+mod images;
 pub mod local;
 mod new;
 mod observe;

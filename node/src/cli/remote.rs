@@ -146,6 +146,20 @@ impl Remote {
         Duration::from_secs(self.timeout)
     }
 
+    /// The flags with which another command reaches the same cluster, without any secret.
+    pub(crate) fn address_flags(&self) -> Vec<&str> {
+        let gateway = self.gateway.as_deref().filter(|url| !url.contains('@'));
+        let given = [
+            ("--gateway", "CLINCH_ENDPOINT", gateway),
+            ("--cluster", "CLINCH_CLUSTER", self.authority.cluster.as_deref()),
+            ("--ca-cert", "CLINCH_CA_CERT", self.authority.ca_cert.as_deref()),
+        ];
+        let flags = given.into_iter().filter_map(|(flag, variable, value)| {
+            Some([flag, value.filter(|value| is_flag(value, variable))?])
+        });
+        flags.flatten().collect()
+    }
+
     /// Has the base URL of at least one gateway.
     pub fn aim(&self) -> Outcome<Aim> {
         let mut aim = self

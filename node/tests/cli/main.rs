@@ -23,6 +23,8 @@ mod cli_hosts;
 mod cli_http;
 mod cli_https;
 mod cli_idempotency;
+#[cfg(feature = "sql")]
+mod cli_images;
 mod cli_losses;
 mod cli_machines;
 #[cfg(feature = "sql")]

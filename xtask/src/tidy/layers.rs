@@ -4,12 +4,13 @@ use super::Finding;
 
 const ROOT: &str = "node/src/";
 /// From the top to the bottom.
-const FOLDERS: [&str; 14] = [
+const FOLDERS: [&str; 15] = [
     "tools",
     "cli",
     "simulate",
     "node",
     "api",
+    "images",
     "replicas",
     "rpc",
     "control",

@@ -16,6 +16,11 @@ use crate::{Error, Event, Report, time};
 
 /// Reads or deletions that are in flight at the same time. Most files are small, so round trips decide how long they take.
 pub(crate) const REQUESTS_MAX: usize = 32;
+/// Files that are read ahead where memory matters more.
+const AHEAD: usize = 4;
+
+/// The writes of one file.
+type Writes = Result<Vec<u8>, Error>;
 
 /// The backup in a target.
 #[derive(Clone, Copy)]
@@ -251,6 +256,19 @@ impl<'a> Archive<'a> {
             file?;
         }
         Ok(())
+    }
+
+    /// For each shard of a cut: its last record, and its [writes](crate::rows) file by file. A stream that is not polled reads nothing.
+    pub fn shards(self, cut: &'a Manifest) -> Vec<(&'a [u8], impl Stream<Item = Writes> + 'a)> {
+        let mut shards = Vec::new();
+        for shard in &cut.shards {
+            let files = self.read(&cut.cluster, Vec::from_iter(shard.names()).into_iter(), AHEAD);
+            shards.push((
+                &shard.last_record[..],
+                files.map(|(_, file)| file.map(|(writes, _)| writes)),
+            ));
+        }
+        shards
     }
 
     /// All [writes](crate::rows) of each shard of a cut, in memory.

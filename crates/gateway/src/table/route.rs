@@ -7,7 +7,7 @@ use std::any::Any;
 
 use axum::extract::Request;
 use axum::response::Response;
-use clinch_types::ActorError;
+use clinch_types::{ActorError, ActorInfo};
 use serde::Serialize;
 
 use super::{RouteRequest, dry_run, first_segment};
@@ -17,11 +17,13 @@ use crate::backend::{Backend, BoxFuture};
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
 use crate::http::response::json_of;
+use crate::routes::actor::manager::named;
 use crate::routes::parameters::Parameters;
 use crate::scoped::Need;
 use crate::state::Gateway;
 
 type Handled<'a> = BoxFuture<'a, Result<Response, HttpError>>;
+type OfActor<B, T> = for<'a> fn(&'a B, &'a RouteRequest, ActorInfo) -> BoxFuture<'a, Result<T, ActorError>>;
 type Handler = Box<dyn for<'a> Fn(&'a Gateway, &'a RouteRequest) -> Handled<'a> + Send + Sync>;
 type BackendHandler<B, T> = for<'a> fn(&'a B, &'a RouteRequest) -> BoxFuture<'a, Result<T, ActorError>>;
 
@@ -97,6 +99,21 @@ impl Route {
             "{name} is not below /actors/"
         );
         route.open_to(Access::SecretInNamespace).audit(Audit::IfRefused)
+    }
+
+    /// A row of the backend `B` below `/actors/{actor_id}`. It needs a secret token for the namespace of the actor.
+    pub fn of_actor<B: Backend, T: Serialize + 'static>(name: &'static str, handler: OfActor<B, T>) -> Self {
+        let route = Self::new(name, move |gateway, request| {
+            Box::pin(async move {
+                let actor = named(gateway, request).await?.info;
+                let backend = (&*gateway.backend as &dyn Any)
+                    .downcast_ref()
+                    .ok_or_else(HttpError::internal)?;
+                let answer = handler(backend, request, actor).await?;
+                Ok(json_of(&serde_json::json!(answer)))
+            })
+        });
+        route.open_to(Access::SecretForActor).parameters(&["namespace"])
     }
 
     pub(crate) fn new(

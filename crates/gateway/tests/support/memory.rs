@@ -210,6 +210,7 @@ impl Memory {
             | CallOp::Stored { .. }
             | CallOp::Sql { .. }
             | CallOp::Sends { .. }
+            | CallOp::Image { .. }
             | CallOp::Pause { .. }
             | CallOp::Sleep
             | CallOp::Restart

@@ -123,7 +123,7 @@ impl Runners {
     ) -> Result<(), String> {
         let Handler { pool, to, .. } = handler;
         let start = store
-            .start_command(claimed, protocol)
+            .start_command((self, actor.namespace()), claimed, protocol)
             .await
             .map_err(|error| error.to_string())?;
         let at = Checkpoint {

@@ -152,9 +152,14 @@ impl Generation<'_> {
         self.flush(steps).await;
         match beginning {
             Beginning::Start => {
+                let socket = &self.actor.socket;
                 let start = self
                     .store
-                    .start_command(&claimed, self.actor.socket.protocol)
+                    .start_command(
+                        (&socket.runners, &socket.info.namespace),
+                        &claimed,
+                        socket.protocol,
+                    )
                     .await?;
                 // Converting a large database takes a while.
                 self.deadline = Some(Instant::now() + START_MAX);

@@ -23,7 +23,7 @@ pub(crate) const WRITE: &str = "@write";
 const ALARM: &str = "@alarm";
 
 /// The key under which RivetKit keeps the token of its inspector.
-const INSPECTOR_TOKEN: [u8; 1] = [3];
+pub(super) const INSPECTOR_TOKEN: [u8; 1] = [3];
 /// Entries that are read at once. Each may have 128 KiB.
 const SCAN_ENTRIES: usize = 64;
 /// Entries that one turn deletes from a range.

@@ -10,6 +10,7 @@ use super::messages::{Change, Claimed, FencedChange, FencedQuery, Query};
 use super::record::Fence;
 use super::{ERRORS, OldData, REPLACED};
 use crate::protocol::{Protocol, Start};
+use crate::runners::Runners;
 
 /// How long a request of a generation waits for an owner. A runner gives up after 30 s, and one error closes its database.
 const PATIENCE: Duration = Duration::from_secs(25);
@@ -132,10 +133,13 @@ impl Store {
     /// The command that starts the generation, after its data have been made to fit the runner.
     pub(crate) async fn start_command(
         &self,
+        (runners, namespace): (&Runners, &str),
         claimed: &Claimed,
         protocol: Protocol,
     ) -> Result<Start, StoreError> {
-        Box::pin(OldData(self).prepare(protocol)).await?;
+        if Box::pin(OldData(self).prepare(protocol)).await? {
+            Box::pin(super::fork::forget_token(self, runners, namespace)).await?;
+        }
         let mut input = claimed.input_bytes.map(|_| Vec::new());
         if let (Some(input), Some(bytes)) = (&mut input, claimed.input_bytes) {
             for piece in 0..bytes.div_ceil(limits::KV_VALUE_MAX as u32) {

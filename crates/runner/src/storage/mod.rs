@@ -6,6 +6,7 @@
 mod actor;
 mod client;
 mod database;
+mod fork;
 mod from_rust;
 pub mod import;
 mod input;

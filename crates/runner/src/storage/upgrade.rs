@@ -8,7 +8,7 @@
 use clinch_actor::database::PAGE;
 
 use super::client::{Store, StoreError};
-use super::keys::UPGRADED;
+use super::keys::{FORKED, UPGRADED};
 use super::messages::FencedChange;
 use super::sqlite::{JOURNAL_MODE, Sqlite};
 use crate::protocol::{self, Page, Protocol};
@@ -41,15 +41,31 @@ impl File {
 pub(crate) struct OldData<'a>(pub(crate) &'a Store);
 
 impl OldData<'_> {
-    /// Makes the data fit a runner before the start of a generation, or refuses that start.
-    pub(crate) async fn prepare(&self, protocol: Protocol) -> Result<(), StoreError> {
+    /// Makes the data fit a runner before the start of a generation, or refuses that start. Returns whether they have the mark of a fork.
+    pub(crate) async fn prepare(&self, protocol: Protocol) -> Result<bool, StoreError> {
         let store = self.0;
         if store.fence.generation == 1 {
-            return Ok(());
+            return Ok(false);
         }
-        let keys = [STATE.to_vec(), File::Main.size_key().to_vec(), UPGRADED.to_vec()];
+        let keys = [
+            STATE.to_vec(),
+            File::Main.size_key().to_vec(),
+            UPGRADED.to_vec(),
+            FORKED.to_vec(),
+        ];
         let found = store.get(&keys).await?;
-        let [has_state, has_file, is_upgraded] = keys.map(|key| found.iter().any(|(found, _)| *found == key));
+        let [has_state, has_file, is_upgraded, is_fork] =
+            keys.map(|key| found.iter().any(|(found, _)| *found == key));
+        self.convert(protocol, [has_state, has_file, is_upgraded]).await?;
+        Ok(is_fork)
+    }
+
+    async fn convert(
+        &self,
+        protocol: Protocol,
+        [has_state, has_file, is_upgraded]: [bool; 3],
+    ) -> Result<(), StoreError> {
+        let store = self.0;
         let (has_entries, reads_pages) = (has_state || has_file, protocol.is_envoy());
         if reads_pages && !has_entries {
             return Ok(());

@@ -9,6 +9,7 @@ import dev from "./scenarios/dev.mjs";
 import engine from "./scenarios/engine.mjs";
 import { bank, orders, withRust } from "./scenarios/examples.mjs";
 import find from "./scenarios/find.mjs";
+import images from "./scenarios/images.mjs";
 import imports from "./scenarios/imports.mjs";
 import inspect from "./scenarios/inspect.mjs";
 import keys from "./scenarios/keys.mjs";
@@ -117,7 +118,7 @@ async function runGroup(group, job) {
 // The longest first.
 const groups = [
 	moves, engine, upgrades, ...imports(opt.all), kills, keys, stops, up, parts, starts, inspect, worker, oldServerless,
-	rustSdk, regions, patches, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, web, limits,
+	rustSdk, regions, patches, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, web, limits,
 ];
 const score = new Score();
 if (opt.list) {

@@ -103,6 +103,11 @@ impl Shard {
             return Ok(());
         };
         if keyed.is_some() || call.long_dedup {
+            if let Some(id) = self.imports.replaced(&target) {
+                // The records of its idempotency keys are replaced, too.
+                self.answer(call, Err(self.importing_error(id)));
+                return Ok(());
+            }
             match self.keys().admit(keyed, &target, &mut op, call)? {
                 Some(admitted) => call = admitted,
                 None => return Ok(()),
@@ -126,6 +131,7 @@ impl Shard {
                 self.answer_after(self.commit.horizon(), call, reply.map_err(CallError::from));
                 return Ok(());
             }
+            CallOp::Image { request } => return self.answer_image(target, homing, &request, call),
             CallOp::Pause { on } => return self.pause(&target, on, call),
             CallOp::Sleep | CallOp::Restart => (self.ask_to_sleep(&target, &op), call),
             CallOp::Move { region } => return self.move_target(&target, region, call),
@@ -134,6 +140,17 @@ impl Shard {
         if op.is_look() {
             return self.look_at(&target, &op, call);
         }
+        self.pass_to_actor((target, found, homing), if_active, op, call)
+    }
+
+    /// Queues a call for its actor, which is woken or created for it.
+    fn pass_to_actor(
+        &mut self,
+        (target, found, homing): (Target, Prefetched, Option<Homing>),
+        if_active: bool,
+        op: CallOp,
+        call: PendingCall,
+    ) -> std::io::Result<()> {
         match target {
             Target::Id(id) => {
                 if !self.actors.contains(&id) && !self.wake_by_id(id, if_active)? {
@@ -240,8 +257,8 @@ impl Shard {
         if if_active {
             return Ok(false);
         }
-        if self.moves.is_under_way(id)
-            && let Some(error) = self.refusal_while_moving(id, &[])
+        if self.is_held(id)
+            && let Some(error) = self.refusal_while_held(id, &[])
         {
             self.actors.start_failed(id, error);
             return Ok(true);
@@ -325,7 +342,7 @@ impl Shard {
     fn enqueue_call(&mut self, id: ActorId, op: CallOp, mut call: PendingCall) {
         let is_new = matches!(op, CallOp::Connect { .. });
         let refusal = self
-            .refusal_while_moving(id, &call.chain)
+            .refusal_while_held(id, &call.chain)
             .or_else(|| self.refusal_of_new_conns(id).filter(|_| is_new));
         if let Some(error) = refusal {
             return self.answer(call, Err(error));

@@ -372,7 +372,7 @@ impl Shard {
             .get(&id)
             .filter(|activation| !activation.life.has_parked_run())
             .is_some_and(|activation| activation.actor_type.has_run() || activation.has_workflows());
-        if runs && self.background.resting.is_none() && !self.quiet.is_on() && !self.moves.is_under_way(id) {
+        if runs && self.background.resting.is_none() && !self.quiet.is_on() && !self.is_held(id) {
             self.unmark(id);
         }
     }

@@ -497,7 +497,7 @@ impl Shard {
     pub(super) fn end_closing_connections(&mut self) {
         for conn in self
             .connections
-            .take_closing(|actor| self.moves.is_under_way(actor))
+            .take_closing(|actor| self.moves.is_under_way(actor) || self.imports.holds(actor))
         {
             if let Err(error) = self.begin_disconnect(conn, None) {
                 self.commit.unreadable(&error);

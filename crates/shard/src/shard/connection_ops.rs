@@ -29,7 +29,7 @@ impl Shard {
     ) -> std::io::Result<Option<(CallOp, PendingCall)>> {
         if let CallOp::Subscribe { conn, .. } | CallOp::Disconnect { conn } = &op
             && let Some(actor) = self.connections.actor_of(*conn)
-            && let Some(error) = self.refusal_while_moving(actor, &[])
+            && let Some(error) = self.refusal_while_held(actor, &[])
         {
             self.answer(call, Err(error));
             return Ok(None);

@@ -205,6 +205,7 @@ impl Shard {
     pub fn next_batch(&mut self) -> Result<Batch, Fault> {
         self.calls.clear(&mut self.commit, self.context.clock.wall());
         self.purges.weigh(&self.commit);
+        self.exports.note(&self.commit);
         if self.commit.is_too_long() {
             Err(Fault::new("a batch is too long to be sent"))
         } else {

@@ -398,7 +398,7 @@ impl Shard {
                 .unwrap_or_default(),
         };
         let changed = match self
-            .refusal_while_moving(id, &[])
+            .refusal_while_held(id, &[])
             .or(self.serving().refusal_of(id)?)
         {
             Some(error) => Err(error),
@@ -429,7 +429,7 @@ impl Shard {
     pub(super) fn ask_to_sleep(&mut self, target: &Target, op: &CallOp) -> CallOp {
         let restarts = *op == CallOp::Restart;
         if let Target::Id(id) = *target
-            && !self.moves.is_under_way(id)
+            && !self.is_held(id)
             && let Some(activation) = self
                 .actors
                 .get_mut(&id)

@@ -17,6 +17,7 @@ mod driving;
 mod effects;
 mod features;
 mod firing;
+mod importing;
 mod inspect;
 mod launching;
 mod life;
@@ -54,6 +55,8 @@ use crate::durable::pages::Pages;
 use crate::durable::pauses::Pauses;
 use crate::durable::queue_waiters::QueueWaiters;
 use crate::durable::schedules::Schedules;
+use crate::images::export::Exports;
+use crate::images::imports::Imports;
 use crate::memory::{EarlySleep, Starting};
 use crate::overview::CallCounts;
 use crate::regions::copies::CopiesState;
@@ -96,6 +99,8 @@ pub struct Shard {
     delayed: Vec<Internal>,
     pauses: Pauses,
     moves: Moves,
+    imports: Imports,
+    exports: Exports,
     copies: CopiesState,
     connections: ConnectionTable,
     background: Background,
@@ -145,6 +150,8 @@ impl Shard {
             delayed: Vec::new(),
             pauses: Pauses::default(),
             moves: Moves::default(),
+            imports: Imports::default(),
+            exports: Exports::default(),
             copies: CopiesState::default(),
             connections: ConnectionTable::default(),
             background: Background::default(),
@@ -170,6 +177,7 @@ impl Shard {
         self.copies().load()?;
         self.load_sends()?;
         self.pauses.load(&self.commit)?;
+        self.imports.load(&self.commit)?;
         self.load_conns(None)?;
         self.load_moves()?;
         if self.quiet.is_on() {
@@ -273,6 +281,7 @@ impl Shard {
             fp!("owner.answered");
         }
         self.after_commit(&batch.actors);
+        self.continue_imports();
         if self.copies.is_promoting() {
             // With a step after each commit, a promotion takes no longer than its writes.
             self.tick_copies();

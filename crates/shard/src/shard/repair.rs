@@ -104,7 +104,7 @@ impl Shard {
 
     /// The record and the head of a sleeping actor that this shard serves.
     fn repairable(&self, id: ActorId) -> io::Result<Option<(ActorRecord, Head)>> {
-        if self.actors.contains(&id) || self.moves.is_under_way(id) || self.serving().is_elsewhere(id)? {
+        if self.actors.contains(&id) || self.is_held(id) || self.serving().is_elsewhere(id)? {
             return Ok(None);
         }
         let Some(record) = self.commit.get(&keys::record(id))? else {

@@ -67,7 +67,7 @@ impl Shard {
                 namespace, name, key, ..
             } => self.commit.id_of(KeyHash::of(namespace, name, key))?,
         };
-        if let Some(error) = id.and_then(|id| self.refusal_while_moving(id, &[])) {
+        if let Some(error) = id.and_then(|id| self.refusal_while_held(id, &[])) {
             // The question may come from the region to which the actor moves.
             self.answer(call, Err(error));
             return Ok(());

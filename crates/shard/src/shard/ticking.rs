@@ -28,6 +28,9 @@ impl Shard {
         self.connections().tick_conns();
         self.tick_moves();
         self.tick_copies();
+        self.exports.expire();
+        self.imports.expire(&mut self.commit, now);
+        self.continue_imports();
         self.sleep_idle();
         match self.context.memory.pressure() {
             Pressure::Low => {}

@@ -322,9 +322,14 @@ impl Commit {
 
     /// The keys and values that the batch being filled puts.
     pub(crate) fn puts(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        self.pending.writes.iter().filter_map(|(key, write)| match write {
-            Write::Put(value) | Write::PutFresh(value) => Some((&key[..], &value[..])),
-            Write::Delete => None,
+        self.writes().filter_map(|(key, value)| Some((key, value?)))
+    }
+
+    /// All writes of the batch being filled, in order. A deletion has no value.
+    pub(crate) fn writes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.pending.writes.iter().map(|(key, write)| match write {
+            Write::Put(value) | Write::PutFresh(value) => (&key[..], Some(&value[..])),
+            Write::Delete => (&key[..], None),
         })
     }
 

@@ -112,6 +112,10 @@ record_kinds! {
     DiscardMark = b'x',
     /// Nothing: the slots that splits have given to other shards.
     GivenSlots = b'G',
+    /// id: how far the import of an image is.
+    ImportMark = b'i',
+    /// id, key of a row of an image: its value, until it is in its place.
+    Imported = b'j',
 }
 
 /// Whose a record is, and where it says so.
@@ -197,6 +201,19 @@ pub(crate) enum OnDiscard {
     Keep,
 }
 
+/// What the export and the import of an actor do with a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnImage {
+    /// The image has it, and replaces those of the present actor.
+    Replace,
+    /// An export may need it, but the image has no row for it. An import deletes it, or writes it anew.
+    Rebuild,
+    /// The image has it, but the import of an actor drops it. Those of the present actor stay.
+    List,
+    /// The image lacks it, and those of the present actor stay.
+    Keep,
+}
+
 /// Where a record is after a split.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnSplit {
@@ -257,6 +274,8 @@ impl RecordKind {
             | Self::EpochOffset
             | Self::MoveOut
             | Self::MoveIn
+            | Self::ImportMark
+            | Self::Imported
             | Self::Promoted => Owner::Actor,
             Self::Schedule => Owner::ActorAfterTime,
             Self::Directory => Owner::ActorInValue,
@@ -300,6 +319,8 @@ impl RecordKind {
             | Self::Promoted
             | Self::DiscardMark
             | Self::KeyedAnswer
+            | Self::ImportMark
+            | Self::Imported
             | Self::GivenSlots => OnDestroy::Keep,
         }
     }
@@ -334,6 +355,8 @@ impl RecordKind {
             | Self::CopyMark
             | Self::Promoted
             | Self::DiscardMark
+            | Self::ImportMark
+            | Self::Imported
             | Self::GivenSlots => OnMove::Keep,
         }
     }
@@ -361,6 +384,8 @@ impl RecordKind {
             | Self::Answer
             | Self::KeyedAnswer
             | Self::EpochOffset => true,
+            // An import does not go on in another region.
+            Self::ImportMark | Self::Imported => false,
             // Clients connect again after a promotion.
             Self::Connection | Self::DisconnectMark | Self::Events => false,
             Self::PurgeMark
@@ -414,6 +439,8 @@ impl RecordKind {
             | Self::MoveIn
             | Self::MoveInByKey
             | Self::Promoted
+            | Self::ImportMark
+            | Self::Imported
             | Self::DiscardMark => true,
             // Copies of other regions are made anew: their marks are positions in the old logs.
             Self::Copy | Self::CopyMark => false,
@@ -457,6 +484,8 @@ impl RecordKind {
             | Self::Promoted
             | Self::DiscardMark
             | Self::KeyedAnswer
+            | Self::ImportMark
+            | Self::Imported
             | Self::GivenSlots => OnCompare::Ignore,
         }
     }
@@ -497,6 +526,49 @@ impl RecordKind {
             | Self::Copy
             | Self::CopyMark
             | Self::GivenSlots => OnDiscard::Keep,
+            // An import drops its own records.
+            Self::ImportMark | Self::Imported => OnDiscard::Keep,
+        }
+    }
+
+    /// What the export and the import of an actor do with the record.
+    pub(crate) const fn on_image(self) -> OnImage {
+        match self {
+            Self::State
+            | Self::AwakeMark
+            | Self::Kv
+            | Self::PageHead
+            | Self::Page
+            | Self::StagedPage
+            | Self::Schedule
+            | Self::QueueMessage
+            | Self::ScheduleRun
+            | Self::KeyedAnswer => OnImage::Replace,
+            Self::Actor | Self::StatePart | Self::KvSize | Self::ScheduleIndex => OnImage::Rebuild,
+            Self::Send => OnImage::List,
+            Self::Directory
+            | Self::FailedSend
+            | Self::PauseMark
+            | Self::Connection
+            | Self::DisconnectMark
+            | Self::Events
+            | Self::PurgeMark
+            | Self::Answer
+            | Self::Rejection
+            | Self::Crash
+            | Self::Home
+            | Self::MovedTo
+            | Self::EpochOffset
+            | Self::MoveOut
+            | Self::MoveIn
+            | Self::MoveInByKey
+            | Self::Copy
+            | Self::CopyMark
+            | Self::Promoted
+            | Self::DiscardMark
+            | Self::GivenSlots
+            | Self::ImportMark
+            | Self::Imported => OnImage::Keep,
         }
     }
 
@@ -532,6 +604,8 @@ impl RecordKind {
             | Self::MoveInByKey
             | Self::Copy
             | Self::KeyedAnswer
+            | Self::ImportMark
+            | Self::Imported
             | Self::Promoted => OnSplit::FollowSlot,
             Self::Answer => OnSplit::ShareAnswers,
             Self::Rejection | Self::Crash | Self::CopyMark | Self::DiscardMark => OnSplit::Share,

@@ -8,10 +8,13 @@ fn letters(kinds: impl Iterator<Item = RecordKind>) -> String {
 
 #[test]
 fn record_kinds_keep_their_letters() {
-    assert_eq!(letters(RecordKind::all()), "AKSsBWVdpqITQHOfzCLEXDkRFPMUJNZYybxG");
+    assert_eq!(
+        letters(RecordKind::all()),
+        "AKSsBWVdpqITQHOfzCLEXDkRFPMUJNZYybxGij"
+    );
     assert_eq!(
         letters(RecordKind::in_key_order()),
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZbdfkpqsxyz"
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZbdfijkpqsxyz"
     );
     for kind in RecordKind::all() {
         assert_eq!(RecordKind::of(kind.prefix()), Some(kind));

@@ -8,6 +8,7 @@ mod destroying;
 mod durability;
 mod guarantees;
 mod idempotency_keys;
+mod images;
 mod internal_errors;
 mod large_states;
 mod lifecycle;

@@ -44,7 +44,7 @@ enum Role {
     OfRegion,
     /// Written by one of the operations.
     Bookkeeping,
-    /// For operators. The tests in `sends` destroy, move and split an actor with these.
+    /// For operators. The tests in `sends` and `images` destroy, move and split an actor with these.
     Operator,
     /// Not the actor's.
     Foreign,
@@ -79,7 +79,7 @@ fn role(kind: RecordKind) -> Role {
         | K::MoveInByKey
         | K::Copy
         | K::Promoted => Role::Bookkeeping,
-        K::FailedSend | K::PauseMark => Role::Operator,
+        K::FailedSend | K::PauseMark | K::ImportMark | K::Imported => Role::Operator,
         K::Rejection | K::Crash | K::CopyMark | K::DiscardMark | K::GivenSlots => Role::Foreign,
     }
 }

@@ -52,7 +52,7 @@ pub(crate) struct ResumeArgs {
 
 /// A cut of a backup.
 pub(crate) struct Source {
-    target: Box<dyn Target>,
+    pub(crate) target: Box<dyn Target>,
     pub(crate) cut: Manifest,
 }
 

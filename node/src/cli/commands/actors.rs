@@ -15,6 +15,7 @@ use crate::SystemClock;
 use crate::api::model::{ActorList, ListedActor, ListedWarning};
 use crate::cli::check;
 use crate::cli::exit::{Failure, Outcome, ResultExt as _};
+use crate::cli::images;
 use crate::cli::remote::Remote;
 use crate::cli::terminal::{print, say, table};
 use crate::cli::typed::{Ask as _, WithJson};
@@ -79,6 +80,10 @@ enum ActorsCommand {
     Inspect(super::actor_inspect::Args),
     State(actor_state::Args),
     Sql(super::actors_sql::Args),
+    Export(images::export::Args),
+    Import(images::import::Args),
+    Restore(images::restore::Args),
+    Fork(images::import::ForkArgs),
     /// Move an actor to another region
     #[command(
         after_help = "The actor takes along all that it has. Its calls wait meanwhile, and its connections move with it.\n\nExample:\n  \
@@ -181,6 +186,10 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
             common,
         } => call(common, name, rest, pool, idempotency_key.as_deref()).await,
         ActorsCommand::Sql(args) => super::actors_sql::run(args).await,
+        ActorsCommand::Export(args) => Box::pin(images::export::run(args)).await,
+        ActorsCommand::Import(args) => Box::pin(images::import::run(args)).await,
+        ActorsCommand::Restore(args) => Box::pin(images::restore::run(args)).await,
+        ActorsCommand::Fork(args) => Box::pin(images::import::fork(args)).await,
         ActorsCommand::Move { id, region, common } => {
             let (namespace, name) = (percent_encode(&common.namespace), percent_encode(region));
             let path = format!("/actors/{id}/move?namespace={namespace}&region={name}");

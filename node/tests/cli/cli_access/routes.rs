@@ -111,7 +111,7 @@ async fn each_changing_route_refuses_a_dry_run_that_it_lacks() {
         );
         requests.push(HttpRequest::new(method, path).header("x-dry-run", "true"));
         requests.push(HttpRequest::new(method, path).header("prefer", "wait=5, dry-run"));
-        if !["/cluster/backup", "/cluster/restore"]
+        if !["/cluster/backup", "/cluster/restore", "/cluster/images"]
             .iter()
             .any(|start| path.starts_with(start))
         {

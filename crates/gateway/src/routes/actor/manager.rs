@@ -345,7 +345,7 @@ fn decode_input(text: &str, headers: &HeaderMap) -> Result<address::Input, HttpE
 }
 
 /// The actor with the id in the path, for callers who may list the actors of its namespace.
-pub(super) async fn named(gateway: &Gateway, request: &RouteRequest) -> Result<ActorView, HttpError> {
+pub(crate) async fn named(gateway: &Gateway, request: &RouteRequest) -> Result<ActorView, HttpError> {
     let namespace = Query::read(request.query())?.namespace;
     admit(gateway, request, Scope::Secret, &namespace)?;
     let id = actor_id(&request.placeholder(0, "path")?)?;

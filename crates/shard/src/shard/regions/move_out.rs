@@ -126,6 +126,9 @@ impl Shard {
         }
         let slot = clinch_types::slot_of(&record.namespace, &record.name, &record.key);
         let hash = KeyHash::of(&record.namespace, &record.name, &record.key);
+        if self.imports.tasks.contains_key(&hash) {
+            return self.end_move_call(id, call, Err(self.importing_error(id)));
+        }
         let newest = self.grant_of(slot, hash)?.map_or(0, |grant| grant.generation);
         // Events of actors with a lower durability are not stored, so the new region could not deliver them.
         let closes_conns = self.connections().may_have_lost(id);
@@ -172,7 +175,10 @@ impl Shard {
     }
 
     /// Why an actor takes no new work now. Until it falls asleep, it takes the calls that one of its own turns waits for.
-    pub(in crate::shard) fn refusal_while_moving(&self, id: ActorId, chain: &[ActorId]) -> Option<CallError> {
+    pub(in crate::shard) fn refusal_while_held(&self, id: ActorId, chain: &[ActorId]) -> Option<CallError> {
+        if self.imports.holds(id) && !(chain.contains(&id) && self.actors.contains(&id)) {
+            return Some(self.importing_error(id));
+        }
         let outgoing = self.moves.outgoing.get(&id)?;
         let is_admitted = match outgoing.step {
             Step::Settling => true,
@@ -184,6 +190,9 @@ impl Shard {
 
     /// Why an actor takes no new connections now: they would be closed at once.
     pub(in crate::shard) fn refusal_of_new_conns(&self, id: ActorId) -> Option<CallError> {
+        if self.imports.stops(id) {
+            return Some(self.importing_error(id));
+        }
         let outgoing = self.moves.outgoing.get(&id)?;
         outgoing.closes_conns.then(|| self.moving_error(id, outgoing.to))
     }

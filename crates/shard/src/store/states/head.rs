@@ -52,6 +52,19 @@ impl Head {
         Self { version, code, body }
     }
 
+    /// A head whose state cannot be read: it counts more patches than a state ever has.
+    pub(crate) fn incomplete(version: Version) -> Self {
+        let body = Body::Patched(Patches {
+            sealed: u16::MAX,
+            ..Patches::default()
+        });
+        Self {
+            version,
+            code: 0,
+            body,
+        }
+    }
+
     pub(crate) fn write(&self) -> Vec<u8> {
         let (format, rest) = match &self.body {
             Body::Whole(state) => (WHOLE, state.len()),

@@ -91,6 +91,21 @@ pub(crate) fn read(store: &Provisional, id: ActorId) -> Result<Option<StoredStat
     }))
 }
 
+/// As [`read`], from the base and the sealed patches in their order. `None` if they do not give the state.
+pub(crate) fn join(body: Body, parts: &[Bytes]) -> Option<Bytes> {
+    let patches = match body {
+        Body::Whole(state) => return Some(state),
+        Body::Patched(patches) => patches,
+    };
+    let (base, sealed) = parts.get(..=usize::from(patches.sealed))?.split_first()?;
+    let pieces = sealed
+        .iter()
+        .try_fold(Pieces::of(base), |pieces, patch| pieces.patched(patch));
+    patches
+        .open_on(&pieces.ok()?.join().into(), ActorId::default())
+        .ok()
+}
+
 impl Patches {
     /// Reads the sealed state.
     fn read_sealed(&self, store: &Provisional, id: ActorId) -> Result<Bytes, StateError> {

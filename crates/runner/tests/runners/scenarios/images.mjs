@@ -1,0 +1,52 @@
+// TypeScript actors that are restored from a backup, and forked.
+import { join } from "node:path";
+import { assert, unique, until } from "../lib/checks.mjs";
+
+async function backUp(cluster) {
+	const backup = join(cluster.dir, unique());
+	await cluster.command("backup", "--to", backup);
+	return (name, key) => cluster.command("actors", "restore", name, key, "--from", backup, "--undo-to", join(cluster.dir, unique()), "--yes", "--run-pending-work");
+}
+
+const scenarios = {
+	async "a restore and a fork have state, rows and entries, also of a destroyed actor"(t) {
+		const [{ cluster }, { gateway }] = [t, t.cluster];
+		await t.runner(1, { actors: "imported" });
+		const show = (key) => gateway.call("keeper", key, "show");
+		await gateway.call("keeper", "a", "fill", 150);
+		const [before, id, restore] = [await show("a"), await gateway.idOf("keeper", "a"), await backUp(cluster)];
+		await gateway.call("keeper", "a", "fill", 50);
+		await restore("keeper", "a");
+		assert.equal(await show("a"), before);
+		await cluster.command("actors", "destroy", id);
+		await restore("keeper", "a");
+		assert.equal([await show("a"), await gateway.idOf("keeper", "a")], [before, id]);
+
+		const fork = await gateway.must("POST", `/actors/${id}/fork`, { key: "b", run_pending_work: true });
+		assert.equal(await show("b"), before);
+		await gateway.call("keeper", "b", "fill", 1);
+		assert.equal(await show("a"), before);
+		const tokenOf = async (actor) => (await gateway.must("GET", `/actors/${actor}/kv/keys/Aw==`)).value;
+		assert.notEqual(await tokenOf(fork.actor_id), await tokenOf(id));
+	},
+
+	async "callers and connections of a running actor go on with the restored one"(t) {
+		const [{ cluster }, { gateway }, key, counts] = [t, t.cluster, unique(), []];
+		await cluster.untilRunners(0);
+		await t.runner(1, { actors: "api" });
+		await gateway.call("cart", key, "increment", 1);
+		const restore = await backUp(cluster);
+		const connected = (await t.client(gateway)).cart.getOrCreate([key]).connect();
+		await connected.increment(1_000_000);
+		const load = async () => {
+			do counts.push(await gateway.call("cart", key, "increment", 1));
+			while (counts.at(-1) > 1_000_000);
+		};
+		await Promise.all([load(), restore("cart", key)]);
+		assert.equal(counts.at(-1), 2);
+		await cluster.untilSeen(key, "sleeps");
+		assert.equal(await until("the connection", () => connected.increment(0)), 2);
+	},
+};
+
+export default { name: "images", start: (cluster) => cluster.dev(), scenarios };

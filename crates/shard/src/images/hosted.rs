@@ -1,0 +1,88 @@
+//! The fields of a storage actor's state that tie it to a runner. They are on disk, so their names never change.
+//!
+//! Invariant: no generation from before an import passes the fence of the imported actor.
+//! Not here: the meaning of the fields (`storage::record` in `clinch-runner`).
+
+use std::io;
+
+use ciborium::Value;
+use clinch_types::ActorId;
+
+use crate::Provisional;
+use crate::store::states::{self, StateError};
+use crate::stored::to_cbor;
+
+/// The fields that describe the last generations.
+const OF_GENERATIONS: [&str; 7] = [
+    "generation",
+    "restart",
+    "place",
+    "claimed",
+    "hibernating",
+    "failures",
+    "losses",
+];
+/// How many generations an actor may have had since its image, if it is destroyed and so cannot tell.
+const UNKNOWN_GENERATIONS: u32 = 1 << 16;
+
+/// The KV key that tells the first start of a fork to renew its inspector token.
+pub(super) const FORKED: [u8; 2] = [0xff, b'f'];
+
+/// The state of a storage actor.
+pub(crate) struct State(Vec<(Value, Value)>);
+
+impl State {
+    pub(super) fn read(state: &[u8]) -> Option<Self> {
+        ciborium::from_reader::<Value, _>(state)
+            .ok()?
+            .into_map()
+            .ok()
+            .map(Self)
+    }
+
+    /// `None` if there is no such actor, or its state cannot be read.
+    pub(crate) fn stored(store: &Provisional, id: ActorId) -> io::Result<Option<Self>> {
+        match states::read(store, id) {
+            Ok(stored) => Ok(stored.and_then(|stored| Self::read(&stored.state))),
+            Err(StateError::Damaged(_)) => Ok(None),
+            Err(StateError::Store(error)) => Err(error),
+        }
+    }
+
+    fn get(&self, field: &str) -> Option<&Value> {
+        let (_, value) = self.0.iter().find(|(name, _)| name.as_text() == Some(field))?;
+        (!value.is_null()).then_some(value)
+    }
+
+    pub(super) fn generation(&self) -> u32 {
+        let number = self.get("generation").and_then(Value::as_integer);
+        number.and_then(|number| number.try_into().ok()).unwrap_or(0)
+    }
+
+    pub(crate) fn is_on_runner(&self) -> bool {
+        self.get("place").is_some()
+    }
+
+    /// Whether the actor starts without a caller.
+    pub(super) fn is_awake(&self) -> bool {
+        self.is_on_runner() || self.get("restart") == Some(&Value::Bool(true))
+    }
+
+    pub(super) fn has_alarm(&self) -> bool {
+        self.get("alarm").is_some()
+    }
+
+    /// The state after an import. `replaced` is the last generation under its id, if that is known.
+    pub(super) fn imported(mut self, replaced: Option<u32>) -> Vec<u8> {
+        let generation = match replaced {
+            Some(replaced) => replaced.max(self.generation()).saturating_add(1),
+            None => self.generation().saturating_add(UNKNOWN_GENERATIONS),
+        };
+        let restart = self.is_awake();
+        self.0
+            .retain(|(name, _)| name.as_text().is_none_or(|name| !OF_GENERATIONS.contains(&name)));
+        self.0.push(("generation".into(), generation.into()));
+        self.0.push(("restart".into(), restart.into()));
+        to_cbor(&Value::Map(self.0))
+    }
+}

@@ -1,0 +1,123 @@
+//! The steps of an export and an import, and their replies. Each goes to the owner of a key, with a random *ticket* that names the
+//! export or the import.
+//!
+//! Invariant: every step may be repeated. Nodes of different releases exchange them: add cases only at the end.
+
+use std::fmt;
+
+use bincode::{Decode, Encode};
+use clinch_types::{ActorId, Key, Slot, WallMs, hosted, slot_of};
+
+use crate::store::keys::{ActorRecord, KeyHash};
+
+/// The key and the value of a record, without the id of its actor.
+pub type Row = (Vec<u8>, Vec<u8>);
+
+/// What callers know an actor by. Images store it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Name {
+    /// The namespace.
+    pub namespace: String,
+    /// The stored name of the type.
+    pub actor_type: String,
+    /// The key.
+    pub key: Key,
+}
+
+impl Name {
+    pub(crate) fn of(record: ActorRecord) -> Self {
+        Self {
+            namespace: record.namespace,
+            actor_type: record.name,
+            key: record.key,
+        }
+    }
+
+    pub(crate) fn hash(&self) -> KeyHash {
+        KeyHash::of(&self.namespace, &self.actor_type, &self.key)
+    }
+
+    /// The slot of each actor with this name.
+    pub fn slot(&self) -> Slot {
+        slot_of(&self.namespace, &self.actor_type, &self.key)
+    }
+
+    pub(crate) fn is_hosted(&self) -> bool {
+        hosted::is_hosted(&self.actor_type)
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}/{}/{}",
+            self.namespace,
+            hosted::shown_name(&self.actor_type),
+            self.key
+        )
+    }
+}
+
+/// The facts about an actor that never change. An image has them before the rows of the actor.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Identity {
+    /// Its id.
+    pub id: ActorId,
+    /// Its name.
+    pub name: Name,
+    /// When it was created.
+    pub created: WallMs,
+}
+
+/// What an import is to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct Plan {
+    /// The id and the time of creation that the actor keeps. `None` for a fork.
+    pub keeps: Option<(ActorId, WallMs)>,
+    /// The code version that has written the state.
+    pub code: u32,
+    /// Whether an actor that has the key is replaced.
+    pub replaces: bool,
+}
+
+/// See the module.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum Step {
+    /// Begins an export → [`Reply::Ready`] or [`Reply::Missing`].
+    Watch,
+    /// The page of an export with this number, from 0 → [`Reply::Writes`], or [`Reply::Missing`] if the export must begin again.
+    Read(u64),
+    /// Whether an import would be accepted → [`Reply::Ready`].
+    Check(Plan),
+    /// Begins an import, and ends an earlier one of the key that is not decided → [`Reply::Ready`] or [`Reply::Wait`].
+    Begin(Plan),
+    /// The number of rows before, and the next ones in the order of their keys → [`Reply::Ready`] or [`Reply::Wait`].
+    Stage(u64, Vec<Row>),
+    /// Replaces the actor by the staged rows, which are so many → [`Reply::Done`], [`Reply::Wait`] or [`Reply::Runs`].
+    Finish(u64),
+    /// Ends an export, or an import that is not decided → [`Reply::Ready`].
+    Cancel,
+}
+
+/// The answer to a [`Step`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum Reply {
+    /// The next step may follow.
+    Ready,
+    /// Repeat the step.
+    Wait,
+    /// A runner has the present actor. Ask it to sleep, and repeat the step.
+    Runs,
+    /// The owner has no such actor or export.
+    Missing,
+    /// Writes for a [`Fold`](super::Fold). One without a value is a deletion.
+    Writes {
+        /// In their order.
+        writes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+        /// Whether all writes up to these give the actor at one moment.
+        is_last: bool,
+    },
+    /// The imported actor has this id, and takes calls.
+    Done(ActorId),
+}

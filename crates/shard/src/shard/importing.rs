@@ -1,0 +1,230 @@
+//! Connects images with the life of actors: passes their steps on, stops the actor that an import replaces, and wakes the imported one.
+//!
+//! Invariant: an import is decided only while no actor with its key is in memory. No hook for creation or destruction runs.
+//! Not here: the records of an import, and exports (`crate::images`).
+
+use std::io;
+use std::time::Duration;
+
+use clinch_types::{ActorError, ActorId, CallError, Grant, Homing, Target, code, codec, group};
+use tokio::time::Instant;
+
+use super::Shard;
+use crate::diagnostics::misreads::Misread;
+use crate::images::imports::{Mark, Phase, Task, has_room};
+use crate::images::replace::Replacer;
+use crate::images::stage::{Answer, Stage, key_taken};
+use crate::images::{Name, Reply, Step, hosted, refused};
+use crate::runtime::wakes::Cause;
+use crate::store::keys::{self, KeyHash};
+use crate::store::records;
+use crate::{PendingCall, Release, Work};
+
+/// How long the present actor goes on serving while its connections end and its sends arrive, and while its runner stops it.
+const SETTLE_MAX: Duration = Duration::from_secs(2);
+const RUNNER_MAX: Duration = Duration::from_secs(10);
+/// An import fails if the actor has not stopped after so long.
+const STOP_MAX: Duration = Duration::from_secs(60);
+
+impl Shard {
+    /// Whether an actor must not wake, because it moves or is replaced.
+    pub(super) fn is_held(&self, id: ActorId) -> bool {
+        self.moves.is_under_way(id) || self.imports.holds(id)
+    }
+
+    pub(super) fn importing_error(&self, id: ActorId) -> CallError {
+        CallError::Unavailable {
+            shard: self.context.id,
+            reason: format!("actor {id} is being replaced by an image"),
+        }
+    }
+
+    pub(super) fn answer_image(
+        &mut self,
+        target: Target,
+        homing: Option<Homing>,
+        request: &[u8],
+        call: PendingCall,
+    ) -> io::Result<()> {
+        let answer = match (target, codec::decode(request)) {
+            (
+                Target::Key {
+                    namespace, name, key, ..
+                },
+                Ok((ticket, step)),
+            ) => {
+                let name = Name {
+                    namespace,
+                    actor_type: name,
+                    key,
+                };
+                match self.check_region(&name.namespace, homing, (name.slot(), name.hash()), None)? {
+                    Ok(()) => self.image_step(&name, ticket, step)?,
+                    Err(error) => Err(error),
+                }
+            }
+            _ => Err(refused(
+                "the owner cannot read this step of an export or import: upgrade all nodes",
+            )),
+        };
+        self.continue_imports();
+        let output =
+            answer.and_then(|reply| codec::encode(&reply).map_err(|error| refused(error.to_string())));
+        let reply = output.map(|output| self.reply_of(ActorId::default(), &call, output));
+        self.answer_after(self.commit.horizon(), call, reply);
+        Ok(())
+    }
+
+    fn image_step(&mut self, name: &Name, ticket: u128, step: Step) -> io::Result<Answer> {
+        let mut stage = Stage {
+            imports: &mut self.imports,
+            commit: &mut self.commit,
+            context: &self.context,
+            name,
+            ticket,
+        };
+        match step {
+            Step::Watch => Ok(match self.commit.id_of(name.hash())? {
+                Some(id) if self.imports.holds(id) => Err(self.importing_error(id)),
+                Some(id) => self.exports.watch(ticket, id, name.hash()),
+                None => Ok(Reply::Missing),
+            }),
+            Step::Read(page) => self.exports.read(&self.context, ticket, page).map(Ok),
+            Step::Check(plan) => stage.check(plan),
+            Step::Begin(plan) => stage.begin(plan),
+            Step::Stage(before, rows) => Ok(stage.add(before, rows)),
+            Step::Finish(rows) => stage.finish(rows),
+            Step::Cancel => {
+                stage.cancel();
+                self.exports.cancel(ticket);
+                Ok(Ok(Reply::Ready))
+            }
+        }
+    }
+
+    fn replacer(&mut self) -> Replacer<'_> {
+        Replacer {
+            imports: &mut self.imports,
+            commit: &mut self.commit,
+            schedules: &mut self.schedules,
+            now: self.context.clock.wall(),
+        }
+    }
+
+    /// Takes the next step of each import that needs no further request.
+    pub(super) fn continue_imports(&mut self) {
+        for hash in Vec::from_iter(self.imports.tasks.keys().copied()) {
+            if let Err(error) = self.continue_import(hash) {
+                self.commit.unreadable(&error);
+            }
+        }
+    }
+
+    fn continue_import(&mut self, hash: KeyHash) -> io::Result<()> {
+        let mark = self.imports.marks[&hash].clone();
+        let (id, namespace) = (mark.actor.id, &mark.actor.name.namespace);
+        if self.given().contains(id.slot()) {
+            return Ok(());
+        }
+        if mark.phase != Phase::Dropping
+            && let Some(error) = self.serving().not_served(namespace)
+        {
+            if Grant::of(&error).is_some() || self.copies.removed.has(namespace) {
+                self.imports.store(&mut self.commit, mark, Phase::Dropping);
+            }
+            return Ok(());
+        }
+        if let Some(&Task::Stop { since, is_held, .. }) = self.imports.tasks.get(&hash) {
+            self.stop_for_import(mark, since, is_held)?;
+        }
+        if has_room(&self.commit) && self.replacer().step(hash)? {
+            tracing::info!(actor = %id, "an actor was imported");
+            self.repaired_seq = self.commit.filling();
+            if !self.quiet.is_on() && self.commit.get(&records::awake_mark(id))?.is_some() {
+                self.wake_for(id, Cause::Mark);
+            }
+        }
+        Ok(())
+    }
+
+    /// Goes on stopping the actor with the key, and decides the import when it has stopped.
+    fn stop_for_import(&mut self, mark: Mark, since: Instant, was_held: bool) -> io::Result<()> {
+        let (name, hash, waited) = (&mark.actor.name, mark.actor.name.hash(), since.elapsed());
+        let present = self.actors.with_key(hash).or(self.commit.id_of(hash)?);
+        let failure = match present {
+            Some(id) if !mark.plan.replaces => Some(key_taken(name, id)),
+            Some(id) if self.moves.outgoing.contains_key(&id) => Some(refused(format!(
+                "{name} is moving to another region: try again afterwards"
+            ))),
+            None if self
+                .check_region(&name.namespace, None, (name.slot(), hash), None)?
+                .is_err() =>
+            {
+                Some(refused(format!(
+                    "another region has got the key of {name} meanwhile: try again"
+                )))
+            }
+            _ if waited >= STOP_MAX => Some(refused(format!(
+                "{name} is unchanged: within {STOP_MAX:?}, its turn has not ended, or the records of its destruction were not deleted. Try again"
+            ))),
+            _ => None,
+        };
+        if let Some(error) = failure {
+            self.imports.tasks.remove(&hash);
+            self.imports.failures.insert(hash, error);
+            present.into_iter().for_each(|id| self.wake_again(id));
+            return Ok(());
+        }
+        if let Some(id) = present {
+            self.connections()
+                .close_conns_of(id, "the actor is replaced by an image");
+            let settles = waited < SETTLE_MAX && (self.connections.has(id) || self.outbox.backlogs.has(id));
+            let runs = waited < RUNNER_MAX
+                && name.is_hosted()
+                && hosted::State::stored(self.commit.store(), id)?.is_some_and(|state| state.is_on_runner());
+            let is_held = was_held || !(settles || runs);
+            self.imports.tasks.insert(
+                hash,
+                Task::Stop {
+                    since,
+                    present,
+                    is_held,
+                },
+            );
+            if is_held && self.actors.get(&id).is_some_and(|actor| !actor.falls_asleep()) {
+                self.enqueue(id, Work::Sleep);
+            }
+            if !is_held || self.actors.contains(&id) {
+                return Ok(());
+            }
+        }
+        // A purge would also delete the imported records.
+        if !has_room(&self.commit) || self.commit.get(&keys::purge_mark(mark.actor.id))?.is_some() {
+            return Ok(());
+        }
+        if let Some(id) = self.commit.id_of(hash)? {
+            self.end_replaced(id, &mark)?;
+        }
+        self.replacer().decide(mark)
+    }
+
+    /// Ends all that waits for a replaced actor. Destroys it if the image has another id.
+    fn end_replaced(&mut self, id: ActorId, mark: &Mark) -> io::Result<()> {
+        self.diagnostics.wake_failures.forget(id);
+        self.diagnostics.misreads.forget(id, Misread::State);
+        if id != mark.actor.id {
+            let version = self.reply_about(id)?.meta.version;
+            self.delete_actor((id, mark.actor.name.hash()), (version, true), None, Vec::new());
+            return Ok(());
+        }
+        if let Some(deliveries) = self.connections().drop_conns_of(id, true) {
+            self.commit.end_with(id, Release::Deliver(deliveries));
+        }
+        for sender in self.queue_waiters.take_of(id) {
+            let message = format!("actor {id} was replaced by an image before it dealt with the message");
+            let error = ActorError::new(group::ACTOR, code::NOT_FOUND, message);
+            self.answer_after(self.commit.filling(), sender, Err(error.into()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! Passes the steps of exports and imports to the owners, and forks small actors.
+//!
+//! Invariant: this node keeps nothing between two requests.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use clinch_gateway::{Backend as _, RouteRequest};
+use clinch_runner::HostedActor;
+use clinch_shard::images::{Name, Reply};
+use clinch_types::{ActorError, ActorInfo, CallError, Key, code, codec, group, hosted};
+use futures_util::future::BoxFuture;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{NodeBackend, invalid};
+use crate::images::export::{self, Wanted};
+use crate::images::import::{Image, Options};
+use crate::images::{Owners, Request, scratch};
+
+/// Timeout of a step.
+const STEP_MAX: Duration = Duration::from_secs(20);
+/// How long a runner may take to accept that its actor is to sleep.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+/// The largest actor that the route forks. It is in the memory of this node meanwhile.
+const FORK_MAX: usize = 8 << 20;
+
+/// The answer to a message of a command.
+pub(super) async fn answer(node: &NodeBackend, path: String, message: Bytes) -> Result<Bytes, ActorError> {
+    let request = codec::decode::<Request>(&message)
+        .ok()
+        .filter(|request| request.path() == path);
+    let request = request.ok_or_else(|| {
+        invalid(
+            "this route takes only the messages of `clinch actors`, of the release that the nodes run".into(),
+        )
+    })?;
+    let reply = codec::encode(&node.send(&request).await?);
+    Ok(reply.map_err(|error| invalid(error.to_string()))?.into())
+}
+
+impl Owners for NodeBackend {
+    fn send<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<Reply, ActorError>> {
+        Box::pin(async { pass_on(self, request).await.map_err(CallError::into_actor_error) })
+    }
+
+    fn draw_ticket(&self) -> u128 {
+        self.rng.u128()
+    }
+
+    fn patience(&self) -> Duration {
+        STEP_MAX
+    }
+}
+
+async fn pass_on(node: &NodeBackend, request: &Request) -> Result<Reply, CallError> {
+    node.until_formed(STEP_MAX).await?;
+    let Name {
+        namespace,
+        actor_type,
+        key,
+    } = &request.name;
+    if !node.namespaces().contains(namespace) {
+        let message =
+            format!("the cluster has no namespace {namespace:?}: `clinch namespaces create` makes it");
+        return Err(ActorError::new(group::NAMESPACE, code::NOT_FOUND, message).into());
+    }
+    let reply = request.route(&node.router, STEP_MAX).await?;
+    if reply == Reply::Runs {
+        let actor = HostedActor::by_key(namespace, hosted::shown_name(actor_type), key.clone(), None);
+        // The owner goes on without a runner that does not answer. The fence keeps that out.
+        drop(tokio::time::timeout(SLEEP_MAX, Box::pin(node.runners.sleep(&actor))).await);
+    }
+    Ok(reply)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fork {
+    key: String,
+    #[serde(default)]
+    run_pending_work: bool,
+}
+
+pub(super) async fn fork(
+    node: &NodeBackend,
+    request: &RouteRequest,
+    actor: ActorInfo,
+) -> Result<Value, ActorError> {
+    let asked: Fork = request.json()?;
+    let forked = async {
+        let options = Options {
+            fork_as: Some(Key::parse(&asked.key)?),
+            replaces: false,
+        };
+        let name = Name {
+            namespace: actor.namespace,
+            actor_type: actor.name,
+            key: actor.key,
+        };
+        let (mut file, mut done) = (scratch(), Vec::new());
+        export::live(node, &[Wanted::exactly(name)], FORK_MAX, &mut file).await?;
+        let mut image = Image::open(file)?;
+        let found = image.actors.first().filter(|found| found.identity.id == actor.id);
+        let found =
+            found.context("the actor was destroyed or replaced meanwhile, or its state is damaged")?;
+        let (work, sends) = (found.pending_work().join(", "), found.sends);
+        ensure!(
+            work.is_empty() || asked.run_pending_work,
+            "the fork would also run the pending work of the actor ({work}): set run_pending_work to allow that"
+        );
+        image.import(node, &options, &mut done).await?;
+        let (name, id) = &done[0];
+        request.audit(format!("fork={id}"));
+        Ok(json!({ "actor_id": id, "key": name.key.to_string(), "dropped_sends": sends }))
+    };
+    forked.await.map_err(|error: anyhow::Error| {
+        error
+            .downcast()
+            .unwrap_or_else(|other| invalid(format!("{other:#}")))
+    })
+}

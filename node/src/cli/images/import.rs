@@ -1,0 +1,158 @@
+//! `clinch actors import` and `clinch actors fork`.
+
+use std::fs::File;
+use std::io::{Read, Seek};
+use std::path::PathBuf;
+
+use clinch_shard::images::Name;
+use clinch_types::{ActorError, ActorId, Key, code, group};
+use serde_json::json;
+
+use super::{Gateway, PendingWork, actor_json, expect_all, failure};
+use crate::cli::exit::{Failure, Outcome, ResultExt as _};
+use crate::cli::remote::Common;
+use crate::cli::terminal::{print, table};
+use crate::images::export::{self, Wanted};
+use crate::images::import::{Image, Options};
+use crate::images::scratch;
+
+/// Create or replace actors from a file of `clinch actors export`
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The whole file is checked before anything changes. An actor keeps its namespace, key and id.\n\nExamples:\n  \
+    clinch actors import a.image\n  clinch actors import a.image --as copy-of-a"
+)]
+pub(crate) struct Args {
+    /// The image
+    file: PathBuf,
+    /// The parts of another key; the actor then gets a new id
+    #[arg(long = "as", value_name = "KEY", num_args = 1..)]
+    fork_as: Option<Vec<String>>,
+    #[command(flatten)]
+    how: How,
+}
+
+/// Copy an actor with all its data to a new key
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Example:\n  clinch actors fork room a --as b")]
+pub(crate) struct ForkArgs {
+    /// The actor type
+    name: String,
+    /// The parts of the key
+    key: Vec<String>,
+    /// The parts of the new key
+    #[arg(long = "as", value_name = "KEY", num_args = 1.., required = true)]
+    fork_as: Vec<String>,
+    /// The namespace of both actors
+    #[arg(long, default_value = "default")]
+    namespace: String,
+    #[command(flatten)]
+    how: How,
+}
+
+#[derive(Debug, clap::Args)]
+struct How {
+    /// Replace an actor that has the key; its data are deleted
+    #[arg(long)]
+    replace: bool,
+    #[command(flatten)]
+    work: PendingWork,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    let (path, fork_as) = (
+        args.file.display(),
+        args.fork_as.as_ref().map(Key::new).transpose().usage()?,
+    );
+    let image = File::open(&args.file)
+        .map_err(anyhow::Error::from)
+        .and_then(Image::open);
+    let image = image.map_err(|error| failure(error.context(format!("{path} cannot be imported"))))?;
+    if fork_as.is_some() && image.actors.len() != 1 {
+        return Err(Failure::usage(format!(
+            "--as needs an image of one actor, and {path} has {}",
+            image.actors.len()
+        )));
+    }
+    args.how
+        .import(&Gateway::reach(&args.how.common.remote).await?, image, fork_as)
+        .await
+}
+
+pub(crate) async fn fork(args: &ForkArgs) -> Outcome {
+    let (key, fork_as) = (Key::new(&args.key).usage()?, Key::new(&args.fork_as).usage()?);
+    if key == fork_as {
+        return Err(Failure::usage(
+            "--as names the key of the actor itself: give another one",
+        ));
+    }
+    let name = Name {
+        namespace: args.namespace.clone(),
+        actor_type: args.name.clone(),
+        key,
+    };
+    let (gateway, mut file) = (Gateway::reach(&args.how.common.remote).await?, scratch());
+    let left_out = export::live(&gateway, &[Wanted::shown_as(name, None)], usize::MAX, &mut file).await;
+    expect_all(&left_out.map_err(failure)?, "the cluster")?;
+    args.how
+        .import(&gateway, Image::open(file).map_err(failure)?, Some(fork_as))
+        .await
+}
+
+impl How {
+    async fn import(
+        &self,
+        gateway: &Gateway,
+        mut image: Image<impl Read + Seek>,
+        fork_as: Option<Key>,
+    ) -> Outcome {
+        let options = Options {
+            fork_as,
+            replaces: self.replace,
+        };
+        image.check(gateway, &options).await.map_err(|mut error| {
+            if let Some(taken) = error.downcast_mut::<ActorError>()
+                && taken.is(group::ACTOR, code::DUPLICATE_KEY)
+            {
+                taken.message += ": --replace replaces it, and --as gives another key";
+            }
+            failure(error)
+        })?;
+        self.work.check(&image.actors)?;
+        let done = import_all(gateway, &mut image, &options).await?;
+        print(&if self.common.json {
+            json!({ "imported": Vec::from_iter(done.iter().map(|(name, id)| actor_json(name, *id))) })
+                .to_string()
+        } else {
+            let rows = done
+                .iter()
+                .map(|(name, id)| vec![name.to_string(), id.to_string()]);
+            table(&["IMPORTED", "ID"], &Vec::from_iter(rows))
+        })
+    }
+}
+
+/// The error says how far the import has come.
+pub(super) async fn import_all(
+    gateway: &Gateway,
+    image: &mut Image<impl Read + Seek>,
+    options: &Options,
+) -> Outcome<Vec<(Name, ActorId)>> {
+    let mut done = Vec::new();
+    match image.import(gateway, options, &mut done).await {
+        Ok(()) => Ok(done),
+        Err(error) if done.is_empty() => Err(failure(error)),
+        Err(error) => {
+            let (count, all, next) = (
+                done.len(),
+                image.actors.len(),
+                &image.actors[done.len()].identity.name,
+            );
+            Err(failure(anyhow::anyhow!(
+                "the first {count} of {all} actors are done, and {next} has failed: {error:#}"
+            )))
+        }
+    }
+}
