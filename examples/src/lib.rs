@@ -91,6 +91,8 @@ mod guides {
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/images.md")]
     struct Images;
+    #[doc = include_str!("../../docs/guide/damaged-data.md")]
+    struct DamagedData;
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/storage.md")]
     struct Storage;

@@ -68,6 +68,27 @@ impl Site {
 }
 
 #[test]
+fn commands_of_the_runbook_set_only_the_damaged_actors_back() {
+    let site = Site::new();
+    let add = |(key, by): (&str, i32)| site.json(&format!("call counter {key} increment [{by}]"));
+    assert_eq!([("a", 1), ("b/c", 2), ("other", 3)].map(add), [1, 2, 3]);
+    site.output("backup --to backup", 0);
+    assert_eq!([("a", -5), ("b/c", -5), ("other", 5)].map(add), [-4, -3, 8]);
+    let (page, mut printed) = (include_str!("../../../docs/guide/damaged-data.md"), Vec::new());
+    for line in page.lines().filter_map(|line| line.strip_prefix("$ clinch ")) {
+        let line = line
+            .replace('\'', "")
+            .replace("/var/backups/shop", "backup")
+            .replace("2026-03-01T12:00Z", "2200-01-01T00:00Z --yes");
+        let (command, file) = line.split_once(" > ").unwrap_or((&line, "printed"));
+        printed = site.output(command, 0).stdout;
+        site.write(file, &printed);
+    }
+    assert_eq!(text(&printed).trim(), "0");
+    assert_eq!([("a", 0), ("b/c", 0), ("other", 0)].map(add), [1, 2, 8]);
+}
+
+#[test]
 fn restore_of_a_list_keeps_ids_and_other_actors_and_can_be_undone() {
     let site = Site::new();
     let add = |key: &str, by: u32| site.json(&format!("call counter {key} increment [{by}]"));
