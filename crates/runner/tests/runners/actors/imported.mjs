@@ -24,12 +24,12 @@ export async function buildActors({ actor, load }) {
 				return true;
 			},
 			async show(c) {
-				const [hash, [{ rows }]] = [createHash("sha256"), await c.db.execute("SELECT count(*) AS rows FROM rows")];
-				for (let done = 0; done < rows; done += 100) {
-					for (const { text } of await c.db.execute(`SELECT text FROM rows WHERE rowid > ${done} LIMIT 100`)) hash.update(text);
-				}
-				const state = [...c.state.fills].join();
-				return { input: c.state.input ?? null, state, rows, hash: hash.digest("hex"), last: await c.kv.get("last"), check: await c.db.execute("PRAGMA quick_check") };
+				const [{ rows }] = await c.db.execute("SELECT coalesce(max(rowid), 0) AS rows FROM rows");
+				return { input: c.state.input ?? null, state: [...c.state.fills].join(), rows, last: await c.kv.get("last") };
+			},
+			async hash(c, after, count) {
+				const rows = await c.db.execute(`SELECT text FROM rows WHERE rowid > ${after} LIMIT ${count}`);
+				return createHash("sha256").update(JSON.stringify(rows)).digest("hex");
 			},
 		},
 	});

@@ -10,11 +10,18 @@ const ODD_KEYS = ["/", "\\0", "a\\/b/c\\\\d", "ü 💡,&=%?#\"'", undefined, und
 const numbered = (prefix, count) => Array.from({ length: count }, (_, number) => `${prefix}-${number}`);
 const runnerAtClinch = (t, rivetkit, place) => t.runner(1, { rivetkit, actors: "imported", variables: { SIDE: "at Clinch" }, ...place });
 
+/** All that a keeper has. Its rows are read in parts, so that no action comes near its timeout. */
+async function show(gateway, id) {
+	const shown = { ...(await callById(gateway, id, "show")), hashes: [] };
+	for (let done = 0; done < shown.rows; done += 100) shown.hashes.push(await callById(gateway, id, "hash", done, 100));
+	return shown;
+}
+
 /** A new actor at Rivet, with `fills` times `rows` rows, and what it shows. */
 async function keeper(rivet, key, place, { fills = 1, rows = 1 } = {}) {
 	const id = await rivet.create("keeper", key, place);
 	for (let done = 0; done < fills; done++) await callById(rivet.gateway, id, "fill", rows);
-	return { id, key, shown: await callById(rivet.gateway, id, "show") };
+	return { id, key, shown: await show(rivet.gateway, id) };
 }
 
 /** Starts a schedule and a workflow for each key. Returns a check that they go on at a side, without a caller. */
@@ -72,10 +79,10 @@ async function arrivesWhole(t, version) {
 	await Promise.all([workGoesOn("at Clinch"), workGoesOn("back at Rivet")]);
 	await inParallel(keepers, 4, async ({ id, key, shown }) => {
 		assert.equal(await gateway.with(key === "large" ? shop : {}).idOf("keeper", key ?? id), ids[id], `the id of ${key}`);
-		assert.equal(await callById(gateway, ids[id], "show"), shown, `${key} at Clinch`);
-		assert.equal(await callById(rivet.gateway, id, "show"), shown, `${key} at Rivet`);
+		assert.equal(await show(gateway, ids[id]), shown, `${key} at Clinch`);
+		assert.equal(await show(rivet.gateway, id), shown, `${key} at Rivet`);
 	});
-	assert.equal((await callById(gateway, ids[unstarted], "show")).input, 42, "the input of an actor that had never started");
+	assert.equal((await show(gateway, ids[unstarted])).input, 42, "the input of an actor that had never started");
 	return `${total} actors, killed after ${killed.rows().length}, resumed in ${ms} ms`;
 }
 
@@ -91,7 +98,7 @@ async function keepsAlarms(t, version, rivetkit = version) {
 	await rivet.stopRunners();
 	await run.ends(0);
 	await Promise.all([runnerAtClinch(t, version, { namespace: place.namespace }), rivet.startRunner("back at Rivet", place)]);
-	assert.equal([await callById(t.cluster.gateway, run.newIds()[id], "show"), await callById(rivet.gateway, id, "show")], [shown, shown], "the data at both");
+	assert.equal([await show(t.cluster.gateway, run.newIds()[id]), await show(rivet.gateway, id)], [shown, shown], "the data at both");
 	await Promise.all([workGoesOn("at Clinch"), workGoesOn("back at Rivet")]);
 }
 
