@@ -2,6 +2,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { assert, unique, until } from "../lib/checks.mjs";
+import { placeOf } from "../lib/cluster.mjs";
 import { AFTER_NODE_KILL } from "../lib/ledger.mjs";
 
 const WASM = { actors: "engine", isWasm: true, isPlain: true };
@@ -104,6 +105,19 @@ const scenarios = {
 		assert.equal(await busy.values(), [], "the next query");
 		assert.match(await forgotten, /open SQL transaction has delayed a save/, "the forgotten transaction");
 		assert.equal(await until("the next generation", forgetful.values), [], "its rows");
+	},
+
+	// The last scenario, because the node stays down.
+	async "transactions are whole after a split, and after the permanent loss of a node"(t) {
+		const { cluster } = t;
+		const ledger = t.ledger(6);
+		await ledger.start();
+		await cluster.command("shard", "split", Math.floor(placeOf(await cluster.gateway.idOf("ledger", ledger.keys[0]))));
+		await ledger.progress();
+		await cluster.node(1).process.end("SIGKILL");
+		await cluster.startRunner(cluster.node(2), WASM);
+		await ledger.progress();
+		return await ledger.verify([...AFTER_NODE_KILL, "503 guard.no_runner"]);
 	},
 };
 
