@@ -77,7 +77,7 @@ pub(super) struct Generation<'a> {
     /// The end of the phase, or while it runs, of the time to resume WebSockets.
     deadline: Option<Instant>,
     stop: Option<StopReason>,
-    /// Whether the runner was ending already when the actor was told to stop.
+    /// Whether the runner was already shutting down when the node sent the stop command.
     was_runner_ending: bool,
     tunnels: Tunnels,
     /// Tunnels that wait for the start or the end.

@@ -98,7 +98,7 @@ pub struct Finish {
     pub checksum: u64,
     /// The size of its input, if it has one.
     pub input_bytes: Option<u32>,
-    /// The alarm that RivetKit has last told the other engine. It does not tell it again.
+    /// The alarm that RivetKit last sent to Rivet's engine. RivetKit does not send it again.
     pub alarm: Option<WallMs>,
 }
 
