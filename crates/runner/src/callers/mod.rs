@@ -430,8 +430,19 @@ impl Runners {
     /// As any call.
     pub async fn inspector_token(self: &Arc<Self>, actor: &HostedActor) -> Result<Option<String>, CallError> {
         self.start(actor).await?;
-        let (_, token): (_, Option<Vec<u8>>) =
-            query(&self.router, actor.target(), Query::InspectorToken).await?;
+        let stored = || query(&self.router, actor.target(), Query::InspectorToken);
+        let (_, mut token): (_, Option<Vec<u8>>) = stored().await?;
+        if token.is_none() {
+            // RivetKit 3 reports that an actor runs before it has drawn the token. It refuses this request only afterwards.
+            let request = Request {
+                method: "GET".to_owned(),
+                path: "/inspector/rpcs".to_owned(),
+                headers: Vec::new(),
+                body: Upload::Whole(Vec::new()),
+            };
+            Box::pin(self.request(actor, request, None, OWN_MAX)).await?;
+            (_, token) = stored().await?;
+        }
         Ok(token.and_then(|token| String::from_utf8(token).ok()))
     }
 
