@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use clinch_types::WallMs;
+use clinch_types::{Version, WallMs};
 
 use crate::apply::{check_name, shortened};
 use crate::backup::BackupSetting;
 use crate::command::{Command, Rejected};
+use crate::imports::BeginImport;
 use crate::limits;
 use crate::state::{ClusterState, DEFAULT_NAMESPACE, INSPECTOR_SECRET};
 
@@ -141,6 +142,10 @@ pub enum AccessCommand {
     MakeScopedSecret([u8; 32]),
     /// Deletes that secret, and so revokes all scoped tokens.
     RevokeScoped,
+    /// Closes a namespace for its import. Needs layout 7.
+    BeginImport(BeginImport),
+    /// Opens the namespace whose import has this version.
+    EndImport(String, Version),
 }
 
 impl Command {
@@ -204,6 +209,7 @@ impl ClusterState {
             AccessCommand::AdmitClient(name) => drop(self.access.revoked_clients.remove(&name)),
             AccessCommand::BeginRemoval(name, since) => {
                 self.remove_namespace_limit(&name);
+                self.end_import(&name, None);
                 self.begin_removal(name, since)?;
             }
             AccessCommand::LimitNamespace(name, Some(bytes)) => self.limit_namespace(&name, bytes)?,
@@ -214,6 +220,8 @@ impl ClusterState {
             }
             AccessCommand::MakeScopedSecret(secret) => self.make_scoped_secret(secret)?,
             AccessCommand::RevokeScoped => self.remove_scoped_secret(),
+            AccessCommand::BeginImport(begin) => self.begin_import(begin)?,
+            AccessCommand::EndImport(name, version) => self.end_import(&name, Some(version)),
             AccessCommand::EndRemoval(name, since) => self.end_removal(&name, since),
         }
         Ok(())

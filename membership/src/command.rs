@@ -468,4 +468,12 @@ pub enum Rejected {
         "the admin tokens of the cluster have changed since this node has checked the request: send it again"
     )]
     TokensHaveChanged,
+    /// The namespace cannot be imported.
+    #[error("namespace {name:?} cannot be imported: {reason}")]
+    CannotImport {
+        /// The namespace.
+        name: String,
+        /// Why not.
+        reason: String,
+    },
 }

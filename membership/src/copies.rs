@@ -109,6 +109,9 @@ impl ClusterState {
             name: namespace.clone(),
             reason,
         };
+        if self.import_of(&namespace).is_some() {
+            return Err(refused("it is being imported: try again afterwards".to_owned()));
+        }
         if let Some(reason) = home.and_then(|home| self.given_up_text(home)) {
             return Err(refused(reason));
         }

@@ -127,6 +127,7 @@ impl ClusterState {
                 | Command::AddRegion { .. }
                 | Command::CreateNamespace { .. }
                 | Command::CreateNamespaceIn { .. }
+                | Command::Access(crate::AccessCommand::BeginImport(_))
                 | Command::SetCopy { .. }
                 | Command::TakeOver { .. }
         );

@@ -245,3 +245,42 @@ fn scoped_secret_needs_layout_7_is_made_once_keeps_its_bytes_and_is_in_no_backup
     let renewed = after(state, [Command::Access(AccessCommand::RevokeScoped), make(3)]);
     assert_eq!(renewed.scoped_secret(), Some(&[3; 32]));
 }
+
+#[test]
+fn import_of_a_namespace_keeps_its_bytes_and_is_not_changed_by_late_commands() {
+    use clinch_membership::{BeginImport, Import};
+    use clinch_types::Version;
+
+    let old = ClusterState::new(
+        Default::default(),
+        "c",
+        Default::default(),
+        Default::default(),
+        WallMs(1),
+    )
+    .unwrap();
+    let import = Import {
+        image: 7,
+        version: Version(9),
+    };
+    let (namespace, region, now, base) = ("shop".to_owned(), old.region, WallMs(3), old.version + 1);
+    let close = Command::Access(AccessCommand::BeginImport(BeginImport {
+        namespace,
+        region,
+        now,
+        base,
+        import,
+    }));
+    let open = |version| Command::Access(AccessCommand::EndImport("shop".into(), Version(version)));
+    assert_eq!(old.apply(close.clone()), Err(Rejected::NeedsLayout7));
+    let closed = after(old, [Command::set_layout_7(WallMs(2)), close.clone(), open(8)]);
+    let bytes = closed.encode().unwrap();
+    assert!(bytes.ends_with(&[&b"\x01\x0bimport/shop\x18\x07"[..], &[0; 15], &[9], &[0; 7]].concat()));
+    assert_eq!(
+        ClusterState::decode(&bytes).unwrap().import_of("shop"),
+        Some(import)
+    );
+    assert_eq!(after(closed.clone(), [begin("shop", 5)]).import_of("shop"), None);
+    let opened = after(closed, [open(9), close]);
+    assert!(opened.import_of("shop").is_none() && opened.serves_namespace("shop"));
+}

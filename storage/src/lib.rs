@@ -27,6 +27,7 @@ mod node_meta;
 mod options;
 mod place;
 pub mod raft;
+mod scratch;
 mod snapshot;
 mod storage;
 mod store;
@@ -50,6 +51,7 @@ pub use node_meta::noted;
 pub use options::{Driver, StorageOptions};
 pub use place::FileIdentity;
 pub use raft::TypeConfig;
+pub use scratch::ScratchMap;
 pub use snapshot::{ReceivedSnapshot, SnapshotData, SnapshotSink, SnapshotSource};
 pub use storage::Storage;
 #[cfg(any(test, feature = "test-util"))]

@@ -1,4 +1,4 @@
-//! How a search reads the stored data of an actor, outside of any turn.
+//! How a search or an import reads the stored data of an actor, outside of any turn.
 //!
 //! Not here: the search (`clinch-shard`), the formats of hosted actors (`clinch-runner`).
 
@@ -39,6 +39,27 @@ pub struct HostedReader {
     pub state: ReadHosted<(Vec<u8>, bool)>,
     /// The run of the workflow.
     pub run: ReadHosted<Run>,
+}
+
+/// The SQL database of a hosted actor, in the state and the entries of its storage actor. An error says why it cannot be replaced.
+pub trait StoredDatabase: Send {
+    /// Takes the state. It comes before the entries.
+    fn read_state(&mut self, state: &[u8]) -> Result<(), String>;
+
+    /// Whether the entry with this key belongs to the database.
+    fn has(&self, key: &[u8]) -> bool;
+
+    /// Takes the next of these entries. Returns its page with the number, if it has one that counts.
+    fn read_entry(&mut self, key: &[u8], value: &[u8]) -> Result<Option<(u32, Vec<u8>)>, String>;
+
+    /// The number of pages.
+    fn count(&self) -> u32;
+
+    /// The state after all these entries are replaced by so many packed pages.
+    fn state_with(&mut self, count: u32) -> Result<Vec<u8>, String>;
+
+    /// The key of such a page.
+    fn key_of(&self, number: u32) -> Vec<u8>;
 }
 
 /// A stored `Date`, in seconds since 1970, as JavaScript writes it in JSON. `None` for an invalid one.

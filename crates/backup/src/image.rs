@@ -140,6 +140,11 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
+    /// Stands for all blocks that were read.
+    pub fn checksum(&self) -> u128 {
+        clinch_types::hash_128(&[&self.checksum])
+    }
+
     /// The key and the value of the next row. `None` once, at the end.
     ///
     /// # Errors

@@ -43,7 +43,7 @@ pub use pools::{Pool, Pools, Serverless, check_pool_name};
 pub use protocol::{Close, Frame, Headers, bare};
 pub use runners::{ActionCodec, ClusterView, Parts, Runners};
 pub use socket::{Connecting, MESSAGE_MAX};
-pub use storage::{DEFAULT_POOL, creation_input, import};
+pub use storage::{DEFAULT_POOL, HostedDatabase, creation_input, import};
 
 /// What a user must know when a runner connects without the preload.
 pub const PLAIN_WARNING: &str = "a runner is not durable: a crash can lose answered changes of `c.state`. It needs the preload of \

@@ -1,11 +1,13 @@
 //! SQLite on pages that its caller stores. A transaction ends as a set of changed pages, and the caller makes them durable.
 //!
-//! Invariant: SQLite gets pages, time and random numbers only from its caller, and opens no file by name. No type of rusqlite is public.
+//! Invariant: outside of [`files`], SQLite gets pages, time and random numbers only from its caller, and opens no file by name.
+//! No type of rusqlite is public.
 //! Not here: turns and the conversion of rows (`clinch-actor`), the records of pages (`clinch-shard`). The tests of the engine cover this crate.
 
 mod connection;
 mod error;
 mod file;
+pub mod files;
 mod foreign_keys;
 mod idle;
 mod memory;

@@ -519,10 +519,7 @@ impl Backend for NodeBackend {
     }
 
     fn backup(&self, path: String, message: Bytes) -> BoxFuture<'_, Result<Bytes, ActorError>> {
-        match path.starts_with("/cluster/images/") {
-            true => Box::pin(images::answer(self, path, message)),
-            false => Box::pin(backup::answer(self, path, message)),
-        }
+        Box::pin(backup::answer(self, path, message))
     }
 
     fn resume(&self) -> BoxFuture<'_, Result<bool, ActorError>> {

@@ -17,6 +17,11 @@ macro_rules! row {
 }
 
 pub(super) fn rows() -> Vec<Route> {
+    let of_images = |name, is_audited| {
+        Route::with_bytes(name, is_audited, |node, request| {
+            Box::pin(images::answer(node, request))
+        })
+    };
     vec![
         Route::reading_namespace::<NodeBackend, _>("POST /actors/find", |node, request| {
             Box::pin(find::page(node, request))
@@ -31,6 +36,9 @@ pub(super) fn rows() -> Vec<Route> {
         row!("DELETE /cluster/limits/{namespace}", limits::remove),
         row!("DELETE /cluster/tokens/issued", scoped::revoke_all).without_permit(),
         row!("POST /cluster/import/{namespace}", import::step),
+        of_images("POST /cluster/images/export", true),
+        of_images("POST /cluster/images/import", true),
+        of_images("POST /cluster/images/step", false),
         row!("GET /cluster/usage", overview::usage),
         row!("GET /cluster/settings/backup", setting::show),
         row!("PUT /cluster/settings/backup", setting::set),

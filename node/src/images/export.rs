@@ -8,14 +8,12 @@ use anyhow::{Result, bail};
 use clinch_backup::image::Writer;
 use clinch_backup::{Archive, Manifest, rows};
 use clinch_shard::images::{Fold, Name, Reply, Step};
-use clinch_types::{ActorId, codec, hosted};
+use clinch_types::{ActorId, ShardId, hosted};
 use futures_util::TryStreamExt as _;
-use tempfile::SpooledTempFile;
 
-use super::{Owners, Session, scratch};
-
-/// How often the export of an actor begins.
-const ATTEMPTS: usize = 10;
+use super::Owners;
+use super::file::write_actor;
+use super::session::{ATTEMPTS, Session};
 
 /// An actor to export: the stored names that it may have. If several actors have them, the newest is meant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,34 +47,59 @@ pub(crate) struct LeftOut {
     pub(crate) incomplete: Vec<Name>,
 }
 
-fn add(
-    image: &mut Writer<impl Write>,
-    fold: &mut Fold<SpooledTempFile>,
-    wanted: &Wanted,
-    left_out: &mut LeftOut,
-) -> Result<()> {
-    let found = wanted.0.iter().filter_map(|name| fold.take(name));
-    let Some(actor) = found.max_by_key(|actor| actor.identity.created) else {
-        left_out.missing.push(wanted.0[0].clone());
-        return Ok(());
-    };
-    let Some(state) = fold.state(&actor)? else {
-        left_out.incomplete.push(actor.identity.name);
-        return Ok(());
-    };
-    image.push(&[], &codec::encode(&actor.identity)?)?;
-    Ok(fold.rows(&actor, &state, |key, value| image.push(key, value))?)
+/// An image of actors that is being written.
+pub(crate) struct Export<'a> {
+    image: Writer<&'a mut (dyn Write + Send)>,
+    left_out: LeftOut,
+    /// Whether it lacks an actor, or a part of one, because a file has failed.
+    has_failed: bool,
 }
 
-pub(crate) async fn from_backup(
+impl<'a> Export<'a> {
+    pub(crate) fn new(out: &'a mut (dyn Write + Send)) -> Result<Self> {
+        Ok(Self {
+            image: Writer::new(out)?,
+            left_out: LeftOut::default(),
+            has_failed: false,
+        })
+    }
+
+    pub(super) fn add(&mut self, fold: &Fold, wanted: &Wanted) -> Result<()> {
+        self.has_failed = true;
+        let found = wanted
+            .0
+            .iter()
+            .map(|name| fold.actor(name))
+            .collect::<Result<Vec<_>, _>>()?;
+        match found
+            .into_iter()
+            .flatten()
+            .max_by_key(|actor| actor.identity.created)
+        {
+            None => self.left_out.missing.push(wanted.0[0].clone()),
+            Some(actor) if write_actor(&mut self.image, fold, &actor)? => {}
+            Some(actor) => self.left_out.incomplete.push(actor.identity.name),
+        }
+        self.has_failed = false;
+        Ok(())
+    }
+
+    pub(crate) fn finish(self) -> Result<LeftOut> {
+        anyhow::ensure!(!self.has_failed, "an actor could not be written");
+        self.image.finish()?;
+        Ok(self.left_out)
+    }
+}
+
+/// Applies the writes of some shards of a cut.
+pub(super) async fn fold_cut(
     archive: Archive<'_>,
     cut: &Manifest,
-    wanted: &[Wanted],
-    out: impl Write,
-) -> Result<LeftOut> {
-    let mut fold = Fold::new(scratch(), wanted.iter().flat_map(|wanted| wanted.0.clone()));
-    for (last_record, mut files) in archive.shards(cut) {
-        if fold.begin_shard(Some(last_record))? {
+    is_read: impl Fn(ShardId) -> bool,
+    fold: &mut Fold,
+) -> Result<()> {
+    for (shard, last_record, mut files) in archive.shards(cut) {
+        if is_read(shard) && fold.begin_shard(Some(last_record))? {
             while let Some(writes) = files.try_next().await? {
                 let mut rest = &writes[..];
                 while let Some((key, value)) = rows::next(&mut rest)? {
@@ -86,12 +109,22 @@ pub(crate) async fn from_backup(
             fold.end_shard()?;
         }
     }
-    let (mut image, mut left_out) = (Writer::new(out)?, LeftOut::default());
-    for wanted in wanted {
-        add(&mut image, &mut fold, wanted, &mut left_out)?;
-    }
-    image.finish()?;
-    Ok(left_out)
+    Ok(())
+}
+
+pub(crate) async fn from_backup(
+    archive: Archive<'_>,
+    cut: &Manifest,
+    wanted: &[Wanted],
+    out: &mut (dyn Write + Send),
+) -> Result<LeftOut> {
+    let (mut fold, mut export) = (
+        Fold::of_names(wanted.iter().flat_map(|wanted| &wanted.0)),
+        Export::new(out)?,
+    );
+    fold_cut(archive, cut, |_| true, &mut fold).await?;
+    wanted.iter().try_for_each(|wanted| export.add(&fold, wanted))?;
+    export.finish()
 }
 
 /// Fails for an actor of which more than `bytes_max` must be read.
@@ -99,26 +132,25 @@ pub(crate) async fn live(
     owners: &dyn Owners,
     wanted: &[Wanted],
     bytes_max: usize,
-    out: impl Write,
+    out: &mut (dyn Write + Send),
 ) -> Result<LeftOut> {
-    let (mut image, mut left_out) = (Writer::new(out)?, LeftOut::default());
+    let mut export = Export::new(out)?;
     for wanted in wanted {
-        let mut fold = Fold::new(scratch(), wanted.0.clone());
-        for name in &wanted.0 {
-            read(owners, name, bytes_max, &mut fold).await?;
-        }
-        add(&mut image, &mut fold, wanted, &mut left_out)?;
+        export.add(&fold_live(owners, wanted, bytes_max).await?, wanted)?;
     }
-    image.finish()?;
-    Ok(left_out)
+    export.finish()
 }
 
-async fn read(
-    owners: &dyn Owners,
-    name: &Name,
-    bytes_max: usize,
-    fold: &mut Fold<SpooledTempFile>,
-) -> Result<()> {
+/// Reads an actor from the cluster.
+pub(crate) async fn fold_live(owners: &dyn Owners, wanted: &Wanted, bytes_max: usize) -> Result<Fold> {
+    let mut fold = Fold::of_names(&wanted.0);
+    for name in &wanted.0 {
+        read(owners, name, bytes_max, &mut fold).await?;
+    }
+    Ok(fold)
+}
+
+async fn read(owners: &dyn Owners, name: &Name, bytes_max: usize, fold: &mut Fold) -> Result<()> {
     for _ in 0..ATTEMPTS {
         let (session, mut page, mut bytes) = (Session::new(owners, name), 0, 0);
         if session.ask(Step::Watch).await? == Reply::Missing {

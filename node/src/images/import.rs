@@ -6,17 +6,13 @@ use std::collections::BTreeSet;
 use std::io::{Read, Seek};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use clinch_backup::image::Reader;
-use clinch_shard::images::{Identity, Name, Plan, Reply, Step, Summary};
-use clinch_types::{ActorError, ActorId, Key, code, codec, group};
+use clinch_shard::images::{Identity, Name, Plan, Present, Step, Summary};
+use clinch_types::{ActorId, Key, planted};
 
-use super::{Owners, Session, may_pass};
-
-/// Bytes of rows in one request, unless it has only one. Proxies often refuse more than a MiB.
-const PART_BYTES: usize = 512 << 10;
-/// What each row counts beyond its length.
-const ROW_BYTES: usize = 128;
-const CHANGED: &str = "the image has changed while it was read";
+use super::Owners;
+use super::export::{Export, Wanted, fold_live};
+use super::file::{CHANGED, Entries};
+use super::session::{ATTEMPTS, Session};
 
 /// How the actors of an image are imported.
 #[derive(Debug)]
@@ -40,7 +36,11 @@ impl Options {
             Plan {
                 keeps,
                 code: actor.code.unwrap_or_default(),
-                replaces: self.replaces,
+                present: if self.replaces {
+                    Present::Replace
+                } else {
+                    Present::Refuse
+                },
             },
         )
     }
@@ -55,24 +55,16 @@ pub(crate) struct Image<F> {
 impl<F: Read + Seek> Image<F> {
     /// Reads all of a file. The error says what is wrong with it.
     pub(crate) fn open(mut file: F) -> Result<Self> {
-        file.rewind()?;
-        let (mut reader, mut actors) = (Reader::new(&mut file)?, Vec::<Summary>::new());
-        while let Some((key, value)) = reader.row()? {
-            if key.is_empty() {
-                actors.push(Summary::new(
-                    codec::decode(value).context("the name of an actor cannot be read")?,
-                ));
-            } else {
-                let actor = actors
-                    .last_mut()
-                    .context("it has more than actors: use the release that has written it")?;
-                actor.add(key, value).map_err(anyhow::Error::msg)?;
+        let (mut entries, mut actors, mut names) = (Entries::new(&mut file)?, Vec::new(), BTreeSet::new());
+        while let Some(actor) = entries.summary()? {
+            if !actor.identity.is_destroyed() {
+                ensure!(
+                    names.insert(actor.identity.place()),
+                    "it has {} twice",
+                    actor.identity.name
+                );
+                actors.push(actor);
             }
-        }
-        let mut names = BTreeSet::new();
-        for Summary { identity, code, .. } in &actors {
-            ensure!(code.is_some(), "{} has no state", identity.name);
-            ensure!(names.insert(&identity.name), "it has {} twice", identity.name);
         }
         Ok(Self { file, actors })
     }
@@ -86,19 +78,37 @@ impl<F: Read + Seek> Image<F> {
         Ok(())
     }
 
-    /// Stops at the first actor that fails. Those before it are in `done`.
+    /// Stops at the first actor that fails. Those before it are in `done`. `undo` gets each actor that may be replaced, with its last write.
     pub(crate) async fn import(
         &mut self,
         owners: &dyn Owners,
         options: &Options,
+        mut undo: Option<&mut Export<'_>>,
         done: &mut Vec<(Name, ActorId)>,
     ) -> Result<()> {
-        self.file.rewind()?;
-        let mut reader = Reader::new(&mut self.file)?;
-        for actor in &self.actors {
-            let (name, plan) = options.plan(actor);
+        let mut entries = Entries::new(&mut self.file)?;
+        for checked in &self.actors {
+            let mut actor = entries
+                .actor()?
+                .filter(|actor| actor.identity == checked.identity)
+                .context(CHANGED)?;
+            let (name, plan) = options.plan(checked);
             let session = Session::new(owners, &name);
-            let id = send(&session, plan, actor, &mut reader).await;
+            let imported = async {
+                session.ask(Step::Begin(plan)).await?;
+                let rows = session
+                    .stage(std::iter::from_fn(|| entries.row(&mut actor).transpose()))
+                    .await?;
+                ensure!(rows == checked.rows, CHANGED);
+                match &mut undo {
+                    Some(undo) => replace(owners, &session, (&name, rows), undo).await,
+                    None => session
+                        .finish(rows, None)
+                        .await?
+                        .context("the owner does not know the import"),
+                }
+            };
+            let id = imported.await;
             if id.is_err() {
                 session.cancel().await;
             }
@@ -108,39 +118,24 @@ impl<F: Read + Seek> Image<F> {
     }
 }
 
-async fn send(
+/// Exports the present actor after it has stopped, and replaces it by so many staged rows.
+async fn replace(
+    owners: &dyn Owners,
     session: &Session<'_>,
-    plan: Plan,
-    actor: &Summary,
-    reader: &mut Reader<impl Read>,
+    (name, rows): (&Name, u64),
+    undo: &mut Export<'_>,
 ) -> Result<ActorId> {
-    ensure!(
-        reader.row()?.context(CHANGED)?.1 == codec::encode(&actor.identity)?,
-        CHANGED
-    );
-    session.ask(Step::Begin(plan)).await?;
-    let (mut part, mut bytes, mut sent) = (Vec::new(), 0, 0);
-    for number in 0..actor.rows {
-        let (key, value) = reader.row()?.context(CHANGED)?;
-        let size = ROW_BYTES + key.len() + value.len();
-        if bytes + size > PART_BYTES && !part.is_empty() {
-            session.ask(Step::Stage(sent, std::mem::take(&mut part))).await?;
-            (bytes, sent) = (0, number);
+    let wanted = Wanted::exactly(name.clone());
+    for _ in 0..ATTEMPTS {
+        let read = fold_live(owners, &wanted, usize::MAX);
+        let (hold, present) = match planted!("undo-before-stop") {
+            true => session.hold(std::future::ready(read.await)).await?,
+            false => session.hold(read).await?,
+        };
+        if let Some(outcome) = session.finish(rows, Some(hold)).await.transpose() {
+            undo.add(&present, &wanted)?;
+            return outcome;
         }
-        bytes += size;
-        part.push((key.to_vec(), value.to_vec()));
     }
-    session.ask(Step::Stage(sent, part)).await?;
-    match session.ask(Step::Finish(actor.rows)).await {
-        Ok(Reply::Done(id)) => Ok(id),
-        Ok(other) => bail!("the owner has answered the end of an import with {other:?}"),
-        Err(error) if may_pass(&error) => {
-            let message = format!(
-                "the cluster may or may not finish the import of {}: {}",
-                session.name, error.message
-            );
-            Err(ActorError::new(group::GUARD, code::REQUEST_TIMEOUT, message).into())
-        }
-        Err(error) => Err(error.into()),
-    }
+    bail!("{name} is unchanged: its owner has changed {ATTEMPTS} times. Try again")
 }

@@ -15,6 +15,12 @@ use crate::driver::ShardMsg;
 const PIPE_BYTES: usize = 64 << 10;
 
 impl Node {
+    /// The way of a command that runs on this node.
+    #[cfg(feature = "simulate")]
+    pub(crate) fn owners_of_images(&self) -> &dyn crate::images::Owners {
+        &*self.parts.backend
+    }
+
     /// The owner of a shard, as far as the replicas on this node know.
     pub fn owner_of(&self, shard: ShardId) -> Option<NodeId> {
         let owners = self.parts.backend.owners.all();

@@ -407,6 +407,10 @@ fn removed_namespaces(control: &Control) -> Box<dyn Fn(u64) -> Option<RemovedNam
         Some(RemovedNamespaces {
             version: state.version,
             names: state.access.removed.keys().cloned().collect(),
+            imports: state
+                .imports()
+                .map(|(name, import)| (name.to_owned(), import.version))
+                .collect(),
         })
     })
 }

@@ -41,6 +41,7 @@
 mod builder;
 mod fault_test;
 mod faults;
+mod images;
 mod node;
 
 use std::future::Future;

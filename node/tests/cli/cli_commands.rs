@@ -44,6 +44,8 @@ fn every_command_has_help_with_an_example() {
         &["tokens", "ls"],
         &["tokens", "revoke"],
         &["namespaces", "rm"],
+        &["namespaces", "export"],
+        &["namespaces", "import"],
         &["actors", "pause"],
         &["sends", "drop"],
         &["reload"],

@@ -26,6 +26,8 @@ pub use self::sql::Sql;
 #[cfg(feature = "sql")]
 pub(crate) use self::sql::{Migrations, Session};
 pub use self::trial::{TrialError, TrialPages};
+#[cfg(feature = "sql")]
+pub use clinch_sql::files;
 
 /// The SQL of an actor type, as a node runs it.
 pub trait Schema: Send + Sync + 'static {

@@ -258,12 +258,16 @@ impl<'a> Archive<'a> {
         Ok(())
     }
 
-    /// For each shard of a cut: its last record, and its [writes](crate::rows) file by file. A stream that is not polled reads nothing.
-    pub fn shards(self, cut: &'a Manifest) -> Vec<(&'a [u8], impl Stream<Item = Writes> + 'a)> {
+    /// For each shard of a cut: its id, its last record, and its [writes](crate::rows) file by file. A stream that is not polled reads nothing.
+    pub fn shards(
+        self,
+        cut: &'a Manifest,
+    ) -> Vec<(clinch_types::ShardId, &'a [u8], impl Stream<Item = Writes> + 'a)> {
         let mut shards = Vec::new();
         for shard in &cut.shards {
             let files = self.read(&cut.cluster, Vec::from_iter(shard.names()).into_iter(), AHEAD);
             shards.push((
+                shard.shard,
                 &shard.last_record[..],
                 files.map(|(_, file)| file.map(|(writes, _)| writes)),
             ));

@@ -86,6 +86,11 @@ impl Manifest {
         format!("cuts/{number}.json")
     }
 
+    /// The encoded cluster state.
+    pub fn state(&self) -> &[u8] {
+        &self.state
+    }
+
     /// The number of shards.
     pub fn shard_count(&self) -> usize {
         self.shards.len()

@@ -112,9 +112,6 @@ fn of_cluster() -> Vec<Route> {
         row!("POST /cluster/backup/feed", backups::pass_on).binary().audit(IfRefused),
         row!("POST /cluster/restore", backups::pass_on).binary(),
         row!("POST /cluster/restore/fill", backups::pass_on).binary().audit(IfRefused),
-        row!("POST /cluster/images/export", backups::pass_on).binary(),
-        row!("POST /cluster/images/import", backups::pass_on).binary(),
-        row!("POST /cluster/images/step", backups::pass_on).binary().audit(IfRefused),
         row!("POST /cluster/resume", backups::resume),
     ]
 }

@@ -28,6 +28,16 @@ pub struct RouteRequest {
 }
 
 impl RouteRequest {
+    /// The path.
+    pub fn path(&self) -> &str {
+        self.head.uri.path()
+    }
+
+    /// The body.
+    pub fn bytes(&self) -> &[u8] {
+        &self.body
+    }
+
     /// The decoded text for a placeholder of the pattern, counted from 0. `what` names it in an error.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ use crate::audit::{self, Audit};
 use crate::backend::{Backend, BoxFuture};
 use crate::http::body::MANAGER_MAX;
 use crate::http::error::HttpError;
-use crate::http::response::json_of;
+use crate::http::response::{BINARY, json_of, respond};
 use crate::routes::actor::manager::named;
 use crate::routes::parameters::Parameters;
 use crate::scoped::Need;
@@ -27,15 +27,18 @@ type OfActor<B, T> = for<'a> fn(&'a B, &'a RouteRequest, ActorInfo) -> BoxFuture
 type Handler = Box<dyn for<'a> Fn(&'a Gateway, &'a RouteRequest) -> Handled<'a> + Send + Sync>;
 type BackendHandler<B, T> = for<'a> fn(&'a B, &'a RouteRequest) -> BoxFuture<'a, Result<T, ActorError>>;
 
+fn backend_of<B: Backend>(gateway: &Gateway) -> Result<&B, HttpError> {
+    (&*gateway.backend as &dyn Any)
+        .downcast_ref()
+        .ok_or_else(HttpError::internal)
+}
+
 async fn ask_backend<B: Backend, T: Serialize>(
     gateway: &Gateway,
     request: &RouteRequest,
     handler: BackendHandler<B, T>,
 ) -> Result<Response, HttpError> {
-    let backend = (&*gateway.backend as &dyn Any)
-        .downcast_ref()
-        .ok_or_else(HttpError::internal)?;
-    let answer = handler(backend, request).await?;
+    let answer = handler(backend_of(gateway)?, request).await?;
     Ok(json_of(&serde_json::json!(answer)))
 }
 
@@ -101,15 +104,29 @@ impl Route {
         route.open_to(Access::SecretInNamespace).audit(Audit::IfRefused)
     }
 
+    /// As [`Route::of_backend`], for a row whose body and answer are bytes. Unless `is_audited`, only a refusal leaves an audit line.
+    pub fn with_bytes<B: Backend>(
+        name: &'static str,
+        is_audited: bool,
+        handler: BackendHandler<B, bytes::Bytes>,
+    ) -> Self {
+        let route = Self::new(name, move |gateway, request| {
+            Box::pin(async move { Ok(respond(BINARY, handler(backend_of(gateway)?, request).await?)) })
+        });
+        route.binary().audit(if is_audited {
+            Audit::Always
+        } else {
+            Audit::IfRefused
+        })
+    }
+
     /// A row of the backend `B` below `/actors/{actor_id}`. It needs a secret token for the namespace of the actor.
     pub fn of_actor<B: Backend, T: Serialize + 'static>(name: &'static str, handler: OfActor<B, T>) -> Self {
         let route = Self::new(name, move |gateway, request| {
             Box::pin(async move {
                 let actor = named(gateway, request).await?.info;
-                let backend = (&*gateway.backend as &dyn Any)
-                    .downcast_ref()
-                    .ok_or_else(HttpError::internal)?;
-                let answer = handler(backend, request, actor).await?;
+
+                let answer = handler(backend_of(gateway)?, request, actor).await?;
                 Ok(json_of(&serde_json::json!(answer)))
             })
         });

@@ -54,6 +54,19 @@ impl Database {
         self.size
     }
 
+    pub(super) fn has_finished_stage(&self) -> bool {
+        self.stage == Stage::Finished
+    }
+
+    /// All pages are replaced by so many others.
+    pub(super) fn replace(&mut self, size: u32) {
+        *self = Self {
+            head: self.head + 1,
+            size,
+            ..Self::default()
+        };
+    }
+
     /// A page of the last commit in its stored form, also before it is in its place.
     pub(super) fn stored(
         &self,

@@ -17,6 +17,7 @@ mod patches;
 mod record;
 mod snapshot;
 mod sqlite;
+mod stored_database;
 mod supervisor;
 mod upgrade;
 
@@ -26,6 +27,7 @@ pub use self::input::{DEFAULT_POOL, creation_input};
 pub(crate) use self::record::{Fence, Hibernating, Outcome, Place, Record, SocketId};
 pub(crate) use self::snapshot::Snapshot;
 pub(crate) use self::sqlite::Sqlite;
+pub use self::stored_database::HostedDatabase;
 pub(crate) use self::upgrade::{OldData, STATE as OLD_STATE};
 
 /// The group of the errors of storage actors.

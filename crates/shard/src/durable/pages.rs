@@ -68,6 +68,16 @@ impl Head {
         }
     }
 
+    /// The head after all pages are replaced by so many others.
+    pub(crate) fn replaced(self, count: u32) -> Self {
+        Self {
+            count,
+            stored: count,
+            staged: Staged::None,
+            ..self
+        }
+    }
+
     fn is_tidy(&self) -> bool {
         self.staged == Staged::None && self.stored <= self.count
     }

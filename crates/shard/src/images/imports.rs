@@ -9,8 +9,8 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use clinch_types::{ActorId, CallError, Target, WallMs, codec};
-use tokio::time::Instant;
 
+use super::stop::Stop;
 use super::{Identity, Plan};
 use crate::store::commit::Commit;
 use crate::store::keys::{self, KeyHash};
@@ -21,6 +21,11 @@ const STAGE_KEPT: Duration = Duration::from_secs(3600);
 const DONE_KEPT: Duration = Duration::from_secs(600);
 /// Marks that expire in one tick.
 const EXPIRE_MAX: usize = 256;
+
+/// Whether a record is a mark or a staged row. These may have no actor.
+pub(crate) fn is_of_import(key: &[u8]) -> bool {
+    RecordKind::ImportMark.has(key) || RecordKind::Imported.has(key)
+}
 
 /// Whether the batch being filled has room for a step, which may have a whole state.
 pub(crate) fn has_room(commit: &Commit) -> bool {
@@ -58,8 +63,25 @@ pub(crate) struct Mark {
 }
 
 impl Mark {
-    pub(super) fn key(&self) -> Vec<u8> {
-        keys::with_id(RecordKind::ImportMark, self.actor.id, &[])
+    pub(crate) fn key_of(id: ActorId) -> Vec<u8> {
+        keys::with_id(RecordKind::ImportMark, id, &[])
+    }
+
+    pub(crate) fn read(value: Option<Bytes>) -> io::Result<Option<Self>> {
+        value
+            .as_deref()
+            .map(codec::decode)
+            .transpose()
+            .map_err(io::Error::other)
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        &self.actor.name.namespace
+    }
+
+    /// Whether its records are being exchanged.
+    pub(crate) fn is_decided(&self) -> bool {
+        matches!(self.phase, Phase::Clearing | Phase::Placing)
     }
 
     /// The key of a staged row.
@@ -71,14 +93,12 @@ impl Mark {
 /// What an owner does for an import without a further request.
 #[derive(Debug, Clone)]
 pub(crate) enum Task {
-    /// The present actor, if there is one, ends its connections and leaves its runner. Then it is *held*: it falls asleep, and stays so.
-    Stop {
-        since: Instant,
-        present: Option<ActorId>,
-        is_held: bool,
-    },
+    Stop(Stop),
     /// The records after this key are next. The id is that of a decided import.
-    Write { after: Bytes, held: Option<ActorId> },
+    Write {
+        after: Bytes,
+        held: Option<ActorId>,
+    },
 }
 
 /// See the module.
@@ -93,7 +113,15 @@ pub(crate) struct Imports {
 impl Imports {
     pub(crate) fn load(&mut self, commit: &Commit) -> io::Result<()> {
         for (_, value) in commit.scan_all(RecordKind::ImportMark)? {
-            self.track(codec::decode(&value).map_err(io::Error::other)?);
+            let mark: Mark = codec::decode(&value).map_err(io::Error::other)?;
+            // A promotion may have brought a decided import for a key that has an old mark here.
+            if !self
+                .marks
+                .get(&mark.actor.name.hash())
+                .is_some_and(Mark::is_decided)
+            {
+                self.track(mark);
+            }
         }
         Ok(())
     }
@@ -102,7 +130,9 @@ impl Imports {
         let (hash, after) = (mark.actor.name.hash(), Bytes::new());
         let held = (mark.phase != Phase::Dropping).then_some(mark.actor.id);
         match mark.phase {
-            Phase::Staging | Phase::Done => self.tasks.remove(&hash),
+            // Rows may arrive during a hold.
+            Phase::Staging => None,
+            Phase::Done => self.tasks.remove(&hash),
             Phase::Clearing | Phase::Placing | Phase::Dropping => {
                 self.tasks.insert(hash, Task::Write { after, held })
             }
@@ -114,7 +144,11 @@ impl Imports {
     /// Writes a mark, and begins the task of its phase.
     pub(crate) fn store(&mut self, commit: &mut Commit, mut mark: Mark, phase: Phase) {
         mark.phase = phase;
-        commit.put_encoded(mark.key(), codec::encode(&mark), "the mark of an import");
+        commit.put_encoded(
+            Mark::key_of(mark.actor.id),
+            codec::encode(&mark),
+            "the mark of an import",
+        );
         commit.end(ActorId::default());
         self.track(mark);
     }
@@ -122,7 +156,7 @@ impl Imports {
     pub(super) fn remove(&mut self, commit: &mut Commit, hash: KeyHash) {
         self.tasks.remove(&hash);
         if let Some(mark) = self.marks.remove(&hash) {
-            commit.delete(mark.key());
+            commit.delete(Mark::key_of(mark.actor.id));
             commit.end(ActorId::default());
         }
     }
@@ -146,7 +180,7 @@ impl Imports {
     /// Whether an actor must not wake.
     pub(crate) fn holds(&self, id: ActorId) -> bool {
         self.tasks.values().any(|task| match task {
-            Task::Stop { present, is_held, .. } => *is_held && *present == Some(id),
+            Task::Stop(stop) => stop.is_held && stop.present == Some(id),
             Task::Write { held, .. } => *held == Some(id),
         })
     }
@@ -155,7 +189,7 @@ impl Imports {
     pub(crate) fn stops(&self, id: ActorId) -> bool {
         self.tasks
             .values()
-            .any(|task| matches!(task, Task::Stop { present, .. } if *present == Some(id)))
+            .any(|task| matches!(task, Task::Stop(stop) if stop.present == Some(id)))
     }
 
     /// The actor of a call, if its records are being replaced.

@@ -9,24 +9,37 @@
 //! | `fold` | from the writes of a shard to the rows of some actors |
 //! | `summary` | what an image has, for people |
 //! | `export` | reading an actor while it runs |
-//! | `imports`, `stage`, `replace` | the state of the imports, receiving rows, and putting them in place |
+//! | `imports`, `stage`, `stop`, `replace` | the import of an actor: its state, receiving rows, stopping the present actor, the exchange |
+//! | `fill`, `sends` | the import of a namespace, and its sends |
+//! | `records`, `versions` | from rows to records, for both |
+//! | `database` | the rows of an SQL database |
 //! | `hosted` | the state of a TypeScript actor's storage actor |
 //!
-//! Not here: stopping the present actor (`shard::importing`), the file (`clinch-backup`), the commands (`clinch`).
+//! Not here: the life of actors (`shard::importing`), the file (`clinch-backup`), the commands (`clinch`).
 
+mod database;
 pub(crate) mod export;
+pub(crate) mod fill;
 mod fold;
 pub(crate) mod hosted;
 pub(crate) mod imports;
 mod protocol;
+mod records;
 pub(crate) mod replace;
 mod rows;
+mod sends;
 pub(crate) mod stage;
+pub(crate) mod stop;
 mod summary;
+pub(crate) mod versions;
 
-pub use self::fold::{Fold, Folded};
-pub use self::protocol::{Identity, Name, Plan, Reply, Row, Step};
+pub use self::database::{DatabaseRow, DatabaseRows};
+pub use self::fold::{Fold, Folded, Rows};
+pub use self::protocol::{Fill, Identity, Name, Part, Plan, Present, Reply, Row, Step};
+pub use self::rows::is_state;
+pub use self::stop::HOLD_MAX;
 pub use self::summary::Summary;
+pub use self::versions::unused_version;
 
 /// The error of a request that cannot succeed as it is.
 pub(crate) fn refused(why: impl Into<String>) -> clinch_types::CallError {

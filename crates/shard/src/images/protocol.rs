@@ -6,7 +6,7 @@
 use std::fmt;
 
 use bincode::{Decode, Encode};
-use clinch_types::{ActorId, Key, Slot, WallMs, hosted, slot_of};
+use clinch_types::{ActorId, Key, Slot, Version, WallMs, hosted, slot_of};
 
 use crate::store::keys::{ActorRecord, KeyHash};
 
@@ -42,7 +42,8 @@ impl Name {
         slot_of(&self.namespace, &self.actor_type, &self.key)
     }
 
-    pub(crate) fn is_hosted(&self) -> bool {
+    /// Whether it is a TypeScript actor.
+    pub fn is_hosted(&self) -> bool {
         hosted::is_hosted(&self.actor_type)
     }
 }
@@ -70,6 +71,21 @@ pub struct Identity {
     pub created: WallMs,
 }
 
+impl Identity {
+    /// Whether the image has only its sends. Its type and key are not known then.
+    pub fn is_destroyed(&self) -> bool {
+        self.name.actor_type.is_empty()
+    }
+
+    /// Its place in the image of a namespace. Destroyed actors come last, because nothing keeps their sends from leaving.
+    pub fn place(&self) -> (bool, Slot, u128) {
+        match self.is_destroyed() {
+            true => (true, self.id.slot(), u128::from_be_bytes(*self.id.as_bytes())),
+            false => (false, self.name.slot(), self.name.hash().0),
+        }
+    }
+}
+
 /// What an import is to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Plan {
@@ -77,8 +93,19 @@ pub struct Plan {
     pub keeps: Option<(ActorId, WallMs)>,
     /// The code version that has written the state.
     pub code: u32,
-    /// Whether an actor that has the key is replaced.
-    pub replaces: bool,
+    /// What happens if an actor has the key.
+    pub present: Present,
+}
+
+/// What an import does with the actor that has its key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub enum Present {
+    /// The import fails.
+    Refuse,
+    /// It is replaced.
+    Replace,
+    /// The rows are its own, as they were during a hold, with some changes. It keeps its id, and the senders that wait for its queues.
+    Edit,
 }
 
 /// See the module.
@@ -91,6 +118,7 @@ pub enum Step {
     /// Whether an import would be accepted → [`Reply::Ready`].
     Check(Plan),
     /// Begins an import, and ends an earlier one of the key that is not decided → [`Reply::Ready`] or [`Reply::Wait`].
+    /// [`Reply::Missing`] if there is no actor to edit.
     Begin(Plan),
     /// The number of rows before, and the next ones in the order of their keys → [`Reply::Ready`] or [`Reply::Wait`].
     Stage(u64, Vec<Row>),
@@ -98,6 +126,10 @@ pub enum Step {
     Finish(u64),
     /// Ends an export, or an import that is not decided → [`Reply::Ready`].
     Cancel,
+    /// Stops the present actor without replacing it yet, or renews that → [`Reply::Held`], [`Reply::Wait`] or [`Reply::Runs`].
+    Hold,
+    /// As [`Step::Finish`], if the hold with this number still lasts. Otherwise → [`Reply::Missing`].
+    FinishHeld(u64, u128),
 }
 
 /// The answer to a [`Step`].
@@ -109,7 +141,7 @@ pub enum Reply {
     Wait,
     /// A runner has the present actor. Ask it to sleep, and repeat the step.
     Runs,
-    /// The owner has no such actor or export.
+    /// The owner has no such actor, export or hold.
     Missing,
     /// Writes for a [`Fold`](super::Fold). One without a value is a deletion.
     Writes {
@@ -120,4 +152,30 @@ pub enum Reply {
     },
     /// The imported actor has this id, and takes calls.
     Done(ActorId),
+    /// The actor does not change while the hold with this number lasts.
+    Held(u128),
+    /// The version that was asked for.
+    Version(Version),
+}
+
+/// A step of the import of a namespace, for the owner of a slot → [`Reply::Ready`] or [`Reply::Wait`].
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub enum Fill {
+    /// Whether the program has the type of this actor, in at least this code version.
+    Check(Name, u32),
+    /// Writes rows of actors in the slot, for the import with this version.
+    Write(Version, Vec<Part>),
+    /// The highest version of the actors that the shard has deleted → [`Reply::Version`].
+    Highest,
+}
+
+/// Some rows of an actor. Its state is the last row of its last part.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Part {
+    /// The actor.
+    pub actor: Identity,
+    /// The rows.
+    pub rows: Vec<Row>,
+    /// In the part with the state: [`Summary::kv_bytes`](super::Summary::kv_bytes).
+    pub kv_bytes: u64,
 }

@@ -8,6 +8,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use clinch_types::{ActorId, codec, limits};
 
+use super::sends::{self, SendRow};
 use super::{Name, hosted};
 use crate::Provisional;
 use crate::durable::pages;
@@ -18,7 +19,7 @@ use crate::store::records::{self, MessageRecord, Prefix};
 use crate::store::states::{Body, Head};
 
 /// Versions from here on are refused. The numbers of sends have room for twice as much.
-const VERSION_END: u64 = 1 << 51;
+pub(super) const VERSION_END: u64 = 1 << 51;
 /// More than a packed page of SQL has.
 const PAGE_MAX: usize = 8 << 10;
 /// Records that are read at once. Each may have a MiB.
@@ -80,6 +81,11 @@ pub(super) fn next(
     Ok(Vec::new())
 }
 
+/// Whether this is the key of the row that has the state.
+pub fn is_state(row: &[u8]) -> bool {
+    RecordKind::State.has(row)
+}
+
 /// The head in the row of a state, and the state.
 pub(super) fn state_in(value: &[u8]) -> Option<(Head, Bytes)> {
     let head = Head::read(&Bytes::copy_from_slice(value)).ok()?;
@@ -100,13 +106,14 @@ pub(super) fn check(name: &Name, before: &[u8], row: &[u8], value: &[u8]) -> Res
     }
     let (key, rest) = (record_key(row, ActorId::default(), KeyHash(0)), row.len() - 1);
     let is_sound = match kind {
+        _ if name.actor_type.is_empty() && !sends::KINDS.contains(&kind) => false,
         RecordKind::State => state_in(value).is_some_and(|(head, state)| {
             rest == 0
                 && head.version.0 < VERSION_END
                 && state.len() <= limits::STATE_MAX
                 && (!name.is_hosted() || hosted::State::read(&state).is_some())
         }),
-        RecordKind::AwakeMark => rest == 0 && value.len() == 1,
+        RecordKind::AwakeMark | RecordKind::PauseMark => rest == 0 && value.len() == 1,
         // Collections and workflows put a prefix before their keys, so the limits of `c.kv` are not exact here.
         RecordKind::Kv => rest <= 2 * limits::KV_KEY_MAX,
         RecordKind::PageHead => rest == 0 && codec::decode::<pages::Head>(value).is_ok(),
@@ -121,7 +128,7 @@ pub(super) fn check(name: &Name, before: &[u8], row: &[u8], value: &[u8]) -> Res
         RecordKind::KeyedAnswer => KeyedRecord::read(value).is_ok_and(|record| {
             rest == 16 && record.namespace == name.namespace && matches!(record.content, Content::Call { .. })
         }),
-        RecordKind::Send => rest == 8,
+        RecordKind::Send | RecordKind::FailedSend => SendRow::read(row, value).is_some(),
         _ => false,
     };
     match is_sound && (kind == RecordKind::State || value.len() <= limits::STATE_MAX) {

@@ -5,17 +5,20 @@
 use std::io;
 
 use clinch_actor::Error;
-use clinch_types::{ActorError, ActorId, CallError, code, group, hosted};
+use clinch_actor::database::PAGE;
+use clinch_types::{ActorError, ActorId, CallError, code, codec, group, hosted};
 use tokio::time::Instant;
 
 use super::imports::{Imports, Mark, Phase, Task, has_room};
-use super::{Identity, Name, Plan, Reply, Row, refused, rows};
+use super::stop::{HOLD_MAX, Hold, Stop};
+use super::{Identity, Name, Plan, Present, Reply, Row, refused, rows};
 use crate::Context;
+use crate::durable::pages;
 use crate::sends::admin::actor_record;
 use crate::space::Growth;
 use crate::store::commit::Commit;
 use crate::store::keys;
-use crate::store::kinds::RecordKind;
+use crate::store::kinds::{OnImage, RecordKind};
 
 pub(crate) type Answer = Result<Reply, CallError>;
 
@@ -29,6 +32,47 @@ pub(crate) fn key_taken(name: &Name, id: ActorId) -> CallError {
     .with("existing_actor_id", id.to_string())
     .with("key", name.key.to_string())
     .into_call_error("")
+}
+
+/// Checks that this program can run an actor whose state is of this code version.
+pub(super) fn check_type(context: &Context, name: &Name, found: u32) -> Result<(), CallError> {
+    let actor_type = context
+        .registry
+        .get(&name.actor_type)
+        .filter(|_| name.actor_type != hosted::POOLS);
+    match actor_type.map(|actor_type| actor_type.version()) {
+        None => {
+            let message = format!(
+                "node {} has no code for {name}: import it into the program that has its type",
+                context.node
+            );
+            Err(ActorError::new(group::ACTOR, code::NOT_REGISTERED, message).into())
+        }
+        Some(known) if found > known => Err(refused(format!(
+            "the state of {name} is of code version {found}, and the cluster runs version {known}: deploy the newer code first"
+        ))),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Checks that the disks and the limit of the namespace allow these records.
+pub(super) fn check_room(context: &Context, namespace: &str, rows: &[Row]) -> Result<(), CallError> {
+    if !context.room.is_limited(namespace) {
+        return Ok(());
+    }
+    let bytes = rows
+        .iter()
+        .map(|(key, value)| (key.len() + value.len()) as i64)
+        .sum();
+    let growth = Growth {
+        bytes,
+        adds: true,
+        may_be_bookkeeping: false,
+    };
+    context
+        .room
+        .admit(namespace, growth)
+        .map_err(|error| error.into_call_error(""))
 }
 
 /// One step of an import, with the parts of the shard that it needs.
@@ -46,24 +90,11 @@ impl Stage<'_> {
         if !(self.context.has_layout_7)() {
             return refuse("importing an actor needs layout 7: run `clinch set layout 7`".into());
         }
-        let actor_type = self.context.registry.get(&name.actor_type);
-        let Some(actor_type) = actor_type.filter(|_| name.actor_type != hosted::POOLS) else {
-            let message = format!(
-                "node {} has no code for {name}: import it into the program that has its type",
-                self.context.node
-            );
-            return Ok(Err(
-                ActorError::new(group::ACTOR, code::NOT_REGISTERED, message).into()
-            ));
-        };
-        if plan.code > actor_type.version() {
-            let (found, known) = (plan.code, actor_type.version());
-            return refuse(format!(
-                "the state of {name} is of code version {found}, and the cluster runs version {known}: deploy the newer code first"
-            ));
+        if let Err(error) = check_type(self.context, name, plan.code) {
+            return Ok(Err(error));
         }
         let present = self.commit.id_of(name.hash())?;
-        if let Some(present) = present.filter(|_| !plan.replaces) {
+        if let Some(present) = present.filter(|_| plan.present == Present::Refuse) {
             return Ok(Err(key_taken(name, present)));
         }
         let Some((id, _)) = plan.keeps.filter(|(id, _)| Some(*id) != present) else {
@@ -91,9 +122,15 @@ impl Stage<'_> {
         Ok(Ok(Reply::Ready))
     }
 
-    pub(crate) fn begin(&mut self, plan: Plan) -> io::Result<Answer> {
+    pub(crate) fn begin(&mut self, mut plan: Plan) -> io::Result<Answer> {
         if self.mark().is_ok() {
             return Ok(Ok(Reply::Ready));
+        }
+        if plan.present == Present::Edit {
+            let Some(id) = self.commit.id_of(self.name.hash())? else {
+                return Ok(Ok(Reply::Missing));
+            };
+            plan.keeps = actor_record(self.commit, id)?.map(|record| (id, record.created));
         }
         if let Err(error) = self.check(plan)? {
             return Ok(Err(error));
@@ -146,10 +183,7 @@ impl Stage<'_> {
         if before.saturating_add(new.len() as u64) <= mark.rows {
             return Ok(Reply::Ready);
         }
-        if before != mark.rows
-            || mark.phase != Phase::Staging
-            || self.imports.tasks.contains_key(&self.name.hash())
-        {
+        if before != mark.rows || !self.is_open(&mark) {
             return Err(refused(format!(
                 "the import has {} records, and takes none after {before}",
                 mark.rows
@@ -158,30 +192,30 @@ impl Stage<'_> {
         if !has_room(self.commit) {
             return Ok(Reply::Wait);
         }
-        let (mut staged, mut bytes) = (Vec::new(), 0);
+        let (mut staged, mut pages) = (Vec::new(), 0);
         for (key, value) in new {
             let kind = rows::check(self.name, &mark.last, &key, &value).map_err(refused)?;
             mark.rows += 1;
             mark.last.clone_from(&key);
             match kind {
-                RecordKind::Send => continue,
+                _ if kind.on_image() == OnImage::List => continue,
+                RecordKind::PageHead => {
+                    pages = codec::decode::<pages::Head>(&value)
+                        .unwrap_or_default()
+                        .shown()
+                        .count
+                }
                 RecordKind::KeyedAnswer if mark.plan.keeps.is_none() => continue,
                 RecordKind::Kv => mark.kv_bytes += (key.len() - 1 + value.len()) as u64,
                 _ => {}
             }
-            bytes += (key.len() + value.len()) as i64;
+
             staged.push((mark.staged(&key), value));
         }
-        let (room, namespace) = (&self.context.room, &self.name.namespace);
-        if room.is_limited(namespace) {
-            let growth = Growth {
-                bytes,
-                adds: true,
-                may_be_bookkeeping: false,
-            };
-            room.admit(namespace, growth)
-                .map_err(|error| error.into_call_error(""))?;
+        if mark.plan.present == Present::Edit {
+            self.check_database(pages, mark.kv_bytes)?;
         }
+        check_room(self.context, &self.name.namespace, &staged)?;
         for (key, value) in staged {
             self.commit.put(key, value.into());
         }
@@ -190,52 +224,125 @@ impl Stage<'_> {
         Ok(Reply::Ready)
     }
 
-    /// Begins to stop the present actor, or says how far the import is.
-    pub(crate) fn finish(&mut self, rows: u64) -> io::Result<Answer> {
-        let (hash, mark) = match self.mark() {
+    fn check_database(&self, pages: u32, kv_bytes: u64) -> Result<(), CallError> {
+        let Some(actor_type) = self.context.registry.get(&self.name.actor_type) else {
+            return Ok(());
+        };
+        let (bytes, max, remedy) = match self.name.is_hosted() {
+            true => (
+                kv_bytes as usize,
+                actor_type.options().kv_max,
+                "spread the rows over several actors",
+            ),
+            false => (
+                pages as usize * PAGE,
+                actor_type.options().sql_max,
+                "raise `sql_max`",
+            ),
+        };
+        if bytes <= max {
+            return Ok(());
+        }
+        Err(refused(format!(
+            "the database of {} would have {bytes} bytes or more, at most {max} are allowed: {remedy}",
+            self.name
+        )))
+    }
+
+    fn stop(&mut self) -> Option<&mut Stop> {
+        match self.imports.tasks.get_mut(&self.name.hash()) {
+            Some(Task::Stop(stop)) => Some(stop),
+            _ => None,
+        }
+    }
+
+    /// Whether the command has not asked for the decision yet.
+    fn is_open(&mut self, mark: &Mark) -> bool {
+        mark.phase == Phase::Staging && self.stop().is_none_or(|stop| stop.waits())
+    }
+
+    /// Says how far an import with a task is. `new` becomes its task if it has none.
+    fn progress(&mut self, new: Stop) -> Answer {
+        if let Some(error) = self.imports.failures.get(&self.name.hash()) {
+            return Err(error.clone());
+        }
+        Ok(
+            match *self
+                .imports
+                .tasks
+                .entry(self.name.hash())
+                .or_insert(Task::Stop(new))
+            {
+                Task::Stop(Stop {
+                    has_stopped: true,
+                    hold:
+                        Some(Hold {
+                            number,
+                            until: Some(_),
+                        }),
+                    ..
+                }) => Reply::Held(number),
+                Task::Stop(Stop {
+                    present: Some(_),
+                    is_held: false,
+                    ..
+                }) if self.name.is_hosted() => Reply::Runs,
+                _ => Reply::Wait,
+            },
+        )
+    }
+
+    pub(crate) fn hold(&mut self) -> Answer {
+        let (mark, until) = (self.mark()?, Some(Instant::now() + HOLD_MAX));
+        if !self.is_open(&mark) {
+            return Ok(Reply::Missing);
+        }
+        if let Some(Stop { hold: Some(hold), .. }) = self.stop() {
+            hold.until = until;
+        }
+        let number = self.context.rng.u128();
+        self.progress(Stop::new(Some(Hold { number, until })))
+    }
+
+    /// Asks for the decision, or says how far the import is. `held` is the number of the hold that must still last.
+    pub(crate) fn finish(&mut self, rows: u64, held: Option<u128>) -> io::Result<Answer> {
+        let mark = match self.mark() {
             Ok(mark) if mark.phase == Phase::Done => return Ok(Ok(Reply::Done(mark.actor.id))),
-            Ok(mark) => (self.name.hash(), mark),
+            Ok(mark) => mark,
             Err(error) => return Ok(Err(error)),
         };
-        if let Some(error) = self.imports.failures.get(&hash) {
-            return Ok(Err(error.clone()));
-        }
-        Ok(match self.imports.tasks.get(&hash) {
-            Some(Task::Stop {
-                present: Some(_),
-                is_held: false,
-                ..
-            }) if self.name.is_hosted() => Ok(Reply::Runs),
-            Some(_) => Ok(Reply::Wait),
-            None if rows != mark.rows
+        if self.is_open(&mark) {
+            if rows != mark.rows
                 || self
                     .commit
                     .get(&mark.staged(RecordKind::State.prefix()))?
-                    .is_none() =>
+                    .is_none()
             {
-                Err(refused(format!(
+                return Ok(Err(refused(format!(
                     "the import of {} lacks its state or other records",
                     self.name
-                )))
+                ))));
             }
-            None => {
-                let task = Task::Stop {
-                    since: Instant::now(),
-                    present: None,
-                    is_held: false,
-                };
-                self.imports.tasks.insert(hash, task);
-                Ok(Reply::Wait)
+            match self.stop() {
+                Some(Stop {
+                    since,
+                    hold: Some(hold),
+                    ..
+                }) if held == Some(hold.number) => {
+                    (*since, hold.until) = (Instant::now(), None);
+                }
+                None if held.is_none() => {}
+                _ => return Ok(Ok(Reply::Missing)),
             }
-        })
+        }
+        Ok(self.progress(Stop::new(None)))
     }
 
-    pub(crate) fn cancel(&mut self) {
-        if let Ok(mark) = self.mark()
-            && mark.phase == Phase::Staging
-            && !self.imports.tasks.contains_key(&self.name.hash())
-        {
-            self.imports.store(self.commit, mark, Phase::Dropping);
-        }
+    /// Returns the actor that was held.
+    pub(crate) fn cancel(&mut self) -> Option<ActorId> {
+        let mark = self.mark().ok().filter(|mark| self.is_open(mark))?;
+        let held = self.stop().and_then(|stop| stop.present);
+        self.imports.store(self.commit, mark, Phase::Dropping);
+        held
     }
 }

@@ -21,7 +21,9 @@ pub struct Summary {
     pub rows: u64,
     /// The bytes of its rows.
     pub bytes: u64,
-    /// Its sends that had not arrived. An import drops them.
+    /// The bytes of the keys and values in its KV store.
+    pub kv_bytes: u64,
+    /// Its sends that had not arrived. Only the import of a namespace keeps them.
     pub sends: u64,
     /// The number of rows of each part, and a hash of them.
     parts: BTreeMap<&'static str, (u64, u128)>,
@@ -38,6 +40,7 @@ impl Summary {
             code: None,
             rows: 0,
             bytes: 0,
+            kv_bytes: 0,
             sends: 0,
             parts: BTreeMap::new(),
             is_awake: false,
@@ -55,6 +58,9 @@ impl Summary {
         key.clone_into(&mut self.last);
         self.rows += 1;
         self.bytes += (key.len() + value.len()) as u64;
+        if kind == RecordKind::Kv {
+            self.kv_bytes += (key.len() - 1 + value.len()) as u64;
+        }
         match (kind, self.identity.name.is_hosted()) {
             (RecordKind::State, _) => self.add_state(value),
             (RecordKind::Kv, true) => self.count("pages and entries", key, value),

@@ -43,7 +43,7 @@ const EXPIRE: Duration = Duration::from_secs(23 * 3600);
 /// How often the record of a send gets the time at which it had surely not arrived.
 const RENEW: Duration = Duration::from_secs(3600);
 /// Number of low bits in the number of a send that count within its turn.
-const TURN_BITS: u32 = 12;
+pub(crate) const TURN_BITS: u32 = 12;
 
 /// Source and target of sends that must arrive in order.
 pub(crate) type QueueId = (ActorId, u128);

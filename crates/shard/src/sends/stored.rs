@@ -18,7 +18,7 @@ use crate::store::records::{self, SendRecord};
 /// The value of a record [`RecordKind::Send`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct StoredSend {
-    pub(super) record: SendRecord,
+    pub(crate) record: SendRecord,
     /// How often an operator has retried it.
     pub(super) retries: u32,
 }
@@ -26,9 +26,9 @@ pub(crate) struct StoredSend {
 /// The value of a record [`RecordKind::FailedSend`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct FailedRecord {
-    pub(super) at: WallMs,
-    pub(super) error: ActorError,
-    pub(super) send: StoredSend,
+    pub(crate) at: WallMs,
+    pub(crate) error: ActorError,
+    pub(crate) send: StoredSend,
 }
 
 impl StoredSend {
@@ -37,7 +37,7 @@ impl StoredSend {
         ordinary.or_else(|_| codec::decode(bytes))
     }
 
-    fn to_bytes(&self) -> Result<Vec<u8>, CodecError> {
+    pub(crate) fn to_bytes(&self) -> Result<Vec<u8>, CodecError> {
         match self.retries {
             0 => codec::encode(&self.record),
             _ => codec::encode(self),
@@ -66,7 +66,7 @@ impl StoredSend {
 
     /// The name of its queue, whose sends arrive in order. A retry and a notice are alone in theirs: they have an old number, which the
     /// target would refuse after a later one.
-    pub(super) fn queue(&self, number: u64) -> u128 {
+    pub(crate) fn queue(&self, number: u64) -> u128 {
         match &self.record.target {
             _ if self.retries > 0 || self.is_notice() => own_queue(number, self.retries, self.is_notice()),
             Target::Id(id) => queue_by_id(*id),
@@ -107,7 +107,7 @@ pub(super) fn queue_by_key(namespace: &str, name: &str, key: &Key) -> u128 {
 }
 
 /// The session of the requests of a queue.
-pub(super) fn session_of(source: ActorId, queue: u128) -> SessionId {
+pub(crate) fn session_of(source: ActorId, queue: u128) -> SessionId {
     SessionId(hash_128(&[b"outbox", source.as_bytes(), &queue.to_be_bytes()]))
 }
 

@@ -4,27 +4,20 @@
 //! Not here: the records of an import, and exports (`crate::images`).
 
 use std::io;
-use std::time::Duration;
 
 use clinch_types::{ActorError, ActorId, CallError, Grant, Homing, Target, code, codec, group};
-use tokio::time::Instant;
 
 use super::Shard;
 use crate::diagnostics::misreads::Misread;
 use crate::images::imports::{Mark, Phase, Task, has_room};
 use crate::images::replace::Replacer;
-use crate::images::stage::{Answer, Stage, key_taken};
-use crate::images::{Name, Reply, Step, hosted, refused};
+use crate::images::stage::{Answer, Stage};
+use crate::images::stop::Stop;
+use crate::images::{Name, Present, Reply, Step, fill, hosted, refused};
 use crate::runtime::wakes::Cause;
 use crate::store::keys::{self, KeyHash};
 use crate::store::records;
 use crate::{PendingCall, Release, Work};
-
-/// How long the present actor goes on serving while its connections end and its sends arrive, and while its runner stops it.
-const SETTLE_MAX: Duration = Duration::from_secs(2);
-const RUNNER_MAX: Duration = Duration::from_secs(10);
-/// An import fails if the actor has not stopped after so long.
-const STOP_MAX: Duration = Duration::from_secs(60);
 
 impl Shard {
     /// Whether an actor must not wake, because it moves or is replaced.
@@ -46,13 +39,13 @@ impl Shard {
         request: &[u8],
         call: PendingCall,
     ) -> io::Result<()> {
-        let answer = match (target, codec::decode(request)) {
-            (
-                Target::Key {
-                    namespace, name, key, ..
-                },
-                Ok((ticket, step)),
-            ) => {
+        let answer = match target {
+            Target::Id(id) if let Ok(step) = codec::decode(request) => {
+                fill::answer(&mut self.copies(), id.slot(), step)?
+            }
+            Target::Key {
+                namespace, name, key, ..
+            } if let Ok((ticket, step)) = codec::decode(request) => {
                 let name = Name {
                     namespace,
                     actor_type: name,
@@ -85,7 +78,7 @@ impl Shard {
         };
         match step {
             Step::Watch => Ok(match self.commit.id_of(name.hash())? {
-                Some(id) if self.imports.holds(id) => Err(self.importing_error(id)),
+                Some(id) if self.imports.replaced(&Target::Id(id)).is_some() => Err(self.importing_error(id)),
                 Some(id) => self.exports.watch(ticket, id, name.hash()),
                 None => Ok(Reply::Missing),
             }),
@@ -93,9 +86,11 @@ impl Shard {
             Step::Check(plan) => stage.check(plan),
             Step::Begin(plan) => stage.begin(plan),
             Step::Stage(before, rows) => Ok(stage.add(before, rows)),
-            Step::Finish(rows) => stage.finish(rows),
+            Step::Finish(rows) => stage.finish(rows, None),
+            Step::Hold => Ok(stage.hold()),
+            Step::FinishHeld(rows, hold) => stage.finish(rows, Some(hold)),
             Step::Cancel => {
-                stage.cancel();
+                stage.cancel().into_iter().for_each(|id| self.wake_again(id));
                 self.exports.cancel(ticket);
                 Ok(Ok(Reply::Ready))
             }
@@ -134,8 +129,8 @@ impl Shard {
             }
             return Ok(());
         }
-        if let Some(&Task::Stop { since, is_held, .. }) = self.imports.tasks.get(&hash) {
-            self.stop_for_import(mark, since, is_held)?;
+        if let Some(&Task::Stop(stop)) = self.imports.tasks.get(&hash) {
+            self.stop_for_import(mark, stop)?;
         }
         if has_room(&self.commit) && self.replacer().step(hash)? {
             tracing::info!(actor = %id, "an actor was imported");
@@ -148,55 +143,40 @@ impl Shard {
     }
 
     /// Goes on stopping the actor with the key, and decides the import when it has stopped.
-    fn stop_for_import(&mut self, mark: Mark, since: Instant, was_held: bool) -> io::Result<()> {
-        let (name, hash, waited) = (&mark.actor.name, mark.actor.name.hash(), since.elapsed());
+    fn stop_for_import(&mut self, mark: Mark, mut stop: Stop) -> io::Result<()> {
+        let (name, hash) = (&mark.actor.name, mark.actor.name.hash());
         let present = self.actors.with_key(hash).or(self.commit.id_of(hash)?);
-        let failure = match present {
-            Some(id) if !mark.plan.replaces => Some(key_taken(name, id)),
-            Some(id) if self.moves.outgoing.contains_key(&id) => Some(refused(format!(
-                "{name} is moving to another region: try again afterwards"
-            ))),
-            None if self
-                .check_region(&name.namespace, None, (name.slot(), hash), None)?
-                .is_err() =>
-            {
-                Some(refused(format!(
-                    "another region has got the key of {name} meanwhile: try again"
-                )))
-            }
-            _ if waited >= STOP_MAX => Some(refused(format!(
-                "{name} is unchanged: within {STOP_MAX:?}, its turn has not ended, or the records of its destruction were not deleted. Try again"
-            ))),
-            _ => None,
-        };
-        if let Some(error) = failure {
+        let has_lost_hold = stop.has_lost_hold(present);
+        stop.present = present;
+        let is_moving = present.is_some_and(|id| self.moves.outgoing.contains_key(&id));
+        let is_elsewhere = self
+            .check_region(&name.namespace, None, (name.slot(), hash), None)?
+            .is_err();
+        let failure = stop.failure(&mark, is_moving, is_elsewhere);
+        if has_lost_hold || failure.is_some() {
             self.imports.tasks.remove(&hash);
-            self.imports.failures.insert(hash, error);
+            self.imports.failures.extend(failure.map(|error| (hash, error)));
             present.into_iter().for_each(|id| self.wake_again(id));
             return Ok(());
         }
-        if let Some(id) = present {
+        if let Some(id) = present.filter(|_| !stop.has_stopped) {
             self.connections()
                 .close_conns_of(id, "the actor is replaced by an image");
-            let settles = waited < SETTLE_MAX && (self.connections.has(id) || self.outbox.backlogs.has(id));
-            let runs = waited < RUNNER_MAX
-                && name.is_hosted()
+            let is_on_runner = name.is_hosted()
                 && hosted::State::stored(self.commit.store(), id)?.is_some_and(|state| state.is_on_runner());
-            let is_held = was_held || !(settles || runs);
-            self.imports.tasks.insert(
-                hash,
-                Task::Stop {
-                    since,
-                    present,
-                    is_held,
-                },
+            stop.hold_unless(
+                self.connections.has(id) || self.outbox.backlogs.has(id),
+                is_on_runner,
             );
-            if is_held && self.actors.get(&id).is_some_and(|actor| !actor.falls_asleep()) {
+            self.imports.tasks.insert(hash, Task::Stop(stop));
+            if stop.is_held && self.actors.get(&id).is_some_and(|actor| !actor.falls_asleep()) {
                 self.enqueue(id, Work::Sleep);
             }
-            if !is_held || self.actors.contains(&id) {
-                return Ok(());
-            }
+        }
+        stop.has_stopped = present.is_none_or(|id| stop.is_held && !self.actors.contains(&id));
+        self.imports.tasks.insert(hash, Task::Stop(stop));
+        if !stop.has_stopped || stop.waits() {
+            return Ok(());
         }
         // A purge would also delete the imported records.
         if !has_room(&self.commit) || self.commit.get(&keys::purge_mark(mark.actor.id))?.is_some() {
@@ -219,6 +199,9 @@ impl Shard {
         }
         if let Some(deliveries) = self.connections().drop_conns_of(id, true) {
             self.commit.end_with(id, Release::Deliver(deliveries));
+        }
+        if mark.plan.present == Present::Edit {
+            return Ok(());
         }
         for sender in self.queue_waiters.take_of(id) {
             let message = format!("actor {id} was replaced by an image before it dealt with the message");

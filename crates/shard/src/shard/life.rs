@@ -18,6 +18,7 @@ use super::Shard;
 use super::repair::Repair;
 use super::turns::TurnFor;
 use crate::diagnostics::misreads::Misread;
+use crate::images::versions::note_deleted;
 use crate::memory::Pressure;
 use crate::runtime::hooks::start_up;
 use crate::runtime::run::panic_text;
@@ -350,7 +351,12 @@ impl Shard {
         output: Vec<u8>,
     ) {
         let (meta, now) = (self.call_meta(id, version, false), self.context.clock.wall());
-        if let Err(error) = self.calls.keyed.destroyed(&mut self.commit, hash, meta, now) {
+        if let Err(error) = self
+            .calls
+            .keyed
+            .destroyed(&mut self.commit, hash, meta, now)
+            .and_then(|()| note_deleted(&mut self.commit, version))
+        {
             self.commit.unreadable(&error);
         }
         self.delete_single_records(id, hash, OnDestroy::DeleteFirst);

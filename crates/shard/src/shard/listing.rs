@@ -25,6 +25,7 @@ impl Shard {
             reason: format!("the store cannot be read: {error}"),
         };
         match self.serving().not_served(&request.namespace) {
+            Some(_) if self.copies.importing.has(&request.namespace) => {}
             Some(error @ CallError::Unavailable { .. }) => return Err(error),
             // A list cannot follow the namespace to its home.
             Some(_) => {

@@ -108,7 +108,7 @@ record_kinds! {
     CopyMark = b'y',
     /// id: what the copy had of the actor when it was promoted.
     Promoted = b'b',
-    /// Namespace: a mark that its records are being deleted. With a suffix: the mark of a removed namespace.
+    /// Namespace: a mark that its records are being deleted. With a suffix: the mark of a removed or imported namespace.
     DiscardMark = b'x',
     /// Nothing: the slots that splits have given to other shards.
     GivenSlots = b'G',
@@ -116,6 +116,8 @@ record_kinds! {
     ImportMark = b'i',
     /// id, key of a row of an image: its value, until it is in its place.
     Imported = b'j',
+    /// Nothing: the highest version of an imported actor that was deleted.
+    DeletedVersion = b'v',
 }
 
 /// Whose a record is, and where it says so.
@@ -208,7 +210,7 @@ pub(crate) enum OnImage {
     Replace,
     /// An export may need it, but the image has no row for it. An import deletes it, or writes it anew.
     Rebuild,
-    /// The image has it, but the import of an actor drops it. Those of the present actor stay.
+    /// The image has it, for the import of a namespace. That of an actor drops it, and keeps those of the present actor.
     List,
     /// The image lacks it, and those of the present actor stay.
     Keep,
@@ -282,7 +284,9 @@ impl RecordKind {
             Self::Home | Self::MoveInByKey | Self::KeyedAnswer => Owner::Key,
             Self::Answer | Self::Rejection => Owner::Caller,
             Self::Copy => Owner::Original,
-            Self::Crash | Self::CopyMark | Self::DiscardMark | Self::GivenSlots => Owner::Shard,
+            Self::Crash | Self::CopyMark | Self::DiscardMark | Self::DeletedVersion | Self::GivenSlots => {
+                Owner::Shard
+            }
         }
     }
 
@@ -321,6 +325,7 @@ impl RecordKind {
             | Self::KeyedAnswer
             | Self::ImportMark
             | Self::Imported
+            | Self::DeletedVersion
             | Self::GivenSlots => OnDestroy::Keep,
         }
     }
@@ -357,6 +362,7 @@ impl RecordKind {
             | Self::DiscardMark
             | Self::ImportMark
             | Self::Imported
+            | Self::DeletedVersion
             | Self::GivenSlots => OnMove::Keep,
         }
     }
@@ -383,9 +389,9 @@ impl RecordKind {
             | Self::PauseMark
             | Self::Answer
             | Self::KeyedAnswer
+            | Self::ImportMark
+            | Self::Imported
             | Self::EpochOffset => true,
-            // An import does not go on in another region.
-            Self::ImportMark | Self::Imported => false,
             // Clients connect again after a promotion.
             Self::Connection | Self::DisconnectMark | Self::Events => false,
             Self::PurgeMark
@@ -400,6 +406,7 @@ impl RecordKind {
             | Self::CopyMark
             | Self::Promoted
             | Self::DiscardMark
+            | Self::DeletedVersion
             | Self::GivenSlots => false,
         }
     }
@@ -441,6 +448,7 @@ impl RecordKind {
             | Self::Promoted
             | Self::ImportMark
             | Self::Imported
+            | Self::DeletedVersion
             | Self::DiscardMark => true,
             // Copies of other regions are made anew: their marks are positions in the old logs.
             Self::Copy | Self::CopyMark => false,
@@ -486,6 +494,7 @@ impl RecordKind {
             | Self::KeyedAnswer
             | Self::ImportMark
             | Self::Imported
+            | Self::DeletedVersion
             | Self::GivenSlots => OnCompare::Ignore,
         }
     }
@@ -525,6 +534,7 @@ impl RecordKind {
             | Self::MoveInByKey
             | Self::Copy
             | Self::CopyMark
+            | Self::DeletedVersion
             | Self::GivenSlots => OnDiscard::Keep,
             // An import drops its own records.
             Self::ImportMark | Self::Imported => OnDiscard::Keep,
@@ -545,10 +555,8 @@ impl RecordKind {
             | Self::ScheduleRun
             | Self::KeyedAnswer => OnImage::Replace,
             Self::Actor | Self::StatePart | Self::KvSize | Self::ScheduleIndex => OnImage::Rebuild,
-            Self::Send => OnImage::List,
+            Self::Send | Self::FailedSend | Self::PauseMark => OnImage::List,
             Self::Directory
-            | Self::FailedSend
-            | Self::PauseMark
             | Self::Connection
             | Self::DisconnectMark
             | Self::Events
@@ -566,6 +574,7 @@ impl RecordKind {
             | Self::CopyMark
             | Self::Promoted
             | Self::DiscardMark
+            | Self::DeletedVersion
             | Self::GivenSlots
             | Self::ImportMark
             | Self::Imported => OnImage::Keep,
@@ -608,7 +617,9 @@ impl RecordKind {
             | Self::Imported
             | Self::Promoted => OnSplit::FollowSlot,
             Self::Answer => OnSplit::ShareAnswers,
-            Self::Rejection | Self::Crash | Self::CopyMark | Self::DiscardMark => OnSplit::Share,
+            Self::Rejection | Self::Crash | Self::CopyMark | Self::DiscardMark | Self::DeletedVersion => {
+                OnSplit::Share
+            }
             Self::GivenSlots => OnSplit::Keep,
         }
     }

@@ -10,11 +10,11 @@ fn letters(kinds: impl Iterator<Item = RecordKind>) -> String {
 fn record_kinds_keep_their_letters() {
     assert_eq!(
         letters(RecordKind::all()),
-        "AKSsBWVdpqITQHOfzCLEXDkRFPMUJNZYybxGij"
+        "AKSsBWVdpqITQHOfzCLEXDkRFPMUJNZYybxGijv"
     );
     assert_eq!(
         letters(RecordKind::in_key_order()),
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZbdfijkpqsxyz"
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZbdfijkpqsvxyz"
     );
     for kind in RecordKind::all() {
         assert_eq!(RecordKind::of(kind.prefix()), Some(kind));

@@ -197,7 +197,17 @@ impl Engine {
     /// Sets the version of the cluster state that the node of the shard has, and its removed namespaces.
     pub fn know_removed(&self, version: u64, names: &[&str]) {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
-        *self.0.removed.lock() = clinch_shard::RemovedNamespaces { version, names };
+        *self.0.removed.lock() = clinch_shard::RemovedNamespaces {
+            version,
+            names,
+            ..Default::default()
+        };
+    }
+
+    /// As [`Engine::know_removed`], for a state in which the namespace `default` is being imported.
+    pub fn know_import(&self, version: u64, import: clinch_types::Version) {
+        self.know_removed(version, &[]);
+        self.0.removed.lock().imports.insert("default".into(), import);
     }
 
     /// Stops the shard as a node does that ends in order: its actors fall asleep first.

@@ -80,7 +80,9 @@ fn role(kind: RecordKind) -> Role {
         | K::Copy
         | K::Promoted => Role::Bookkeeping,
         K::FailedSend | K::PauseMark | K::ImportMark | K::Imported => Role::Operator,
-        K::Rejection | K::Crash | K::CopyMark | K::DiscardMark | K::GivenSlots => Role::Foreign,
+        K::Rejection | K::Crash | K::CopyMark | K::DiscardMark | K::DeletedVersion | K::GivenSlots => {
+            Role::Foreign
+        }
     }
 }
 

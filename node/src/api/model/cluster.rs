@@ -37,6 +37,9 @@ pub(crate) struct ClusterStatus {
     pub(crate) revoked_clients: Vec<String>,
     /// The namespaces that are being removed.
     pub(crate) removing: Vec<String>,
+    /// Those that are closed for an import.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) importing: Vec<String>,
     pub(crate) cannot_wake: clinch_shard::overview::CannotWake,
     /// Why replicas of this node do not take part yet.
     pub(crate) problem: Option<String>,

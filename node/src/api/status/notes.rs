@@ -99,6 +99,13 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
                 )
             }),
     );
+    notes.extend(cluster.importing.iter().map(|name| {
+        Note::new(
+            format!("namespace {} is closed for its import", cell(name)),
+            "if `clinch namespaces import` was interrupted, run it again",
+        )
+        .notice()
+    }));
     notes.extend(cluster.removing.iter().map(|name| {
         Note::new(
             format!("namespace {} is being removed", cell(name)),

@@ -44,6 +44,7 @@ impl NodeBackend {
             certificates: self.certificates_seen(),
             revoked_clients: state.access.revoked_clients.iter().cloned().collect(),
             removing: state.removing().map(|(name, _)| name.clone()).collect(),
+            importing: state.imports().map(|(name, _)| name.to_owned()).collect(),
             cannot_wake,
             problem: self.raft.doubts().explanation(),
         })

@@ -5,6 +5,7 @@
 pub(crate) mod restore;
 pub(crate) mod setting;
 mod shown;
+pub(crate) mod temporary;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use futures_util::StreamExt as _;
 use ring::rand::SystemRandom;
 use serde_json::{Value, json};
 
+pub(crate) use self::shown::left_out;
 use self::shown::{Shown, cut_json, size};
 use super::commands::status_notes::counted;
 use super::exit::{Failure, Kind, Outcome};
@@ -236,7 +238,7 @@ async fn list(target: &dyn Target, is_all: bool, json: bool) -> Outcome {
 }
 
 fn row(cut: &Manifest) -> Vec<String> {
-    let left_out = Some(shown::left_out(cut).join(", ")).filter(|names| !names.is_empty());
+    let left_out = Some(left_out(cut).join(", ")).filter(|names| !names.is_empty());
     vec![
         cut.number.to_string(),
         time::show(cut.at),

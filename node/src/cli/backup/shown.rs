@@ -113,7 +113,7 @@ impl State {
 }
 
 /// The names of the regions that a cut lacks.
-pub(super) fn left_out(cut: &Manifest) -> Vec<&str> {
+pub(crate) fn left_out(cut: &Manifest) -> Vec<&str> {
     let regions = cut.regions.iter().filter(|region| region.is_left_out);
     regions.map(|region| region.name.as_str()).collect()
 }

@@ -1,6 +1,7 @@
 //! `clinch actors sql`: statements on the SQL database of an actor, and its export as a file of SQLite.
 //!
 //! Invariant: without `--write` the request goes to a route that cannot write. An export replaces its file only when it is complete.
+//! Not here: the import of a file (`cli::images`).
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -30,12 +31,13 @@ const STALLS_MAX: u32 = 200;
 /// How often an export may begin, because the actor has woken again or has changed very much at once.
 const BEGINNINGS_MAX: u32 = 10;
 
-/// Run SQL in the database of an actor, or export the database
+/// Run SQL in the database of an actor, or export or import a file
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  clinch actors sql tenant acme \"SELECT * FROM invoices LIMIT 5\"\n  \
                         clinch actors sql tenant acme --write \"DELETE FROM invoices WHERE city = ?\" --args '[\"Oslo\"]'\n  \
-                        clinch actors sql tenant acme --export acme.db\n\n\
+                        clinch actors sql tenant acme --export acme.db\n  \
+                        clinch actors sql tenant acme --import dump.sql\n\n\
                         Several statements are one transaction. The rows of the last one are printed. With --write, a TypeScript actor \
                         takes only one."
 )]
@@ -54,6 +56,12 @@ pub(crate) struct Args {
     /// Write the database to this file, in place of a statement
     #[arg(long, value_name = "FILE", conflicts_with_all = ["write", "args"])]
     export: Option<PathBuf>,
+    /// Copy the tables of this SQLite file or dump into the database, in place of a statement; an actor that does not exist is created
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["export", "args"])]
+    import: Option<PathBuf>,
+    /// Delete the rows that the actor has in those tables
+    #[arg(long, requires = "import", conflicts_with_all = ["export", "args"])]
+    replace: bool,
     /// The namespace of the actor
     #[arg(long, default_value = "default")]
     namespace: String,
@@ -62,6 +70,9 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
+    if let Some(file) = &args.import {
+        return Box::pin(import(args, file)).await;
+    }
     match (&args.export, &args.rest[..]) {
         (Some(file), key) => export(args, key, file).await,
         (None, [key @ .., sql]) => statement(args, key, sql).await,
@@ -74,7 +85,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 impl Args {
     fn path(&self, key: &[String], what: &str) -> Outcome<String> {
         let (name, namespace) = (percent_encode(&self.name), percent_encode(&self.namespace));
-        let method = if self.write {
+        let method = if what == "execute" {
             "getOrCreate&rvt-runner=default"
         } else {
             "get"
@@ -134,6 +145,40 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
     } else {
         rows_text(&answer)
     })
+}
+
+#[cfg(feature = "sql")]
+async fn import(args: &Args, file: &Path) -> Outcome {
+    let name = clinch_shard::images::Name {
+        namespace: args.namespace.clone(),
+        actor_type: args.name.clone(),
+        key: Key::new(&args.rest).usage()?,
+    };
+    let prepare = async {
+        let (client, read) = (args.common.remote.client()?, json!({ "sql": "SELECT 1" }));
+        let (query, execute) = (args.path(&args.rest, "query")?, args.path(&args.rest, "execute")?);
+        // A query needs no runner, but creates no actor.
+        match client.request(Method::POST, &query, Some(&read)).await {
+            Err(error) if error.is(group::ACTOR, code::NOT_FOUND) => {
+                client.request(Method::POST, &execute, Some(&read)).await?
+            }
+            other => other?,
+        };
+        // Unlike a statement, an export runs the migrations.
+        let step = json!({ "watch": "", "generation": 0, "pages": [] });
+        client
+            .request(Method::POST, &args.path(&args.rest, "export")?, Some(&step))
+            .await?;
+        Ok(())
+    };
+    crate::cli::images::sql::import(name, (file, args.replace), &args.common, prepare).await
+}
+
+#[cfg(not(feature = "sql"))]
+async fn import(_: &Args, _: &Path) -> Outcome {
+    Err(Failure::usage(
+        "--import needs a program with the feature `sql` of the crate clinch",
+    ))
 }
 
 fn rows_text(answer: &SqlRows) -> String {

@@ -13,6 +13,7 @@ use super::status::cell;
 use crate::SystemClock;
 use crate::api::model::{CopyPlace, CopyStatus, NamespaceCreated, NamespaceList};
 use crate::cli::exit::Outcome;
+use crate::cli::images::namespace as images;
 use crate::cli::remote::Common;
 use crate::cli::terminal::print;
 use crate::cli::typed::Ask as _;
@@ -47,6 +48,9 @@ enum NamespacesCommand {
     },
     Limit(super::namespaces_limit::Args),
     Rm(super::namespaces_rm::Args),
+    Export(images::ExportArgs),
+    Import(images::ImportArgs),
+    Open(images::OpenArgs),
     /// Keep a copy of a namespace in another region
     #[command(
         after_help = "The copy is always a little behind. `clinch namespaces copy shop` says how much, and `clinch regions promote` lets it take over. If the actors of the namespace may live in both regions of the cluster, each region keeps a copy of what is in the other one. With more regions, only a namespace with a region of its own can have a copy. Earlier releases cannot open the data directories afterwards.\n\nExamples:\n  clinch namespaces set shop --copy us\n  clinch namespaces set shop --no-copy"
@@ -169,6 +173,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             })
         }
         NamespacesCommand::Limit(args) => super::namespaces_limit::run(args).await,
+        NamespacesCommand::Export(args) => Box::pin(images::export(args)).await,
+        NamespacesCommand::Import(args) => Box::pin(images::import(args)).await,
+        NamespacesCommand::Open(args) => images::open(args).await,
         NamespacesCommand::Rm(args) => super::namespaces_rm::run(args).await,
         NamespacesCommand::Set {
             name,

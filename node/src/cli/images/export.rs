@@ -44,7 +44,7 @@ pub(super) async fn from_backup(
     selection: &Selection,
     backup: &str,
     at: Option<WallMs>,
-    out: impl Write,
+    out: &mut (dyn Write + Send),
 ) -> Outcome {
     let (wanted, source) = (selection.wanted()?, Source::find(backup, at).await?);
     let cut = format!("cut {} of {}", source.cut.number, time::show(source.cut.at));

@@ -12,7 +12,7 @@ use super::{Gateway, PendingWork, actor_json, expect_all, failure};
 use crate::cli::exit::{Failure, Outcome, ResultExt as _};
 use crate::cli::remote::Common;
 use crate::cli::terminal::{print, table};
-use crate::images::export::{self, Wanted};
+use crate::images::export::{self, Export, Wanted};
 use crate::images::import::{Image, Options};
 use crate::images::scratch;
 
@@ -121,7 +121,7 @@ impl How {
             failure(error)
         })?;
         self.work.check(&image.actors)?;
-        let done = import_all(gateway, &mut image, &options).await?;
+        let done = import_all(gateway, &mut image, &options, None).await?;
         print(&if self.common.json {
             json!({ "imported": Vec::from_iter(done.iter().map(|(name, id)| actor_json(name, *id))) })
                 .to_string()
@@ -139,9 +139,10 @@ pub(super) async fn import_all(
     gateway: &Gateway,
     image: &mut Image<impl Read + Seek>,
     options: &Options,
+    undo: Option<&mut Export<'_>>,
 ) -> Outcome<Vec<(Name, ActorId)>> {
     let mut done = Vec::new();
-    match image.import(gateway, options, &mut done).await {
+    match image.import(gateway, options, undo, &mut done).await {
         Ok(()) => Ok(done),
         Err(error) if done.is_empty() => Err(failure(error)),
         Err(error) => {

@@ -1,11 +1,14 @@
-//! `clinch actors export`, `import`, `fork` and `restore`, and what they share.
+//! `clinch actors export`, `import`, `fork`, `restore` and `sql --import`, the same for namespaces, and what they share.
 //!
 //! Not here: reading and sending the records (`crate::images`).
 
 pub(crate) mod export;
 pub(crate) mod import;
+pub(crate) mod namespace;
 pub(crate) mod restore;
 mod selection;
+#[cfg(feature = "sql")]
+pub(crate) mod sql;
 
 use std::path::Path;
 use std::time::Duration;
@@ -75,10 +78,35 @@ fn failure(error: anyhow::Error) -> Failure {
     }
 }
 
-fn listed<T: ToString>(all: &[T]) -> String {
-    let mut named = Vec::from_iter(all.iter().take(NAMED_MAX).map(T::to_string));
-    named.extend((all.len() > NAMED_MAX).then(|| format!("and {} more", all.len() - NAMED_MAX)));
-    visible(&named.join(", ")).into_owned()
+/// The first of many things, and their number.
+#[derive(Default)]
+struct Listed(Vec<String>, usize);
+
+impl Listed {
+    fn push(&mut self, one: impl ToString) {
+        self.1 += 1;
+        self.0.extend((self.1 <= NAMED_MAX).then(|| one.to_string()));
+    }
+
+    fn text(mut self) -> String {
+        self.0
+            .extend((self.1 > NAMED_MAX).then(|| format!("and {} more", self.1 - NAMED_MAX)));
+        visible(&self.0.join(", ")).into_owned()
+    }
+
+    /// Adds an actor if it has work.
+    fn push_work(&mut self, actor: &Summary) {
+        let work = actor.pending_work();
+        if !work.is_empty() {
+            self.push(format!("{} ({})", actor.identity.name, work.join(", ")));
+        }
+    }
+}
+
+fn listed(all: &[impl std::fmt::Display]) -> String {
+    let mut listed = Listed::default();
+    all.iter().for_each(|one| listed.push(one));
+    listed.text()
 }
 
 /// Fails unless an export from `source` has found all actors.
@@ -106,23 +134,26 @@ struct PendingWork {
 impl PendingWork {
     /// Also says which sends are dropped.
     fn check(&self, actors: &[Summary]) -> Outcome {
-        let mut busy = Vec::new();
+        let mut busy = Listed::default();
         for actor in actors {
-            let (name, work) = (&actor.identity.name, actor.pending_work());
-            busy.extend((!work.is_empty()).then(|| format!("{name} ({})", work.join(", "))));
+            busy.push_work(actor);
             if actor.sends > 0 {
                 say(&visible(&format!(
-                    "{name} had sends under way, which are not sent again: {}",
-                    actor.sends
+                    "{} had sends under way, which are not sent again: {}",
+                    actor.identity.name, actor.sends
                 )));
             }
         }
-        if busy.is_empty() || self.run_pending_work {
+        self.allow(busy)
+    }
+
+    fn allow(&self, busy: Listed) -> Outcome {
+        if busy.1 == 0 || self.run_pending_work {
             return Ok(());
         }
         Err(Failure::failed(format!(
             "nothing was changed: work that may have run before would run again in {}. --run-pending-work allows that",
-            listed(&busy)
+            busy.text()
         )))
     }
 }
@@ -133,11 +164,13 @@ fn actor_json(name: &Name, id: ActorId) -> Value {
     json!({ "actor_id": id, "namespace": name.namespace, "name": shown, "key": key })
 }
 
-/// A file that only its owner can read. It gets its name when it is whole and durable, and replaces no other file.
+/// A file that only its owner can read. It gets its name when it is whole and durable.
 struct NewFile<'a> {
     path: &'a Path,
     folder: &'a Path,
     file: NamedTempFile,
+    /// Whether it replaces a file with its name.
+    replaces: bool,
 }
 
 impl<'a> NewFile<'a> {
@@ -148,19 +181,34 @@ impl<'a> NewFile<'a> {
                 path.display()
             )));
         }
+        Ok(Self {
+            replaces: false,
+            ..Self::replace(path)?
+        })
+    }
+
+    fn replace(path: &'a Path) -> Outcome<Self> {
         let folder = path
             .parent()
             .filter(|folder| *folder != Path::new(""))
             .unwrap_or(Path::new("."));
         let file =
             NamedTempFile::new_in(folder).with_context(|| format!("{} cannot be written", path.display()))?;
-        Ok(Self { path, folder, file })
+        Ok(Self {
+            path,
+            folder,
+            file,
+            replaces: true,
+        })
     }
 
     fn keep(self) -> Outcome {
         let keep = || {
             self.file.as_file().sync_all()?;
-            self.file.persist_noclobber(self.path)?;
+            match self.replaces {
+                true => self.file.persist(self.path)?,
+                false => self.file.persist_noclobber(self.path)?,
+            };
             std::fs::File::open(self.folder)?.sync_all()
         };
         Ok(keep().with_context(|| format!("{} cannot be written", self.path.display()))?)

@@ -1,6 +1,7 @@
 //! `clinch actors restore`: an export from a backup, and its import into the running cluster.
 //!
-//! Invariant: no actor changes before an image of all present ones is durable, and the command that imports it is shown.
+//! Invariant: no actor changes before an image of all present ones is durable, and the command that imports it is shown. In the end that file
+//! is replaced by one that has each actor with its last write.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Seek, Write};
@@ -20,7 +21,7 @@ use crate::cli::commands::status_notes::counted;
 use crate::cli::exit::{Failure, Outcome};
 use crate::cli::remote::Common;
 use crate::cli::terminal::{print, say, table};
-use crate::images::export::{self, Wanted};
+use crate::images::export::{self, Export, LeftOut, Wanted};
 use crate::images::import::{Image, Options};
 use crate::images::scratch;
 
@@ -87,16 +88,33 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     if present.values().any(Option::is_some) {
         undo_file.keep()?;
     }
-    let undo = undo_commands(args, &undo_path, &image.actors, &present);
-    if !undo.is_empty() {
-        let text = format!("to undo the restore:\n  {}", undo.join("\n  "));
-        if args.common.json {
-            say(&text)
-        } else {
-            print(&text)?
+    let mut undo = undo_commands(args, &undo_path, &image.actors, &present);
+    show_undo(args, &undo)?;
+    let mut undo_file = NewFile::replace(&undo_path)?;
+    let mut replaced = Export::new(&mut undo_file.file).map_err(failure)?;
+    let done = import_all(&gateway, &mut image, &options, Some(&mut replaced)).await;
+    let replaced = replaced.finish().map_err(failure).and_then(|left_out| {
+        let replaced = present_in(&mut undo_file.file, left_out)?;
+        replaced
+            .values()
+            .any(Option::is_some)
+            .then(|| undo_file.keep())
+            .transpose()?;
+        Ok(replaced)
+    });
+    match replaced.map(|replaced| undo_commands(args, &undo_path, &image.actors, &replaced)) {
+        Ok(last) if done.is_ok() && last != undo => {
+            undo = last;
+            show_undo(args, &undo)?;
         }
+        Ok(_) => {}
+        Err(failed) => say(&format!(
+            "{} lacks the writes that came during the restore: {:#}",
+            undo_path.display(),
+            failed.error
+        )),
     }
-    let done = import_all(&gateway, &mut image, &options).await?;
+    let done = done?;
     print(&if args.common.json {
         let restored = Vec::from_iter(done.iter().map(|(name, id)| actor_json(name, *id)));
         json!({ "restored": restored, "undo": undo }).to_string()
@@ -105,10 +123,20 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     })
 }
 
+fn show_undo(args: &Args, commands: &[String]) -> Outcome {
+    let text = format!("to undo the restore:\n  {}", commands.join("\n  "));
+    match (commands, args.common.json) {
+        ([], _) => {}
+        (_, true) => say(&text),
+        (_, false) => print(&text)?,
+    }
+    Ok(())
+}
+
 async fn export_present(
     gateway: &Gateway,
     actors: &[Summary],
-    mut file: impl Read + Write + Seek,
+    mut file: impl Read + Write + Seek + Send,
 ) -> Outcome<Present> {
     let wanted = Vec::from_iter(
         actors
@@ -118,6 +146,10 @@ async fn export_present(
     let left_out = export::live(gateway, &wanted, usize::MAX, &mut file)
         .await
         .map_err(failure)?;
+    present_in(file, left_out)
+}
+
+fn present_in(file: impl Read + Seek, left_out: LeftOut) -> Outcome<Present> {
     let found = Image::open(file).map_err(failure)?.actors.into_iter();
     let damaged = left_out.incomplete.into_iter().map(|name| (name, None));
     Ok(found
@@ -179,12 +211,8 @@ fn undo_commands(args: &Args, path: &Path, actors: &[Summary], present: &Present
         Vec::from_iter(all.into_iter().map(for_shell)).join(" ")
     };
     let path = Path::new(".").join(path).display().to_string();
-    let mut import = vec!["import", &path, "--replace"];
-    let has_work = present
-        .values()
-        .flatten()
-        .any(|actor| !actor.pending_work().is_empty());
-    import.extend(has_work.then_some("--run-pending-work"));
+    // The work of the replaced actors has not run yet.
+    let import = ["import", &path, "--replace", "--run-pending-work"];
     let import = present.values().any(Option::is_some).then(|| command(&import));
     let new = actors
         .iter()

@@ -1,7 +1,7 @@
 //! [`FaultTest`]: a user's operations and invariant, under faults that are drawn from a seed.
 
 mod client;
-mod images;
+
 mod plan;
 
 use std::ops::Range;

@@ -155,10 +155,12 @@ fn assert_closed_after_restart(nodes: &Nodes, admin: &User, shop: &User) {
 
 /// Checks the audit lines about a token that `admin` has created and revoked.
 fn assert_audited(running: &[Running], admin: &User, shop: &User) {
+    admin.run("actors fork counter a --as b --namespace shop");
     let id = &shop.token[7..23];
     let log = running[0].stderr() + &running[1].stderr();
     let by_admin = format!("who=\"token {}\" from=127.0.0.1", &admin.token[7..23]);
     for line in [
+        format!("{by_admin} what=\"POST /cluster/images/import\" details=\"actor=shop/counter/b\""),
         format!("{by_admin} what=\"PUT /namespaces\" details=\"namespace=shop\" outcome=\"ok\""),
         format!(
             "{by_admin} what=\"POST /cluster/tokens\" details=\"id={id} kind=secret namespace=shop note=web"

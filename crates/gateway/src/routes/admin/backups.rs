@@ -1,4 +1,4 @@
-//! The routes of `clinch backup`, `clinch restore`, images and `clinch resume`. The messages of the first three pass unread.
+//! The routes of `clinch backup`, `clinch restore` and `clinch resume`. The messages of the first two pass unread.
 
 use axum::response::Response;
 use serde_json::json;

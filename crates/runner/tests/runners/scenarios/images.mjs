@@ -1,4 +1,5 @@
-// TypeScript actors that are restored from a backup, and forked.
+// TypeScript actors that are restored from a backup, forked, imported with their namespace, and filled from a dump.
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { assert, unique, until } from "../lib/checks.mjs";
 
@@ -8,7 +9,38 @@ async function backUp(cluster) {
 	return (name, key) => cluster.command("actors", "restore", name, key, "--from", backup, "--undo-to", join(cluster.dir, unique()), "--yes", "--run-pending-work");
 }
 
+/** The namespace `default`, with the keeper and the journey `released`, by RivetKit 3.0.0. It has format 1: never change it. */
+const RELEASED = join(process.env.REPOSITORY, "node/tests/released/typescript.image");
+
 const scenarios = {
+	async "the namespace in an image of a release goes on with its data and its workflow"(t) {
+		const [{ cluster }, { gateway }] = [t, t.cluster];
+		await cluster.command("namespaces", "import", RELEASED, "--run-pending-work");
+		await t.runner(1, { actors: "imported", variables: { SIDE: "new" } });
+		const { rows, state, last } = await gateway.call("keeper", "released", "show");
+		assert.equal([rows, state.split(",")[1], typeof last], [1, "1", "string"]);
+		await cluster.untilSeen("released", "goes on new");
+	},
+
+	async "a dump goes into a running actor, which keeps its state and loses no row"(t) {
+		const [{ cluster }, { gateway }, key] = [t, t.cluster, unique()];
+		await t.runner(1, { actors: "imported" });
+		const dump = join(cluster.dir, key);
+		writeFileSync(dump, "BEGIN; CREATE TABLE cities (name); INSERT INTO cities VALUES ('Oslo'); COMMIT;");
+		const sql = (...words) => cluster.command("actors", "sql", "keeper", key, ...words);
+		await sql("--import", dump);
+		await gateway.call("keeper", key, "fill", 20);
+		const hash = await gateway.call("keeper", key, "hash", 0, 20);
+		let [added, isDone] = [0, false];
+		const load = async () => {
+			for (; !isDone; added++) await gateway.call("keeper", key, "fill", 1);
+		};
+		await Promise.all([load(), sql("--import", dump, "--replace").finally(() => (isDone = true))]);
+		const { rows, state } = await gateway.call("keeper", key, "show");
+		assert.equal([rows, state.split(",").length / 2, await gateway.call("keeper", key, "hash", 0, 20)], [20 + added, 1 + added, hash]);
+		assert.equal(JSON.parse(await sql("--json", "SELECT name FROM cities")).rows, [{ name: "Oslo" }]);
+	},
+
 	async "a restore and a fork have state, rows and entries, also of a destroyed actor"(t) {
 		const [{ cluster }, { gateway }] = [t, t.cluster];
 		await t.runner(1, { actors: "imported" });

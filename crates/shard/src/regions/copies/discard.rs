@@ -15,12 +15,14 @@ use tokio::sync::oneshot;
 use super::PromotedActor;
 use super::state::Copies;
 use crate::Release;
+use crate::images::versions::note_deleted;
 use crate::regions::moves::Moves;
 use crate::store::keyed::KeyedRecord;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::{OnDiscard, RecordKind};
 use crate::store::owners::answered_by;
 use crate::store::records::Prefix;
+use crate::store::states::Head;
 
 /// Records that one step looks at or deletes, and about how many bytes it reads.
 const STEP_MAX: usize = 1024;
@@ -205,6 +207,9 @@ impl Copies<'_> {
                 }
                 left -= rows.len();
                 for (key, value) in rows {
+                    if kind == RecordKind::State {
+                        note_deleted(self.commit, Head::version_in(&value).unwrap_or_default())?;
+                    }
                     if let Some(schedule) = keys::schedule_in_list(&key, &value) {
                         self.commit.delete(schedule);
                     }

@@ -9,6 +9,7 @@
 //! records discarded (`discard`).
 //! Not here: asking for the records (crate `clinch`).
 
+pub(crate) mod closed;
 mod contents;
 mod discard;
 mod lost;
@@ -33,6 +34,7 @@ use bytes::Bytes;
 use clinch_storage::{Batch, GroupReader, Write};
 use clinch_types::{ActorId, ShardId, WallMs, codec};
 
+use crate::images::imports::{Mark, is_of_import};
 use crate::split::slots::given_slots;
 use crate::store::keyed::KeyedRecord;
 use crate::store::keys::{self, ActorRecord};
@@ -233,6 +235,13 @@ impl<'a> CopyFilter<'a> {
         let Some(id) = id.filter(|id| self.wanted.slots.contains(id.slot())) else {
             return Ok(false);
         };
+        if is_of_import(key) {
+            let mark = match value.filter(|_| kind == RecordKind::ImportMark) {
+                Some(mark) => Some(mark.clone()),
+                None => self.reader.get(&Mark::key_of(id))?,
+            };
+            return Ok(Mark::read(mark)?.is_none_or(|mark| self.wanted.namespaces.contains(mark.namespace())));
+        }
         if let (RecordKind::Actor, Some(value)) = (kind, value) {
             let is_wanted = self.is_in_wanted(value)?;
             self.known.insert(id, is_wanted);

@@ -18,6 +18,7 @@ use super::serving::serves;
 use super::state::Copies;
 use super::{CopyMark, CopyPart, PromotedSums, missing_key, store_part};
 use crate::Release;
+use crate::images::imports::{Mark, is_of_import};
 use crate::regions::moves::Moves;
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 use crate::store::kinds::RecordKind;
@@ -178,6 +179,10 @@ impl Copies<'_> {
             let Some(id) = owner_of(inner, value) else {
                 continue;
             };
+            if is_of_import(inner) {
+                self.promote_import(id, &namespaces, inner, value)?;
+                continue;
+            }
             match self.record_to_promote(id)? {
                 Some(record) if !namespaces.contains(&record.namespace) => continue,
                 Some(record) => {
@@ -196,6 +201,27 @@ impl Copies<'_> {
         }
         promoted.store(self.commit)?;
         self.commit.end(ActorId::default());
+        Ok(())
+    }
+
+    /// An import that is decided goes on in this region. The records of any other are deleted. Its mark comes before its rows.
+    fn promote_import(
+        &mut self,
+        id: ActorId,
+        namespaces: &BTreeSet<String>,
+        key: &[u8],
+        value: &Bytes,
+    ) -> io::Result<()> {
+        let own = Mark::read(self.commit.get(&Mark::key_of(id))?)?;
+        let goes_on = match Mark::read(self.commit.get(&copied(&Mark::key_of(id)))?)? {
+            Some(mark) if !namespaces.contains(mark.namespace()) => return Ok(()),
+            Some(mark) => mark.is_decided() && own.is_none(),
+            None => own.is_some_and(|own| own.is_decided()),
+        };
+        if goes_on && self.record_to_promote(id)?.is_some() {
+            self.commit.put(key.to_vec(), value.clone());
+        }
+        self.commit.delete(copied(key));
         Ok(())
     }
 

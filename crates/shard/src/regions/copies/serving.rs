@@ -30,10 +30,17 @@ pub(crate) struct Serving<'a> {
 }
 
 impl Serving<'_> {
-    /// Why this region does not serve the actors of a namespace. It may be removed, or another region has promoted its copy.
+    /// Why this region does not serve the actors of a namespace. It is removed or being imported, or another region has promoted its copy.
     pub(crate) fn not_served(&self, namespace: &str) -> Option<CallError> {
-        if let Some(error) = self.state.removed.refusal(namespace) {
+        if let Some(error) = self.state.removal_of(namespace) {
             return Some(error);
+        }
+        if self.state.importing.has(namespace) {
+            let reason = format!("namespace {namespace:?} is being imported");
+            return Some(CallError::Unavailable {
+                shard: self.context.id,
+                reason,
+            });
         }
         let (known, me) = (&self.state.homes, self.context.region);
         // A copy may be promoted at any moment.
@@ -119,7 +126,11 @@ impl Serving<'_> {
     /// Why this region does not serve an actor whose records are here.
     pub(crate) fn refusal_of(&self, id: ActorId) -> io::Result<Option<CallError>> {
         let homes = &self.state.homes;
-        if homes.pinned.is_empty() && homes.copies.to.is_empty() && self.state.removed.is_empty() {
+        if homes.pinned.is_empty()
+            && homes.copies.to.is_empty()
+            && self.state.removed.is_empty()
+            && self.state.importing.is_empty()
+        {
             return Ok(None);
         }
         let Some(record) = self.commit.get(&keys::record(id))? else {

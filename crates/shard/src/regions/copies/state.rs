@@ -9,8 +9,9 @@ use clinch_types::Homes;
 use tokio::time::Instant;
 
 use super::CopyMark;
+use super::closed::Closed;
 use super::promote::Promotion;
-use super::removed::Removed;
+use super::removed::Importing;
 use super::serving::Serving;
 use super::upkeep::Upkeep;
 use crate::Context;
@@ -29,7 +30,8 @@ pub(crate) struct CopiesState {
     /// The copies that are being promoted.
     pub(super) promotion: Option<Promotion>,
     pub(super) upkeep: Upkeep,
-    pub(crate) removed: Removed,
+    pub(crate) removed: Closed,
+    pub(crate) importing: Importing,
     /// Since when the ownership must begin again, because the actors of the shard have changed.
     pub(super) must_begin_again: Option<Instant>,
 }

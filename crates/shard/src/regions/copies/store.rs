@@ -8,6 +8,7 @@ use bytes::Bytes;
 use clinch_types::{ActorId, ShardId, codec, limit, planted};
 
 use super::{CopyMark, CopyPart, Page};
+use crate::images::imports::{Mark, is_of_import};
 use crate::store::commit::Commit;
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 use crate::store::kinds::RecordKind;
@@ -107,6 +108,9 @@ fn is_copied(
     let Some(id) = owner_of(key, value) else {
         return Ok(false);
     };
+    if is_of_import(key) {
+        return Ok(RecordKind::ImportMark.has(key) || store.get(&copied(&Mark::key_of(id)))?.is_some());
+    }
     if RecordKind::Actor.has(key) {
         new.insert(id);
     }
@@ -136,6 +140,10 @@ fn is_in(
 ) -> io::Result<bool> {
     let id = owner_of(&key[1..], value).filter(|_| !namespaces.is_empty());
     let Some(id) = id else { return Ok(false) };
+    if is_of_import(&key[1..]) {
+        let mark = Mark::read(store.get(&copied(&Mark::key_of(id)))?)?;
+        return Ok(mark.is_some_and(|mark| namespaces.contains(mark.namespace())));
+    }
     let Some(record) = store.get(&copied(&keys::record(id)))? else {
         return Ok(false);
     };

@@ -31,10 +31,7 @@ impl Shard {
                 return Ok(());
             }
         };
-        if let Some(error) = moved
-            .namespace()
-            .and_then(|name| self.copies.removed.refusal(&name))
-        {
+        if let Some(error) = moved.namespace().and_then(|name| self.copies.removal_of(&name)) {
             self.answer(call, Err(error));
             return Ok(());
         }

@@ -109,7 +109,7 @@ impl Shard {
             return self.end_move_call(id, call, refused(format!("actor {id} moves already")));
         }
         let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
-        if let Some(error) = self.copies.removed.refusal(&record.namespace) {
+        if let Some(error) = self.copies.removal_of(&record.namespace) {
             return self.end_move_call(id, call, Err(error));
         }
         let regions = (self.context.regions)();

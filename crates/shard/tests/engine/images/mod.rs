@@ -1,6 +1,9 @@
 //! An actor is exported and imported, while it runs and while its shard changes its owner.
 
-use std::io::Cursor;
+mod holds;
+mod namespace;
+mod promotion;
+
 use std::ops::Bound;
 use std::time::Duration;
 
@@ -9,7 +12,7 @@ use clinch_engine_tests::Engine;
 use clinch_engine_tests::actors::post::{Inbox, Sender};
 use clinch_engine_tests::prelude::*;
 use clinch_engine_tests::socket::{Socket, outgoing, target};
-use clinch_shard::images::{Fold, Identity, Name, Plan, Reply, Row, Step};
+use clinch_shard::images::{Fold, Folded, Identity, Name, Plan, Present, Reply, Row, Step};
 use clinch_types::{ActorId, CallOp, Homing, Key, RegionId, codec};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -95,6 +98,11 @@ async fn ask(engine: &Engine, name: &Name, ticket: u128, step: Step) -> Result<R
     }
 }
 
+fn rows_of(fold: &Fold, actor: &Folded) -> Vec<Row> {
+    let mut rows = fold.rows(actor).unwrap().unwrap();
+    Vec::from_iter(std::iter::from_fn(|| rows.row().unwrap()))
+}
+
 #[derive(Clone)]
 struct Image {
     name: Name,
@@ -104,7 +112,7 @@ struct Image {
 
 impl Image {
     async fn export(engine: &Engine, name: Name, between_pages: impl AsyncFn()) -> Self {
-        let mut fold = Fold::new(Cursor::new(Vec::new()), [name.clone()]);
+        let mut fold = Fold::of_names([&name]);
         fold.begin_shard(None).unwrap();
         ask(engine, &name, 0, Step::Watch).await.unwrap();
         for page in 0.. {
@@ -120,20 +128,15 @@ impl Image {
             between_pages().await;
         }
         fold.end_shard().unwrap();
-        let (actor, mut rows) = (fold.take(&name).unwrap(), Vec::new());
-        let state = fold.state(&actor).unwrap().unwrap();
-        let add = |key: &[u8], value: &[u8]| {
-            rows.push((key.to_vec(), value.to_vec()));
-            Ok(())
-        };
-        fold.rows(&actor, &state, add).unwrap();
+        let actor = fold.actor(&name).unwrap().unwrap();
+        let rows = rows_of(&fold, &actor);
         let Identity { id, created, .. } = actor.identity;
         Self {
             name,
             plan: Plan {
                 keeps: Some((id, created)),
                 code: 0,
-                replaces: true,
+                present: Present::Replace,
             },
             rows,
         }
@@ -159,7 +162,7 @@ impl Image {
 
 /// The book `a` in its third edition, and an image of the second.
 async fn scene() -> (Engine, BookHandle, Image) {
-    let engine = Engine::start(registry());
+    let engine = Engine::start_in(registry(), RegionId(0));
     let book = engine.get::<Book>("a");
     book.print().await.unwrap();
     book.print().idempotency_key("second").await.unwrap();
@@ -254,6 +257,8 @@ async fn imported_actor_sends_with_numbers_that_it_has_not_used() {
     let engine = Engine::start(registry());
     let sender = engine.get::<Sender>("a");
     sender.note(0).await.unwrap();
+    // As after a restore whose owner had its clock years ahead.
+    engine.put_record(b"v", b"\x01\xfd\0\0\0\0\0\0\x02\0");
     let image = Image::export(&engine, name("sender", "a"), async || {}).await;
     for round in 1..=4 {
         sender.send("inbox".into(), 1).await.unwrap();
@@ -264,6 +269,7 @@ async fn imported_actor_sends_with_numbers_that_it_has_not_used() {
         image.import(&engine, round).await.unwrap();
     }
     assert_eq!(engine.get::<Inbox>("inbox").got().await.unwrap(), [1; 4]);
+    assert!(sender.sent().meta().await.unwrap().1.version.0 > 1 << 49);
 }
 
 #[tokio::test(start_paused = true)]
@@ -316,7 +322,7 @@ async fn import_of_wrong_records_changes_nothing_and_its_stage_expires() {
     refuses("not in order", &|image| image.rows.swap(0, 1)).await;
     refuses("lacks its state", &|image| image.rows.retain(|row| row.0 != b"S")).await;
     refuses("code version 9", &|image| image.plan.code = 9).await;
-    refuses("is taken", &|image| image.plan.replaces = false).await;
+    refuses("is taken", &|image| image.plan.present = Present::Refuse).await;
     refuses("does not belong", &|image| image.name = name("book", "b")).await;
     refuses("no code", &|image| image.name = name("other", "a")).await;
     let far = ActorId::new(RegionId(1), image.id().slot(), 1);

@@ -1,6 +1,9 @@
 //! `clinch actors export`, `import`, `restore` and `fork` with a real node.
 //!
-//! `tests/released/actors.image` has format 1: never change it.
+//! The images in `tests/released` have format 1: never change them.
+
+mod namespaces;
+mod sql;
 
 use std::process::Output;
 
@@ -11,7 +14,7 @@ use crate::cli_dev::dev;
 use crate::cli_support::nodes::curl;
 use crate::cli_support::{PATIENCE, Running, clinch, free_base, run_command, text};
 
-const RELEASED: &[u8] = include_bytes!("../released/actors.image");
+const RELEASED: &[u8] = include_bytes!("../../released/actors.image");
 
 /// A node, and the folder in which commands run.
 struct Site {
@@ -31,8 +34,13 @@ impl Site {
         }
     }
 
+    /// If words have blanks, bars separate them.
     fn output(&self, line: &str, code: i32) -> Output {
-        let mut command = clinch(&Vec::from_iter(line.split(' ')));
+        let mut command = clinch(&Vec::from_iter(line.split(if line.contains('|') {
+            '|'
+        } else {
+            ' '
+        })));
         command
             .current_dir(&self.dir)
             .env("CLINCH_ENDPOINT", &self.gateway);
@@ -51,7 +59,11 @@ impl Site {
     }
 
     fn refuses(&self, line: &str, code: i32, why: &str) {
-        let said = text(&self.output(&format!("actors {line}"), code).stderr);
+        self.fails(&format!("actors {line}"), code, why);
+    }
+
+    fn fails(&self, line: &str, code: i32, why: &str) {
+        let said = text(&self.output(line, code).stderr);
         assert!(said.contains(why), "{line}: {said}");
     }
 
@@ -74,7 +86,7 @@ fn commands_of_the_runbook_set_only_the_damaged_actors_back() {
     assert_eq!([("a", 1), ("b/c", 2), ("other", 3)].map(add), [1, 2, 3]);
     site.output("backup --to backup", 0);
     assert_eq!([("a", -5), ("b/c", -5), ("other", 5)].map(add), [-4, -3, 8]);
-    let (page, mut printed) = (include_str!("../../../docs/guide/damaged-data.md"), Vec::new());
+    let (page, mut printed) = (include_str!("../../../../docs/guide/damaged-data.md"), Vec::new());
     for line in page.lines().filter_map(|line| line.strip_prefix("$ clinch ")) {
         let line = line
             .replace('\'', "")

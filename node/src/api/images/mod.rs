@@ -2,14 +2,19 @@
 //!
 //! Invariant: this node keeps nothing between two requests.
 
+mod namespace;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use clinch_client::RoutedCall;
 use clinch_gateway::{Backend as _, RouteRequest};
 use clinch_runner::HostedActor;
-use clinch_shard::images::{Name, Reply};
-use clinch_types::{ActorError, ActorInfo, CallError, Key, code, codec, group, hosted};
+use clinch_shard::images::{Name, Present, Reply, Step};
+use clinch_types::{
+    ActorError, ActorInfo, CallError, CallOp, CreateSpec, Key, Target, code, codec, group, hosted,
+};
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,7 +22,7 @@ use serde_json::{Value, json};
 use super::{NodeBackend, invalid};
 use crate::images::export::{self, Wanted};
 use crate::images::import::{Image, Options};
-use crate::images::{Owners, Request, scratch};
+use crate::images::{Owners, Request, malformed, scratch};
 
 /// Timeout of a step.
 const STEP_MAX: Duration = Duration::from_secs(20);
@@ -27,15 +32,21 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 const FORK_MAX: usize = 8 << 20;
 
 /// The answer to a message of a command.
-pub(super) async fn answer(node: &NodeBackend, path: String, message: Bytes) -> Result<Bytes, ActorError> {
-    let request = codec::decode::<Request>(&message)
+pub(super) async fn answer(node: &NodeBackend, http: &RouteRequest) -> Result<Bytes, ActorError> {
+    let request = codec::decode::<Request>(http.bytes())
         .ok()
-        .filter(|request| request.path() == path);
+        .filter(|request| request.path() == http.path());
     let request = request.ok_or_else(|| {
         invalid(
             "this route takes only the messages of `clinch actors`, of the release that the nodes run".into(),
         )
     })?;
+    match &request {
+        Request::Actor { name, .. } => http.audit(format!("actor={name}")),
+        Request::Close(closing) => http.audit(format!("closed={}", closing.namespace)),
+        Request::Open(namespace, _) => http.audit(format!("opened={namespace}")),
+        Request::Fill(..) => {}
+    }
     let reply = codec::encode(&node.send(&request).await?);
     Ok(reply.map_err(|error| invalid(error.to_string()))?.into())
 }
@@ -56,17 +67,46 @@ impl Owners for NodeBackend {
 
 async fn pass_on(node: &NodeBackend, request: &Request) -> Result<Reply, CallError> {
     node.until_formed(STEP_MAX).await?;
+    match request {
+        Request::Actor { name, ticket, step } => ask_owner(node, name, *ticket, step).await,
+        Request::Close(closing) => namespace::close(node, closing).await,
+        Request::Fill(id, step) => namespace::fill(node, *id, step).await,
+        Request::Open(name, version) => namespace::open(node, name, *version).await,
+    }
+}
+
+async fn ask_owner(node: &NodeBackend, name: &Name, ticket: u128, step: &Step) -> Result<Reply, CallError> {
     let Name {
         namespace,
         actor_type,
         key,
-    } = &request.name;
-    if !node.namespaces().contains(namespace) {
+    } = name;
+    if !node.namespace_exists(namespace) {
         let message =
             format!("the cluster has no namespace {namespace:?}: `clinch namespaces create` makes it");
         return Err(ActorError::new(group::NAMESPACE, code::NOT_FOUND, message).into());
     }
-    let reply = request.route(&node.router, STEP_MAX).await?;
+    // A key without an actor gets the region of the id, to which calls by id go. Later steps must leave it there.
+    let create = match step {
+        Step::Check(plan) | Step::Begin(plan) if plan.present != Present::Edit => {
+            let (born, homes) = (plan.keeps.map(|(id, _)| id.region()), node.router.maps().1);
+            let region = born.filter(|born| homes.has_shards_in(*born) && !homes.is_given_up(*born));
+            Some(CreateSpec { input: None, region })
+        }
+        _ => None,
+    };
+    let target = Target::Key {
+        namespace: namespace.clone(),
+        name: actor_type.clone(),
+        key: key.clone(),
+        create,
+    };
+    let request = codec::encode(&(ticket, step)).map_err(malformed)?;
+    let call = RoutedCall {
+        timeout: Some(STEP_MAX),
+        ..RoutedCall::new(target, CallOp::Image { request })
+    };
+    let reply = codec::decode(&Box::pin(node.router.call(call)).await?.output).map_err(malformed)?;
     if reply == Reply::Runs {
         let actor = HostedActor::by_key(namespace, hosted::shown_name(actor_type), key.clone(), None);
         // The owner goes on without a runner that does not answer. The fence keeps that out.
@@ -110,7 +150,7 @@ pub(super) async fn fork(
             work.is_empty() || asked.run_pending_work,
             "the fork would also run the pending work of the actor ({work}): set run_pending_work to allow that"
         );
-        image.import(node, &options, &mut done).await?;
+        image.import(node, &options, None, &mut done).await?;
         let (name, id) = &done[0];
         request.audit(format!("fork={id}"));
         Ok(json!({ "actor_id": id, "key": name.key.to_string(), "dropped_sends": sends }))

@@ -1,0 +1,140 @@
+//! Writes the actors of a namespace that is closed for its import.
+//!
+//! Invariant: a step may be repeated at any time, because no actor of the namespace runs. The ownership that follows the import loads
+//! the records, so nothing here changes what the shard has in memory.
+//! Not here: refusing the calls (`regions::copies`).
+
+use std::io;
+use std::ops::Bound;
+
+use clinch_types::{ActorId, CallError, Slot, Version};
+
+use super::imports::has_room;
+use super::records::{self, Last};
+use super::sends::{self, SendRow};
+use super::stage::{Answer, check_room, check_type, key_taken};
+use super::{Fill, Identity, Name, Part, Reply, refused, rows, versions};
+use crate::regions::copies::Copies;
+use crate::sends::admin::actor_record;
+use crate::store::commit::Commit;
+use crate::store::{keyed, keys};
+
+/// Old records that one step deletes for an actor.
+const CLEAR_MAX: usize = 64;
+
+pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Result<Answer> {
+    let (version, parts) = match step {
+        Fill::Check(name, code) => return Ok(check_type(shard.context, &name, code).map(|()| Reply::Ready)),
+        Fill::Highest => return Ok(Ok(Reply::Version(versions::highest_deleted(shard.commit)?))),
+        Fill::Write(..) if !has_room(shard.commit) => return Ok(Ok(Reply::Wait)),
+        Fill::Write(version, parts) => (version, parts),
+    };
+    for part in parts {
+        if let Err(error) = check(shard, slot, version, &part) {
+            return Ok(Err(error));
+        }
+        match prepare(shard.commit, &part.actor, version)? {
+            Ok(Reply::Ready) => write(shard, part, version)?,
+            other => return Ok(other),
+        }
+    }
+    Ok(Ok(Reply::Ready))
+}
+
+fn check(shard: &mut Copies<'_>, slot: Slot, version: Version, part: &Part) -> Result<(), CallError> {
+    let (Identity { id, name, .. }, context) = (&part.actor, shard.context);
+    if !shard.admit_import(&name.namespace, version) {
+        let reason = format!("its owner knows no such import of namespace {:?}", name.namespace);
+        return Err(CallError::Unavailable {
+            shard: context.id,
+            reason,
+        });
+    }
+    if (id.region(), id.slot(), part.actor.place().1) != (context.region, slot, slot)
+        || version.0 >= rows::VERSION_END
+    {
+        return Err(refused(format!(
+            "the id {id} or the version does not belong to {name}"
+        )));
+    }
+    for (key, value) in &part.rows {
+        rows::check(name, &[], key, value).map_err(refused)?;
+        if SendRow::read(key, value)
+            .is_some_and(|send| send.number >= sends::first_number(Version(sends::VERSIONS)))
+        {
+            return Err(refused(format!("a send of {name} has too high a number")));
+        }
+    }
+    check_room(context, &name.namespace, &part.rows)
+}
+
+/// Before the first rows of an actor: deletes what has outlived its destruction, and names it.
+fn prepare(commit: &mut Commit, actor: &Identity, version: Version) -> io::Result<Answer> {
+    let Identity { id, ref name, .. } = *actor;
+    match (
+        actor_record(commit, id)?.map(Name::of),
+        commit.id_of(name.hash())?,
+    ) {
+        (Some(found), _) if found == *name => return Ok(Ok(Reply::Ready)),
+        (Some(other), _) => return Ok(Err(refused(format!("the id {id} belongs to {other}")))),
+        (None, Some(other)) => return Ok(Err(key_taken(name, other))),
+        (None, None) => {}
+    }
+    let (calls, first) = (
+        keyed::prefix(id.slot(), name.hash()),
+        sends::first_number(version).to_be_bytes(),
+    );
+    let old_sends = sends::KINDS.map(|kind| (keys::with_id(kind, id, &[]), keys::with_id(kind, id, &first)));
+    // A purge would also delete the imported records.
+    let mut must_wait = commit.get(&keys::purge_mark(id))?.is_some();
+    for (start, end) in old_sends
+        .into_iter()
+        .chain([(calls.clone(), keys::end_of(&calls))])
+    {
+        let old = commit.scan(Bound::Included(&start), Bound::Excluded(&end), CLEAR_MAX)?;
+        must_wait |= old.len() == CLEAR_MAX;
+        old.into_iter().for_each(|(key, _)| commit.delete(key.to_vec()));
+    }
+    if must_wait {
+        commit.end(ActorId::default());
+        return Ok(Ok(Reply::Wait));
+    }
+    if !actor.is_destroyed() {
+        records::begin(commit, actor, version);
+    }
+    Ok(Ok(Reply::Ready))
+}
+
+fn write(shard: &mut Copies<'_>, part: Part, version: Version) -> io::Result<()> {
+    let Part {
+        ref actor,
+        rows,
+        kv_bytes,
+    } = part;
+    let (now, hash) = (shard.context.clock.wall(), actor.name.hash());
+    for (mut row, mut value) in rows {
+        if let Some(send) = SendRow::read(&row, &value) {
+            row[1..].copy_from_slice(&(sends::first_number(version) + send.number).to_be_bytes());
+            value = send.imported(now)?;
+        }
+        if rows::is_state(&row) {
+            let version = Version(version.0 + sends::VERSIONS);
+            Last {
+                actor,
+                version,
+                generation: None,
+                kv_bytes,
+            }
+            .write(shard.commit, &value)?;
+        } else {
+            records::put(
+                shard.commit,
+                rows::record_key(&row, actor.id, hash),
+                value.into(),
+                now,
+            )?;
+        }
+    }
+    shard.commit.end(ActorId::default());
+    Ok(())
+}

@@ -1,0 +1,362 @@
+//! Turns the writes of shards into the rows of some actors, in one pass. All that it keeps is in a [`ScratchMap`].
+//!
+//! Invariant: a write in a wanted slot is kept until its actor is known to be another one. The pages of a large first turn come before
+//! the record that names their actor.
+//! Not here: what only a namespace needs (`namespace`).
+
+mod namespace;
+
+use std::collections::BTreeSet;
+use std::io;
+
+use bincode::{Decode, Encode};
+use bytes::Bytes;
+use clinch_storage::ScratchMap;
+use clinch_types::{ActorId, Slot, Version, WallMs, codec, hosted};
+
+use super::{Identity, Name, Row, rows};
+use crate::SlotSet;
+use crate::regions::copies::closed;
+use crate::regions::moves::MovedRecords;
+use crate::split::slots::Given;
+use crate::store::keyed::{self, KeyedRecord};
+use crate::store::keys::{self, ActorRecord};
+use crate::store::kinds::{OnImage, RecordKind};
+use crate::store::states::{self, Head};
+
+/// The first byte of a key in the map. Each comment names the rest of the key, and then the value. A *source* is the number of a shard,
+/// or of an actor that is on its way to one.
+#[derive(Clone, Copy)]
+enum Table {
+    /// Source, id: the identity of a wanted actor.
+    Wanted,
+    /// Source, id: a mark that the actor is not wanted.
+    Other,
+    /// Source, id, key of a row: its value.
+    Rows,
+    /// Source, slot and hash of a name, key of a row: the record of an idempotency key.
+    Keyed,
+    /// Source, id: the records of an actor that comes from another region.
+    Arriving,
+    /// The place of an actor: a [`Folded`].
+    Found,
+    /// Source, id: a mark that the actor has had sends.
+    Senders,
+    /// Session: the number below which its sends have arrived.
+    Arrived,
+}
+
+impl Table {
+    fn key(self, source: u32, parts: &[&[u8]]) -> Vec<u8> {
+        [&[&[self as u8][..], &source.to_be_bytes()], parts]
+            .concat()
+            .concat()
+    }
+}
+
+/// The actors that a [`Fold`] looks for.
+enum Scope {
+    /// By [`keyed_part`].
+    Names(BTreeSet<Vec<u8>>),
+    Namespace(String),
+}
+
+/// An actor that a [`Fold`] has found.
+#[derive(Debug, Encode, Decode)]
+pub struct Folded {
+    /// The actor.
+    pub identity: Identity,
+    version: Version,
+    source: u32,
+}
+
+impl Folded {
+    /// Of several actors with one name, the highest counts: the others are what a lost region or a move has left.
+    fn rank(&self) -> (WallMs, Version) {
+        (self.identity.created, self.version)
+    }
+
+    fn key(&self, row: &[u8]) -> Vec<u8> {
+        Table::Rows.key(self.source, &[self.identity.id.as_bytes(), row])
+    }
+}
+
+/// See the module. All methods fail if a temporary file does, or if a record of a wanted actor cannot be read.
+pub struct Fold {
+    map: ScratchMap,
+    scope: Scope,
+    wanted_slots: SlotSet,
+    highest: Version,
+    /// The source whose writes are read, its wanted slots, and its marks of namespaces that are being deleted or imported.
+    source: u32,
+    slots: SlotSet,
+    discarded: BTreeSet<Vec<u8>>,
+}
+
+/// The prefix of an actor's idempotency keys, without its letter.
+fn keyed_part(name: &Name) -> Vec<u8> {
+    keyed::prefix(name.slot(), name.hash()).split_off(1)
+}
+
+fn place_bytes((is_destroyed, slot, hash): (bool, Slot, u128)) -> Vec<u8> {
+    [
+        &[is_destroyed.into()][..],
+        &slot.0.to_be_bytes(),
+        &hash.to_be_bytes(),
+    ]
+    .concat()
+}
+
+fn decode<T: Decode<()>>(value: &[u8]) -> io::Result<T> {
+    codec::decode(value).map_err(io::Error::other)
+}
+
+impl Fold {
+    /// Looks for the actors with these names.
+    pub fn of_names<'a>(names: impl IntoIterator<Item = &'a Name>) -> Self {
+        let (names, slots) = names
+            .into_iter()
+            .map(|name| (keyed_part(name), name.slot()))
+            .unzip();
+        Self::new(Scope::Names(names), slots)
+    }
+
+    fn new(scope: Scope, wanted_slots: SlotSet) -> Self {
+        Self {
+            map: ScratchMap::default(),
+            scope,
+            wanted_slots,
+            highest: Version(0),
+            source: 0,
+            slots: SlotSet::default(),
+            discarded: BTreeSet::new(),
+        }
+    }
+
+    fn get<T: Decode<()>>(&self, key: &[u8]) -> io::Result<Option<T>> {
+        self.map.get(key)?.as_deref().map(decode).transpose()
+    }
+
+    fn put(&mut self, key: &[u8], value: &impl Encode) -> io::Result<()> {
+        self.map
+            .set(key, Some(&codec::encode(value).map_err(io::Error::other)?))
+    }
+
+    /// Begins a shard. One of a backup has a last record, which names the slots that have left it. Returns whether it has a wanted slot.
+    pub fn begin_shard(&mut self, last_record: Option<&[u8]>) -> io::Result<bool> {
+        let given = last_record
+            .map(decode::<Given>)
+            .transpose()?
+            .unwrap_or_default()
+            .slots;
+        let own = (0..Slot::COUNT).map(Slot).filter(|slot| !given.contains(*slot));
+        self.slots = self.wanted_slots.common(&own.collect());
+        self.source += 1;
+        self.discarded.clear();
+        Ok(!self.slots.is_empty())
+    }
+
+    /// Applies the next write of the shard.
+    pub fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
+        let (kind, source) = (RecordKind::of(key), self.source);
+        if kind == Some(RecordKind::DiscardMark) {
+            self.discarded.remove(key);
+            self.discarded.extend(
+                value
+                    .filter(|mark| !closed::has_ended(mark))
+                    .map(|_| key.to_vec()),
+            );
+        }
+        self.note_sends(key, value)?;
+        // A kind of a later release is kept, so that the check of the rows refuses the actor.
+        let is_read = kind.is_none_or(|kind| kind.on_image() != OnImage::Keep || kind == RecordKind::MoveIn);
+        let Some((actor, row)) = (is_read && self.slots.has(key, &[]))
+            .then(|| rows::split(key))
+            .flatten()
+        else {
+            return Ok(());
+        };
+        let table = match kind {
+            Some(RecordKind::Actor) => return self.name_actor(keys::parse_actor(key)?, value),
+            Some(RecordKind::KeyedAnswer) if self.wants_call(actor, value) => Table::Keyed,
+            Some(RecordKind::KeyedAnswer) => return Ok(()),
+            _ if self.map.get(&Table::Other.key(source, &[actor]))?.is_some() => return Ok(()),
+            Some(RecordKind::MoveIn) => Table::Arriving,
+            _ => Table::Rows,
+        };
+        self.map.set(&table.key(source, &[actor, &row]), value)
+    }
+
+    fn wants_call(&self, actor: &[u8], record: Option<&[u8]>) -> bool {
+        match &self.scope {
+            Scope::Names(names) => names.contains(actor),
+            Scope::Namespace(wanted) => {
+                !matches!(record.map(KeyedRecord::read), Some(Ok(record)) if record.namespace != *wanted)
+            }
+        }
+    }
+
+    fn name_actor(&mut self, id: ActorId, record: Option<&[u8]>) -> io::Result<()> {
+        let [wanted, other] =
+            [Table::Wanted, Table::Other].map(|table| table.key(self.source, &[id.as_bytes()]));
+        let Some(Ok(record)) = record.map(codec::decode::<ActorRecord>) else {
+            return self.map.set(&wanted, None);
+        };
+        let (created, name) = (record.created, Name::of(record));
+        let is_wanted = match &self.scope {
+            Scope::Names(names) => names.contains(&keyed_part(&name)),
+            Scope::Namespace(wanted) => name.namespace == *wanted && name.actor_type != hosted::POOLS,
+        };
+        match is_wanted {
+            true => self.put(&wanted, &Identity { id, name, created }),
+            false => self.map.set(&other, Some(&[])),
+        }
+    }
+
+    /// All writes of the shard are applied.
+    pub fn end_shard(&mut self) -> io::Result<()> {
+        if let Scope::Namespace(name) = &self.scope
+            && self
+                .discarded
+                .iter()
+                .any(|mark| mark.starts_with(&keys::discarded(&format!("{name} "))))
+        {
+            return Err(io::Error::other(format!(
+                "namespace {name:?} was being removed or imported at this cut: choose another one"
+            )));
+        }
+        self.collect(true)?;
+        // An actor between two regions may be nowhere else.
+        let (arriving, mut after) = (Table::Arriving.key(self.source, &[]), Vec::new());
+        while let Some((key, value)) = self.map.next(&arriving, &after)? {
+            let moved: MovedRecords = decode(&value)?;
+            self.source += 1;
+            for (key, value) in &moved.rows {
+                self.apply(key, Some(value))?;
+            }
+            for (request, answer) in &moved.answers {
+                self.apply(
+                    &keys::dedup(*request),
+                    Some(&codec::encode(answer).map_err(io::Error::other)?),
+                )?;
+            }
+            self.collect(false)?;
+            after = key;
+        }
+        Ok(())
+    }
+
+    fn collect(&mut self, wins_ties: bool) -> io::Result<()> {
+        let (source, mut after) = (self.source, Vec::new());
+        while let Some((id, identity)) = self.map.next(&Table::Wanted.key(source, &[]), &after)? {
+            after = id;
+            let mut new = Folded {
+                identity: decode(&identity)?,
+                version: Version(0),
+                source,
+            };
+            let is_whole = !self
+                .discarded
+                .contains(&keys::discarded(&new.identity.name.namespace));
+            let Some(state) = self
+                .map
+                .get(&new.key(RecordKind::State.prefix()))?
+                .filter(|_| is_whole)
+            else {
+                continue;
+            };
+            new.version = Head::version_in(&state.into())?;
+            self.highest = self.highest.max(new.version);
+            if self
+                .actor(&new.identity.name)?
+                .is_none_or(|old| (new.rank(), wins_ties) > (old.rank(), false))
+            {
+                self.found(&new)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn found(&mut self, actor: &Folded) -> io::Result<()> {
+        self.put(
+            &Table::Found.key(0, &[&place_bytes(actor.identity.place())]),
+            actor,
+        )
+    }
+
+    /// The actor with a name, if a shard has it.
+    pub fn actor(&self, name: &Name) -> io::Result<Option<Folded>> {
+        self.get(&Table::Found.key(0, &[&place_bytes((false, name.slot(), name.hash().0))]))
+    }
+
+    /// The row of an actor's state, which has no patches.
+    fn state(&self, actor: &Folded) -> io::Result<Option<Vec<u8>>> {
+        let Some(head) = self.map.get(&actor.key(RecordKind::State.prefix()))? else {
+            return Ok(None);
+        };
+        let head = Head::read(&head.into()).map_err(io::Error::other)?;
+        let (mut parts, mut after) = (Vec::<Bytes>::new(), Vec::new());
+        while let Some((number, part)) = self
+            .map
+            .next(&actor.key(RecordKind::StatePart.prefix()), &after)?
+        {
+            parts.push(part.into());
+            after = number;
+        }
+        let state = states::join(head.body, &parts);
+        Ok(state.map(|state| Head::whole(head.version, head.code, state).write()))
+    }
+
+    /// The rows of an actor, in order. `None` if its state is damaged, or an import was replacing it.
+    pub fn rows(&self, actor: &Folded) -> io::Result<Option<Rows<'_>>> {
+        let state = self.state(actor)?;
+        if state.is_none() && !actor.identity.is_destroyed() {
+            return Ok(None);
+        }
+        let prefixes = [
+            actor.key(&[]),
+            Table::Keyed.key(actor.source, &[&keyed_part(&actor.identity.name)]),
+        ];
+        let next = [
+            self.map.next(&prefixes[0], &[])?,
+            self.map.next(&prefixes[1], &[])?,
+        ];
+        Ok(Some(Rows {
+            map: &self.map,
+            state,
+            prefixes,
+            next,
+        }))
+    }
+}
+
+/// The rows of an actor: those under its id, merged with those under its name.
+pub struct Rows<'a> {
+    map: &'a ScratchMap,
+    /// `None` for a destroyed actor, of which only the sends count.
+    state: Option<Vec<u8>>,
+    prefixes: [Vec<u8>; 2],
+    next: [Option<Row>; 2],
+}
+
+impl Rows<'_> {
+    /// The next row.
+    pub fn row(&mut self) -> io::Result<Option<Row>> {
+        loop {
+            let [by_id, by_name] = &self.next;
+            let first = usize::from(by_id.is_none() || (by_name.is_some() && by_name < by_id));
+            let Some((key, value)) = self.next[first].take() else {
+                return Ok(None);
+            };
+            self.next[first] = self.map.next(&self.prefixes[first], &key)?;
+            match (RecordKind::of(&key), &mut self.state) {
+                (Some(RecordKind::State), Some(state)) => return Ok(Some((key, std::mem::take(state)))),
+                (Some(kind), _) if kind.on_image() == OnImage::Rebuild => {}
+                (Some(RecordKind::Send | RecordKind::FailedSend), _) | (_, Some(_)) => {
+                    return Ok(Some((key, value)));
+                }
+                (_, None) => {}
+            }
+        }
+    }
+}

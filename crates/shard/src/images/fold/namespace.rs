@@ -1,0 +1,139 @@
+//! Folds all actors of a namespace, with the sends that had not arrived at the cut.
+//!
+//! Invariant: an answer counts even if a later write deletes it, because its send has still arrived.
+
+use std::io;
+
+use clinch_types::{ActorId, Key, Slot, Target, Version, WallMs, planted};
+
+use super::{Fold, Folded, Scope, Table, decode, place_bytes};
+use crate::images::sends::{self, SendRow};
+use crate::images::{Identity, Name};
+use crate::store::kinds::RecordKind;
+
+impl Fold {
+    /// Looks for all actors of a namespace.
+    pub fn of_namespace(namespace: &str) -> Self {
+        Self::new(
+            Scope::Namespace(namespace.to_owned()),
+            (0..Slot::COUNT).map(Slot).collect(),
+        )
+    }
+
+    /// Notes which actors have sends, and which sends have arrived.
+    pub(super) fn note_sends(&mut self, key: &[u8], value: Option<&[u8]>) -> io::Result<()> {
+        let (Scope::Namespace(_), Some(value)) = (&self.scope, value) else {
+            return Ok(());
+        };
+        if let Some((session, below)) = sends::arrived_below(key, value) {
+            let key = Table::Arrived.key(0, &[&session.0.to_be_bytes()]);
+            if self.get(&key)? < Some(below) {
+                self.put(&key, &below)?;
+            }
+        } else if sends::KINDS.iter().any(|kind| kind.has(key)) && self.slots.has(key, &[]) {
+            self.map
+                .set(&Table::Senders.key(self.source, &[&key[1..17]]), Some(&[]))?;
+        }
+        Ok(())
+    }
+
+    /// All shards have ended. Returns the highest version of an actor.
+    pub fn end_namespace(&mut self) -> io::Result<Version> {
+        let Scope::Namespace(namespace) = &self.scope else {
+            return Ok(self.highest);
+        };
+        let nameless = Name {
+            namespace: namespace.clone(),
+            actor_type: String::new(),
+            key: Key::default(),
+        };
+        for source in 1..=self.source {
+            let mut after = Vec::new();
+            while let Some((id, _)) = self.map.next(&Table::Senders.key(source, &[]), &after)? {
+                after = id;
+                if self.map.get(&Table::Other.key(source, &[&after]))?.is_some() {
+                    continue;
+                }
+                let id = ActorId::from_bytes(after[..].try_into().map_err(io::Error::other)?)
+                    .map_err(io::Error::other)?;
+                let destroyed = || Identity {
+                    id,
+                    name: nameless.clone(),
+                    created: WallMs(0),
+                };
+                let identity = self
+                    .get(&Table::Wanted.key(source, &[&after]))?
+                    .unwrap_or_else(destroyed);
+                let sender = Folded {
+                    identity,
+                    version: Version(0),
+                    source,
+                };
+                if self.renumber(&sender)? > 0 && sender.identity.is_destroyed() {
+                    self.found(&sender)?;
+                }
+            }
+        }
+        Ok(self.highest)
+    }
+
+    /// Numbers the sends that the image keeps from 0, and deletes the others. Returns how many numbers it has used.
+    fn renumber(&mut self, sender: &Folded) -> io::Result<u64> {
+        let (mut after, mut kept) = (Vec::new(), 0_u64);
+        loop {
+            let next = |kind: RecordKind| self.map.next(&sender.key(kind.prefix()), &after);
+            let next = [next(sends::KINDS[0])?, next(sends::KINDS[1])?];
+            let Some((number, _)) = next.iter().flatten().min() else {
+                return Ok(kept);
+            };
+            let mut is_kept = false;
+            for (kind, found) in sends::KINDS.into_iter().zip(&next) {
+                let Some((_, value)) = found.as_ref().filter(|(other, _)| other == number) else {
+                    continue;
+                };
+                let row = [kind.prefix(), number].concat();
+                self.map.set(&sender.key(&row), None)?;
+                // The check of the image names a send that cannot be read.
+                if SendRow::read(&row, value).map_or(Ok(true), |send| self.keeps(&sender.identity, &send))? {
+                    self.map.set(
+                        &sender.key(&[kind.prefix(), &kept.to_be_bytes()].concat()),
+                        Some(value),
+                    )?;
+                    is_kept = true;
+                }
+            }
+            (after, kept) = (number.clone(), kept + u64::from(is_kept));
+        }
+    }
+
+    fn keeps(&self, sender: &Identity, send: &SendRow) -> io::Result<bool> {
+        if let Some(session) = send
+            .session(sender.id)
+            .filter(|_| !planted!("export-repeats-sends"))
+            && self.get(&Table::Arrived.key(0, &[&session.0.to_be_bytes()]))? > Some(send.number)
+        {
+            return Ok(false);
+        }
+        // Only the target tells the namespace of a destroyed actor.
+        match send.target() {
+            _ if !sender.is_destroyed() => Ok(true),
+            Target::Key { namespace, .. } => Ok(*namespace == sender.name.namespace),
+            Target::Id(id) => (1..=self.source).try_fold(false, |is_known, source| {
+                Ok(is_known
+                    || self
+                        .map
+                        .get(&Table::Wanted.key(source, &[id.as_bytes()]))?
+                        .is_some())
+            }),
+        }
+    }
+
+    /// The actor after this one, or the first, in the order of [`Identity::place`].
+    pub fn next_actor(&self, after: Option<&Folded>) -> io::Result<Option<Folded>> {
+        let after = after
+            .map(|actor| place_bytes(actor.identity.place()))
+            .unwrap_or_default();
+        let next = self.map.next(&Table::Found.key(0, &[]), &after)?;
+        next.map(|(_, actor)| decode(&actor)).transpose()
+    }
+}

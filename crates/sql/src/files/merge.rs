@@ -1,0 +1,228 @@
+//! Copies tables from one database to another.
+//!
+//! Invariant: a table that the target has keeps its definition, indexes and triggers, which belong to the actor's migrations. The tables
+//! of Clinch and RivetKit are not touched.
+
+use std::path::Path;
+
+use rusqlite::limits::Limit;
+use rusqlite::types::ToSqlOutput;
+use rusqlite::{Connection, OptionalExtension as _};
+
+use super::{Source, failed};
+use crate::{Error, PAGE, VALUE_MAX};
+
+/// What a merge has done.
+#[derive(Debug, Default)]
+pub struct Merged {
+    /// The copied tables, each with the number of its rows.
+    pub tables: Vec<(String, u64)>,
+    /// The new tables whose foreign keys do not hold. SQLite does not enforce them by default.
+    pub with_broken_keys: Vec<String>,
+}
+
+/// An entry of a schema.
+pub(super) struct Object {
+    /// `virtual`, `shadow`, `table`, `view`, `index` or `trigger`. A shadow table has the data of a virtual one.
+    kind: String,
+    name: String,
+    /// The table or view of an index or trigger. Otherwise the name again.
+    table: String,
+    sql: String,
+    has_rowid: bool,
+}
+
+/// The objects of users, in an order in which they can be created.
+pub(super) fn objects(sqlite: &Connection) -> Result<Vec<Object>, Error> {
+    let mut query = sqlite.prepare(
+        r"SELECT coalesce(t.type, s.type) AS kind, s.name, s.tbl_name, s.sql, coalesce(NOT t.wr, 0)
+          FROM sqlite_schema s LEFT JOIN pragma_table_list t ON s.type = 'table' AND t.schema = 'main' AND t.name = s.name
+          WHERE s.sql IS NOT NULL AND NOT (s.tbl_name LIKE 'sqlite\_%' ESCAPE '\' OR s.tbl_name LIKE '\_clinch\_%' ESCAPE '\'
+            OR s.tbl_name LIKE '\_rivet\_%' ESCAPE '\')
+          ORDER BY instr('table virtual shadow view index trigger', kind), s.rowid",
+    )?;
+    let all = query.query_map((), |row| {
+        let (kind, name, table, sql, has_rowid) = row.try_into()?;
+        Ok(Object {
+            kind,
+            name,
+            table,
+            sql,
+            has_rowid,
+        })
+    })?;
+    Ok(all.collect::<Result<_, _>>()?)
+}
+
+fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+impl Object {
+    fn has_rows(&self) -> bool {
+        matches!(&*self.kind, "table" | "shadow")
+    }
+
+    fn is_table(&self) -> bool {
+        self.has_rows() || self.kind == "virtual"
+    }
+
+    /// The object with its kind and name.
+    fn among<'a>(&self, others: &'a [Self]) -> Option<&'a Self> {
+        others
+            .iter()
+            .find(|other| other.kind == self.kind && other.name.eq_ignore_ascii_case(&self.name))
+    }
+
+    fn blame<T>(&self, result: Result<T, impl Into<Error>>) -> Result<T, Error> {
+        let kind = if self.is_table() { "table" } else { &self.kind };
+        result.map_err(|error| failed(format!("{kind} {:?}: {}", self.name, error.into())))
+    }
+
+    /// Runs a statement that ends with its name.
+    fn run(&self, sqlite: &Connection, start: &str) -> Result<(), Error> {
+        self.blame(sqlite.execute_batch(&format!("{start} {}", quoted(&self.name))))
+    }
+
+    fn create(&self, sqlite: &Connection) -> Result<(), Error> {
+        self.blame(sqlite.execute(&self.sql, ())).map(drop)
+    }
+}
+
+impl Source {
+    /// Copies all tables into the database in a file, which may be empty. Without `replaces`, those that it has must have no rows.
+    ///
+    /// # Errors
+    /// Names the table that does not fit. The file is of no use then.
+    pub fn merge_into(&self, file: &Path, replaces: bool) -> Result<Merged, Error> {
+        let target = Connection::open(file)?;
+        target.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_MAX as i32)?;
+        if file.metadata().map_err(failed)?.len() == 0 {
+            target.execute_batch(&format!("PRAGMA page_size = {PAGE}; PRAGMA auto_vacuum = FULL"))?;
+        }
+        target.execute_batch(
+            "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF; BEGIN",
+        )?;
+        let (new, old, mut merged) = (objects(&self.0)?, objects(&target)?, Merged::default());
+        let were_broken = with_broken_keys(&target, &old);
+        // The source has the effects of its own triggers already.
+        let paused = Vec::from_iter(
+            old.iter()
+                .filter(|object| object.kind == "trigger" && object.among(&new).is_some()),
+        );
+        paused
+            .iter()
+            .try_for_each(|trigger| trigger.run(&target, "DROP TRIGGER"))?;
+        for table in new.iter().filter(|object| object.is_table()) {
+            let has_rows = || {
+                target
+                    .prepare(&format!("SELECT 1 FROM {}", quoted(&table.name)))?
+                    .exists(())
+            };
+            match table.among(&old) {
+                _ if table.kind == "shadow" => {}
+                None => table.create(&target)?,
+                Some(_) if replaces || !table.blame(has_rows())? => {}
+                Some(_) => {
+                    return Err(failed(format!(
+                        "table {:?} of the actor has rows: --replace deletes them",
+                        table.name
+                    )));
+                }
+            }
+        }
+        let tables = || new.iter().filter(|object| object.has_rows());
+        tables().try_for_each(|table| table.run(&target, "DELETE FROM"))?;
+        for table in tables() {
+            let has_rowid = table.has_rowid && table.among(&old).is_none_or(|own| own.has_rowid);
+            let rows = table.blame(self.copy_rows(&target, &table.name, has_rowid))?;
+            merged
+                .tables
+                .extend((table.kind == "table").then(|| (table.name.clone(), rows)));
+        }
+        let is_old = |table: &str| old.iter().any(|other| other.table.eq_ignore_ascii_case(table));
+        let added = new
+            .iter()
+            .filter(|object| !object.is_table() && !is_old(&object.table));
+        paused
+            .into_iter()
+            .chain(added)
+            .try_for_each(|object| object.create(&target))?;
+        merged.with_broken_keys = with_broken_keys(&target, &objects(&target)?);
+        merged
+            .with_broken_keys
+            .retain(|table| !were_broken.contains(table));
+        if let Some(table) = merged.with_broken_keys.iter().find(|table| is_old(table)) {
+            return Err(failed(format!(
+                "a row of table {table:?} would have no parent for its foreign key"
+            )));
+        }
+        target.execute_batch("COMMIT")?;
+        Ok(merged)
+    }
+
+    /// Returns their number.
+    fn copy_rows(&self, target: &Connection, table: &str, has_rowid: bool) -> Result<u64, Error> {
+        let mut names = self
+            .0
+            .prepare("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 0")?;
+        let mut columns = Vec::from_iter(has_rowid.then(|| "_rowid_".to_owned()));
+        for name in names.query_map([table], |row| row.get::<_, String>(0))? {
+            columns.push(quoted(&name?));
+        }
+        let (list, places) = (columns.join(", "), vec!["?"; columns.len()].join(", "));
+        let mut select = self
+            .0
+            .prepare(&format!("SELECT {list} FROM main.{}", quoted(table)))?;
+        let mut insert = target.prepare(&format!(
+            "INSERT OR ABORT INTO {} ({list}) VALUES ({places})",
+            quoted(table)
+        ))?;
+        let (mut rows, mut count) = (select.raw_query(), 0);
+        while let Some(row) = rows.next()? {
+            for column in 0..columns.len() {
+                insert.raw_bind_parameter(column + 1, ToSqlOutput::Borrowed(row.get_ref(column)?))?;
+            }
+            count += insert.raw_execute()? as u64;
+        }
+        // `AUTOINCREMENT` must not give out the ids of deleted rows either.
+        if let (Some(Some(theirs)), Some(own)) = (sequence(&self.0, table)?, sequence(target, table)?) {
+            let statement = match own {
+                Some(_) => "UPDATE sqlite_sequence SET seq = max(seq, ?2) WHERE name = ?1 COLLATE NOCASE",
+                None => "INSERT INTO sqlite_sequence VALUES (?1, ?2)",
+            };
+            target.execute(statement, (table, theirs))?;
+        }
+        Ok(count)
+    }
+}
+
+/// The highest id that a table has had, if it has had one. `None` in a database without `AUTOINCREMENT`.
+fn sequence(sqlite: &Connection, table: &str) -> rusqlite::Result<Option<Option<i64>>> {
+    let read = || {
+        sqlite
+            .query_row(
+                "SELECT seq FROM sqlite_sequence WHERE name = ? COLLATE NOCASE",
+                [table],
+                |row| row.get(0),
+            )
+            .optional()
+    };
+    sqlite
+        .table_exists(None, "sqlite_sequence")?
+        .then(read)
+        .transpose()
+}
+
+/// The tables that have a row without a parent, or a foreign key that SQLite cannot check.
+fn with_broken_keys(sqlite: &Connection, objects: &[Object]) -> Vec<String> {
+    let is_broken = |table: &str| {
+        sqlite
+            .prepare("SELECT 1 FROM pragma_foreign_key_check(?)")?
+            .exists([table])
+    };
+    let broken = objects
+        .iter()
+        .filter(|object| object.kind == "table" && is_broken(&object.name).unwrap_or(true));
+    broken.map(|table| table.name.clone()).collect()
+}

@@ -1,0 +1,69 @@
+//! Copies the tables of an SQLite file or a dump into a file that has the database of an actor. Only commands use this, never a node.
+//!
+//! Invariant: the source is only read, and a dump reaches no file but its own temporary database.
+
+mod dump;
+mod merge;
+
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+
+use rusqlite::{Connection, OpenFlags};
+
+pub use self::merge::Merged;
+use crate::Error;
+
+const MAGIC: &[u8] = b"SQLite format 3\0";
+
+/// A database whose tables can be copied.
+pub struct Source(Connection);
+
+impl Source {
+    /// Opens and checks a database, or runs a dump in a temporary one.
+    ///
+    /// # Errors
+    /// When the file is neither, is damaged or cut off, or has no tables.
+    pub fn open(path: &Path) -> Result<Self, Error> {
+        let mut file = BufReader::new(File::open(path).map_err(failed)?);
+        let sqlite = match file.fill_buf().map_err(failed)?.starts_with(MAGIC) {
+            true => {
+                let path = std::path::absolute(path).map_err(failed)?;
+                Connection::open_with_flags(
+                    path,
+                    OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX,
+                )?
+            }
+            false => dump::run(file)?,
+        };
+        // Another program may write to the file meanwhile.
+        sqlite.execute_batch("BEGIN")?;
+        match sqlite.query_row("PRAGMA quick_check(1)", (), |row| row.get::<_, String>(0)) {
+            Ok(result) if result == "ok" => {}
+            problem => {
+                return Err(failed(format!(
+                    "it is damaged: {}",
+                    problem.unwrap_or_else(|error| error.to_string())
+                )));
+            }
+        }
+        let page: i64 = sqlite.query_row("PRAGMA page_size", (), |row| row.get(0))?;
+        if sqlite.is_readonly("main")?
+            && !path
+                .metadata()
+                .map_err(failed)?
+                .len()
+                .is_multiple_of(page.unsigned_abs())
+        {
+            return Err(failed("it is cut off"));
+        }
+        match merge::objects(&sqlite)?.is_empty() {
+            true => Err(failed("it has no tables")),
+            false => Ok(Self(sqlite)),
+        }
+    }
+}
+
+fn failed(why: impl ToString) -> Error {
+    Error::Failed(why.to_string())
+}

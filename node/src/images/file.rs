@@ -1,0 +1,124 @@
+//! What the rows of an image file mean.
+//!
+//! Each actor begins with a row that has an empty key and its [`Identity`]. The image of a namespace has a [`Header`] before the first one.
+//! Invariant: each row that an [`Entries`] returns was decoded.
+
+use std::io::{Read, Seek, Write};
+
+use anyhow::{Context as _, Result, ensure};
+use bincode::{Decode, Encode};
+use clinch_backup::image::{Reader, Writer};
+use clinch_shard::images::{Fold, Folded, Identity, Row, Summary};
+use clinch_types::{Version, WallMs, codec};
+
+const HEADER: &[u8] = b"namespace";
+
+pub(super) const CHANGED: &str = "the image has changed while it was read";
+
+/// The first row in the image of a namespace.
+#[derive(Debug, Clone, Encode, Decode)]
+pub(crate) struct Header {
+    pub(crate) namespace: String,
+    /// The time of its cut.
+    pub(crate) at: WallMs,
+    /// The highest version of its actors.
+    pub(super) highest: Version,
+}
+
+impl Header {
+    pub(super) fn write(&self, image: &mut Writer<impl Write>) -> Result<()> {
+        Ok(image.push(HEADER, &codec::encode(self)?)?)
+    }
+}
+
+/// Adds an actor to an image. Returns `false` if its state is damaged, or an import was replacing it.
+pub(super) fn write_actor(image: &mut Writer<impl Write>, fold: &Fold, actor: &Folded) -> Result<bool> {
+    let Some(mut rows) = fold.rows(actor)? else {
+        return Ok(false);
+    };
+    image.push(&[], &codec::encode(&actor.identity)?)?;
+    while let Some((key, value)) = rows.row()? {
+        image.push(&key, &value)?;
+    }
+    Ok(true)
+}
+
+/// Reads an image actor by actor. An error says what is wrong with the file.
+pub(super) struct Entries<R> {
+    reader: Reader<R>,
+    next: Option<Row>,
+    pub(super) header: Option<Header>,
+}
+
+impl<R: Read + Seek> Entries<R> {
+    pub(super) fn new(mut file: R) -> Result<Self> {
+        file.rewind()?;
+        let mut entries = Self {
+            reader: Reader::new(file)?,
+            next: None,
+            header: None,
+        };
+        entries.advance()?;
+        if let Some((_, header)) = entries.take(|key| key == HEADER)? {
+            entries.header =
+                Some(codec::decode(&header).context("the name of its namespace cannot be read")?);
+        }
+        Ok(entries)
+    }
+
+    fn advance(&mut self) -> Result<Option<Row>> {
+        let next = self
+            .reader
+            .row()?
+            .map(|(key, value)| (key.to_vec(), value.to_vec()));
+        Ok(std::mem::replace(&mut self.next, next))
+    }
+
+    fn take(&mut self, fits: impl Fn(&[u8]) -> bool) -> Result<Option<Row>> {
+        match &self.next {
+            Some((key, _)) if fits(key) => self.advance(),
+            _ => Ok(None),
+        }
+    }
+
+    /// Begins the next actor.
+    pub(super) fn actor(&mut self) -> Result<Option<Summary>> {
+        let Some((key, value)) = self.take(|_| true)? else {
+            return Ok(None);
+        };
+        ensure!(
+            key.is_empty(),
+            "it has more than actors: use the release that has written it"
+        );
+        let identity: Identity = codec::decode(&value).context("the name of an actor cannot be read")?;
+        Ok(Some(Summary::new(identity)))
+    }
+
+    /// The next row of that actor.
+    pub(super) fn row(&mut self, actor: &mut Summary) -> Result<Option<Row>> {
+        let row = self.take(|key| !key.is_empty())?;
+        match &row {
+            Some((key, value)) => actor.add(key, value).map_err(anyhow::Error::msg)?,
+            None => ensure!(
+                actor.code.is_some() || actor.identity.is_destroyed(),
+                "{} has no state",
+                actor.identity.name
+            ),
+        }
+        Ok(row)
+    }
+
+    /// Reads the next actor to its end.
+    pub(super) fn summary(&mut self) -> Result<Option<Summary>> {
+        let mut actor = self.actor()?;
+        while let Some(actor) = &mut actor
+            && self.row(actor)?.is_some()
+        {}
+        Ok(actor)
+    }
+
+    /// At the end, it stands for the whole file.
+    pub(super) fn checksum(&self) -> u128 {
+        self.reader.checksum()
+    }
+}

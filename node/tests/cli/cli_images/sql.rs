@@ -1,0 +1,106 @@
+//! `clinch actors sql --import`.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::*;
+
+const DUMP: &str = "\u{feff}PRAGMA foreign_keys=OFF;\r\nBEGIN TRANSACTION;\r
+DROP TABLE IF EXISTS [my \"notes\"];
+CREATE TABLE [my \"notes\"] (id INTEGER PRIMARY KEY AUTOINCREMENT, text TEXT, size AS (length(text)));
+CREATE VIRTUAL TABLE words USING fts5(text);
+CREATE TRIGGER noted AFTER INSERT ON [my \"notes\"] BEGIN
+  INSERT INTO words VALUES (new.text);
+END;
+INSERT INTO [my \"notes\"] VALUES (1, 'one;
+two'), (7, 'gone'); -- A comment;
+DELETE FROM [my \"notes\"] WHERE id = 7;
+CREATE VIEW sizes AS SELECT id, size FROM [my \"notes\"];
+COMMIT;
+VACUUM";
+
+impl Site {
+    fn value(&self, key: &str, sql: &str) -> Value {
+        let output = self.output(&format!("actors|sql|tenant|{key}|--write|--json|{sql}"), 0);
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()["rows"][0]["v"].clone()
+    }
+}
+
+#[test]
+fn dump_goes_into_an_actor_that_loses_no_write_and_its_export_into_another() {
+    let (site, is_done) = (Site::new(), AtomicBool::new(false));
+    site.write("dump", DUMP);
+    let (folder, gateway) = (site.dir.path(), &site.gateway);
+    let added = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let url = format!("{gateway}/gateway/tenant/action/add?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key=a");
+            let add = |_: &u32| !is_done.load(Ordering::Relaxed) && curl(&[&url, "-d", r#"{"args":["Oslo"]}"#]).0 == 200;
+            (0..2000).take_while(add).count()
+        });
+        for _ in 0..3 {
+            site.json("sql tenant a --import dump --replace");
+        }
+        is_done.store(true, Ordering::Relaxed);
+        writer.join().unwrap()
+    });
+    assert!(added > 0);
+    site.refuses("sql tenant a --import dump", 1, "--replace");
+    site.json("sql tenant a --export a.db");
+    let other = rusqlite::Connection::open(folder.join("a.db")).unwrap();
+    other
+        .execute_batch(
+            "PRAGMA page_size = 1024; VACUUM; PRAGMA journal_mode = WAL; CREATE TABLE late AS SELECT 5 AS v",
+        )
+        .unwrap();
+    site.json("sql tenant b --import a.db");
+    assert_eq!(site.value("b", "SELECT v FROM late"), 5);
+    for key in ["a", "b"] {
+        assert_eq!(site.json(&format!("call tenant {key} count")), added);
+        assert_eq!(
+            site.value(
+                key,
+                "INSERT INTO [my \"notes\"] (text) VALUES ('two') RETURNING id AS v"
+            ),
+            8
+        );
+        assert_eq!(site.value(key, "SELECT count(*) AS v FROM words('two')"), 2);
+        assert_eq!(site.value(key, "SELECT sum(size) AS v FROM sizes"), 11);
+        assert_eq!(
+            site.value(key, "SELECT integrity_check AS v FROM pragma_integrity_check"),
+            "ok"
+        );
+    }
+}
+
+#[test]
+fn file_that_is_damaged_or_does_not_fit_changes_nothing() {
+    let site = Site::new();
+    site.value("a", "INSERT INTO invoices (id) VALUES (1); CREATE TABLE lines (invoice REFERENCES invoices); INSERT INTO lines VALUES (1)");
+    site.json("sql tenant a --export a.db");
+    let database = std::fs::read(site.dir.path().join("a.db")).unwrap();
+    for (bytes, why) in [
+        (&database[..5000], "it is damaged"),
+        (DUMP.split("COMMIT").next().unwrap().as_bytes(), "it is cut off"),
+        (b"", "it has no tables"),
+        (b"\xff\xfeC\0R\0", "save it as UTF-8"),
+        (
+            b"CREATE TABLE t (v);\n\nINSERT INTO t VALUES (;\n",
+            "from line 3 on",
+        ),
+        (b"ATTACH 'other' || '.db' AS other;", "cannot use other files"),
+        (b"VACUUM INTO 'other.db';", "cannot use other files"),
+        (
+            b"CREATE TABLE t (v); CREATE TABLE invoices (colour);",
+            "no column named colour",
+        ),
+        (b"CREATE TABLE invoices (id);", "\"lines\" would have no parent"),
+    ] {
+        site.write("bad", bytes);
+        site.refuses("sql tenant a --import bad --replace", 1, why);
+    }
+    site.refuses("sql counter a --import a.db", 1, "no SQL database");
+    site.json("sql tenant a --export a.db");
+    assert!(
+        std::fs::read(site.dir.path().join("a.db")).unwrap() == database
+            && !site.dir.path().join("other.db").exists()
+    );
+}
