@@ -3,6 +3,7 @@
 //! Every action returns a number and a list, so that one format of histories fits all of them.
 
 mod account;
+mod book;
 mod buyer;
 mod crasher;
 mod diary;
@@ -13,6 +14,7 @@ mod ticker;
 mod worker;
 
 pub use account::Account;
+pub use book::{Book, BookHandle, Witness};
 pub use buyer::Buyer;
 pub use crasher::Crasher;
 pub use diary::{Diary, Step};

@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 82] = [
+pub const BUGS: [Bug; 87] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -417,6 +417,41 @@ pub const BUGS: [Bug; 82] = [
         ..bug(
             "quiet-fires",
             "schedules fire in a restored cluster before it is resumed",
+        )
+    },
+    Bug {
+        faults: &[Fault::Restore],
+        ..bug(
+            "export-misses-writes",
+            "the export of an actor lacks what it writes meanwhile",
+        )
+    },
+    Bug {
+        faults: &[Fault::Restore],
+        ..bug(
+            "import-state-visible",
+            "a stale read sees an actor whose records are being exchanged",
+        )
+    },
+    Bug {
+        faults: &[Fault::Restore],
+        ..bug(
+            "import-version-back",
+            "a restored actor has the version of its image, and so numbers its sends as before",
+        )
+    },
+    Bug {
+        faults: &[Fault::Restore],
+        ..bug(
+            "undo-before-stop",
+            "the undo image of a restore is exported before the actor has stopped",
+        )
+    },
+    Bug {
+        faults: &[Fault::Backup, Fault::SlowSync],
+        ..bug(
+            "export-repeats-sends",
+            "the image of a namespace has sends that had arrived at its cut",
         )
     },
     Bug {

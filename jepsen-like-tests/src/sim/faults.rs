@@ -103,11 +103,13 @@ pub enum Fault {
     RegionSlow,
     /// An operator takes backups all the time, and in the end restores one. Each cut counts.
     Backup,
+    /// An operator sets single actors back all the time. Each that is restored counts.
+    Restore,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 41] = [
+    pub const ALL: [Self; 42] = [
         Self::PowerLoss,
         Self::PowerLossSeveral,
         Self::PowerLossAll,
@@ -149,6 +151,7 @@ impl Fault {
         Self::RegionOneWay,
         Self::RegionSlow,
         Self::Backup,
+        Self::Restore,
     ];
 
     /// Faults of the links between regions. With one of them, a run has two regions.
@@ -201,6 +204,7 @@ impl Fault {
             Self::RegionOneWay => "region-one-way",
             Self::RegionSlow => "region-slow",
             Self::Backup => "backup",
+            Self::Restore => "restore",
         }
     }
 
@@ -214,6 +218,7 @@ impl Fault {
             | Self::ClockSkew
             | Self::ClockDrift
             | Self::LyingSync
+            | Self::Restore
             | Self::Backup => 0,
             Self::PowerLossAll | Self::KillAll | Self::StateRot | Self::FullDisk => 1,
             Self::BitRot
@@ -258,6 +263,7 @@ impl Fault {
                 | Self::Death
                 | Self::Repeat
                 | Self::Wipe
+                | Self::Restore
                 | Self::Backup
         );
         !is_special && !Self::OF_REGIONS.contains(&self)
@@ -341,6 +347,12 @@ impl Plan {
         if only.is_none() && is_backed_up {
             faults.insert(Fault::Backup);
         }
+        // With each of the kinds of seeds above, and in three of five seeds of the report.
+        let is_restored =
+            matches!(seed % 32, 2 | 19 | 21 | 24) || CHANGING_SEEDS.contains(&seed) && seed % 5 < 3;
+        if only.is_none() && is_restored {
+            faults.insert(Fault::Restore);
+        }
         // Operators have something to repeat, and nodes can be replaced.
         if only.is_none() && faults.contains(&Fault::Split) && seed / 16 % 2 == 1 {
             faults.insert(Fault::Repeat);
@@ -419,7 +431,7 @@ mod tests {
             let with = plans.iter().filter(|p| p.faults.contains(&fault)).count();
             match fault {
                 Fault::LyingSync => assert_eq!(with, 0),
-                Fault::Remove => assert_eq!(with, 25),
+                Fault::Remove | Fault::Restore => assert_eq!(with, 25),
                 Fault::Split => assert_eq!(with, 66),
                 Fault::Death => assert_eq!(with, 16),
                 Fault::Repeat => assert_eq!(with, 40),

@@ -9,7 +9,12 @@ const PACED: [&str; 3] = ["split.clear", "purges.per_batch", "copy-source.page"]
 
 /// The value of a limit in a seed: from 2 to 64, and unchanged in a quarter of the seeds. Each limit has its own.
 fn highest(seed: u64, name: &str) -> usize {
-    let least = if PACED.contains(&name) { 16 } else { 2 };
+    let least = match name {
+        // These count bytes, and a record has some hundred.
+        _ if name.starts_with("images.") => 128,
+        _ if PACED.contains(&name) => 16,
+        _ => 2,
+    };
     match hash_128(&[&seed.to_le_bytes(), name.as_bytes()]) % 8 {
         shift @ 0..6 => least << shift,
         _ => usize::MAX,

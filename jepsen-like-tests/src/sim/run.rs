@@ -19,6 +19,7 @@ use super::clients::callers::Callers;
 use super::clients::crowd::Crowd;
 use super::clients::listeners::Listeners;
 use super::clients::orders::Orders;
+use super::clients::restores::Restores;
 use super::clients::roles::Role;
 use super::clients::stale_readers::Suspects;
 use super::clients::websockets::SocketClients;
@@ -31,7 +32,9 @@ use super::laws::records;
 use super::nemesis::Nemesis;
 use super::places::{Places, node_of};
 use super::{Broken, Summary, limits, prefix};
-use crate::actors::{Account, Buyer, Diary, Hall, ON_PURPOSE, Order, Shop, Subject, Ticker, Worker};
+use crate::actors::{
+    Account, Book, Buyer, Diary, Hall, ON_PURPOSE, Order, Shop, Subject, Ticker, Witness, Worker,
+};
 use crate::checkers::{self, Law};
 use crate::history::Recorder;
 use crate::stats;
@@ -157,7 +160,7 @@ pub(super) fn registry(shop: &Shop, has_backups: bool) -> Registry {
         .data(shop.clone());
     // The nodes tell each other their types, so a further one would change what all other seeds do.
     if has_backups {
-        registry.actor::<Diary>()
+        registry.actor::<Diary>().actor::<Book>().actor::<Witness>()
     } else {
         registry
     }
@@ -183,7 +186,7 @@ fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan, shop: &Shop) -
     } else {
         nodes
     };
-    let mut sim = registry(shop, plan.faults.contains(&Fault::Backup))
+    let mut sim = registry(shop, plan.has_any(&[Fault::Backup, Fault::Restore]))
         .simulate(seed)
         .nodes(founders)
         .spares(nodes - founders)
@@ -288,20 +291,17 @@ fn live(
     let mut callers = Callers::begin(sim, &plan)?;
     let grows = grows(options.seed, &plan);
     let moves = plan.has_any(&[Fault::Join, Fault::Wipe, Fault::Death]);
-    let nodes = sim.len();
-    let machines: Vec<_> = (0..nodes).map(|node| sim.machine(node)).collect();
+    let machines: Vec<_> = (0..sim.len()).map(|node| sim.machine(node)).collect();
     let manners = manners(sim, crew, &plan, &mut rng);
-    let recorder = crew.calls.recorder.clone();
+
     let mut visitors = SocketClients::draw(&mut rng, crew);
     let (has_regions, has_idle_owners) = (plan.has_regions(), plan.has_idle_owners());
     let begin = || Backups::begin(sim, crew, callers.has_two_homes);
     let backups = plan.faults.contains(&Fault::Backup).then(begin).transpose()?;
+    let mut restores = plan.faults.contains(&Fault::Restore).then(Restores::default);
     let mut nemesis = Nemesis::new(sim, plan, rng, crew, places.clone(), shards);
-    let mut clients = Vec::new();
-    for (number, manner) in manners.into_iter().enumerate() {
-        clients.push(crew.join(sim, number, manner)?);
-    }
-    nemesis.set_clients(clients);
+    let join = |(number, manner)| crew.join(sim, number, manner);
+    nemesis.set_clients((0..).zip(manners).map(join).collect::<Result<_, _>>()?);
     let step = |sim: &mut Simulation| {
         backups.iter().for_each(|backups| backups.tend(sim));
         sim.step_watched(|machine| places.running(node_of(&machines, machine)));
@@ -326,15 +326,17 @@ fn live(
             listeners.subscribe(sim, crew);
             visitors.tend(sim, crew);
             if !has_idle_owners {
-                crowd.tend(sim, callers.copies.namespace());
+                let copied = callers.copies.namespace();
+                crowd.tend(sim, copied);
                 orders.tend(sim);
+                restores.iter_mut().for_each(|all| all.tend(sim, copied));
             }
             if has_regions {
                 callers.tend(sim, crew, nemesis.cuts_ended);
             }
         }
     }
-    recorder.mark("everything is healed");
+    crew.calls.recorder.mark("everything is healed");
     crew.stop.store(true, Ordering::Relaxed);
     nemesis.heal(sim);
     let waiting = || *crew.working.lock() + visitors.left() + callers.left();
@@ -348,6 +350,7 @@ fn live(
     changes_end(sim, grows, &mut nemesis, broken);
     last_calls(sim, crew, broken)?;
     orders.end(sim, &mut nemesis, broken)?;
+    let restored = restores.map_or(Ok(0), |all| all.end(sim, broken))?;
     no_call_is_forgotten(sim, broken)?;
     callers.copies.catch_up(sim, broken)?;
     at_rest(sim, &mut nemesis, &crowd, broken)?;
@@ -358,6 +361,7 @@ fn live(
     broken.append(&mut nemesis.broken);
     callers.copies.promote(sim, broken)?;
     let mut fired = nemesis.fired(sim);
+    fired.add(Fault::Restore.name(), restored);
     if let Some(backups) = backups.filter(|_| broken.is_empty()) {
         fired.add(Fault::Backup.name(), backups.end(sim, &callers.copies, broken)?);
     }

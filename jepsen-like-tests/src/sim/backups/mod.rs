@@ -2,10 +2,11 @@
 //!
 //! A32: each cut is one moment. It has the first steps of each chain: all that were acknowledged before it was asked for, and none that
 //! began after its answer. When all faults have ended, a backup succeeds.
-//! Not here: the laws of the restored cluster (`restored`).
+//! Not here: the laws of the restored cluster (`restored`), and of an imported namespace (`imported`).
 
 mod chains;
 mod command;
+mod imported;
 mod moments;
 mod restored;
 
@@ -160,6 +161,7 @@ impl Backups {
             let (steps, _, cut) = cuts
                 .get(before_split.unwrap_or(any))
                 .context("no cut is stored")?;
+            broken.extend(imported::check(sim.seed(), &self.command.target, cut, steps));
             broken.extend(restored::check(
                 sim.seed(),
                 &self.command.target,

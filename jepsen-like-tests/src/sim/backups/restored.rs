@@ -22,7 +22,7 @@ use crate::sim::run::{RECOVERY_MAX, registry};
 
 const LAW: &str = "A33 a restored cluster is its cut (G1, G2, G5, G7)";
 /// The age of the backup. Sends would be dropped after 23 hours.
-const MONTH_MS: i64 = 30 * 24 * 3600 * 1000;
+pub(super) const MONTH_MS: i64 = 30 * 24 * 3600 * 1000;
 const CALL_MAX: Duration = Duration::from_secs(20);
 
 /// The laws that the restore of this cut breaks. `steps` are those in its files.
@@ -106,6 +106,11 @@ fn resume(sim: &mut Simulation, steps: &BTreeSet<Step>) -> anyhow::Result<()> {
     );
     let node = sim.node(0).context("node 1 is off")?;
     sim.wait(machine, async move { post(&node, "/cluster/resume", &[]).await })??;
+    work_ends(sim, steps)
+}
+
+/// Waits until the send and the schedule of each step have taken effect once.
+pub(super) fn work_ends(sim: &mut Simulation, steps: &BTreeSet<Step>) -> anyhow::Result<()> {
     let until = sim.now() + RECOVERY_MAX / 3;
     loop {
         sim.advance(Duration::from_secs(1));

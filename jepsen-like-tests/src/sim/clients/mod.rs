@@ -11,6 +11,7 @@ pub(crate) mod crowd;
 pub(crate) mod listeners;
 pub(crate) mod orders;
 mod repeating;
+pub(crate) mod restores;
 pub(crate) mod roles;
 mod rust_connections;
 pub(crate) mod stale_readers;

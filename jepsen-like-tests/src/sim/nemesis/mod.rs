@@ -378,11 +378,7 @@ impl Nemesis {
                 self.later(sim, 1..100, Undo::Stutter(node, times));
                 Some(format!("node {}, {times} times", node + 1))
             }
-            Fault::ClockJump => {
-                let by = self.rng.random_range(-120_000..120_000);
-                sim.jump_clock(node, by);
-                Some(format!("node {} by {by} ms", node + 1))
-            }
+            Fault::ClockJump => Some(self.jump_clock(sim, node)),
             Fault::HandOver => self.hand_over(sim, node),
             Fault::Loss
             | Fault::Duplicate
@@ -391,8 +387,15 @@ impl Nemesis {
             | Fault::ClockSkew
             | Fault::ClockDrift
             | Fault::LyingSync
+            | Fault::Restore
             | Fault::Backup => None,
         }
+    }
+
+    fn jump_clock(&mut self, sim: &mut Simulation, node: usize) -> String {
+        let by = self.rng.random_range(-120_000..120_000);
+        sim.jump_clock(node, by);
+        format!("node {} by {by} ms", node + 1)
     }
 
     /// Cuts the power of a node at a named place in the code.
