@@ -167,6 +167,11 @@ pub(crate) struct BenchStore;
 
 #[clinch::actor(name = "store", sleep_after = "never")]
 impl BenchStore {
+    #[action]
+    fn has(&self, c: &Ctx<Self>, part: u32) -> Result<bool> {
+        Ok(c.kv().get_bytes(format!("{part}-0"))?.is_some())
+    }
+
     /// Stores a MiB of random bytes as the part with this number.
     #[action]
     fn fill(&mut self, c: &Ctx<Self>, part: u32) -> Result<()> {

@@ -29,8 +29,8 @@ use crate::bench::Bench;
 use crate::options::{Cli, Command, Options, Workload};
 use crate::workloads::failover::End;
 use crate::workloads::{
-    backups, budget, cold, data, failover, fanout, increments, joining, memory, neighbour, reads, restart,
-    scale, sleeping, timers,
+    backups, budget, cold, data, failover, fanout, images, increments, joining, memory, neighbour, reads,
+    restart, scale, sleeping, timers,
 };
 
 /// The same allocator as in the `clinch` program, whose nodes are measured.
@@ -39,9 +39,13 @@ use crate::workloads::{
 static ALLOCATOR: clinch::Allocator = clinch::Allocator;
 
 fn main() -> ExitCode {
-    // W13 measures these commands of the program `clinch`, as processes of their own.
+    // W13 and W18 measure these commands of the program `clinch`, as processes of their own.
     match std::env::args_os().nth(1) {
-        Some(command) if command == "backup" || command == "restore" => {
+        Some(command)
+            if ["backup", "restore", "actors", "namespaces"]
+                .iter()
+                .any(|known| command == *known) =>
+        {
             clinch::cli::main_with(actors::registry())
         }
         _ => measure(),
@@ -97,6 +101,7 @@ async fn measure_all(options: Options) -> anyhow::Result<bool> {
             Workload::W15 => sleeping::run(&mut bench).await?,
             Workload::W16 => budget::run(&mut bench).await?,
             Workload::W17 => neighbour::run(&mut bench).await?,
+            Workload::W18 => Box::pin(images::run(&mut bench)).await?,
         }
     }
     for problem in bench.problems() {

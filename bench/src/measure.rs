@@ -133,6 +133,7 @@ pub(crate) fn record(bed: &Bed, case: Case, callers: usize, done: &Done, load_be
         moved: None,
         backed_up: None,
         restarted: None,
+        images: None,
         scale: None,
         data: None,
         figures: BTreeMap::new(),

@@ -113,6 +113,9 @@ pub(crate) enum Workload {
     /// or neighbour: reads beside an actor with turns of 200 ms
     #[value(name = "W17", aliases = ["w17", "neighbour"])]
     W17,
+    /// or images: finds and restores damaged actors under load, and exports and imports much data
+    #[value(name = "W18", aliases = ["w18", "images"])]
+    W18,
 }
 
 /// Options of the workloads.
@@ -128,7 +131,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "2", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) warmup: Duration,
     /// Numbers of concurrent callers, with one run for each
-    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5, W11 and W12 256; W6 1,8; W8 to W10, W13 and W14 32; W15 and W16 64; W17 1; open loop 256]
+    /// [default: 1,16,64,256; W3 1,64,256; W4 1,64; W5, W11 and W12 256; W6 1,8; W8 to W10, W13, W14 and W18 32; W15 and W16 64; W17 1; open loop 256]
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "N,..")]
     pub(crate) callers: Option<Vec<u32>>,
     /// Transports of the calls
@@ -143,7 +146,7 @@ pub(crate) struct Options {
     /// Open loop with this many operations per second, over all callers [default: closed loop]
     #[arg(long, value_parser = rate)]
     pub(crate) open_rate: Option<f64>,
-    /// Number of nodes for W3, W4, W6, W7, W11 and W13: 1, or 3 to 9
+    /// Number of nodes for W3, W4, W6, W7, W11, W13 and W18: 1, or 3 to 9
     #[arg(long, default_value = "3", value_parser = nodes)]
     pub(crate) nodes: u32,
     /// Number of shards; 0: as a new cluster has by default
@@ -169,7 +172,7 @@ pub(crate) struct Options {
     /// Number of owners that W8 kills and W9 restarts
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) kills: u32,
-    /// MiB of data in the cluster of W10, W13 and W14; in W10, the new node gets about two thirds
+    /// MiB of data in the cluster of W10, W13, W14 and W18; in W10, the new node gets about two thirds
     #[arg(long, default_value_t = 1536, value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
     pub(crate) data_mib: u32,
     /// Folder for the backups of W13 [default: that of --dir]

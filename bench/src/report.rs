@@ -253,6 +253,8 @@ pub(crate) struct Record {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) restarted: Option<crate::workloads::restart::Restarted>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) images: Option<crate::workloads::images::Images>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) scale: Option<Scale>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) data: Option<Data>,
@@ -351,6 +353,9 @@ impl Record {
         }
         if let Some(backed_up) = self.backed_up {
             let _ = write!(line, "\n     {backed_up}");
+        }
+        if let Some(images) = &self.images {
+            let _ = write!(line, "{images}");
         }
         if let Some(restarted) = self.restarted {
             let _ = write!(line, "\n     {restarted}");

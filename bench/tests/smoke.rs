@@ -30,7 +30,7 @@ fn every_workload_gets_answers_without_errors_and_says_what_was_durable() {
         .collect();
     for workload in [
         "W1", "W2", "W3", "W4", "W5", "W6", "W7", "W8", "W9", "W10", "W11", "W12", "W13", "W14", "W15",
-        "W16", "W17",
+        "W16", "W17", "W18",
     ] {
         let runs: Vec<&Value> = records.iter().filter(|r| r["workload"] == workload).collect();
         assert!(!runs.is_empty(), "{workload} did not run\n{told}");

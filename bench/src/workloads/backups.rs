@@ -4,15 +4,10 @@
 //! while it follows and without it. The last cut is restored into a new cluster, which must have all counts.
 
 use std::path::Path;
-use std::process::Stdio;
-use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use clinch::cli::local::{LocalCluster, LocalOptions};
-use clinch_types::NodeId;
 use serde::Serialize;
-use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::Instant;
 
 use crate::bed::Bed;
@@ -20,15 +15,13 @@ use crate::bench::Bench;
 use crate::caller::{Via, handles};
 use crate::measure::Case;
 use crate::report::{Record, Shape, Through, durable};
-use crate::usage::resident;
+use crate::workloads::command::{LOOK_EVERY, Run, largest};
 use crate::workloads::increments::load;
 use crate::workloads::{PREPARE_MAX, call_all, joining, keys, total};
 
 const CALLERS: [usize; 1] = [32];
 /// Pairs of runs without and with a backup that walks, and as many with one that follows.
 const ROUNDS: usize = 7;
-/// Interval between two looks at the memory.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The backup during a run, and its restore. Memory is the largest that was seen, in bytes, without pages of files.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
@@ -197,50 +190,4 @@ async fn restore(
     let counted = total(&handles(cluster.client().await?.cluster(), keys)).await?;
     cluster.kill_all().await?;
     Ok(counted)
-}
-
-/// A command that runs, with the most memory that it and a node were seen to have.
-struct Run {
-    child: Child,
-    lines: Lines<BufReader<ChildStdout>>,
-    memory: u64,
-    node_memory: u64,
-}
-
-impl Run {
-    fn start(command: &[&str], target: &Path, cluster: &LocalCluster) -> anyhow::Result<Self> {
-        let mut child = Command::new(std::env::current_exe()?)
-            .args(command)
-            .arg(target)
-            .args(["--json", "--gateway", &cluster.gateways()[&NodeId(1)]])
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()?;
-        let lines = BufReader::new(child.stdout.take().context("the output of a command")?).lines();
-        Ok(Self {
-            child,
-            lines,
-            memory: 0,
-            node_memory: 0,
-        })
-    }
-
-    /// Waits for the next line of JSON.
-    async fn line(&mut self, cluster: &LocalCluster) -> anyhow::Result<serde_json::Value> {
-        loop {
-            self.memory = self.memory.max(largest(self.child.id()));
-            self.node_memory = self.node_memory.max(largest(cluster.pids().into_values()));
-            if let Ok(line) = tokio::time::timeout(LOOK_EVERY, self.lines.next_line()).await {
-                return Ok(serde_json::from_str(
-                    &line?.context("a command for backups has failed")?,
-                )?);
-            }
-        }
-    }
-}
-
-/// The memory of the largest of these processes.
-fn largest(pids: impl IntoIterator<Item = u32>) -> u64 {
-    let sizes = pids.into_iter().filter_map(|pid| resident(pid).ok());
-    sizes.map(|size| size.own).max().unwrap_or_default()
 }

@@ -3,9 +3,11 @@
 pub(crate) mod backups;
 pub(crate) mod budget;
 pub(crate) mod cold;
+mod command;
 pub(crate) mod data;
 pub(crate) mod failover;
 pub(crate) mod fanout;
+pub(crate) mod images;
 pub(crate) mod increments;
 pub(crate) mod joining;
 pub(crate) mod memory;

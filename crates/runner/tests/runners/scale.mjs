@@ -136,6 +136,14 @@ const steps = {
 		return note;
 	},
 
+	async "a search reads the states of the sleeping actors"() {
+		const began = Date.now();
+		const found = await cluster.command("actors", "find", "sleeping", "--where", "count>1", "--count");
+		results.findMs = Date.now() - began;
+		assert.equal(Number(found), COUNTS.sleeping - 1);
+		return `${results.findMs} ms`;
+	},
+
 	async "the awake actors come back after kill -9 of all runners"() {
 		const killed = Date.now();
 		await Promise.all(runners().map(({ process }) => process.end("SIGKILL")));
