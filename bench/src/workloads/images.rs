@@ -26,7 +26,7 @@ const CALLERS: [usize; 1] = [32];
 /// Pairs of runs without and with searches.
 const ROUNDS: usize = 7;
 const DAMAGED: usize = 100;
-const FIND: &str = "actors find counter --where count<0";
+const FIND: &str = "actors find counter --where count>1000000000";
 
 /// The results beside the latencies.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -172,7 +172,7 @@ pub(crate) async fn run(bench: &mut Bench) -> Result<()> {
     small.fill(0).timeout(PREPARE_MAX).await?;
     joining::fill(&bed, bench.options.data_mib).await?;
     operator.run("backup", "backup --to backup").await?;
-    call_all(&damaged, |actor| actor.increment(-5)).await?;
+    call_all(&damaged, |actor| actor.increment(1_000_000_000)).await?;
 
     images.commands.push(operator.time("find", FIND).await?);
     let mut records = under_load(bench, operator, &keys, &mut images).await?;

@@ -3,7 +3,7 @@
 //! The task of the shard only confirms that it is the owner, as for any read. Then another thread reads a page from the applied store.
 //! Invariant: nothing here wakes an actor, writes, or reads the store in the task of the shard.
 //!
-//! - `walk`: the actors of a page, in the order of the search;
+//! - `walk`, `pace`: the actors of a page, in the order of the search, and its pauses;
 //! - `actor`: the state and the runs of one actor, at one moment;
 //! - `item`, `filter`: values in CBOR, and the conditions on them.
 //!
@@ -12,6 +12,7 @@
 mod actor;
 mod filter;
 mod item;
+mod pace;
 mod walk;
 
 use std::sync::Arc;

@@ -16,12 +16,13 @@ use tokio::time::Instant;
 use super::actor::{Contents, Reader, Unread};
 use super::filter::Filter;
 use super::item::Item;
+use super::pace::Pace;
 use crate::store::keys::{self, ActorRecord};
 use crate::store::kinds::RecordKind;
 use crate::store::records::Prefix;
 use crate::{Context, given_slots};
 
-/// The time after which a page ends, so that other searches get the thread.
+/// The time of work after which a page ends, so that other searches get the thread.
 const TIME_MAX: Duration = Duration::from_millis(20);
 /// The bytes after which a page ends. One actor may come on top.
 const BYTES_MAX: usize = 512 << 10;
@@ -37,6 +38,7 @@ pub(super) struct Walk<'a> {
     bytes: usize,
     /// `None` before the first record.
     until: Option<Instant>,
+    pace: Pace<'a>,
 }
 
 impl<'a> Walk<'a> {
@@ -53,6 +55,7 @@ impl<'a> Walk<'a> {
             page: Page::default(),
             bytes: 0,
             until: None,
+            pace: Pace::new(&context.reader),
         })
     }
 
@@ -127,6 +130,8 @@ impl<'a> Walk<'a> {
             )?;
             for (key, record) in &rows {
                 let id = keys::parse_actor(key)?;
+                let pause = self.pace.pause();
+                self.until = self.until.map(|until| until + pause);
                 if self.is_full() {
                     return Ok(Some(id));
                 }
