@@ -79,10 +79,11 @@ impl ClusterState {
                 "it has a copy, which `clinch namespaces set {name} --no-copy` drops"
             ));
         }
-        if !self.has_shards_in(region) || self.is_given_up(region) {
-            return refuse(format!(
-                "the ids of its actors are of region {region}, in which this cluster has no shards"
-            ));
+        if self.is_given_up(region) {
+            return refuse(format!("its region {} was given up", self.name_of(region)));
+        }
+        if self.has_regions() && self.serves_namespace(&name) && self.pinned_to(&name).is_none() {
+            return refuse("it spans regions. Remove it, or create it with --region".to_owned());
         }
         self.create_namespace_in(name.clone(), region, now)?;
         let value = [&import.image.to_le_bytes()[..], &import.version.0.to_le_bytes()].concat();

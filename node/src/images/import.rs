@@ -56,15 +56,18 @@ impl<F: Read + Seek> Image<F> {
     /// Reads all of a file. The error says what is wrong with it.
     pub(crate) fn open(mut file: F) -> Result<Self> {
         let (mut entries, mut actors, mut names) = (Entries::new(&mut file)?, Vec::new(), BTreeSet::new());
+        // Its first actors would run, and call those that have not arrived.
+        ensure!(
+            entries.header.is_none(),
+            "it has a namespace: `clinch namespaces import` imports it"
+        );
         while let Some(actor) = entries.summary()? {
-            if !actor.identity.is_destroyed() {
-                ensure!(
-                    names.insert(actor.identity.place()),
-                    "it has {} twice",
-                    actor.identity.name
-                );
-                actors.push(actor);
-            }
+            ensure!(
+                names.insert(actor.identity.place()),
+                "it has {} twice",
+                actor.identity.name
+            );
+            actors.push(actor);
         }
         Ok(Self { file, actors })
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 
 use clinch_shard::images::{Fill, Name, Reply, Step};
-use clinch_types::{ActorError, ActorId, RegionId, Version, code, codec, group};
+use clinch_types::{ActorError, RegionId, Slot, Version, code, codec, group};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
@@ -41,8 +41,8 @@ pub(crate) enum Request {
     Actor { name: Name, ticket: u128, step: Step },
     /// Begins or continues the import of a namespace → its [`Reply::Version`], or [`Reply::Wait`].
     Close(Closing),
-    /// A step for the owner of an id.
-    Fill(ActorId, Fill),
+    /// A step for the owner of a slot.
+    Fill(Slot, Fill),
     /// Ends the import of a namespace that has this version, or any → [`Reply::Ready`] or [`Reply::Wait`].
     Open(String, Option<Version>),
 }
@@ -51,8 +51,8 @@ pub(crate) enum Request {
 #[derive(Debug, Clone, Encode, Decode)]
 pub(crate) struct Closing {
     pub(crate) namespace: String,
-    /// The region of its ids.
-    pub(crate) region: RegionId,
+    /// The region of its ids, unless they have several.
+    pub(crate) region: Option<RegionId>,
     /// Its checksum.
     pub(crate) image: u128,
     /// The highest version of its actors.

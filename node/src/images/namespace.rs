@@ -116,15 +116,6 @@ impl<F: Read + Seek> NamespaceImage<F> {
         })
     }
 
-    /// The region into which it can be imported.
-    pub(crate) fn region(&self) -> Result<RegionId> {
-        ensure!(
-            self.regions.len() < 2,
-            "the actors were created in several regions, and a namespace is imported into one: `clinch actors import` imports them one by one"
-        );
-        self.regions.first().copied().context("the image has no actors")
-    }
-
     /// Checks that the cluster accepts the image, and closes the namespace. Returns the version of the import.
     pub(crate) async fn close(&self, owners: &dyn Owners) -> Result<Version> {
         let Header {
@@ -132,12 +123,12 @@ impl<F: Read + Seek> NamespaceImage<F> {
         } = self.header.clone();
         let closing = Closing {
             namespace,
-            region: self.region()?,
+            region: self.regions.first().copied().filter(|_| self.regions.len() == 1),
             image: self.checksum,
             highest,
         };
         for ((_, code), actor) in &self.types {
-            Request::Fill(actor.id, Fill::Check(actor.name.clone(), *code))
+            Request::Fill(actor.id.slot(), Fill::Check(actor.name.clone(), *code))
                 .ask(owners)
                 .await?;
         }
@@ -228,7 +219,10 @@ impl Sender<'_> {
     /// Sends the gathered rows, and waits until at most so many requests are under way.
     async fn flush(&mut self, most: usize) -> Result<()> {
         if let Some(id) = self.parts.first().map(|part| part.actor.id) {
-            let request = Request::Fill(id, Fill::Write(self.version, std::mem::take(&mut self.parts)));
+            let request = Request::Fill(
+                id.slot(),
+                Fill::Write(self.version, std::mem::take(&mut self.parts)),
+            );
             self.sent.push(Box::pin(request.ask(self.owners)));
             self.bytes = 0;
         }

@@ -253,6 +253,11 @@ impl Record {
 
     fn claimed(&mut self, c: &Ctx<Self>) -> Result<Claimed, Error> {
         self.settle(c)?;
+        if let Some(runners) = crate::Runners::of(c) {
+            for (id, gateway) in std::mem::take(&mut self.dropped) {
+                runners.wake_websockets(gateway, self.generation, vec![id]);
+            }
+        }
         let hibernating = match self.place.as_ref().and_then(|place| place.runner.as_ref()) {
             Some(_) => std::mem::take(&mut self.hibernating),
             None => self.hibernating.clone(),

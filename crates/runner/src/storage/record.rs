@@ -89,6 +89,9 @@ pub(crate) struct Record {
     pub(super) losses: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) hibernating: Vec<Hibernating>,
+    /// Layout 7: those of the actor that an image has replaced. The next generation does not know them, and so closes them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) dropped: Vec<Hibernating>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) import: Option<Box<Import>>,
 }

@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::Bound;
 
-use clinch_types::{ActorId, CallError, Slot, Version};
+use clinch_types::{ActorId, CallError, Grant, RegionId, Slot, Version, codec};
 
 use super::imports::has_room;
 use super::records::{self, Last};
@@ -15,6 +15,7 @@ use super::sends::{self, SendRow};
 use super::stage::{Answer, check_room, check_type, key_taken};
 use super::{Fill, Identity, Name, Part, Reply, refused, rows, versions};
 use crate::regions::copies::Copies;
+use crate::regions::homes::GrantRecord;
 use crate::sends::admin::actor_record;
 use crate::store::commit::Commit;
 use crate::store::{keyed, keys};
@@ -26,7 +27,11 @@ pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Resu
     let (version, parts) = match step {
         Fill::Check(name, code) => return Ok(check_type(shard.context, &name, code).map(|()| Reply::Ready)),
         Fill::Highest => return Ok(Ok(Reply::Version(versions::highest_deleted(shard.commit)?))),
-        Fill::Write(..) if !has_room(shard.commit) => return Ok(Ok(Reply::Wait)),
+        _ if !has_room(shard.commit) => return Ok(Ok(Reply::Wait)),
+        Fill::Forward((namespace, version), region, ids) => {
+            return Ok(admit(shard, &namespace, version)
+                .map(|()| forward(shard, region, ids.into_iter().filter(|id| id.slot() == slot))));
+        }
         Fill::Write(version, parts) => (version, parts),
     };
     for part in parts {
@@ -41,18 +46,40 @@ pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Resu
     Ok(Ok(Reply::Ready))
 }
 
+fn admit(shard: &mut Copies<'_>, namespace: &str, version: Version) -> Result<(), CallError> {
+    shard
+        .admit_import(namespace, version)
+        .then_some(())
+        .ok_or_else(|| CallError::Unavailable {
+            shard: shard.context.id,
+            reason: format!("its owner knows no such import of namespace {namespace:?}"),
+        })
+}
+
+/// A call by id goes to the region that has created the actor, or in which its caller has last found it.
+fn forward(shard: &mut Copies<'_>, region: RegionId, ids: impl Iterator<Item = ActorId>) -> Reply {
+    let record = GrantRecord {
+        cluster: shard.context.cluster,
+        grant: Grant {
+            region,
+            generation: 1,
+        },
+    };
+    for id in ids {
+        shard.commit.put_encoded(
+            keys::moved_to(id),
+            codec::encode(&record),
+            "the region of an actor",
+        );
+    }
+    shard.commit.end(ActorId::default());
+    Reply::Ready
+}
+
 fn check(shard: &mut Copies<'_>, slot: Slot, version: Version, part: &Part) -> Result<(), CallError> {
     let (Identity { id, name, .. }, context) = (&part.actor, shard.context);
-    if !shard.admit_import(&name.namespace, version) {
-        let reason = format!("its owner knows no such import of namespace {:?}", name.namespace);
-        return Err(CallError::Unavailable {
-            shard: context.id,
-            reason,
-        });
-    }
-    if (id.region(), id.slot(), part.actor.place().1) != (context.region, slot, slot)
-        || version.0 >= rows::VERSION_END
-    {
+    admit(shard, &name.namespace, version)?;
+    if id.slot() != slot || part.actor.place().1 != slot || version.0 >= rows::VERSION_END {
         return Err(refused(format!(
             "the id {id} or the version does not belong to {name}"
         )));
@@ -101,6 +128,9 @@ fn prepare(commit: &mut Commit, actor: &Identity, version: Version) -> io::Resul
     }
     if !actor.is_destroyed() {
         records::begin(commit, actor, version);
+        if commit.get(&keys::moved_to(id))?.is_some() {
+            commit.delete(keys::moved_to(id));
+        }
     }
     Ok(Ok(Reply::Ready))
 }

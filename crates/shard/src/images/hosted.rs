@@ -72,6 +72,21 @@ impl State {
         self.get("alarm").is_some()
     }
 
+    /// The state of an image that is to close the hibernating WebSockets of the present actor, which needs a start. `None` without any.
+    pub(super) fn closing_sockets_of(mut self, present: &Self) -> Option<Vec<u8>> {
+        let lists = ["hibernating", "dropped"]
+            .into_iter()
+            .filter_map(|field| present.get(field)?.as_array());
+        let sockets = Some(Vec::from_iter(lists.flatten().cloned())).filter(|all| !all.is_empty())?;
+        self.0
+            .retain(|(name, _)| !matches!(name.as_text(), Some("dropped" | "restart")));
+        self.0.extend([
+            ("dropped".into(), sockets.into()),
+            ("restart".into(), true.into()),
+        ]);
+        Some(to_cbor(&Value::Map(self.0)))
+    }
+
     /// The state after an import. `replaced` is the last generation under its id, if that is known.
     pub(super) fn imported(mut self, replaced: Option<u32>) -> Vec<u8> {
         let generation = match replaced {

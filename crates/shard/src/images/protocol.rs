@@ -6,7 +6,7 @@
 use std::fmt;
 
 use bincode::{Decode, Encode};
-use clinch_types::{ActorId, Key, Slot, Version, WallMs, hosted, slot_of};
+use clinch_types::{ActorId, Key, RegionId, Slot, Version, WallMs, hosted, slot_of};
 
 use crate::store::keys::{ActorRecord, KeyHash};
 
@@ -167,6 +167,8 @@ pub enum Fill {
     Write(Version, Vec<Part>),
     /// The highest version of the actors that the shard has deleted → [`Reply::Version`].
     Highest,
+    /// For another region than that of the namespace with this import: calls to these ids go to that region.
+    Forward((String, Version), RegionId, Vec<ActorId>),
 }
 
 /// Some rows of an actor. Its state is the last row of its last part.

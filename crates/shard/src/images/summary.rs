@@ -98,7 +98,7 @@ impl Summary {
         let counted = |part| Some(format!("{part}: {}", self.parts.get(part)?.0));
         let awake = match self.identity.name.is_hosted() {
             true => "it was awake",
-            false => "a `run` hook or a workflow",
+            false => "it was awake for a `run` hook or a recent workflow",
         };
         let alarm = self.has_alarm.then(|| "an alarm".to_owned());
         let all = [

@@ -58,6 +58,14 @@ fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
+/// A text in small letters, with a blank around each word, and without quotes and other punctuation.
+fn words(text: &str) -> String {
+    let words = text
+        .split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|word| !word.is_empty());
+    format!(" {} ", Vec::from_iter(words).join(" ").to_lowercase())
+}
+
 impl Object {
     fn has_rows(&self) -> bool {
         matches!(&*self.kind, "table" | "shadow")
@@ -105,10 +113,19 @@ impl Source {
         )?;
         let (new, old, mut merged) = (objects(&self.0)?, objects(&target)?, Merged::default());
         let were_broken = with_broken_keys(&target, &old);
-        // The source has the effects of its own triggers already.
+        // The rows arrive as they are. Only a virtual table that the source lacks, such as a search index, must follow them.
+        let following = Vec::from_iter(
+            old.iter()
+                .filter(|table| table.kind == "virtual" && table.among(&new).is_none()),
+        );
+        let fires = |trigger: &Object| {
+            following
+                .iter()
+                .any(|table| words(&trigger.sql).contains(&words(&table.name)))
+        };
         let paused = Vec::from_iter(
             old.iter()
-                .filter(|object| object.kind == "trigger" && object.among(&new).is_some()),
+                .filter(|object| object.kind == "trigger" && !fires(object)),
         );
         paused
             .iter()
@@ -122,6 +139,13 @@ impl Source {
             match table.among(&old) {
                 _ if table.kind == "shadow" => {}
                 None => table.create(&target)?,
+                // Its shadow tables are copied, which have no names of columns.
+                Some(own) if table.kind == "virtual" && words(&own.sql) != words(&table.sql) => {
+                    return Err(failed(format!(
+                        "virtual table {:?} has another definition in the actor: drop one of them",
+                        table.name
+                    )));
+                }
                 Some(_) if replaces || !table.blame(has_rows())? => {}
                 Some(_) => {
                     return Err(failed(format!(
@@ -139,6 +163,17 @@ impl Source {
             merged
                 .tables
                 .extend((table.kind == "table").then(|| (table.name.clone(), rows)));
+        }
+        for table in new.iter().filter(|object| object.kind == "virtual") {
+            // An index without content may refuse to count.
+            let rows = self.0.query_row(
+                &format!("SELECT count(*) FROM {}", quoted(&table.name)),
+                (),
+                |row| row.get(0),
+            );
+            merged
+                .tables
+                .extend(rows.ok().map(|rows| (table.name.clone(), rows)));
         }
         let is_old = |table: &str| old.iter().any(|other| other.table.eq_ignore_ascii_case(table));
         let added = new

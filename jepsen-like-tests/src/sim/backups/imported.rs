@@ -25,8 +25,7 @@ pub(super) fn check(
     cut: &Manifest,
     steps: &BTreeSet<Step>,
 ) -> Option<Broken> {
-    // A namespace is imported into one region.
-    let error = (cut.regions.len() < 2 && !steps.is_empty())
+    let error = (!steps.is_empty())
         .then(|| import(seed, target, cut, steps))?
         .err()?;
     Some(Broken {

@@ -23,6 +23,8 @@ use crate::sim::run::RECOVERY_MAX;
 
 const LAW: &str = "A34 a restored actor is its image (G1, G5, G9)";
 const CALL_MAX: Duration = Duration::from_secs(20);
+/// Rounds at one time.
+const ROUNDS_MAX: usize = 4;
 /// The stamps that an image may have. Higher ones are written after it.
 const IN_IMAGE: [u8; 2] = [1, 2];
 
@@ -46,6 +48,10 @@ pub(in crate::sim) struct Restores {
 impl Restores {
     /// Begins a round on a new actor, through one of the nodes. Some are in the namespace with a copy, if the run has one.
     pub(in crate::sim) fn tend(&mut self, sim: &mut Simulation, copied: Option<&'static str>) {
+        self.rounds.retain(|round| !round.is_finished());
+        if self.rounds.len() >= ROUNDS_MAX {
+            return;
+        }
         self.made += 1;
         let (number, through) = (self.made, self.made % sim.len());
         let Some(node) = sim.node(through) else { return };
@@ -221,7 +227,7 @@ impl Round<'_> {
         let mut pause = Duration::from_millis(2);
         while !matches!(self.book.stamp().consistency(consistency).await, Ok(None)) {
             sleep(pause).await;
-            pause += Duration::from_millis(1) + pause / 16;
+            pause += Duration::from_millis(1) + pause / 4;
         }
         self.expect(false, "a read has seen a mixture".to_owned());
     }

@@ -70,7 +70,7 @@ async fn pass_on(node: &NodeBackend, request: &Request) -> Result<Reply, CallErr
     match request {
         Request::Actor { name, ticket, step } => ask_owner(node, name, *ticket, step).await,
         Request::Close(closing) => namespace::close(node, closing).await,
-        Request::Fill(id, step) => namespace::fill(node, *id, step).await,
+        Request::Fill(slot, step) => namespace::fill(node, *slot, step).await,
         Request::Open(name, version) => namespace::open(node, name, *version).await,
     }
 }

@@ -3,9 +3,11 @@
 //! Invariant: a namespace had no actors just before it was closed. Its owners refuse a key that has got one since.
 
 use clinch_gateway::ListQuery;
-use clinch_membership::{AccessCommand, BeginImport, ClusterState, Command, Import, Rejected};
-use clinch_shard::images::{Fill, Reply, unused_version};
-use clinch_types::{ActorId, CallError, CallOp, Version, codec, hosted};
+use clinch_membership::{
+    AccessCommand, BeginImport, ClusterState, Command, DEFAULT_NAMESPACE, Import, Rejected,
+};
+use clinch_shard::images::{Fill, Reply, is_state, unused_version};
+use clinch_types::{ActorId, CallError, CallOp, RegionId, Slot, Version, codec, hosted};
 
 use super::STEP_MAX;
 use crate::api::{NodeBackend, invalid};
@@ -39,20 +41,30 @@ pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply
     // Programs may use a namespace without creating it, unless it was removed.
     let may_be_used = !state.access.removed.contains_key(name);
     if may_be_used && has_actors(node, name).await? {
-        return Err(refusal(
-            name,
-            "it has actors. `clinch namespaces rm` deletes them, and `clinch actors import --replace` replaces those of the image",
-        ));
+        let remedy = match name == DEFAULT_NAMESPACE {
+            true => "Destroy them, or set them back with `clinch actors restore --list`",
+            false => "`clinch namespaces rm` deletes them",
+        };
+        return Err(refusal(name, &format!("it has actors. {remedy}")));
     }
+    let born = closing
+        .region
+        .filter(|region| state.has_shards_in(*region) && !state.is_given_up(*region));
+    let region = home_of(&state, name).or(born).ok_or_else(|| {
+    refusal(name, &format!("its actors need one region of this cluster. Choose it with `clinch namespaces create {name} --region NAME`"))
+})?;
     let ((routes, homes), mut highest) = (node.router.maps(), closing.highest);
     let shards = state
         .shards
         .keys()
-        .filter(|shard| state.region_of(**shard) == closing.region);
-    for slot in Vec::from_iter(shards.filter_map(|shard| homes.slots_of_shard(&routes, *shard).next())) {
-        if let Reply::Version(deleted) =
-            fill(node, ActorId::new(closing.region, slot, 0), &Fill::Highest).await?
-        {
+        .filter(|shard| !state.is_shard_given_up(**shard));
+    for place in Vec::from_iter(shards.filter_map(|shard| {
+        Some((
+            state.region_of(*shard),
+            homes.slots_of_shard(&routes, *shard).next()?,
+        ))
+    })) {
+        if let Reply::Version(deleted) = ask(node, place, &Fill::Highest).await? {
             highest = highest.max(deleted);
         }
     }
@@ -62,7 +74,7 @@ pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply
     };
     let begin = BeginImport {
         namespace: name.clone(),
-        region: closing.region,
+        region,
         now,
         base: state.version,
         import,
@@ -93,26 +105,50 @@ async fn has_actors(node: &NodeBackend, namespace: &str) -> Result<bool, CallErr
     }
 }
 
-/// Sends a step to the owner of an id.
-pub(super) async fn fill(node: &NodeBackend, id: ActorId, step: &Fill) -> Result<Reply, CallError> {
-    let (state, mut region) = (node.recent_state()?, id.region());
-    match step {
-        Fill::Write(version, parts) => {
-            let name = parts.first().map_or("", |part| &part.actor.name.namespace);
-            if state.import_of(name).map(|import| import.version) != Some(*version) {
-                return Err(has_ended(name));
-            }
-        }
-        // The beginning of the import says what is wrong with the region.
-        _ if !state.has_shards_in(region) || state.is_given_up(region) => region = state.directory(),
-        _ => {}
+/// The only region that a namespace can have actors in.
+fn home_of(state: &ClusterState, namespace: &str) -> Option<RegionId> {
+    state
+        .pinned_to(namespace)
+        .or((!state.has_regions()).then(|| state.directory()))
+}
+
+/// Sends a step to the owner of a slot. Tells the other regions where the actors are.
+pub(super) async fn fill(node: &NodeBackend, slot: Slot, step: &Fill) -> Result<Reply, CallError> {
+    let state = node.recent_state()?;
+    let Fill::Write(version, parts) = step else {
+        return ask(node, (state.directory(), slot), step).await;
+    };
+    let name = parts.first().map_or("", |part| &part.actor.name.namespace);
+    if state.import_of(name).map(|import| import.version) != Some(*version) {
+        return Err(has_ended(name));
     }
+    let home = home_of(&state, name).unwrap_or(state.directory());
+    let whole = parts
+        .iter()
+        .filter(|part| part.rows.last().is_some_and(|(key, _)| is_state(key)));
+    let ids = Vec::from_iter(whole.map(|part| part.actor.id));
+    let others = Vec::from_iter(
+        state
+            .living_regions()
+            .map(|region| region.id)
+            .filter(|other| *other != home && !ids.is_empty()),
+    );
+    let forward = Fill::Forward((name.to_owned(), *version), home, ids);
+    for other in others {
+        if ask(node, (other, slot), &forward).await? == Reply::Wait {
+            return Ok(Reply::Wait);
+        }
+    }
+    ask(node, (home, slot), step).await
+}
+
+async fn ask(node: &NodeBackend, (region, slot): (RegionId, Slot), step: &Fill) -> Result<Reply, CallError> {
     let op = CallOp::Image {
         request: codec::encode(step).map_err(malformed)?,
     };
     let (id, home) = (
-        ActorId::new(region, id.slot(), 0),
-        state.has_regions().then_some(region),
+        ActorId::new(region, slot, 0),
+        node.router.maps().1.are_several().then_some(region),
     );
     let reply = Box::pin(node.router.ask_owner(id, op, home, STEP_MAX)).await?;
     Ok(codec::decode(&reply.output).map_err(malformed)?)

@@ -11,12 +11,13 @@ mod selection;
 pub(crate) mod sql;
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use clinch_client::HttpClient;
 use clinch_seams::NodeRng;
-use clinch_shard::images::{Name, Reply, Summary};
+use clinch_shard::images::{Name, Reply, Step, Summary};
 use clinch_types::text::visible;
 use clinch_types::{ActorError, ActorId, codec, hosted};
 use futures_util::future::BoxFuture;
@@ -38,6 +39,8 @@ struct Gateway {
     client: HttpClient,
     patience: Duration,
     rng: NodeRng,
+    /// No further import of an actor begins then.
+    is_interrupted: AtomicBool,
 }
 
 impl Gateway {
@@ -49,13 +52,43 @@ impl Gateway {
             client,
             patience: remote.timeout(),
             rng: NodeRng::new(None),
+            is_interrupted: AtomicBool::new(false),
         })
+    }
+
+    /// After Ctrl-C, lets the work finish its present actor. Ends it after a second one.
+    async fn interruptible<T>(&self, work: impl Future<Output = Outcome<T>>) -> Outcome<Outcome<T>> {
+        let twice = async {
+            super::asked_to_end().await?;
+            say("finishing the present actor; Ctrl-C again exits at once");
+            self.is_interrupted.store(true, Ordering::Relaxed);
+            super::asked_to_end().await?;
+            Err(Failure::failed("interrupted"))
+        };
+        tokio::select! {
+            done = Box::pin(work) => Ok(done),
+            ended = twice => ended,
+        }
     }
 }
 
 impl Owners for Gateway {
     fn send<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<Reply, ActorError>> {
         Box::pin(async move {
+            if matches!(
+                request,
+                Request::Actor {
+                    step: Step::Begin(_),
+                    ..
+                }
+            ) && self.is_interrupted.load(Ordering::Relaxed)
+            {
+                return Err(ActorError::new(
+                    "validation",
+                    "invalid_input",
+                    "the command was interrupted",
+                ));
+            }
             let message = codec::encode(request).map_err(malformed)?;
             codec::decode(&self.client.post_bytes(request.path(), message.into()).await?).map_err(malformed)
         })
@@ -192,8 +225,8 @@ impl<'a> NewFile<'a> {
             .parent()
             .filter(|folder| *folder != Path::new(""))
             .unwrap_or(Path::new("."));
-        let file =
-            NamedTempFile::new_in(folder).with_context(|| format!("{} cannot be written", path.display()))?;
+        let file = NamedTempFile::with_prefix_in("unfinished-image-", folder)
+            .with_context(|| format!("{} cannot be written", path.display()))?;
         Ok(Self {
             path,
             folder,

@@ -94,7 +94,7 @@ impl ExportArgs {
             );
             if self.at.is_some() || self.from.is_none() {
                 return Err(Failure::failed(format!(
-                    "{removed}: export it from an earlier cut of a backup, with --from"
+                    "{removed}: give --from a backup, and no later time with --at"
                 )));
             }
             say(&removed);
@@ -151,9 +151,6 @@ async fn write_image(args: &ExportArgs) -> Outcome {
             "the cut has no actors in namespace {:?}: check its name, and the time",
             args.name
         )));
-    }
-    if let Err(error) = image.region() {
-        say(&error.to_string());
     }
     let done = report("exported", &image, &args.common);
     new.keep()?;

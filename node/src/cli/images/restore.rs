@@ -92,7 +92,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     show_undo(args, &undo)?;
     let mut undo_file = NewFile::replace(&undo_path)?;
     let mut replaced = Export::new(&mut undo_file.file).map_err(failure)?;
-    let done = import_all(&gateway, &mut image, &options, Some(&mut replaced)).await;
+    let done = gateway
+        .interruptible(import_all(&gateway, &mut image, &options, Some(&mut replaced)))
+        .await?;
     let replaced = replaced.finish().map_err(failure).and_then(|left_out| {
         let replaced = present_in(&mut undo_file.file, left_out)?;
         replaced

@@ -1,6 +1,7 @@
 //! `clinch namespaces export` and `import`.
 
 use super::*;
+use crate::cli_support::CALM;
 
 #[test]
 fn removed_namespace_comes_back_from_a_backup_with_its_ids() {
@@ -18,6 +19,7 @@ fn removed_namespace_comes_back_from_a_backup_with_its_ids() {
     assert_eq!(all.map(add), [2; 3]);
     site.output("namespaces export acme --to live.image", 0);
     site.fails("namespaces import live.image", 1, "it has actors");
+    site.refuses("import live.image --replace", 1, "it has a namespace");
     site.fails("namespaces export other --to other.image", 1, "no actors");
     site.output("namespaces rm acme --yes", 0);
     site.output("backup --to backup", 0);
@@ -70,4 +72,63 @@ fn namespace_of_a_release_is_imported_only_if_it_is_whole_and_stays_closed_until
         json!(["reserve", "charge"])
     );
     site.refuses("call counter paused getCount --namespace acme", 1, "is paused");
+}
+
+#[test]
+fn namespace_of_two_regions_is_imported_into_one_and_its_actors_are_found_by_id() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_base(2).to_string());
+    let folder = dir.path().join("cluster").display().to_string();
+    let mut args = vec![
+        "up",
+        "--regions",
+        "eu:1,us:1",
+        "--dir",
+        &folder,
+        "--base-port",
+        &port,
+    ];
+    args.extend(CALM.iter().flat_map(|setting| ["--set", setting]));
+    let mut _node = Running::start(&args, dir.path().join("up.log"));
+    while !_node.line().starts_with("ready") {}
+    let site = Site {
+        _node,
+        dir,
+        gateway: format!("http://127.0.0.1:{port}"),
+    };
+    site.output("namespaces create acme", 0);
+    let ids = [("eu", "eu"), ("eu", "us"), ("us", "eu"), ("us", "us")].map(|(born, home)| {
+        let query = format!("rvt-namespace=acme&rvt-method=getOrCreate&rvt-runner=default&rvt-key={born}-{home}&rvt-region={born}");
+        curl(&[&format!("{}/gateway/counter/action/getCount?{query}", site.gateway), "-d", "{}"]);
+        let id = site.id(&format!("counter {born}-{home} --namespace acme"));
+        site.output(&format!("actors move {id} --region {home} --namespace acme"), 0);
+        id
+    });
+    let counts_are = |site: &Site, count: u32| {
+        for id in &ids {
+            let (_, body) = curl(&[
+                &format!("{}/gateway/{id}/action/increment", site.gateway),
+                "-d",
+                r#"{"args":[1]}"#,
+            ]);
+            assert_eq!(body, json!({ "output": count }).to_string(), "{id}");
+        }
+    };
+    counts_are(&site, 1);
+    site.output("namespaces export acme --to acme.image", 0);
+    for region in ["us", "eu"] {
+        site.output("namespaces rm acme --yes", 0);
+        site.fails("namespaces import acme.image", 1, "--region");
+        site.output(&format!("namespaces create acme --region {region}"), 0);
+        site.output("namespaces import acme.image", 0);
+        counts_are(&site, 2);
+    }
+    let dev = Site::new();
+    dev.output(
+        &format!(
+            "namespaces|import|{}",
+            site.dir.path().join("acme.image").display()
+        ),
+        0,
+    );
+    counts_are(&dev, 2);
 }

@@ -44,6 +44,16 @@ fn dump_goes_into_an_actor_that_loses_no_write_and_its_export_into_another() {
     });
     assert!(added > 0);
     site.refuses("sql tenant a --import dump", 1, "--replace");
+    site.write(
+        "other",
+        "CREATE VIRTUAL TABLE words USING fts5(text, tokenize = porter)",
+    );
+    site.refuses("sql tenant a --import other --replace", 1, "another definition");
+    site.value(
+        "a",
+        "CREATE TRIGGER gone AFTER DELETE ON [my \"notes\"] BEGIN DELETE FROM invoices; END",
+    );
+    site.json("sql tenant a --import dump --replace");
     site.json("sql tenant a --export a.db");
     let other = rusqlite::Connection::open(folder.join("a.db")).unwrap();
     other
@@ -69,6 +79,9 @@ fn dump_goes_into_an_actor_that_loses_no_write_and_its_export_into_another() {
             "ok"
         );
     }
+    site.write("other", "CREATE TABLE [my \"notes\"] AS SELECT 'three' AS text");
+    site.json("sql tenant b --import other --replace");
+    assert_eq!(site.value("b", "SELECT count(*) AS v FROM words('three')"), 1);
 }
 
 #[test]

@@ -62,6 +62,18 @@ const scenarios = {
 		assert.notEqual(await tokenOf(fork.actor_id), await tokenOf(id));
 	},
 
+	async "a hibernating connection that only listens is closed by a restore"(t) {
+		const [{ cluster }, { gateway }, key] = [t, t.cluster, unique()];
+		await cluster.untilRunners(0);
+		await t.runner(1);
+		let opened = 0;
+		(await t.client(gateway)).hibernator.getOrCreate([key]).connect().onOpen(() => opened++);
+		await until("the connection", () => opened === 1);
+		const restore = await backUp(cluster);
+		await restore("hibernator", key);
+		await until("the second connection", () => opened === 2);
+	},
+
 	async "callers and connections of a running actor go on with the restored one"(t) {
 		const [{ cluster }, { gateway }, key, counts] = [t, t.cluster, unique(), []];
 		await cluster.untilRunners(0);
