@@ -6,10 +6,13 @@
 use std::io;
 
 use ciborium::Value;
-use clinch_types::ActorId;
+use clinch_types::{ActorId, Version, codec};
 
+use super::rows;
 use crate::Provisional;
-use crate::store::states::{self, StateError};
+use crate::store::commit::Commit;
+use crate::store::kinds::RecordKind;
+use crate::store::states::{self, Head, StateError};
 use crate::stored::to_cbor;
 
 /// The fields that describe the last generations.
@@ -72,19 +75,17 @@ impl State {
         self.get("alarm").is_some()
     }
 
-    /// The state of an image that is to close the hibernating WebSockets of the present actor, which needs a start. `None` without any.
-    pub(super) fn closing_sockets_of(mut self, present: &Self) -> Option<Vec<u8>> {
+    /// Its hibernating WebSockets, and those that it has yet to close.
+    pub(super) fn sockets(&self) -> Vec<Value> {
         let lists = ["hibernating", "dropped"]
             .into_iter()
-            .filter_map(|field| present.get(field)?.as_array());
-        let sockets = Some(Vec::from_iter(lists.flatten().cloned())).filter(|all| !all.is_empty())?;
-        self.0
-            .retain(|(name, _)| !matches!(name.as_text(), Some("dropped" | "restart")));
-        self.0.extend([
-            ("dropped".into(), sockets.into()),
-            ("restart".into(), true.into()),
-        ]);
-        Some(to_cbor(&Value::Map(self.0)))
+            .filter_map(|field| self.get(field)?.as_array());
+        lists.flatten().cloned().collect()
+    }
+
+    fn set(&mut self, field: &str, value: Value) {
+        self.0.retain(|(name, _)| name.as_text() != Some(field));
+        self.0.push((field.into(), value));
     }
 
     /// The state after an import. `replaced` is the last generation under its id, if that is known.
@@ -100,4 +101,32 @@ impl State {
         self.0.push(("restart".into(), restart.into()));
         to_cbor(&Value::Map(self.0))
     }
+}
+
+/// Makes an actor that is not in memory start without a caller, and close these WebSockets then. `key_of` gives the keys of its records,
+/// or of its staged rows.
+pub(crate) fn restart(
+    commit: &mut Commit,
+    key_of: impl Fn(RecordKind) -> Vec<u8>,
+    dropped: Vec<Value>,
+) -> io::Result<()> {
+    if let Some((head, state)) = commit
+        .get(&key_of(RecordKind::State))?
+        .and_then(|row| rows::state_in(&row))
+        && let Some(mut state) = State::read(&state)
+    {
+        state.set("restart", true.into());
+        if !dropped.is_empty() {
+            state.set("dropped", dropped.into());
+        }
+        let head = Head::whole(
+            Version(head.version.0 + 1),
+            head.code,
+            to_cbor(&Value::Map(state.0)),
+        );
+        commit.put(key_of(RecordKind::State), head.write().into());
+        commit.put(key_of(RecordKind::AwakeMark), vec![codec::FORMAT].into());
+        commit.end(ActorId::default());
+    }
+    Ok(())
 }

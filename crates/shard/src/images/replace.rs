@@ -36,8 +36,12 @@ impl Replacer<'_> {
         let (id, name) = (mark.actor.id, mark.actor.name.clone());
         if name.is_hosted() {
             let present = hosted::State::stored(self.commit.store(), id)?;
-            if let Some(present) = &present {
-                self.close_sockets(&mark, present)?;
+            if let Some(sockets) = present
+                .as_ref()
+                .map(hosted::State::sockets)
+                .filter(|all| !all.is_empty())
+            {
+                hosted::restart(self.commit, |kind| mark.staged(kind.prefix()), sockets)?;
             }
             mark.generation =
                 present
@@ -49,24 +53,6 @@ impl Replacer<'_> {
         records::begin(self.commit, &mark.actor, version);
         self.schedules.remove_all(self.commit, id);
         self.imports.store(self.commit, mark, Phase::Clearing);
-        Ok(())
-    }
-
-    fn close_sockets(&mut self, mark: &Mark, present: &hosted::State) -> io::Result<()> {
-        let staged = mark.staged(RecordKind::State.prefix());
-        if let Some((head, state)) = self.commit.get(&staged)?.and_then(|row| rows::state_in(&row))
-            && let Some(state) =
-                hosted::State::read(&state).and_then(|state| state.closing_sockets_of(present))
-        {
-            self.commit.put(
-                staged,
-                states::Head::whole(head.version, head.code, state).write().into(),
-            );
-            self.commit.put(
-                mark.staged(RecordKind::AwakeMark.prefix()),
-                Bytes::from_static(&[codec::FORMAT]),
-            );
-        }
         Ok(())
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct Stop {
     pub(crate) present: Option<ActorId>,
     pub(crate) is_held: bool,
     pub(crate) has_stopped: bool,
+    /// Whether it must start again on a runner if it is not replaced.
+    pub(crate) was_on_runner: bool,
 }
 
 impl Stop {
@@ -46,6 +48,7 @@ impl Stop {
             present: None,
             is_held: false,
             has_stopped: false,
+            was_on_runner: false,
         }
     }
 
@@ -64,6 +67,7 @@ impl Stop {
     /// Holds the actor, unless it has something to finish and time for that.
     pub(crate) fn hold_unless(&mut self, settles: bool, is_on_runner: bool) {
         let waited = self.since.elapsed();
+        self.was_on_runner |= is_on_runner;
         self.is_held |= !(settles && waited < SETTLE_MAX || is_on_runner && waited < RUNNER_MAX);
     }
 

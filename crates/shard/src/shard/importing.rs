@@ -174,6 +174,11 @@ impl Shard {
             }
         }
         stop.has_stopped = present.is_none_or(|id| stop.is_held && !self.actors.contains(&id));
+        if let Some(id) = present.filter(|_| stop.has_stopped)
+            && std::mem::take(&mut stop.was_on_runner)
+        {
+            hosted::restart(&mut self.commit, |kind| keys::with_id(kind, id, &[]), Vec::new())?;
+        }
         self.imports.tasks.insert(hash, Task::Stop(stop));
         if !stop.has_stopped || stop.waits() {
             return Ok(());

@@ -51,23 +51,13 @@ pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply
         .region
         .filter(|region| state.has_shards_in(*region) && !state.is_given_up(*region));
     let region = home_of(&state, name).or(born).ok_or_else(|| {
-    refusal(name, &format!("its actors need one region of this cluster. Choose it with `clinch namespaces create {name} --region NAME`"))
-})?;
-    let ((routes, homes), mut highest) = (node.router.maps(), closing.highest);
-    let shards = state
-        .shards
-        .keys()
-        .filter(|shard| !state.is_shard_given_up(**shard));
-    for place in Vec::from_iter(shards.filter_map(|shard| {
-        Some((
-            state.region_of(*shard),
-            homes.slots_of_shard(&routes, *shard).next()?,
-        ))
-    })) {
-        if let Reply::Version(deleted) = ask(node, place, &Fill::Highest).await? {
-            highest = highest.max(deleted);
-        }
-    }
+        let command = format!("clinch namespaces create {name} --region NAME");
+        refusal(
+            name,
+            &format!("its actors need one region. Choose it with `{command}`"),
+        )
+    })?;
+    let highest = closing.highest.max(highest_deleted(node, &state).await?);
     let import = Import {
         image: closing.image,
         version: unused_version(highest, now),
@@ -84,6 +74,20 @@ pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply
     })
     .await?;
     Ok(Reply::Wait)
+}
+
+/// The highest version of the actors that any shard has deleted.
+async fn highest_deleted(node: &NodeBackend, state: &ClusterState) -> Result<Version, CallError> {
+    let ((routes, homes), mut highest) = (node.router.maps(), Version(0));
+    for &shard in state.shards.keys() {
+        let slot = homes.slots_of_shard(&routes, shard).next();
+        if let Some(slot) = slot.filter(|_| !state.is_shard_given_up(shard))
+            && let Reply::Version(deleted) = ask(node, (state.region_of(shard), slot), &Fill::Highest).await?
+        {
+            highest = highest.max(deleted);
+        }
+    }
+    Ok(highest)
 }
 
 async fn has_actors(node: &NodeBackend, namespace: &str) -> Result<bool, CallError> {

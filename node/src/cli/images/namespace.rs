@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clinch_backup::{Archive, time};
-use clinch_membership::ClusterState;
+use clinch_membership::{ClusterState, DEFAULT_NAMESPACE};
 use clinch_types::WallMs;
 use clinch_types::text::visible;
 use serde_json::json;
@@ -206,7 +206,15 @@ pub(crate) async fn import(args: &ImportArgs) -> Outcome {
         }
     };
     image.fill(&gateway, version, show).await.map_err(|error| {
-        say("the import is not finished, and the namespace may be closed: run the command again, or `clinch namespaces rm`");
+        let verb = if image.header.namespace == DEFAULT_NAMESPACE {
+            "open"
+        } else {
+            "rm"
+        };
+        say("the import is not finished, and the namespace may be closed");
+        say(&format!(
+            "run the command again, or give up with `clinch namespaces {verb}`"
+        ));
         failure(error)
     })?;
     print(&report("imported", &image, &args.common))

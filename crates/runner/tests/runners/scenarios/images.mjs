@@ -62,6 +62,16 @@ const scenarios = {
 		assert.notEqual(await tokenOf(fork.actor_id), await tokenOf(id));
 	},
 
+	async "an actor that was awake runs again after the import of a dump, without a call"(t) {
+		const [{ cluster }, key] = [t, unique()];
+		await cluster.untilRunners(0);
+		await t.runner(1, { actors: "api" });
+		await cluster.gateway.call("cart", key, "increment", 1);
+		writeFileSync(join(cluster.dir, key), "CREATE TABLE cities (name)");
+		await cluster.command("actors", "sql", "cart", key, "--import", join(cluster.dir, key));
+		await cluster.untilSeen(key, "wakes", 2);
+	},
+
 	async "a hibernating connection that only listens is closed by a restore"(t) {
 		const [{ cluster }, { gateway }, key] = [t, t.cluster, unique()];
 		await cluster.untilRunners(0);
