@@ -1,7 +1,11 @@
 //! `clinch namespaces export` and `import`.
 
+use std::io::Read as _;
+use std::net::{TcpListener, TcpStream};
+use std::thread::Builder;
+
 use super::*;
-use crate::cli_support::CALM;
+use crate::cli_support::{CALM, wait_until};
 
 #[test]
 fn removed_namespace_comes_back_from_a_backup_with_its_ids() {
@@ -39,6 +43,42 @@ fn removed_namespace_comes_back_from_a_backup_with_its_ids() {
     assert_eq!(all.map(add), [3, 3, 4]);
 }
 
+/// Runs the import through a proxy that passes no large request, and kills it when the namespace is closed.
+fn import_and_kill(site: &Site) {
+    let (proxy, node) = (
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+        site.gateway.replace("http://", ""),
+    );
+    let gateway = format!("http://{}", proxy.local_addr().unwrap());
+    let relay = move || {
+        for client in proxy.incoming().map(Result::unwrap) {
+            let node = TcpStream::connect(&node).unwrap();
+            for (from, to) in [(&client, &node), (&node, &client)] {
+                let (from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                Builder::new()
+                    .spawn(move || std::io::copy(&mut from.take(100 << 10), &mut to))
+                    .unwrap();
+            }
+        }
+    };
+    Builder::new().spawn(relay).unwrap();
+    let image = site.dir.path().join("image").display().to_string();
+    let args = [
+        "namespaces",
+        "import",
+        &image,
+        "--run-pending-work",
+        "--gateway",
+        &gateway,
+    ];
+    let _command = Running::start(&args, site.dir.path().join("import.log"));
+    wait_until("the namespace is closed", || {
+        text(&site.output("status", 0).stdout)
+            .contains("closed for its import")
+            .then_some(())
+    });
+}
+
 #[test]
 fn namespace_of_a_release_is_imported_only_if_it_is_whole_and_stays_closed_until_then() {
     let (site, image) = (Site::new(), include_bytes!("../../released/namespace.image"));
@@ -51,15 +91,11 @@ fn namespace_of_a_release_is_imported_only_if_it_is_whole_and_stays_closed_until
         site.fails("namespaces import image", 1, why);
     }
     assert_eq!(text(&site.output("namespaces ls", 0).stdout).trim(), "default");
-    site.output("namespaces create acme", 0);
-    site.output("namespaces limit acme --mib 1", 0);
-    site.fails(
-        "namespaces import image --run-pending-work",
-        1,
-        "run the command again",
-    );
-    assert!(text(&site.output("status", 0).stdout).contains("closed for its import"));
-    site.output("namespaces limit acme --none", 0);
+    import_and_kill(&site);
+    site.output("namespaces open acme", 0);
+    assert_eq!(site.json("call counter new getCount --namespace acme"), 0);
+    site.output("namespaces rm acme --yes", 0);
+    import_and_kill(&site);
     site.output("namespaces import image --run-pending-work", 0);
     site.fails("namespaces open acme", 1, "is not being imported");
     assert_eq!(
