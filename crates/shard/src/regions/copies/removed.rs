@@ -1,7 +1,7 @@
 //! Follows the cluster state, which says what namespaces are removed or being imported.
 //!
-//! Invariant: no owner serves a namespace after its deletion or import has begun. None deletes records of one that was created again, or
-//! imports records into one that was opened.
+//! Invariant: no owner serves a namespace after its deletion or import has begun. No owner deletes records of a namespace
+//! that was created again, or imports records after the import has ended.
 //! Not here: the marks (`closed`), deleting the actors (`discard`), refusing their calls (`serving`), asking all shards (`clinch`).
 
 use std::collections::{BTreeMap, BTreeSet};
