@@ -106,10 +106,12 @@ async function keepsWrites(t, version) {
 	const [rivet, place] = [await Rivet.start(t, version), { namespace: "twice" }];
 	const gateway = t.cluster.gateway.with(place);
 	const run = (...flags) => rivet.import(...NAMES, "--namespace", "twice", ...flags);
+	// Rivet restarts an actor that was awake when its runner stopped, and a start changes its data. So this pool gets only one runner there.
+	const unchanged = { ...place, pool: "unchanged" };
 	await rivet.addNamespace("twice");
-	await rivet.startRunner("at first", place);
-	const old = {};
-	for (const key of ["both", "here", "destroyed here", "destroyed there"]) old[key] = (await keeper(rivet, key, place)).id;
+	await Promise.all([rivet.startRunner("at first", place), rivet.startRunner("at first", unchanged)]);
+	const old = { both: (await keeper(rivet, "both", place)).id };
+	for (const key of ["here", "destroyed here", "destroyed there"]) old[key] = (await keeper(rivet, key, unchanged)).id;
 	const change = async () => {
 		await rivet.startRunner("at first", place);
 		await callById(rivet.gateway, old.both, "fill", 1);
@@ -120,7 +122,7 @@ async function keepsWrites(t, version) {
 	await rivet.stopRunners();
 	assert.match(await run().ends(0), /1 imported and compared, 3 unchanged/, "an actor that has not run is replaced");
 
-	await Promise.all([runnerAtClinch(t, version, place), change()]);
+	await Promise.all([runnerAtClinch(t, version, place), runnerAtClinch(t, version, unchanged), change()]);
 	for (const key of ["both", "here", "taken"]) await gateway.call("keeper", key, "fill", 10);
 	await gateway.must("DELETE", `/actors/${await gateway.idOf("keeper", "destroyed here")}?namespace=twice`);
 	for (const key of ["taken", "x".repeat(129)]) await keeper(rivet, key, place);
