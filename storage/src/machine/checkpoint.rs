@@ -13,6 +13,7 @@ use super::applied::Applied;
 use super::cell::{Cell, Phase};
 use super::generation::Generation;
 use super::keys;
+use crate::store::reorder;
 use crate::{DiskCondition, KeyWrite, Space, digest, metric_names};
 
 /// Keys between two flushes on a disk that is nearly full. Both engines reuse the space of replaced pages only after a flush.
@@ -68,7 +69,8 @@ fn write_generation(
     let fuzzy_end = new.index().max(old.fuzzy_end).max(new.fuzzy_end);
     let fuzzy = Applied { fuzzy_end, ..old };
     let mut writes = Vec::new();
-    let write = |writes: &[KeyWrite]| {
+    let write = |writes: &mut [KeyWrite]| {
+        reorder(writes);
         digest::write(cell, &fuzzy, writes)?;
         match disk.space() {
             Space::Ample => Ok(()),
@@ -79,7 +81,7 @@ fn write_generation(
     for (key, held) in generation.sorted() {
         let must_flush = writes.len() >= KEYS_PER_FLUSH && disk.space() > Space::Ample;
         if writes.len() >= keys_max || must_flush {
-            write(&writes)?;
+            write(&mut writes)?;
             writes.clear();
             if must_flush {
                 cell.store.flush()?;
@@ -88,7 +90,7 @@ fn write_generation(
         }
         writes.push((keys::data(cell.group, &key.to_bytes()), held.value.clone()));
     }
-    write(&writes)?;
+    write(&mut writes)?;
     fp!("checkpoint.keys_written");
     cell.store.apply(vec![digest::record(cell, new)?])?;
     fp!("checkpoint.after_write");

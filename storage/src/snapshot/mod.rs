@@ -26,7 +26,7 @@ use crate::machine::cell::{Cell, Phase};
 use crate::machine::keys;
 use crate::raft::SnapshotMeta;
 use crate::storage::Core;
-use crate::store::{KeyWrite, delete_group, delete_some};
+use crate::store::{KeyWrite, delete_group, delete_some, reorder};
 use crate::wire::{SnapshotMetaWire, WireError};
 use crate::{GroupId, OpenError, metric_names};
 
@@ -248,6 +248,7 @@ impl Install {
                         fuzzy_end: end,
                     };
                     cell.digest.set(Some(self.digest));
+                    reorder(&mut batch);
                     batch.push(digest::record(cell, &applied)?);
                     cell.store.apply(batch)?;
                     cell.store.flush()?;
@@ -255,6 +256,7 @@ impl Install {
                 }
             }
         }
+        reorder(&mut batch);
         cell.store.apply(batch)?;
         Ok(None)
     }

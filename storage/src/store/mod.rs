@@ -99,6 +99,15 @@ pub trait StateStore: Send + Sync + fmt::Debug + 'static {
     }
 }
 
+/// Orders writes of ascending keys for the store, by moving the last few to the front.
+///
+/// When sled splits a page, the last 8 pairs stay together. Ascending new keys would therefore stay in the page of the pairs after them.
+/// If one of those is large, sled would write and sync a file for every few keys. The moved keys separate them from it.
+pub(crate) fn reorder(writes: &mut [KeyWrite]) {
+    const KEPT_BY_SPLIT: usize = 8;
+    writes.rotate_right(KEPT_BY_SPLIT.min(writes.len()));
+}
+
 /// Deletes some of a group's keys. Returns whether none is left.
 pub(crate) fn delete_some<S: StateStore + ?Sized>(store: &S, group: GroupId) -> io::Result<bool> {
     // The applied index is the first key. Without it, a partly deleted state cannot be taken for a complete one.

@@ -17,3 +17,4 @@ mod pages;
 mod simulated_crash;
 mod snapshot;
 mod util;
+mod write_order;
