@@ -17,4 +17,5 @@ mod pages;
 mod simulated_crash;
 mod snapshot;
 mod util;
+#[cfg(target_os = "linux")]
 mod write_order;

@@ -38,14 +38,6 @@ async fn a_page_of_large_values_ends_early_and_the_pages_together_have_every_key
     assert_eq!((reader.page(b"", 3, usize::MAX).unwrap().len(), pages), (3, 6));
 }
 
-/// The bytes that this thread has read from files.
-#[cfg(target_os = "linux")]
-fn bytes_read() -> usize {
-    let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap();
-    let count = counts.lines().find_map(|line| line.strip_prefix("rchar: "));
-    count.unwrap().parse().unwrap()
-}
-
 #[cfg(target_os = "linux")]
 #[tokio::test(start_paused = true)]
 async fn a_page_of_one_large_value_reads_no_further_values_from_the_disk() {
@@ -59,8 +51,8 @@ async fn a_page_of_one_large_value_reads_no_further_values_from_the_disk() {
         apply(&mut machine, vec![entry]).await.unwrap();
     }
     storage.checkpoint_blocking().unwrap();
-    let before = bytes_read();
+    let before = crate::util::thread_bytes("rchar");
     assert_eq!(reader.page(b"", 20, 1000).unwrap().len(), 1);
-    let read = bytes_read() - before;
+    let read = crate::util::thread_bytes("rchar") - before;
     assert!(read < 3 * value.len(), "{read} bytes were read for one value");
 }

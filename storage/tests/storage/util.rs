@@ -112,3 +112,13 @@ pub(crate) fn folder_for_sled() -> tempfile::TempDir {
         .find(|place| clinch_storage::Engine::check_sled(place).is_ok());
     tempfile::tempdir_in(place.expect("a folder on ext4, XFS or tmpfs: set TMPDIR")).unwrap()
 }
+
+/// The bytes that this thread has read (`rchar`) or written (`wchar`).
+#[cfg(target_os = "linux")]
+pub(crate) fn thread_bytes(counter: &str) -> usize {
+    let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+    let count = counts
+        .lines()
+        .find_map(|line| line.strip_prefix(counter)?.strip_prefix(": "));
+    count.unwrap().parse().unwrap()
+}

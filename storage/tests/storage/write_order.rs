@@ -1,41 +1,40 @@
 //! Many new keys in front of a large value do not make sled write that value again and again.
 
+use std::path::Path;
 use std::sync::Arc;
 
-use clinch_storage::{Driver, FileDisk, FileStore, GroupId, SnapshotSink, Storage, StorageOptions};
+use clinch_storage::{Driver, FileDisk, FileStore, GroupId, GroupMachine, SnapshotSink, Storage};
 use openraft::RaftSnapshotBuilder as _;
 use openraft::storage::RaftStateMachine as _;
 
-use crate::util::{apply, folder_for_sled, put};
+use crate::util::{apply, folder_for_sled, open, put, thread_bytes};
 
+const GROUP: GroupId = GroupId(1);
 const LARGE: usize = 256 << 10;
 const KEYS: usize = 4000;
 
 /// How often this thread may have written the large value. sled writes a large page on the thread that changes it.
 fn copies() -> usize {
-    let counters = std::fs::read_to_string("/proc/thread-self/io").expect("Linux");
-    let bytes = counters.lines().find_map(|line| line.strip_prefix("wchar: "));
-    bytes.unwrap().parse::<usize>().unwrap() / LARGE
+    thread_bytes("wchar") / LARGE
+}
+
+/// A storage with sled, and its empty group, after whose keys a large value is stored.
+async fn with_large_value(folder: &Path) -> (Storage, GroupMachine) {
+    let disk = Arc::new(FileDisk::open(folder).unwrap());
+    let store = Arc::new(FileStore::open(&disk, 1 << 20).unwrap());
+    let storage = open(Driver::Task, disk, store).unwrap();
+    let [empty, mut next] = [GROUP, GroupId(2)].map(|group| storage.group(group).unwrap().1);
+    apply(&mut next, vec![put(1, 0, &[("large", Some(&"x".repeat(LARGE)))])])
+        .await
+        .unwrap();
+    storage.checkpoint_blocking().unwrap();
+    (storage, empty)
 }
 
 #[tokio::test]
 async fn checkpoints_and_snapshots_seldom_rewrite_a_large_value_after_their_keys() {
-    let folder = folder_for_sled();
-    let disk = Arc::new(FileDisk::open(folder.path()).unwrap());
-    let store = Arc::new(FileStore::open(&disk, 1 << 20).unwrap());
-    let options = StorageOptions {
-        driver: Driver::Task,
-        ..StorageOptions::default()
-    };
-    let storage = Storage::open(options, disk, store).unwrap();
-    let [mut source, mut first, mut target, mut second] =
-        [1, 2, 3, 4].map(|id| storage.group(GroupId(id)).unwrap().1);
-    for machine in [&mut first, &mut second] {
-        apply(machine, vec![put(1, 0, &[("large", Some(&"x".repeat(LARGE)))])])
-            .await
-            .unwrap();
-    }
-    storage.checkpoint_blocking().unwrap();
+    let (from, to) = (folder_for_sled(), folder_for_sled());
+    let (storage, mut source) = with_large_value(from.path()).await;
     let keys = Vec::from_iter((0..KEYS).map(|number| format!("{number:05}")));
     let writes = Vec::from_iter(keys.iter().map(|key| (&key[..], Some("small"))));
     apply(&mut source, vec![put(1, 0, &writes)]).await.unwrap();
@@ -50,7 +49,8 @@ async fn checkpoints_and_snapshots_seldom_rewrite_a_large_value_after_their_keys
         .await
         .unwrap();
     let mut chunks = snapshot.snapshot.into_source().unwrap();
-    let mut sink = SnapshotSink::begin(&storage, GroupId(3), snapshot.meta.clone()).unwrap();
+    let (storage, mut target) = with_large_value(to.path()).await;
+    let mut sink = SnapshotSink::begin(&storage, GROUP, snapshot.meta.clone()).unwrap();
     while let Some(chunk) = chunks.next_chunk().unwrap() {
         sink.write_chunk(chunk).unwrap();
     }
