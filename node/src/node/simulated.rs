@@ -75,6 +75,20 @@ impl Node {
             .collect()
     }
 
+    /// The groups of [`Node::digests`], each with the index of its last applied entry. Does not read the whole state.
+    pub fn applied(&self) -> Vec<(u32, u64)> {
+        let storage = &self.parts.storage;
+        let groups = storage.groups().into_iter();
+        groups
+            .filter(|group| self.parts.raft.is_open(*group))
+            .filter_map(|group| {
+                let (_, _, reader) = storage.group(group).ok()?;
+                let applied = reader.applied().filter(|_| reader.ready())?;
+                Some((group.0, applied.index))
+            })
+            .collect()
+    }
+
     /// All records of each open replica of a shard, as applied on this node.
     pub fn records(&self) -> Vec<(ShardId, Vec<(Bytes, Bytes)>)> {
         let storage = &self.parts.storage;

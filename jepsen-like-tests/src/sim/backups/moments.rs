@@ -140,10 +140,10 @@ fn applied(sim: &Simulation, nodes: &[usize]) -> u64 {
     let groups = nodes
         .iter()
         .filter_map(|node| sim.node(*node))
-        .flat_map(|node| node.digests());
+        .flat_map(|node| node.applied());
     groups
-        .filter(|(group, ..)| *group == 1)
-        .map(|(_, _, index, _)| index)
+        .filter(|(group, _)| *group == 1)
+        .map(|(_, index)| index)
         .max()
         .unwrap_or(0)
 }

@@ -59,8 +59,8 @@ pub(in crate::sim) fn replicas_catch_up(
         let nodes = (0..sim.len()).filter_map(|node| Some((node, sim.node(node)?)));
         nodes
             .flat_map(|(node, running)| {
-                let digests = running.digests().into_iter();
-                digests.map(move |(group, _, index, _)| (group, node, index))
+                let groups = running.applied().into_iter();
+                groups.map(move |(group, index)| (group, node, index))
             })
             .collect()
     };

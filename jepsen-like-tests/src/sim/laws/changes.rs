@@ -33,7 +33,7 @@ fn replicas_are_added(sim: &mut Simulation, broken: &mut Vec<Broken>) {
     let lacking = |sim: &Simulation| {
         let mut replicas: BTreeMap<u32, usize> = BTreeMap::new();
         for running in (0..sim.len()).filter_map(|node| sim.node(node)) {
-            for (group, _, index, _) in running.digests() {
+            for (group, index) in running.applied() {
                 // A replica without data has applied nothing.
                 *replicas.entry(group).or_default() += usize::from(index > 0);
             }

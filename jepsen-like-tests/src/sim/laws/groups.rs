@@ -121,11 +121,9 @@ impl Groups {
                 continue;
             };
             let open: BTreeSet<u64> = running
-                .digests()
+                .applied()
                 .into_iter()
-                .filter_map(|(group, _, index, _)| {
-                    Some(u64::from(group.checked_sub(1).filter(|_| index > 0)?))
-                })
+                .filter_map(|(group, index)| Some(u64::from(group.checked_sub(1).filter(|_| index > 0)?)))
                 .collect();
             drop(running);
             for shard in view["shards"].as_array().into_iter().flatten() {
