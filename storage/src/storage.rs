@@ -135,6 +135,16 @@ impl Core {
         Ok(cell)
     }
 
+    /// A replica may apply and store an entry that the others have committed before its own log is synced. After a crash, the log may
+    /// then still have the entries that were replaced. If the log calls them committed, the state is wrong instead, and they stay.
+    fn drop_replaced_entries(&self, cell: &Cell) -> io::Result<()> {
+        let committed = self.log.committed(cell.group);
+        let applied = cell.state.read().applied.log_id;
+        applied
+            .filter(|applied| committed.is_none_or(|known| known < *applied && known.index < applied.index))
+            .map_or(Ok(()), |applied| self.log.drop_contradiction(cell.group, applied))
+    }
+
     pub(crate) fn cells(&self) -> Vec<Arc<Cell>> {
         self.cells.lock().values().cloned().collect()
     }
@@ -196,6 +206,7 @@ impl Storage {
                     .as_mut()
                     .map(|digests| digests.remove(&group).unwrap_or_default()),
             )
+            .and_then(|cell| core.drop_replaced_entries(&cell))
             .map_err(OpenError::io(format!("read the state of group {group}")))?;
         }
         Ok(Self { core })
@@ -234,8 +245,8 @@ impl Storage {
             )
             .ok()?;
         let digest = pairs.iter().fold(0u64, |digest, (key, value)| {
-            let pair = u64::from(crc32c::crc32c(key)) << 32 | u64::from(crc32c::crc32c(value));
-            (digest ^ pair).wrapping_mul(0x0100_0000_01b3)
+            let hash = xxhash_rust::xxh3::xxh3_64_with_seed;
+            hash(value, hash(key, digest))
         });
         Some((applied, digest))
     }

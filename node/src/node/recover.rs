@@ -154,7 +154,7 @@ impl Survivor {
             .map(|(shard, placement)| {
                 let group = group_of(*shard);
                 let is_whole = placement.votes_on(self.node) && self.storage.has_state(group);
-                (*shard, self.storage.standing(group).1.filter(|_| is_whole))
+                (*shard, self.storage.last_entry(group).filter(|_| is_whole))
             })
             .collect()
     }

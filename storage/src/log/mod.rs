@@ -161,14 +161,18 @@ impl Log {
         found
     }
 
-    /// Removes the entry with this index and all later ones, if it is a different entry. This entry is committed, so
-    /// those are not.
+    /// The last entry of a group that is known to be committed.
+    pub(crate) fn committed(&self, group: GroupId) -> Option<LogId> {
+        self.shared.state.lock().groups.get(&group)?.committed
+    }
+
+    /// Removes the entries that can never be committed, because this one is. Afterwards the log either has this entry, or ends before
+    /// it by index and by term. In that case openraft purges the rest when the group opens.
     pub(crate) fn drop_contradiction(&self, group: GroupId, committed: LogId) -> io::Result<()> {
         self.push(|state| {
-            let index = state.groups.entry(group).or_default();
-            let own = index.term_at(committed.index);
-            if own.is_some_and(|term| term != raft::term_of(&committed)) {
-                state.truncate(group, committed.index.checked_sub(1));
+            let index = state.groups.get(&group);
+            if let Some(first) = index.and_then(|index| index.first_contradiction(committed)) {
+                state.truncate(group, first.checked_sub(1));
             }
             Ok(())
         })
@@ -391,14 +395,7 @@ impl RaftLogStorage<TypeConfig> for GroupLog {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         self.log.shared.poison.check()?;
-        Ok(self
-            .log
-            .shared
-            .state
-            .lock()
-            .groups
-            .get(&self.group)
-            .and_then(|g| g.committed))
+        Ok(self.log.committed(self.group))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IoFlushed) -> io::Result<()>

@@ -541,8 +541,8 @@ impl Replay {
                 let slot = Slot::on_disk(found.term, found.segment, found.offset, found.bytes);
                 index.slots.push_back(slot);
             }
-            // The hint may exceed a log whose tail was removed.
-            group.committed = group.committed.min(index.last_log_id());
+            // A hint may be written before the entry that it names replaces another one. It says nothing about such a log.
+            group.committed = group.committed.filter(|hint| index.covers(*hint));
             index.committed = group.committed;
             indexes.insert(id, index);
             writer.insert(id, group);

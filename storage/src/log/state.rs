@@ -132,6 +132,24 @@ impl GroupIndex {
         self.slots.get(at).map(|slot| slot.term)
     }
 
+    /// Whether the log has this entry, or has purged it.
+    pub(crate) fn covers(&self, id: LogId) -> bool {
+        self.term_at(id.index) == Some(term_of(&id))
+            || self
+                .purged
+                .is_some_and(|purged| id <= purged && id.index <= purged.index)
+    }
+
+    /// The index of the first entry that cannot be in one log with this one: an earlier entry of a later term, or another entry with
+    /// its index.
+    pub(crate) fn first_contradiction(&self, id: LogId) -> Option<u64> {
+        let term = term_of(&id);
+        (self.first..=id.index)
+            .zip(&self.slots)
+            .find(|(index, slot)| slot.term > term || *index == id.index && slot.term != term)
+            .map(|(index, _)| index)
+    }
+
     /// The body of the entry with this index, if it is in memory.
     fn body(&self, index: u64) -> Option<&Body> {
         let at = index.checked_sub(self.end() - self.bodies.len() as u64)?;

@@ -11,7 +11,7 @@ use openraft::BasicNode;
 use openraft::storage::RaftLogStorage as _;
 use openraft::type_config::TypeConfigExt as _;
 
-use crate::raft::{Entry, EntryPayload, IoFlushed, LeaderId, Membership, Vote, log_id, term_of};
+use crate::raft::{Entry, EntryPayload, IoFlushed, LeaderId, LogId, Membership, Vote, log_id, term_of};
 use crate::{Batch, GroupId, Storage, TypeConfig};
 
 impl Storage {
@@ -34,6 +34,13 @@ impl Storage {
         }
     }
 
+    /// The last entry of a group that is here. After a crash the state may be ahead of the log.
+    pub fn last_entry(&self, group: GroupId) -> Option<LogId> {
+        let cell = self.core().cells().into_iter().find(|cell| cell.group == group);
+        let applied = cell.and_then(|cell| cell.state.read().applied.log_id);
+        self.standing(group).1.max(applied)
+    }
+
     /// Makes this node the only member of a group, in a term of its own, and applies everything. `change` is committed with it.
     /// Durable after the next [`Storage::checkpoint_blocking`]. Doing it twice is harmless.
     ///
@@ -41,7 +48,11 @@ impl Storage {
     /// When the disk fails, or the state of the group is lost.
     pub async fn refound(&self, group: GroupId, node: u64, change: Option<Batch>) -> io::Result<()> {
         self.apply_log(group)?;
-        let (vote, last) = self.standing(group);
+        let (vote, in_log) = self.standing(group);
+        let last = self.last_entry(group);
+        if let Some(stored) = last.filter(|_| in_log < last) {
+            self.core().log.purge(group, stored)?;
+        }
         let term = 1 + vote
             .map_or(0, |vote| vote.leader_id.term)
             .max(last.as_ref().map_or(0, term_of));

@@ -14,6 +14,7 @@ mod memory;
 mod messages;
 mod openraft_suite;
 mod pages;
+mod replaced_entries;
 mod simulated_crash;
 mod snapshot;
 mod util;
