@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use clinch_actor::{QueueOp, Turn};
 use clinch_storage::GroupReader;
 use clinch_types::keyed::{KeyedOp, request_id_by_key};
@@ -99,11 +100,7 @@ pub(crate) fn actor(context: &Context, by: By, pushes: bool) -> Option<()> {
         By::Key(hash) => ActorId::from_bytes(*get(keys::directory(hash))?.first_chunk()?).ok()?,
     };
     let actor_type = context.registry.get(&record(store, id)?.name)?;
-    if let Body::Patched(patches) = Head::read(&get(keys::state(id))?).ok()?.body {
-        for part in 0..=patches.sealed {
-            get(keys::state_part(id, part));
-        }
-    }
+    state(id, get)?;
     if actor_type.schema().is_some() {
         get(keys::with_id(RecordKind::PageHead, id, &[]));
     }
@@ -117,6 +114,16 @@ pub(crate) fn actor(context: &Context, by: By, pushes: bool) -> Option<()> {
     }
     if pushes {
         queues(store, id);
+    }
+    Some(())
+}
+
+/// Reads a state up to its first missing part. During an import, its [head](Head::incomplete) counts 65,536 parts.
+fn state(id: ActorId, mut get: impl FnMut(Vec<u8>) -> Option<Bytes>) -> Option<()> {
+    if let Body::Patched(patches) = Head::read(&get(keys::state(id))?).ok()?.body {
+        for part in 0..=patches.sealed {
+            get(keys::state_part(id, part))?;
+        }
     }
     Some(())
 }
@@ -143,4 +150,28 @@ pub(crate) fn effects(store: &GroupReader, turn: &Turn) {
             queues(store, id);
         }
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use clinch_types::Version;
+
+    use super::*;
+
+    #[test]
+    fn state_of_an_unfinished_import_is_read_up_to_its_first_missing_part() {
+        let id = ActorId::default();
+        let store = BTreeMap::from([
+            (keys::state(id), Head::incomplete(Version(1)).write().into()),
+            (keys::state_part(id, 0), Bytes::new()),
+        ]);
+        let mut reads = 0;
+        state(id, |key| {
+            reads += 1;
+            store.get(&key).cloned()
+        });
+        assert_eq!(reads, 3);
+    }
 }
