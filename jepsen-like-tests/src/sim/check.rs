@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::bugs::BUGS;
-use super::cli::{CorpusArgs, SimArgs, Totals};
+use super::bugs::{BUGS, Bug};
+use super::cli::{CorpusArgs, SimArgs, Totals, processes};
 use super::planted::PlantedArgs;
 use super::rates::{Demand, demand};
 use super::sources;
@@ -57,7 +58,7 @@ impl CheckArgs {
         let first = self.seed.map_or_else(seed_of_sources, Ok)?;
         let part = self.part.unwrap_or(1 + first % PARTS as u64);
         // Fails for a bug without a rate, also in another part.
-        let demands: Vec<Demand> = BUGS
+        let demands: Vec<Option<Demand>> = BUGS
             .iter()
             .map(|bug| demand(bug.name))
             .collect::<Result<_, _>>()?;
@@ -92,8 +93,8 @@ impl CheckArgs {
         })
     }
 
-    /// Tries one part of the bugs.
-    fn bugs(&self, part: usize, demands: &[Demand]) -> anyhow::Result<bool> {
+    /// Tries the required bugs of one part, several at the same time. A miss of a rare bug would prove nothing.
+    fn bugs(&self, part: usize, demands: &[Option<Demand>]) -> anyhow::Result<bool> {
         println!("planted: one bug in {PARTS}, from number {}", part + 1);
         ensure!(
             cfg!(feature = "planted"),
@@ -103,36 +104,45 @@ impl CheckArgs {
             Instant::now(),
             self.minutes.map_or(Duration::MAX, Duration::from_mins),
         );
-        let (mut caught_all, mut left_out, mut misses) = (true, Vec::new(), 0.0);
-        for (index, bug) in BUGS.into_iter().enumerate().filter(|(i, _)| i % PARTS == part) {
-            if index > part && begun.elapsed() > limit {
-                left_out.push(bug.name);
-                continue;
-            }
-            // The check fails only for missed bugs that the report detected in enough seeds. The others are tried and
-            // reported, but must not block an unrelated change.
-            let demand = demands[index];
-            let score = PlantedArgs::new(demand.seeds, true, self.jobs).hunt(bug, &[], |_| Ok(()))?;
-            let firm = if demand.is_firm {
-                "required".to_owned()
-            } else {
-                format!("optional, missed with probability {:.2}", demand.miss)
-            };
-            println!("  {} [{firm}]", score.line());
-            if demand.is_firm {
-                misses += demand.miss;
-            }
-            if demand.is_missed_by(&score) {
-                println!("FAIL {}", demand.complaint(bug.name));
-                caught_all = false;
+        let mut required = Vec::new();
+        for (bug, demand) in BUGS.into_iter().zip(demands).skip(part).step_by(PARTS) {
+            match demand {
+                Some(demand) => required.push((bug, *demand)),
+                None => println!("  {}: not tried, because few seeds detect it", bug.name),
             }
         }
+        let misses: f64 = required.iter().map(|(_, demand)| demand.miss).sum();
         println!("  probability that a correct simulator misses a required bug: {misses:.0e}");
-        if !left_out.is_empty() {
-            println!("  not tried for lack of time: {}", left_out.join(", "));
-        }
-        Ok(caught_all)
+        let waiting = Mutex::new(required.into_iter().enumerate());
+        let work = || {
+            let mut caught_all = true;
+            for (index, (bug, demand)) in std::iter::from_fn(|| waiting.lock().next()) {
+                if index > 0 && begun.elapsed() > limit {
+                    println!("  {}: not tried for lack of time", bug.name);
+                } else {
+                    caught_all &= is_detected(bug, demand)?;
+                }
+            }
+            anyhow::Ok(caught_all)
+        };
+        std::thread::scope(|scope| {
+            let threads: Vec<_> = (0..processes(self.jobs)?).map(|_| scope.spawn(work)).collect();
+            threads.into_iter().try_fold(true, |caught_all, thread| {
+                Ok(caught_all & thread.join().expect("trying a bug does not panic")?)
+            })
+        })
     }
+}
+
+/// Tries a required bug, and prints the result.
+fn is_detected(bug: Bug, demand: Demand) -> anyhow::Result<bool> {
+    let score = PlantedArgs::one_by_one(demand.seeds).hunt(bug, &[], |_| Ok(()))?;
+    println!("  {}", score.line());
+    let is_missed = demand.is_missed_by(&score);
+    if is_missed {
+        println!("FAIL {}", demand.complaint(bug.name));
+    }
+    Ok(!is_missed)
 }
 
 fn seed_of_sources() -> anyhow::Result<u64> {

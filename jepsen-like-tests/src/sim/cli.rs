@@ -257,10 +257,7 @@ impl SimArgs {
     /// # Errors
     /// When processes cannot be started, or two runs of a seed differ.
     pub fn many(&self, seeds: &[u64], mut each: impl FnMut(&Summary)) -> anyhow::Result<Totals> {
-        let jobs = match self.jobs {
-            Some(jobs) => jobs.max(1),
-            None => std::thread::available_parallelism()?.get(),
-        };
+        let jobs = processes(self.jobs)?;
         let mut waiting: Vec<u64> = seeds.iter().rev().copied().collect();
         if self.twice {
             waiting = waiting.into_iter().flat_map(|seed| [seed, seed]).collect();
@@ -337,6 +334,14 @@ impl SimArgs {
         command.arg("--histories").arg(&self.histories);
         command.stdout(Stdio::piped()).spawn().context("starting a run")
     }
+}
+
+/// The number of concurrent processes for the option `--jobs`.
+pub(super) fn processes(jobs: Option<usize>) -> std::io::Result<usize> {
+    Ok(match jobs {
+        Some(jobs) => jobs.max(1),
+        None => std::thread::available_parallelism()?.get(),
+    })
 }
 
 fn names(faults: &[Fault]) -> String {

@@ -34,6 +34,9 @@ pub struct PlantedArgs {
     /// Number of concurrent processes; default: one for each processor
     #[arg(long)]
     jobs: Option<usize>,
+    /// Number of seeds that are tried together, if it is not the default.
+    #[arg(skip)]
+    batch: Option<u64>,
 }
 
 /// The default of the first seed.
@@ -99,6 +102,15 @@ impl PlantedArgs {
             quick,
             third: None,
             jobs,
+            batch: None,
+        }
+    }
+
+    /// Options that run no seed after the first detection, for a caller that tries several bugs at the same time.
+    pub(super) fn one_by_one(seeds: u64) -> Self {
+        Self {
+            batch: Some(1),
+            ..Self::new(seeds, true, Some(1))
         }
     }
 
@@ -149,7 +161,7 @@ impl PlantedArgs {
         let mut args = SimArgs::of_bug(planted, bug.faults, self.jobs);
         args.place = bug.place.map(str::to_owned);
         let quick = self.quick || self.third.is_some();
-        let batch = if quick { BATCH_QUICK } else { BATCH };
+        let batch = self.batch.unwrap_or(if quick { BATCH_QUICK } else { BATCH });
         while !score.is_known(self.seeds, quick) {
             let from = self.seed + score.tried;
             let seeds = from..from + batch.min(self.seeds - score.tried);

@@ -15,16 +15,12 @@ const SHARE_MIN: u64 = 10;
 const MISS_MAX: f64 = 5e-5;
 /// Maximum number of seeds for one required bug.
 const SEEDS_MAX: u64 = 600;
-/// Maximum number of seeds for an optional bug: the check does not depend on its detection.
-const SEEDS_TOLD: u64 = 10;
 
-/// How a check tries one bug.
+/// How a check tries a required bug. It fails if the bug is not detected.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Demand {
     /// Maximum number of seeds.
     pub(super) seeds: u64,
-    /// Whether the bug is required: the check fails if it is not detected.
-    pub(super) is_firm: bool,
     /// Probability that a simulator with the detection rate of the report misses the bug.
     pub(super) miss: f64,
 }
@@ -32,7 +28,7 @@ pub(super) struct Demand {
 impl Demand {
     /// Whether a check fails with this result.
     pub(super) fn is_missed_by(&self, score: &Score) -> bool {
-        self.is_firm && score.first.is_none_or(|first| first > self.seeds)
+        score.first.is_none_or(|first| first > self.seeds)
     }
 
     /// The message for a required bug that is missed.
@@ -42,11 +38,11 @@ impl Demand {
     }
 }
 
-/// Decides how a check tries this bug.
+/// Decides how a check tries this bug. `None` if too few seeds detect it to require it.
 ///
 /// # Errors
 /// When its rate was never measured.
-pub(super) fn demand(bug: &str) -> anyhow::Result<Demand> {
+pub(super) fn demand(bug: &str) -> anyhow::Result<Option<Demand>> {
     let (caught, tried) = rate(RATES, bug);
     anyhow::ensure!(
         (1..=tried).contains(&caught),
@@ -65,23 +61,15 @@ fn rate(rates: &str, bug: &str) -> (u64, u64) {
     (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
 }
 
-fn demand_of(caught: u64, tried: u64) -> Demand {
+fn demand_of(caught: u64, tried: u64) -> Option<Demand> {
     let is_frequent = caught > 0 && caught * 100 >= tried * SHARE_MIN;
     let enough = (10..=SEEDS_MAX)
         .step_by(10)
         .find(|seeds| miss(caught, tried, *seeds) < MISS_MAX);
-    match enough.filter(|_| is_frequent) {
-        Some(seeds) => Demand {
-            seeds,
-            is_firm: true,
-            miss: miss(caught, tried, seeds),
-        },
-        None => Demand {
-            seeds: SEEDS_TOLD,
-            is_firm: false,
-            miss: miss(caught, tried, SEEDS_TOLD),
-        },
-    }
+    enough.filter(|_| is_frequent).map(|seeds| Demand {
+        seeds,
+        miss: miss(caught, tried, seeds),
+    })
 }
 
 /// The probability that none of `seeds` further seeds detects a bug, after `caught` of `tried` seeds have. It assumes a
@@ -113,20 +101,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn often_detected_bugs_are_required_and_rare_ones_only_reported() {
-        let often = demand_of(9, 10);
-        assert!(
-            often.is_firm && often.seeds <= 20 && often.miss < MISS_MAX,
-            "{often:?}"
-        );
-        let now_and_then = demand_of(3, 30);
-        assert!(
-            now_and_then.is_firm && now_and_then.seeds <= 400,
-            "{now_and_then:?}"
-        );
-        assert!(!demand_of(1, 60).is_firm);
-        assert!(!demand_of(0, 100).is_firm);
-        assert!(!demand_of(0, 0).is_firm, "never tried");
+    fn often_detected_bugs_are_required_and_rare_ones_are_not() {
+        let often = demand_of(9, 10).unwrap();
+        assert!(often.seeds <= 20 && often.miss < MISS_MAX, "{often:?}");
+        let now_and_then = demand_of(3, 30).unwrap();
+        assert!(now_and_then.seeds <= 400, "{now_and_then:?}");
+        assert_eq!(demand_of(1, 60), None);
+        assert_eq!(demand_of(0, 100), None);
+        assert_eq!(demand_of(0, 0), None, "never tried");
     }
 
     #[test]
@@ -135,11 +117,10 @@ mod tests {
             first,
             ..Score::of(crate::sim::bugs::BUGS[0], &[])
         };
-        let required = demand_of(3, 8);
+        let required = demand_of(3, 8).unwrap();
         assert!(!required.is_missed_by(&score(Some(required.seeds))));
         assert!(required.is_missed_by(&score(Some(required.seeds + 1))));
         assert!(required.is_missed_by(&score(None)));
-        assert!(!demand_of(1, 60).is_missed_by(&score(None)));
     }
 
     #[test]

@@ -227,7 +227,7 @@ impl ReportArgs {
         // A check tries only a quarter of the bugs. A report that leaves the rates as they are compares all bugs with them.
         for score in scores.iter().filter(|s| self.quick && s.caught > 0) {
             let demand = rates::demand(score.bug.name)?;
-            if demand.is_missed_by(score) {
+            if let Some(demand) = demand.filter(|demand| demand.is_missed_by(score)) {
                 println!("{}", demand.complaint(score.bug.name));
                 caught_all = false;
             }
