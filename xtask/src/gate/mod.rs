@@ -12,6 +12,7 @@ mod tally;
 
 use std::path::Path;
 use std::process::{Command, ExitCode};
+use std::thread::ScopedJoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -118,17 +119,22 @@ fn run_lanes(session: &Session, suites: &[&'static Suite]) -> Vec<Row> {
         rows.extend(lane(Lane::Tests));
         let pages = scope.spawn(|| lane(Lane::Pages));
         rows.extend(lane(Lane::Clients));
-        if suites.iter().any(|suite| !suite.lane.is_shown()) {
-            say(&session.heading("waiting for the suites that run in the background"));
-        }
-        for thread in [pages, idle] {
-            for row in thread.join().expect("a lane does not panic") {
-                say(&session.read_log(row.name));
-                rows.push(row);
-            }
-        }
+        rows.extend(wait_for(session, pages));
+        rows.extend(lane(Lane::Last));
+        rows.extend(wait_for(session, idle));
     });
-    rows.extend(lane(Lane::Alone));
+    rows
+}
+
+/// Waits for a lane that runs in the background, and prints its logs.
+fn wait_for(session: &Session, lane: ScopedJoinHandle<'_, Vec<Row>>) -> Vec<Row> {
+    if !lane.is_finished() {
+        say(&session.heading("waiting for the suites that run in the background"));
+    }
+    let rows = lane.join().expect("a lane does not panic");
+    for row in &rows {
+        say(&session.read_log(row.name));
+    }
     rows
 }
 

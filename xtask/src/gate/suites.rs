@@ -12,11 +12,9 @@ use super::session::{BUDGET, Job};
 use super::tally::{self, Tally};
 use crate::{book, check, needs, run};
 
-// Time limits, in seconds.
+// Time limits, in seconds. The lane `Idle` has only the budget, because its duration depends on the load of the other lanes.
 const BUILD_MAX: u64 = 2400;
 const TESTS_MAX: u64 = 2400;
-const SIM_MAX: u64 = 3600;
-const CHECKS_MAX: u64 = 900;
 const NPM_MAX: u64 = 1500;
 const BROWSER_MAX: u64 = 600;
 const OPENAPI_MAX: u64 = 700;
@@ -34,10 +32,10 @@ pub(super) enum Lane {
     Clients,
     /// Beside `Clients`.
     Pages,
-    /// Beside `Tests`, `Clients` and `Pages`, at the lowest priority.
+    /// After `Clients` and `Pages`.
+    Last,
+    /// After `First` and beside all others, at the lowest priority.
     Idle,
-    /// After all others.
-    Alone,
 }
 
 impl Lane {
@@ -166,6 +164,14 @@ pub(super) static SUITES: [Suite; 19] = [
         uses_build: true,
         run: packages,
     },
+    // Before the simulator, which can use all processors once the other lanes have ended.
+    Suite {
+        name: "checks",
+        about: "format, rules of the repository, doc tests with the documentation, licences",
+        lane: Lane::Idle,
+        uses_build: true,
+        run: checks,
+    },
     Suite {
         name: "sim",
         about: "the simulator: seeds from a hash of the sources, the corpus, planted bugs",
@@ -180,18 +186,11 @@ pub(super) static SUITES: [Suite; 19] = [
         uses_build: false,
         run: fuzz,
     },
-    Suite {
-        name: "checks",
-        about: "format, rules of the repository, doc tests with the documentation, licences",
-        lane: Lane::Idle,
-        uses_build: true,
-        run: checks,
-    },
-    // Alone, because it demands that no call fails.
+    // Beside no other suite of normal priority, because it demands that no call fails.
     Suite {
         name: "runners",
         about: "TypeScript actors in RivetKit's runners, of each version and runtime",
-        lane: Lane::Alone,
+        lane: Lane::Last,
         uses_build: true,
         run: runners,
     },
@@ -320,12 +319,7 @@ fn real_minute(job: &Job<'_>) -> Result<Tally> {
 }
 
 fn simulator(job: &Job<'_>) -> Result<Tally> {
-    counted(
-        job,
-        SIM_MAX,
-        &mut xtask(job, "check --only sim"),
-        tally::simulator,
-    )
+    counted(job, BUDGET, &mut xtask(job, "check --only sim"), tally::simulator)
 }
 
 fn fuzz(job: &Job<'_>) -> Result<Tally> {
@@ -348,7 +342,7 @@ fn checks(job: &Job<'_>) -> Result<Tally> {
     let mut check = xtask(job, "check --skip test --skip sim --skip clippy --skip doc");
     check.env("RUSTDOC", root.join(".ci/rustdoc"));
     check.env("CARGO_TARGET_DIR", run::target(root));
-    counted(job, CHECKS_MAX, &mut check, tally::check_steps)
+    counted(job, BUDGET, &mut check, tally::check_steps)
 }
 
 fn runners(job: &Job<'_>) -> Result<Tally> {
