@@ -15,7 +15,7 @@ use super::suites::{Lane, Suite};
 use crate::run;
 
 /// Seconds for all suites together, on two cores with an empty cache.
-pub(super) const BUDGET: u64 = 5340;
+pub(super) const BUDGET: u64 = 5200;
 /// The suites use ports up to this far above the first one.
 const PORTS: u16 = 3100;
 

@@ -12,9 +12,11 @@ use super::session::{BUDGET, Job};
 use super::tally::{self, Tally};
 use crate::{book, check, needs, run};
 
-// Time limits, in seconds. The lane `Idle` has only the budget, because its duration depends on the load of the other lanes.
+// Time limits, in seconds.
 const BUILD_MAX: u64 = 2400;
 const TESTS_MAX: u64 = 2400;
+const SIM_MAX: u64 = 3600;
+const CHECKS_MAX: u64 = 900;
 const NPM_MAX: u64 = 1500;
 const BROWSER_MAX: u64 = 600;
 const OPENAPI_MAX: u64 = 700;
@@ -164,14 +166,6 @@ pub(super) static SUITES: [Suite; 19] = [
         uses_build: true,
         run: packages,
     },
-    // Before the simulator, which can use all processors once the other lanes have ended.
-    Suite {
-        name: "checks",
-        about: "format, rules of the repository, doc tests with the documentation, licences",
-        lane: Lane::Idle,
-        uses_build: true,
-        run: checks,
-    },
     Suite {
         name: "sim",
         about: "the simulator: seeds from a hash of the sources, the corpus, planted bugs",
@@ -185,6 +179,13 @@ pub(super) static SUITES: [Suite; 19] = [
         lane: Lane::Idle,
         uses_build: false,
         run: fuzz,
+    },
+    Suite {
+        name: "checks",
+        about: "format, rules of the repository, doc tests with the documentation, licences",
+        lane: Lane::Idle,
+        uses_build: true,
+        run: checks,
     },
     // Beside no other suite of normal priority, because it demands that no call fails.
     Suite {
@@ -319,7 +320,12 @@ fn real_minute(job: &Job<'_>) -> Result<Tally> {
 }
 
 fn simulator(job: &Job<'_>) -> Result<Tally> {
-    counted(job, BUDGET, &mut xtask(job, "check --only sim"), tally::simulator)
+    counted(
+        job,
+        SIM_MAX,
+        &mut xtask(job, "check --only sim"),
+        tally::simulator,
+    )
 }
 
 fn fuzz(job: &Job<'_>) -> Result<Tally> {
@@ -342,7 +348,7 @@ fn checks(job: &Job<'_>) -> Result<Tally> {
     let mut check = xtask(job, "check --skip test --skip sim --skip clippy --skip doc");
     check.env("RUSTDOC", root.join(".ci/rustdoc"));
     check.env("CARGO_TARGET_DIR", run::target(root));
-    counted(job, BUDGET, &mut check, tally::check_steps)
+    counted(job, CHECKS_MAX, &mut check, tally::check_steps)
 }
 
 fn runners(job: &Job<'_>) -> Result<Tally> {
