@@ -109,7 +109,9 @@ fn value_of<'a>(argument: &'a str, file: &Path, sources: &'a [(PathBuf, String)]
 fn errors_page_has_each_error_that_the_code_constructs() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut sources = Vec::new();
-    add_sources(root.join("node/src"), &mut sources);
+    for package in ["node", "node/cli", "node/example-actors", "node/server"] {
+        add_sources(root.join(package).join("src"), &mut sources);
+    }
     for name in ["actor", "client", "gateway", "runner", "shard", "sql", "types"] {
         add_sources(root.join("crates").join(name).join("src"), &mut sources);
     }

@@ -29,13 +29,18 @@ fn of_package() -> Option<String> {
 
 /// The commit of a clone, which may be Cargo's checkout of a git dependency.
 fn of_clone() -> Option<String> {
-    if !Path::new("../jepsen-like-tests").is_dir() {
+    if !Path::new("../../jepsen-like-tests").is_dir() {
         return None;
     }
-    // A commit changes the log of `HEAD`. Cargo would take a file that is missing for one that always changes.
-    for name in ["HEAD", "logs/HEAD"] {
-        if let Some(file) = rev_parse(&["--git-path", name]).filter(|file| Path::new(file).exists()) {
-            println!("cargo::rerun-if-changed={file}");
+    if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
+        // A commit alone must not compile the server again, so a development build may name an earlier one.
+        println!("cargo::rerun-if-changed=src");
+    } else {
+        // A commit changes the log of `HEAD`. Cargo would take a file that is missing for one that always changes.
+        for name in ["HEAD", "logs/HEAD"] {
+            if let Some(file) = rev_parse(&["--git-path", name]).filter(|file| Path::new(file).exists()) {
+                println!("cargo::rerun-if-changed={file}");
+            }
         }
     }
     rev_parse(&["HEAD"]).or_else(without_git)
@@ -45,7 +50,7 @@ fn of_clone() -> Option<String> {
 fn without_git() -> Option<String> {
     let read = |name: &str| {
         Some(
-            std::fs::read_to_string(format!("../.git/{name}"))
+            std::fs::read_to_string(format!("../../.git/{name}"))
                 .ok()?
                 .trim()
                 .to_owned(),
@@ -58,7 +63,7 @@ fn without_git() -> Option<String> {
 fn rev_parse(args: &[&str]) -> Option<String> {
     let mut git = Command::new("git");
     let output = git
-        .args(["--git-dir=../.git", "rev-parse"])
+        .args(["--git-dir=../../.git", "rev-parse"])
         .args(args)
         .output()
         .ok()?;

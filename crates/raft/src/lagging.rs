@@ -2,7 +2,7 @@
 //!
 //! openraft checks whether a replica needs a snapshot only after an append to it has failed. So the next append to such
 //! a replica fails here, and openraft sends a snapshot.
-//! Not here: the decision to purge (`node/src/replicas/purge.rs`).
+//! Not here: the decision to purge (`node/server/src/replicas/purge.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -272,7 +272,7 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut found = BTreeSet::new();
         for package in [
-            "node",
+            "node/server",
             "storage",
             "membership",
             "crates/shard",

@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use clinch_types::hash_128;
 
 /// The packages outside of `crates` that the simulator is built from.
-const PACKAGES: [&str; 4] = ["jepsen-like-tests", "membership", "node", "storage"];
+const PACKAGES: [&str; 4] = ["jepsen-like-tests", "membership", "node/server", "storage"];
 
 /// The hash of the repository in `root`.
 pub(super) fn hash(root: &Path) -> anyhow::Result<u128> {
@@ -43,7 +43,7 @@ mod tests {
 
     fn hash_with(changed: &str) -> u128 {
         let root = tempfile::tempdir().unwrap();
-        let files = ["Cargo.lock", "crates/a/src/lib.rs", "node/src/b/c.rs"].map(|name| (name, name));
+        let files = ["Cargo.lock", "crates/a/src/lib.rs", "node/server/src/b/c.rs"].map(|name| (name, name));
         for (name, text) in files.into_iter().chain([(changed, "changed")]) {
             let path = root.path().join(name);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -57,7 +57,7 @@ mod tests {
         let usual = hash_with("README.md");
         for other in [
             "node/tests/a.rs",
-            "node/src/b/c.rs~",
+            "node/server/src/b/c.rs~",
             "crates/.DS_Store",
             "target/a.rs",
         ] {
@@ -66,7 +66,7 @@ mod tests {
         for code in [
             "Cargo.lock",
             "crates/a/src/lib.rs",
-            "node/src/b/c.rs",
+            "node/server/src/b/c.rs",
             "storage/src/new.rs",
         ] {
             assert_ne!(hash_with(code), usual, "{code}");

@@ -8,8 +8,8 @@ use clinch_gateway::Router;
 use futures_util::future::LocalBoxFuture;
 
 use super::exit::{Outcome, ResultExt as _};
-use crate::node::listeners::MakeRoutes;
-use crate::{Node, NodeBuilder, RunNode as _, Settings};
+use clinch_server::internal::listeners::MakeRoutes;
+use clinch_server::{Node, NodeBuilder, RunNode as _, Settings};
 
 type Setup = Box<dyn FnOnce(Registry) -> LocalBoxFuture<'static, anyhow::Result<Registry>>>;
 

@@ -12,7 +12,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 
-use crate::SystemClock;
+use clinch_server::SystemClock;
 
 /// Maximum size of a response, in bytes.
 const ANSWER_MAX: usize = 16 << 20;

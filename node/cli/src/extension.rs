@@ -10,10 +10,10 @@ pub use super::local::process::Process;
 pub use super::local::ready::tail;
 pub use super::remote::{Aim, Remote, base_in};
 pub use super::terminal::{Progress, grouped, print, say, table};
-pub use crate::config::file::{setting, settings};
-pub use crate::platform::open_files::raise as raise_open_files;
-pub use crate::platform::signals::asked_to_end;
-pub use crate::platform::usage::Usage;
+pub use clinch_server::internal::file::{setting, settings};
+pub use clinch_server::internal::open_files::raise as raise_open_files;
+pub use clinch_server::internal::signals::asked_to_end;
+pub use clinch_server::internal::usage::Usage;
 
 /// Further commands of a program.
 #[derive(Clone, Copy)]

@@ -2,7 +2,7 @@
 //!
 //! Exit codes: 0 success, 1 failure (also of a verification), 2 wrong usage or configuration, 3 the cluster cannot be
 //! reached and nothing was changed, 4 the node was removed from its cluster. Results go to stdout; progress, warnings and errors go to stderr.
-//! Not here: the node (`node`), the client (`clinch-client`).
+//! Not here: the node (`clinch-server`), the client (`clinch-client`).
 
 // `println!` and `eprintln!` panic when the reader of the output has ended: use `terminal` instead.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -34,20 +34,20 @@ use std::process::ExitCode;
 use clap::{ArgMatches, FromArgMatches as _, Parser, Subcommand};
 use clinch_actor::Registry;
 
-pub use crate::config::file::load as load_config;
 pub use app::App;
+pub use clinch_server::internal::file::load as load_config;
 use commands::{cert, config, dev, namespaces, nodes, regions, runners, set, shard, start, status, up};
 use exit::{Outcome, ResultExt as _};
 use extension::Extension;
 
-use crate::platform::signals::asked_to_end;
-use crate::telemetry::log_filter;
+use clinch_server::internal::log_filter;
+use clinch_server::internal::signals::asked_to_end;
 
 /// Durable, addressable actors: your binary is the cluster.
 #[derive(Debug, Parser)]
 #[command(
     name = "clinch",
-    version = crate::platform::release::VERSION,
+    version = clinch_server::internal::release::VERSION,
     propagate_version = true,
     disable_help_subcommand = true,
     after_help = "Examples:\n  \
@@ -163,7 +163,7 @@ fn run(arguments: &ArgMatches, app: App, extension: Extension) -> Outcome {
         Some(Command::Dev(args)) if args.verbose => log_filter::DEFAULT,
         _ => "warn,openraft=error",
     })?;
-    crate::config::file::warn_of_unread();
+    clinch_server::internal::file::warn_of_unread();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     // The future runs on the main thread, because child processes end together with the thread that started them.
     let outcome = runtime.block_on(spans.around(async {

@@ -7,7 +7,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::exit::{Outcome, ResultExt as _};
 use super::terminal::say;
-use crate::telemetry::{log, log_filter};
+use clinch_server::internal::{log, log_filter};
 
 /// The variable with the filter of the log, as in `CLINCH_LOG=debug` or `CLINCH_LOG=info,openraft=debug`.
 const LOG_VARIABLE: &str = "CLINCH_LOG";
@@ -19,7 +19,7 @@ const SPANS_MAX: std::time::Duration = std::time::Duration::from_secs(3);
 /// The export of spans, if a collector is configured.
 pub(super) struct Spans {
     #[cfg(feature = "otlp")]
-    export: Option<crate::telemetry::otlp::Export>,
+    export: Option<clinch_server::otlp::Export>,
 }
 
 /// Starts logging to stderr.
@@ -32,7 +32,7 @@ pub(super) fn begin(default: &str) -> Outcome<Spans> {
     }
     let all = tracing_subscriber::registry().with(log);
     #[cfg(feature = "otlp")]
-    if let Some((layer, export)) = crate::telemetry::otlp::layer().usage()? {
+    if let Some((layer, export)) = clinch_server::otlp::layer().usage()? {
         all.with(layer).init();
         let export = Some(export);
         return Ok(Spans { export });

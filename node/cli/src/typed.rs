@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-use crate::api::model::ClusterStatus;
+use clinch_server::internal::model::ClusterStatus;
 
 /// A value with the JSON from which it was read. It is written as that JSON.
 #[derive(Debug, Clone, Default)]

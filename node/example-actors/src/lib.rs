@@ -19,24 +19,14 @@ mod tenant;
 
 use clinch_actor::Registry;
 
-use crate::node::runners::ExampleActors;
-
 pub use counter::{Counter, CounterHandle, NewCount};
 
-/// The registry of a program for nodes with runners: its own types, and no examples.
-pub(super) fn without_examples(registry: Registry) -> Registry {
-    match ExampleActors::of(&registry) {
-        Some(examples) if registry.types().count() == examples.0.len() => Registry::new(),
-        _ => registry,
-    }
-}
-
-/// A registry with all example actors. TypeScript actors of the same names win over them.
+/// A registry with all example actors.
 pub fn registry() -> Registry {
     let registry = Registry::new();
     #[cfg(feature = "sql")]
     let registry = registry.actor::<tenant::Tenant>();
-    let registry = registry
+    registry
         .actor::<Counter>()
         .actor::<chat::ChatRoom>()
         .actor::<chat::ConnState>()
@@ -61,9 +51,7 @@ pub fn registry() -> Registry {
         .actor::<reminders::Reminder>()
         .actor::<reminders::SleepyReminder>()
         .actor::<shop::Inventory>()
-        .actor::<shop::Order>();
-    let names = registry.types().map(|kind| kind.name().to_owned()).collect();
-    registry.data(ExampleActors(names))
+        .actor::<shop::Order>()
 }
 
 #[cfg(test)]

@@ -66,6 +66,6 @@ impl Purchase {
 
 /// The example has no shop to call. It logs the request, with the key by which a shop would recognise a repeated one.
 async fn shop(request: &'static str, step: Step<Purchase>) -> Result<()> {
-    tracing::debug!(actor = %step.id(), request, key = step.key(), "a purchase asks its shop");
+    tracing::debug!(target: "clinch::cli::actors::purchase", actor = %step.id(), request, key = step.key(), "a purchase asks its shop");
     Ok(())
 }

@@ -13,7 +13,7 @@ const METRICS: &str = include_str!("../../../docs/reference/metrics.md");
 const ROUTES: &str = include_str!("../../../docs/reference/routes.md");
 
 /// The table of all metrics. A node cannot be asked for it, because it serves most metrics only after their first event.
-const METRIC_NAMES: &str = include_str!("../../src/telemetry/scrape/names.rs");
+const METRIC_NAMES: &str = include_str!("../../server/src/telemetry/scrape/names.rs");
 
 /// The settings without a default.
 const REQUIRED: [&str; 4] = ["node", "data-dir", "cert-dir", "listen"];

@@ -54,5 +54,5 @@ mod cli_tutorial;
 /// The program that `clinch new` writes, with its test.
 #[cfg(feature = "mimalloc")]
 #[expect(dead_code, reason = "its `main` does not run here")]
-#[path = "../../src/cli/new/rust/main.rs"]
+#[path = "../../cli/src/new/rust/main.rs"]
 mod new_project;

@@ -12,6 +12,9 @@ use super::Finding;
 
 /// The crates of the product, from top to bottom.
 const NODE: &str = "clinch";
+const CLI: &str = "clinch-cli";
+const EXAMPLE_ACTORS: &str = "clinch-example-actors";
+const SERVER: &str = "clinch-server";
 const GATEWAY: &str = "clinch-gateway";
 const CLIENT: &str = "clinch-client";
 const ACTOR: &str = "clinch-actor";
@@ -35,7 +38,7 @@ const TEST_SUPPORT: &str = "clinch-test-support";
 const EXAMPLES: &str = "clinch-examples";
 
 /// Crate → the crates of this workspace it may depend on.
-const ARROWS: [(&str, &[&str]); 27] = [
+const ARROWS: [(&str, &[&str]); 30] = [
     (TYPES, &[]),
     (SEAMS, &[]),
     (MEMBERSHIP, &[TYPES]),
@@ -52,11 +55,37 @@ const ARROWS: [(&str, &[&str]); 27] = [
     (CLIENT, &[TYPES, ACTOR, TRANSPORT]),
     (RUNNER, &[TYPES, SEAMS, SQL, ACTOR, TRANSPORT, CLIENT]),
     (GATEWAY, &[TYPES, MEMBERSHIP, RUNNER]),
+    (EXAMPLE_ACTORS, &[ACTOR, TYPES]),
+    (
+        SERVER,
+        &[
+            ACTOR, BACKUP, CLIENT, GATEWAY, MEMBERSHIP, RAFT, RUNNER, SEAMS, SHARD, SIM, STORAGE, TRANSPORT,
+            TYPES,
+        ],
+    ),
+    (
+        CLI,
+        &[
+            ACTOR,
+            BACKUP,
+            CLIENT,
+            EXAMPLE_ACTORS,
+            GATEWAY,
+            MEMBERSHIP,
+            RUNNER,
+            SEAMS,
+            SERVER,
+            SHARD,
+            STORAGE,
+            TRANSPORT,
+            TYPES,
+        ],
+    ),
     (
         NODE,
         &[
-            TYPES, SEAMS, MEMBERSHIP, STORAGE, TRANSPORT, MACROS, ACTOR, SHARD, RAFT, CLIENT, RUNNER,
-            GATEWAY, SIM, BACKUP, HARNESS,
+            ACTOR, BACKUP, CLI, CLIENT, GATEWAY, HARNESS, RAFT, RUNNER, SEAMS, SERVER, SHARD, TRANSPORT,
+            TYPES,
         ],
     ),
     (BENCH, &[NODE, HARNESS, CLIENT, TRANSPORT, TYPES]),
@@ -92,7 +121,7 @@ const ARROWS: [(&str, &[&str]); 27] = [
 
 /// External crate (and all whose names start with it and a `-`) → the only crates that may use it.
 const CONFINED: [(&str, &[&str]); 9] = [
-    ("openraft", &[STORAGE, RAFT, NODE, JEPSEN]),
+    ("openraft", &[STORAGE, RAFT, SERVER, JEPSEN]),
     ("sled", &[STORAGE]),
     ("redb", &[STORAGE]),
     ("quinn", &[TRANSPORT, SIM, JEPSEN]),
@@ -288,7 +317,7 @@ mod tests {
         assert_eq!(
             findings(GATEWAY, "[dependencies]\nraft.workspace = true"),
             [
-                "clinch-gateway must not use openraft: it stays inside clinch-storage, clinch-raft, clinch, jepsen-like-tests"
+                "clinch-gateway must not use openraft: it stays inside clinch-storage, clinch-raft, clinch-server, jepsen-like-tests"
             ]
         );
         assert_eq!(

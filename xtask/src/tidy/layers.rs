@@ -1,12 +1,10 @@
-//! The order of the folders of `node/src`: a folder imports only those below it, and no file lies beside the folders.
+//! The order of the folders of `node/server/src`: a folder imports only those below it, and no file lies beside the folders.
 
 use super::Finding;
 
-const ROOT: &str = "node/src/";
+const ROOT: &str = "node/server/src/";
 /// From the top to the bottom.
-const FOLDERS: [&str; 15] = [
-    "tools",
-    "cli",
+const FOLDERS: [&str; 13] = [
     "simulate",
     "node",
     "api",
@@ -26,7 +24,7 @@ const FOLDERS: [&str; 15] = [
 pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
     let Some(inside) = path
         .strip_prefix(ROOT)
-        .filter(|inside| !matches!(*inside, "lib.rs" | "main.rs"))
+        .filter(|inside| *inside != "lib.rs")
     else {
         return Vec::new();
     };
@@ -76,18 +74,18 @@ mod tests {
 
     #[test]
     fn a_folder_may_use_only_the_folders_below_it() {
-        let text = "//! See [`crate::cli`].\nuse crate::driver::Owners;\nuse crate::api::NodeBackend;\n";
-        let findings = check("node/src/rpc/mod.rs", text);
+        let text = "//! See [`crate::node`].\nuse crate::driver::Owners;\nuse crate::api::NodeBackend;\n";
+        let findings = check("node/server/src/rpc/mod.rs", text);
         assert_eq!(
             findings.iter().map(|finding| finding.line).collect::<Vec<_>>(),
             [3]
         );
-        assert_eq!(check("node/src/node/mod.rs", text), []);
+        assert_eq!(check("node/server/src/node/mod.rs", text), []);
     }
 
     #[test]
     fn a_file_outside_the_known_folders_is_refused() {
-        assert_eq!(check("node/src/backup.rs", "").len(), 1);
-        assert_eq!(check("node/src/lib.rs", "use crate::cli;"), []);
+        assert_eq!(check("node/server/src/backup.rs", "").len(), 1);
+        assert_eq!(check("node/server/src/lib.rs", "use crate::node;"), []);
     }
 }

@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_file_may_have_800_lines_and_is_mentioned_from_401() {
-        let path = "node/src/driver/mod.rs";
+        let path = "node/server/src/driver/mod.rs";
         assert_eq!((check(path, &file(400)), note(path, &file(400))), (vec![], None));
         assert!(check(path, &file(401)).is_empty() && note(path, &file(401)).is_some());
         assert!(check(path, &file(800)).is_empty());

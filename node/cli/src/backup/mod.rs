@@ -26,7 +26,7 @@ use super::commands::status_notes::counted;
 use super::exit::{Failure, Kind, Outcome};
 use super::remote::Common;
 use super::terminal::{print, say, table};
-use crate::SystemClock;
+use clinch_server::SystemClock;
 
 /// The newest cuts that `ls` shows, unless all are asked for.
 const LISTED_MAX: usize = 50;

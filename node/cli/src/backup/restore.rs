@@ -12,12 +12,12 @@ use serde_json::json;
 
 use super::shown::{Shown, cut_json, left_out};
 use super::{Http, open};
-use crate::api::model::Resumed;
-use crate::cli::commands::status_notes::counted;
-use crate::cli::exit::Outcome;
-use crate::cli::remote::Common;
-use crate::cli::terminal::{grouped, print, say};
-use crate::cli::typed::Ask as _;
+use crate::commands::status_notes::counted;
+use crate::exit::Outcome;
+use crate::remote::Common;
+use crate::terminal::{grouped, print, say};
+use crate::typed::Ask as _;
+use clinch_server::internal::model::Resumed;
 
 /// Fill a new cluster from a backup
 #[derive(Debug, clap::Args)]

@@ -8,11 +8,11 @@ use clinch_types::text::visible;
 use http::Method;
 use serde_json::json;
 
-use crate::api::model::AutomaticBackup;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, say};
-use crate::cli::typed::Ask as _;
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{print, say};
+use crate::typed::Ask as _;
+use clinch_server::internal::model::AutomaticBackup;
 
 const PATH: &str = "/cluster/settings/backup";
 /// Seconds for which the command waits for the first cut. A node follows a new setting after the first of them.

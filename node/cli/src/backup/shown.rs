@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::cli::commands::status_notes::counted;
-use crate::cli::terminal::{Progress, announce};
+use crate::commands::status_notes::counted;
+use crate::terminal::{Progress, announce};
 
 /// Time between two updates of the progress: on a terminal, and in a log.
 const LIVE_EVERY: Duration = Duration::from_millis(100);

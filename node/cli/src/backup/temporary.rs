@@ -14,9 +14,9 @@ use clinch_gateway::BoxFuture;
 
 use super::Http;
 use super::shown::Shown;
-use crate::SystemClock;
-use crate::cli::exit::Outcome;
-use crate::cli::remote::Remote;
+use crate::exit::Outcome;
+use crate::remote::Remote;
+use clinch_server::SystemClock;
 
 struct Unrecorded(Http);
 

@@ -21,9 +21,9 @@ use tokio::time::Instant;
 
 use super::pages::Pages;
 use super::report::Problem;
-use crate::SystemClock;
-use crate::cli::commands::actors_sql::copy_pages;
-use crate::cli::exit::Failure;
+use crate::commands::actors_sql::copy_pages;
+use crate::exit::Failure;
+use clinch_server::SystemClock;
 
 const EARLIER_RELEASE: &str = "a node runs an earlier release of Clinch, which cannot hand it out";
 

@@ -20,7 +20,7 @@ use super::exit::{Failure, Outcome};
 use super::remote::Common;
 use super::terminal::print;
 use super::typed::Ask as _;
-use crate::api::model::{ActorList, ActorNames, NamespaceList, PoolDetails};
+use clinch_server::internal::model::{ActorList, ActorNames, NamespaceList, PoolDetails};
 
 /// Say which stored states, schedules, workflows and databases this program would misread
 #[derive(Debug, clap::Args)]

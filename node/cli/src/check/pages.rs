@@ -13,7 +13,7 @@ const ATTEMPTS: u32 = 20;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The pages that are left.
-pub(in crate::cli) struct Pages<'a> {
+pub(crate) struct Pages<'a> {
     client: &'a HttpClient,
     query: String,
     /// `None` after the last page.
@@ -27,7 +27,7 @@ struct Page {
 }
 
 /// Whether the gateway does not have the route, or an owner does not have its operation.
-pub(in crate::cli) fn is_of_earlier_release(error: &ActorError) -> bool {
+pub(crate) fn is_of_earlier_release(error: &ActorError) -> bool {
     // An earlier gateway reads `stored` as the id of an actor, which can only be deleted.
     error.is("api", "method_not_allowed") || error.is(group::GUARD, code::NOT_SUPPORTED)
 }
@@ -53,7 +53,7 @@ impl<'a> Pages<'a> {
     }
 
     /// The actors for whose type the running program has no code.
-    pub(in crate::cli) fn without_code(client: &'a HttpClient) -> Self {
+    pub(crate) fn without_code(client: &'a HttpClient) -> Self {
         Self {
             query: "without_code=true".to_owned(),
             ..Self::of_contents(client, None)
@@ -61,7 +61,7 @@ impl<'a> Pages<'a> {
     }
 
     /// The next page, which may be empty. `None` after the last one.
-    pub(in crate::cli) async fn next(&mut self) -> Result<Option<Vec<StoredActor>>, ActorError> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Vec<StoredActor>>, ActorError> {
         let Some(cursor) = &self.cursor else {
             return Ok(None);
         };

@@ -10,7 +10,7 @@ use clinch_types::text::visible;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::cli::terminal::grouped;
+use crate::terminal::grouped;
 
 /// Actors that are named for each finding.
 const EXAMPLES_MAX: usize = 3;

@@ -7,11 +7,13 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::actor_state::find_id;
-use crate::api::model::{InspectedActor, InspectedOperation, InspectedRun, InspectedSchedule, SqlRows};
-use crate::cli::exit::{Outcome, ResultExt as _};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, say, table};
-use crate::cli::typed::{Ask as _, read};
+use crate::exit::{Outcome, ResultExt as _};
+use crate::remote::Common;
+use crate::terminal::{print, say, table};
+use crate::typed::{Ask as _, read};
+use clinch_server::internal::model::{
+    InspectedActor, InspectedOperation, InspectedRun, InspectedSchedule, SqlRows,
+};
 
 /// The tables of the actor's own code.
 const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT GLOB 'sqlite_*' AND name NOT GLOB '_rivet_*' \

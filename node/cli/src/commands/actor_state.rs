@@ -10,11 +10,11 @@ use http::Method;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use crate::api::model::{ActorList, InspectedState};
-use crate::cli::exit::{Failure, Outcome, ResultExt as _};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, say};
-use crate::cli::typed::Ask as _;
+use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::remote::Common;
+use crate::terminal::{print, say};
+use crate::typed::Ask as _;
+use clinch_server::internal::model::{ActorList, InspectedState};
 
 /// Show or replace the state of an actor
 #[derive(Debug, clap::Args)]

@@ -11,14 +11,14 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::actor_state;
-use crate::SystemClock;
-use crate::api::model::{ActorList, ListedActor, ListedWarning};
-use crate::cli::check;
-use crate::cli::exit::{Failure, Outcome, ResultExt as _};
-use crate::cli::images;
-use crate::cli::remote::Remote;
-use crate::cli::terminal::{print, say, table};
-use crate::cli::typed::{Ask as _, WithJson};
+use crate::check;
+use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::images;
+use crate::remote::Remote;
+use crate::terminal::{print, say, table};
+use crate::typed::{Ask as _, WithJson};
+use clinch_server::SystemClock;
+use clinch_server::internal::model::{ActorList, ListedActor, ListedWarning};
 
 /// List, find, call, check and destroy actors
 #[derive(Debug, clap::Args)]
@@ -43,7 +43,7 @@ enum ActorsCommand {
         #[command(flatten)]
         common: Common,
     },
-    Find(crate::cli::find::actors::Args),
+    Find(crate::find::actors::Args),
     /// Find one actor by its key
     #[command(after_help = "Example:\n  clinch actors get room europe lobby")]
     Get {
@@ -176,7 +176,7 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
             limit,
             common,
         } => ls(common, name, region.as_deref(), *limit).await,
-        ActorsCommand::Find(args) => crate::cli::find::actors::run(args).await,
+        ActorsCommand::Find(args) => crate::find::actors::run(args).await,
         ActorsCommand::Get { name, key, common } => get(common, name, key).await,
         ActorsCommand::Call {
             name,

@@ -18,11 +18,11 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::api::model::SqlRows;
-use crate::cli::exit::{Failure, Outcome, ResultExt as _};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, table};
-use crate::cli::typed::Ask as _;
+use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::remote::Common;
+use crate::terminal::{print, table};
+use crate::typed::Ask as _;
+use clinch_server::internal::model::SqlRows;
 
 /// Pages that one step of an export asks for.
 const STEP_PAGES: usize = 150;
@@ -171,7 +171,7 @@ async fn import(args: &Args, file: &Path) -> Outcome {
             .await?;
         Ok(())
     };
-    crate::cli::images::sql::import(name, (file, args.replace), &args.common, prepare).await
+    crate::images::sql::import(name, (file, args.replace), &args.common, prepare).await
 }
 
 #[cfg(not(feature = "sql"))]
@@ -270,7 +270,7 @@ async fn export(args: &Args, key: &[String], target: &Path) -> Outcome {
 }
 
 /// Writes the pages of one moment to a file, by the steps of the export route at `path`. Returns their number.
-pub(in crate::cli) async fn copy_pages(
+pub(crate) async fn copy_pages(
     client: &HttpClient,
     path: &str,
     file: &File,

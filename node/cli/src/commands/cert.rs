@@ -11,13 +11,13 @@ use http::Method;
 use serde_json::json;
 
 use super::tokens::{date, say_unreached};
-use crate::SystemClock;
-use crate::api::model::{ClientRevoked, Enforced};
-use crate::cli::exit::{Failure, Outcome, ResultExt as _};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, say};
-use crate::cli::typed::Ask as _;
-use crate::config::file as config_file;
+use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::remote::Common;
+use crate::terminal::{print, say};
+use crate::typed::Ask as _;
+use clinch_server::SystemClock;
+use clinch_server::internal::file as config_file;
+use clinch_server::internal::model::{ClientRevoked, Enforced};
 
 /// Create and revoke the certificates of a cluster
 #[derive(Debug, clap::Args)]

@@ -2,9 +2,9 @@
 
 use clap_complete::Shell;
 
-use crate::cli::exit::Outcome;
-use crate::cli::program_name;
-use crate::cli::terminal::print;
+use crate::exit::Outcome;
+use crate::program_name;
+use crate::terminal::print;
 
 /// Print the completions of this program for a shell
 #[derive(Debug, clap::Args)]

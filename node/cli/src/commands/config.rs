@@ -7,10 +7,10 @@ use clap::Subcommand;
 use clinch_types::Clock as _;
 
 use super::config_check::problems;
-use crate::SystemClock;
-use crate::cli::exit::{Failure, Outcome, ResultExt as _};
-use crate::cli::terminal::print;
-use crate::config::file::{self as config_file, Settings};
+use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::terminal::print;
+use clinch_server::SystemClock;
+use clinch_server::internal::file::{self as config_file, Settings};
 
 /// Check a configuration file
 #[derive(Debug, clap::Args)]

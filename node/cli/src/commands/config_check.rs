@@ -11,9 +11,9 @@ use clinch_storage::{Engine, FileDisk};
 use clinch_transport::{CertBundle, PeerId, check_identity};
 use clinch_types::{NodeId, WallMs, codec, text};
 
-use crate::config::addresses;
-use crate::node::region_name;
-use crate::{NodeConfig, StorageEngine, Tuning};
+use clinch_server::internal::addresses;
+use clinch_server::internal::region_name;
+use clinch_server::{NodeConfig, StorageEngine, Tuning};
 
 /// Warnings about settings that cannot work, each with the correct form. They are not errors: the node may have joined
 /// its cluster already, or may not need the setting.
@@ -86,7 +86,8 @@ pub(crate) fn problems(config: &NodeConfig, tuning: &Tuning, now: WallMs) -> Vec
             .unwrap_or_default(),
     );
     if !target.is_empty()
-        && let Err(why) = crate::api::backup::automatic::open(target, text::decode(&keys).unwrap_or_default())
+        && let Err(why) =
+            clinch_server::internal::automatic::open(target, text::decode(&keys).unwrap_or_default())
     {
         problems.push(format!("backup.target: {why}"));
     }
@@ -101,7 +102,7 @@ pub(crate) fn problems(config: &NodeConfig, tuning: &Tuning, now: WallMs) -> Vec
     ));
     for address in &config.gateway {
         // All sockets stay open until the end of the check, as in the node.
-        let failure = crate::node::listeners::listen(*address, &config.gateway)
+        let failure = clinch_server::internal::listeners::listen(*address, &config.gateway)
             .map(|bound| gateways.push(bound))
             .err();
         problems.extend(of_address("gateway", *address, is_running, failure));

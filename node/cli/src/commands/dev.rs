@@ -10,14 +10,14 @@ use anyhow::Context;
 use clinch_types::NodeId;
 use toml::{Table, Value};
 
-use crate::cli::exit::{Outcome, ResultExt as _};
-use crate::cli::runner::{Program, Supervisor};
-use crate::cli::terminal::{announce, say};
-use crate::cli::{App, local};
-use crate::config::file as config_file;
-use crate::node::certificates;
-use crate::platform::signals::Signals;
-use crate::{NodeConfig, Settings, Tuning};
+use crate::exit::{Outcome, ResultExt as _};
+use crate::runner::{Program, Supervisor};
+use crate::terminal::{announce, say};
+use crate::{App, local};
+use clinch_server::internal::certificates;
+use clinch_server::internal::file as config_file;
+use clinch_server::internal::signals::Signals;
+use clinch_server::{NodeConfig, Settings, Tuning};
 
 /// Timeout for the node to become ready. It does not wait for other nodes, but reads its data first.
 pub(super) const READY_MAX: Duration = Duration::from_secs(60);
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
     local::claim(&dir, local::Kind::Dev).usage()?;
     let settings = prepare(&dir, args.port, args.listen_port)?;
     if args.program.is_given() {
-        app.registry = crate::cli::actors::without_examples(app.registry);
+        app.registry = crate::actors::without_examples(app.registry);
     }
     let mut names: Vec<String> = app.registry.types().map(|t| t.name().to_owned()).collect();
     let start = async {
@@ -94,7 +94,7 @@ pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
         failed = serving => failed,
         _ = signals.next() => Ok(()),
     };
-    let _deadline = crate::node::exit_deadline::ExitDeadline::of(&node);
+    let _deadline = clinch_server::internal::exit_deadline::ExitDeadline::of(&node);
     if !args.json {
         say("stopping");
     }
@@ -162,7 +162,7 @@ pub(super) fn example_call(gateway: &str, names: &[String]) -> String {
     )
 }
 
-fn about(node: &crate::Node, dir: &Path, names: &[String]) -> String {
+fn about(node: &clinch_server::Node, dir: &Path, names: &[String]) -> String {
     let main = url(node.gateways(), false).unwrap_or_default();
     let also = url(node.gateways(), true)
         .map(|v6| format!(" and {v6}"))
@@ -176,7 +176,7 @@ fn about(node: &crate::Node, dir: &Path, names: &[String]) -> String {
     )
 }
 
-fn about_json(node: &crate::Node, dir: &Path, names: &[String], runners: &Supervisor) -> String {
+fn about_json(node: &clinch_server::Node, dir: &Path, names: &[String], runners: &Supervisor) -> String {
     let gateways: Vec<String> = node.gateways().iter().map(|g| format!("http://{g}")).collect();
     serde_json::json!({
         "ready": true, "gateways": gateways, "address": node.address().to_string(), "dir": dir.display().to_string(),

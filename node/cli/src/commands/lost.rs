@@ -9,10 +9,10 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use super::regions::Lost;
-use crate::api::model::{ActorList, ChangedActor, Discarded, Paged};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::terminal::{Progress, grouped, print, say};
-use crate::cli::typed::{Ask as _, WithJson};
+use crate::exit::{Failure, Outcome};
+use crate::terminal::{Progress, grouped, print, say};
+use crate::typed::{Ask as _, WithJson};
+use clinch_server::internal::model::{ActorList, ChangedActor, Discarded, Paged};
 
 /// A page of the list.
 type Changed = ActorList<WithJson<ChangedActor>>;

@@ -30,4 +30,4 @@ pub(crate) mod typescript;
 pub(crate) mod up;
 pub(crate) mod verify;
 
-pub(crate) use crate::api::status::notes as status_notes;
+pub(crate) use clinch_server::internal::notes as status_notes;

@@ -10,13 +10,13 @@ use http::Method;
 use serde_json::json;
 
 use super::status::cell;
-use crate::SystemClock;
-use crate::api::model::{CopyPlace, CopyStatus, NamespaceCreated, NamespaceList};
-use crate::cli::exit::Outcome;
-use crate::cli::images::namespace as images;
-use crate::cli::remote::Common;
-use crate::cli::terminal::print;
-use crate::cli::typed::Ask as _;
+use crate::exit::Outcome;
+use crate::images::namespace as images;
+use crate::remote::Common;
+use crate::terminal::print;
+use crate::typed::Ask as _;
+use clinch_server::SystemClock;
+use clinch_server::internal::model::{CopyPlace, CopyStatus, NamespaceCreated, NamespaceList};
 
 /// List, create, copy and remove namespaces
 #[derive(Debug, clap::Args)]

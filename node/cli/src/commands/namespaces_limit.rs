@@ -5,11 +5,11 @@ use clinch_types::text::visible;
 use http::Method;
 use serde_json::json;
 
-use crate::api::model::NamespaceLimit;
-use crate::cli::exit::Outcome;
-use crate::cli::remote::Common;
-use crate::cli::terminal::print;
-use crate::cli::typed::Ask as _;
+use crate::exit::Outcome;
+use crate::remote::Common;
+use crate::terminal::print;
+use crate::typed::Ask as _;
+use clinch_server::internal::model::NamespaceLimit;
 
 /// Show, set or remove the size limit of a namespace
 #[derive(Debug, clap::Args)]

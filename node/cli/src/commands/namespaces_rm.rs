@@ -10,12 +10,12 @@ use tokio::time::Instant;
 
 use super::shard::ask;
 use super::status::cell;
-use crate::api::model::{NamespaceContents, NamespaceState, NamespaceStatus};
-use crate::api::status::notes::counted;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{Progress, grouped, print, say};
-use crate::cli::typed::{Ask as _, WithJson};
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{Progress, grouped, print, say};
+use crate::typed::{Ask as _, WithJson};
+use clinch_server::internal::model::{NamespaceContents, NamespaceState, NamespaceStatus};
+use clinch_server::internal::notes::counted;
 
 /// Time between two questions about the progress.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

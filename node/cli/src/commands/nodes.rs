@@ -9,11 +9,11 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::status_notes;
-use crate::api::model::{ClusterStatus, NodeStatus, SeenState};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, say};
-use crate::cli::typed::Ask as _;
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{print, say};
+use crate::typed::Ask as _;
+use clinch_server::internal::model::{ClusterStatus, NodeStatus, SeenState};
 
 /// How often the progress of a drain is checked.
 const LOOK: Duration = Duration::from_millis(500);

@@ -11,12 +11,12 @@ use super::lost::{diff, discard};
 use super::namespaces::{copy_path, copy_text};
 use super::status::{Lists, cell};
 use super::status_notes;
-use crate::SystemClock;
-use crate::api::model::{PromotionReport, RegionLosses, RegionStatus};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, table};
-use crate::cli::typed::{Ask as _, read};
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{print, table};
+use crate::typed::{Ask as _, read};
+use clinch_server::SystemClock;
+use clinch_server::internal::model::{PromotionReport, RegionLosses, RegionStatus};
 
 /// List regions, give a region shards of its own, and replace a lost one
 #[derive(Debug, clap::Args)]

@@ -3,11 +3,11 @@
 use http::Method;
 
 use super::status::cell;
-use crate::api::model::ReloadReport;
-use crate::cli::exit::Outcome;
-use crate::cli::remote::Common;
-use crate::cli::terminal::print;
-use crate::cli::typed::Ask as _;
+use crate::exit::Outcome;
+use crate::remote::Common;
+use crate::terminal::print;
+use crate::typed::Ask as _;
+use clinch_server::internal::model::ReloadReport;
 
 /// Make a node read its configuration and certificates again
 #[derive(Debug, clap::Args)]

@@ -9,11 +9,11 @@ use http::Method;
 use serde_json::{Map, Value, json};
 
 use super::status::cell;
-use crate::api::model::{PoolDetails, PoolList, PoolView, RunnerList, RunnerState, RunnerView};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{Progress, print, say, table};
-use crate::cli::typed::{Ask as _, WithJson};
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{Progress, print, say, table};
+use crate::typed::{Ask as _, WithJson};
+use clinch_server::internal::model::{PoolDetails, PoolList, PoolView, RunnerList, RunnerState, RunnerView};
 
 /// Characters of a runner's key in a table.
 const KEY_SHOWN: usize = 8;

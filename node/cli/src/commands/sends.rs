@@ -9,11 +9,11 @@ use serde_json::json;
 
 use super::actors::age;
 use super::status_notes::counted;
-use crate::SystemClock;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, say, table};
-use crate::cli::typed::Ask as _;
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{print, say, table};
+use crate::typed::Ask as _;
+use clinch_server::SystemClock;
 
 /// List, retry and drop sends that have not arrived
 #[derive(Debug, clap::Args)]

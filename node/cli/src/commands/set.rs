@@ -10,12 +10,12 @@ use serde_json::json;
 
 use super::nodes::Progress;
 use super::status_notes::counted;
-use crate::api::model::{ClusterStatus, SeenState};
-use crate::cli::backup::setting;
-use crate::cli::exit::Outcome;
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, say};
-use crate::cli::typed::Ask as _;
+use crate::backup::setting;
+use crate::exit::Outcome;
+use crate::remote::Common;
+use crate::terminal::{print, say};
+use crate::typed::Ask as _;
+use clinch_server::internal::model::{ClusterStatus, SeenState};
 
 /// How often the command asks whether the replicas are in place.
 const LOOK: Duration = Duration::from_millis(500);

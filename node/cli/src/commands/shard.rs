@@ -10,10 +10,10 @@ use clinch_types::{NodeId, ShardId};
 use serde_json::json;
 
 use super::split::{self, SplitArgs};
-use crate::cli::exit::{Failure, Outcome, ResultExt as _};
-use crate::cli::terminal::{grouped, print, say, table};
-use crate::config::file::{self as config_file, Settings};
-use crate::node::recover::Survivor;
+use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::terminal::{grouped, print, say, table};
+use clinch_server::internal::file::{self as config_file, Settings};
+use clinch_server::internal::recover::Survivor;
 
 /// Split shards, and recover those whose majority is lost
 #[derive(Debug, clap::Args)]

@@ -6,10 +6,10 @@ use http::Method;
 use serde_json::json;
 
 use super::nodes::Progress;
-use crate::cli::exit::Outcome;
-use crate::cli::remote::Common;
-use crate::cli::terminal::print;
-use crate::cli::typed::Ask as _;
+use crate::exit::Outcome;
+use crate::remote::Common;
+use crate::terminal::print;
+use crate::typed::Ask as _;
 
 /// How often the command asks whether the split has ended.
 const LOOK: Duration = Duration::from_millis(200);

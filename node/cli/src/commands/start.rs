@@ -9,14 +9,14 @@ use anyhow::Context;
 use clinch_transport::DelayedSockets;
 use clinch_types::text;
 
-use crate::cli::commands::config_check;
-use crate::cli::exit::{Failure, Kind, Outcome, ResultExt as _};
-use crate::cli::{App, actors};
-use crate::config::file::{self as config_file, Settings};
-use crate::control::Barred;
-use crate::platform::Platform;
-use crate::platform::signals::Signals;
-use crate::telemetry::log_filter;
+use crate::commands::config_check;
+use crate::exit::{Failure, Kind, Outcome, ResultExt as _};
+use crate::{App, actors};
+use clinch_server::Platform;
+use clinch_server::internal::Barred;
+use clinch_server::internal::file::{self as config_file, Settings};
+use clinch_server::internal::log_filter;
+use clinch_server::internal::signals::Signals;
 
 /// The flag for nodes of `clinch demo`: the demo calls an example actor, not the actors of the program.
 pub(crate) const EXAMPLE_ACTORS: &str = "--example-actors";
@@ -82,11 +82,11 @@ pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
     let (config, tuning) = (&settings.node, &settings.tuning);
     // Before the filter is replaced, because it would hide this warning.
     if let Some(doubt) = log_filter::doubt(&tuning.log) {
-        tracing::warn!("log: {doubt}");
+        clinch_server::warn!("log: {doubt}");
     }
     log_filter::replace(log_filter::parse(&tuning.log).usage()?);
     for doubt in config_check::doubts(config) {
-        tracing::warn!("{doubt}");
+        clinch_server::warn!("{doubt}");
     }
     if args.example_actors {
         app = App::new(actors::registry());

@@ -5,11 +5,11 @@ use serde_json::Value;
 
 pub(crate) use super::status_notes::cell;
 use super::status_notes::{self, counted};
-use crate::api::model::{ClusterStatus, NodeStatus, RegionStatus, ShardStatus};
-use crate::cli::exit::Outcome;
-use crate::cli::remote::Remote;
-use crate::cli::terminal::{print, table};
-use crate::cli::typed::{Ask as _, read};
+use crate::exit::Outcome;
+use crate::remote::Remote;
+use crate::terminal::{print, table};
+use crate::typed::{Ask as _, read};
+use clinch_server::internal::model::{ClusterStatus, NodeStatus, RegionStatus, ShardStatus};
 
 /// Show the nodes of a cluster
 #[derive(Debug, clap::Args)]
@@ -114,7 +114,7 @@ fn status_text(cluster: &ClusterStatus) -> String {
         cluster
             .automatic_backup
             .as_ref()
-            .map(crate::cli::backup::setting::sentence),
+            .map(crate::backup::setting::sentence),
     );
     lines.extend(status_notes::all(cluster));
     format!("{}\n\n{}", lines.join("\n"), nodes_text(cluster))

@@ -8,12 +8,12 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 
 use super::dev;
-use crate::Node;
-use crate::cli::exit::{Failure, Kind, Outcome, ResultExt as _};
-use crate::cli::runner::Program;
-use crate::cli::{App, actors, local};
-use crate::node::exit_deadline::ExitDeadline;
-use crate::platform::signals::{AskedBy, Signals};
+use crate::exit::{Failure, Kind, Outcome, ResultExt as _};
+use crate::runner::Program;
+use crate::{App, actors, local};
+use clinch_server::Node;
+use clinch_server::internal::exit_deadline::ExitDeadline;
+use clinch_server::internal::signals::{AskedBy, Signals};
 
 /// How long the command may take to end after a signal.
 const STOP_MAX: Duration = Duration::from_secs(5);

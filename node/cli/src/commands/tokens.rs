@@ -12,11 +12,11 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::status::cell;
-use crate::api::model::{Enforced, TokenCreated, TokenList, TokenRevoked, TokenView};
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, say, table};
-use crate::cli::typed::Ask as _;
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{print, say, table};
+use crate::typed::Ask as _;
+use clinch_server::internal::model::{Enforced, TokenCreated, TokenList, TokenRevoked, TokenView};
 
 const PATH: &str = "/cluster/tokens";
 

@@ -2,8 +2,8 @@
 
 use clinch_actor::{Registry, WideIntegers};
 
-use crate::cli::exit::{Outcome, ResultExt as _};
-use crate::cli::terminal::print;
+use crate::exit::{Outcome, ResultExt as _};
+use crate::terminal::print;
 
 /// Write the types of this program's actors for the npm client
 #[derive(Debug, clap::Args)]

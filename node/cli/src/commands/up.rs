@@ -8,14 +8,14 @@ use futures_util::future::select_all;
 use serde_json::json;
 
 use super::start::WITH_RUNNERS;
-use crate::api::model::{ActorNames, SeenStage};
-use crate::cli::backup::restore::Source;
-use crate::cli::exit::{Failure, Outcome, ResultExt as _};
-use crate::cli::local::{LocalCluster, LocalOptions, NODES_MAX, Ports, Regions, round_trip};
-use crate::cli::runner::{Program, Supervisor};
-use crate::cli::terminal::{announce, say};
-use crate::cli::typed::Ask as _;
-use crate::config::file as config_file;
+use crate::backup::restore::Source;
+use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::local::{LocalCluster, LocalOptions, NODES_MAX, Ports, Regions, round_trip};
+use crate::runner::{Program, Supervisor};
+use crate::terminal::{announce, say};
+use crate::typed::Ask as _;
+use clinch_server::internal::file as config_file;
+use clinch_server::internal::model::{ActorNames, SeenStage};
 
 /// Run a local cluster of several processes
 #[derive(Debug, clap::Args)]
@@ -101,14 +101,14 @@ pub(crate) async fn run(args: Args) -> Outcome {
     );
     let outcome = tokio::select! {
         served = serve(&cluster, regions.as_ref(), source.as_ref(), &runners, &args) => served,
-        asked = crate::cli::asked_to_end() => Ok(asked?),
+        asked = crate::asked_to_end() => Ok(asked?),
     };
     if !args.json {
         say(&format!("stopping {} nodes", cluster.pids().len()));
     }
     tokio::select! {
         () = runners.stop() => {}
-        _ = crate::cli::asked_to_end() => {}
+        _ = crate::asked_to_end() => {}
     }
     cluster.stop_all().await;
     outcome

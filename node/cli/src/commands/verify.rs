@@ -4,12 +4,12 @@ use clinch_client::HttpClient;
 use clinch_types::text::visible;
 use serde_json::json;
 
-use crate::api::model::{Verdict, Verification};
-use crate::api::status::notes::counted;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{grouped, print, say};
-use crate::cli::typed::{Ask as _, WithJson};
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{grouped, print, say};
+use crate::typed::{Ask as _, WithJson};
+use clinch_server::internal::model::{Verdict, Verification};
+use clinch_server::internal::notes::counted;
 
 /// Read all replicas of each shard, and compare them at one log index
 #[derive(Debug, clap::Args)]

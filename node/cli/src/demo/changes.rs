@@ -8,9 +8,9 @@ use clinch_types::NodeId;
 use http::Method;
 use tokio::time::Instant;
 
-use crate::api::model::{ClusterStatus, SeenState};
-use crate::cli::local::LocalCluster;
-use crate::cli::typed::Ask as _;
+use crate::local::LocalCluster;
+use crate::typed::Ask as _;
+use clinch_server::internal::model::{ClusterStatus, SeenState};
 
 /// Timeout of each step.
 const STEP_MAX: Duration = Duration::from_secs(120);

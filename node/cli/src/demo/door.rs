@@ -9,7 +9,7 @@ use clinch_client::{Cluster, HttpClient};
 use clinch_types::{ActorError, CallMeta, Reaction, code, group};
 use serde_json::{Value, json};
 
-use crate::cli::actors::Counter;
+use crate::actors::Counter;
 
 /// Timeout of one call: longer than any outage that the demo causes.
 const CALL_MAX: Duration = Duration::from_secs(30);

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::changes;
 use super::load::Run;
-use crate::cli::local::LocalCluster;
+use crate::local::LocalCluster;
 
 /// Timeout for restarted nodes to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);

@@ -30,7 +30,7 @@ use super::commands::start::EXAMPLE_ACTORS;
 use super::exit::{Failure, Outcome, ResultExt as _};
 use super::local::{LocalCluster, LocalOptions, Ports};
 use super::terminal::{Progress, grouped, print, say};
-use crate::config::file as config_file;
+use clinch_server::internal::file as config_file;
 
 /// Timeout for a new cluster to become ready.
 const READY_MAX: Duration = Duration::from_secs(60);

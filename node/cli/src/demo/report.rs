@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::Args;
 use super::faults::Outages;
 use super::ledger::{Totals, Verdict};
-use crate::cli::terminal::grouped;
+use crate::terminal::grouped;
 
 /// The result, in the order of its JSON. The callers measure the times, so these include every retry.
 #[derive(Debug, Serialize)]

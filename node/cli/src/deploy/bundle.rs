@@ -13,7 +13,7 @@ use toml::Value;
 
 use super::folder::{CA, Cluster, Member};
 use super::{GATEWAY_PORT, NODE_PORT, SECRET, address};
-use crate::SystemClock;
+use clinch_server::SystemClock;
 
 pub(super) const MANIFEST: &str = "setup.toml";
 pub(super) const RUNNER_ENV: &str = "runner.env";

@@ -10,8 +10,8 @@ use clinch_types::{NodeId, WallMs, text};
 use serde::{Deserialize, Serialize};
 
 use super::{GATEWAY_PORT, address, read};
-use crate::api::model::Probe;
-use crate::cli::ask::{Reach, get};
+use crate::ask::{Reach, get};
+use clinch_server::internal::model::Probe;
 
 pub(super) const CLUSTER: &str = "cluster.toml";
 pub(crate) const CA: &str = "ca.pem";

@@ -13,13 +13,13 @@ use clinch_types::{Clock as _, NodeId, WallMs, text};
 use super::bundle::{self, BACKUP_ENV, FORMAT, Files, Manifest, RUNNER_ENV, sha256};
 use super::folder::{self, ADMIN_TOKEN, CLUSTER, Cluster, Member, RUNNER_TOKEN, read_token};
 use super::{PUBLIC, SECRET, read, write};
-use crate::SystemClock;
-use crate::api::backup::automatic;
-use crate::cli::exit::{Outcome, ResultExt as _};
-use crate::cli::new::for_shell;
-use crate::cli::program_name;
-use crate::cli::terminal::{print, say};
-use crate::config::file::path_argument;
+use crate::exit::{Outcome, ResultExt as _};
+use crate::new::for_shell;
+use crate::program_name;
+use crate::terminal::{print, say};
+use clinch_server::SystemClock;
+use clinch_server::internal::automatic;
+use clinch_server::internal::file::path_argument;
 
 /// Write the CA, the tokens and a bundle for each machine of a cluster
 #[derive(Debug, clap::Args)]

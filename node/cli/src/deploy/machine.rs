@@ -11,8 +11,8 @@ use anyhow::{Context as _, bail, ensure};
 
 use super::bundle::{BACKUP_ENV, Files, MANIFEST, Manifest, RUNNER_ENV, updated};
 use super::{PUBLIC, SECRET, read, write};
-use crate::Settings;
-use crate::cli::terminal::say;
+use crate::terminal::say;
+use clinch_server::Settings;
 
 /// The file in the data directory with [`Manifest::identity`]. The disk may outlive `/etc`.
 const OWNER: &str = "setup-id";

@@ -7,7 +7,7 @@ use tokio::net::UdpSocket;
 
 use super::NODE_PORT;
 use super::folder::Member;
-use crate::cli::ask::{Reach, get};
+use crate::ask::{Reach, get};
 
 /// Packets that a probe sends, and how long it waits for the answer to each.
 const ATTEMPTS: u32 = 10;

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use serde_json::json;
 
 use super::Finding;
-use crate::api::model::{ClusterStatus, NodeStatus, Probe, SeenState, ShardStatus};
-use crate::cli::ask::{Answer, Reach, get};
-use crate::cli::commands::status_notes;
-use crate::cli::typed::read;
+use crate::ask::{Answer, Reach, get};
+use crate::commands::status_notes;
+use crate::typed::read;
+use clinch_server::internal::model::{ClusterStatus, NodeStatus, Probe, SeenState, ShardStatus};
 
 /// Difference of two clocks above which `doctor` warns, in ms. Gateways report their time in whole seconds.
 const CLOCKS_APART_MS: i64 = 2_000;

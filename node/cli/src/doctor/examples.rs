@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use clinch_actor::Registry;
 
 use super::Finding;
-use crate::Settings;
-use crate::api::model::ActorNames;
-use crate::cli::ask::{Reach, get};
-use crate::node::runners::ExampleActors;
+use crate::ask::{Reach, get};
+use clinch_server::Settings;
+use clinch_server::internal::model::ActorNames;
+use clinch_server::internal::runners::ExampleActors;
 
 pub(super) const ABOUT: &str = "examples";
 /// Examples of every release, which no program has together by chance.

@@ -10,8 +10,8 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::Finding;
-use crate::NodeConfig;
-use crate::platform::open_files;
+use clinch_server::NodeConfig;
+use clinch_server::internal::open_files;
 
 const MIB: u64 = 1 << 20;
 /// Free memory below which the finding is a warning, and below which it is bad.

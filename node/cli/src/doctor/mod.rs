@@ -25,11 +25,11 @@ use super::deploy::folder::ADMIN_TOKEN;
 use super::exit::{Failure, Kind, Outcome};
 use super::remote::{self, Aim};
 use super::terminal::print;
-use crate::api::access::certificates::WARNING_DAYS;
-use crate::cli::commands::config_check;
-use crate::config::file as config_file;
-use crate::config::file::Settings;
-use crate::{NodeConfig, SystemClock};
+use crate::commands::config_check;
+use clinch_server::Settings;
+use clinch_server::internal::WARNING_DAYS;
+use clinch_server::internal::file as config_file;
+use clinch_server::{NodeConfig, SystemClock};
 
 /// The gateway that is examined when neither a flag nor a configuration names one.
 const GATEWAY: &str = "http://127.0.0.1:6420";

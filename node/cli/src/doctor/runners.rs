@@ -1,9 +1,9 @@
 //! Findings about the runners of TypeScript actors. A cluster that never had one has none.
 
 use super::Finding;
-use crate::api::model::{PoolDetails, PoolList, PoolView, RunnerList, RunnerView};
-use crate::cli::ask::{Reach, get};
-use crate::cli::typed::read;
+use crate::ask::{Reach, get};
+use crate::typed::read;
+use clinch_server::internal::model::{PoolDetails, PoolList, PoolView, RunnerList, RunnerView};
 
 const ABOUT: &str = "runners";
 

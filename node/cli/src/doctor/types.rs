@@ -7,8 +7,8 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::Finding;
-use crate::cli::ask::Reach;
-use crate::cli::check::pages::{self, Pages};
+use crate::ask::Reach;
+use crate::check::pages::{self, Pages};
 
 const ABOUT: &str = "actor types";
 

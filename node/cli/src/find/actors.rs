@@ -4,7 +4,7 @@ use clinch_types::find::{Found, Query};
 use serde_json::{Value, json};
 
 use super::{Row, Search, cell};
-use crate::cli::exit::Outcome;
+use crate::exit::Outcome;
 
 /// Find actors by their stored state, without waking them
 #[derive(Debug, clap::Args)]

@@ -19,7 +19,7 @@ use super::exit::{Failure, Outcome};
 use super::remote::Remote;
 use super::terminal::{grouped, print, say, table};
 use super::typed::Ask as _;
-use crate::api::model::FoundPage;
+use clinch_server::internal::model::FoundPage;
 
 /// Rows after which a new table begins, so that memory does not grow with the result.
 const TABLE_ROWS: usize = 10_000;

@@ -5,7 +5,7 @@ use clinch_types::find::{Found, Query, Run, RunFilter};
 use serde_json::{Value, json};
 
 use super::{Row, Search, cell};
-use crate::cli::exit::Outcome;
+use crate::exit::Outcome;
 
 /// List the runs of workflows
 #[derive(Debug, clap::Args)]

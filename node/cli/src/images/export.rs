@@ -9,13 +9,13 @@ use serde_json::json;
 
 use super::selection::Selection;
 use super::{Gateway, NewFile, actor_json, failure};
-use crate::cli::backup::restore::Source;
-use crate::cli::commands::status_notes::counted;
-use crate::cli::exit::Outcome;
-use crate::cli::remote::Common;
-use crate::cli::terminal::{grouped, print, say};
-use crate::images::export;
-use crate::images::import::Image;
+use crate::backup::restore::Source;
+use crate::commands::status_notes::counted;
+use crate::exit::Outcome;
+use crate::remote::Common;
+use crate::terminal::{grouped, print, say};
+use clinch_server::internal::images::export;
+use clinch_server::internal::images::import::Image;
 
 /// Write all data of an actor to a file, from the cluster or from a backup
 #[derive(Debug, clap::Args)]

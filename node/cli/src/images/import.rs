@@ -9,12 +9,12 @@ use clinch_types::{ActorError, ActorId, Key, code, group};
 use serde_json::json;
 
 use super::{Gateway, PendingWork, actor_json, expect_all, failure};
-use crate::cli::exit::{Failure, Outcome, ResultExt as _};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, table};
-use crate::images::export::{self, Export, Wanted};
-use crate::images::import::{Image, Options};
-use crate::images::scratch;
+use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::remote::Common;
+use crate::terminal::{print, table};
+use clinch_server::internal::images::export::{self, Export, Wanted};
+use clinch_server::internal::images::import::{Image, Options};
+use clinch_server::internal::images::scratch;
 
 /// Create or replace actors from a file of `clinch actors export`
 #[derive(Debug, clap::Args)]

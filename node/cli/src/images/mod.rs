@@ -1,6 +1,6 @@
 //! `clinch actors export`, `import`, `fork`, `restore` and `sql --import`, the same for namespaces, and what they share.
 //!
-//! Not here: reading and sending the records (`crate::images`).
+//! Not here: reading and sending the records (`clinch_server::internal::images`).
 
 pub(crate) mod export;
 pub(crate) mod import;
@@ -28,8 +28,8 @@ use tempfile::NamedTempFile;
 use super::exit::{Failure, Outcome};
 use super::remote::Remote;
 use super::terminal::say;
-use crate::images::export::LeftOut;
-use crate::images::{Owners, Request, malformed};
+use clinch_server::internal::images::export::LeftOut;
+use clinch_server::internal::images::{Owners, Request, malformed};
 
 /// Actors that an error names.
 const NAMED_MAX: usize = 10;

@@ -12,14 +12,14 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{Gateway, Listed, NewFile, PendingWork, failure, listed};
-use crate::cli::backup::restore::Source;
-use crate::cli::backup::{left_out, temporary};
-use crate::cli::commands::status_notes::counted;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{Progress, grouped, print, say};
-use crate::images::Request;
-use crate::images::namespace::{self, NamespaceImage};
+use crate::backup::restore::Source;
+use crate::backup::{left_out, temporary};
+use crate::commands::status_notes::counted;
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{Progress, grouped, print, say};
+use clinch_server::internal::images::Request;
+use clinch_server::internal::images::namespace::{self, NamespaceImage};
 
 /// Time between two updates of the progress.
 const SHOW_EVERY: Duration = Duration::from_secs(2);
@@ -107,7 +107,7 @@ pub(crate) async fn export(args: &ExportArgs) -> Outcome {
     // Temporary files are deleted after Ctrl-C, too.
     tokio::select! {
         done = Box::pin(write_image(args)) => done,
-        _ = crate::cli::asked_to_end() => Err(Failure::failed("the export was interrupted")),
+        _ = crate::asked_to_end() => Err(Failure::failed("the export was interrupted")),
     }
 }
 

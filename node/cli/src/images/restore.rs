@@ -16,14 +16,14 @@ use super::export::from_backup;
 use super::import::import_all;
 use super::selection::Selection;
 use super::{Gateway, NewFile, PendingWork, actor_json, failure};
-use crate::SystemClock;
-use crate::cli::commands::status_notes::counted;
-use crate::cli::exit::{Failure, Outcome};
-use crate::cli::remote::Common;
-use crate::cli::terminal::{print, say, table};
-use crate::images::export::{self, Export, LeftOut, Wanted};
-use crate::images::import::{Image, Options};
-use crate::images::scratch;
+use crate::commands::status_notes::counted;
+use crate::exit::{Failure, Outcome};
+use crate::remote::Common;
+use crate::terminal::{print, say, table};
+use clinch_server::SystemClock;
+use clinch_server::internal::images::export::{self, Export, LeftOut, Wanted};
+use clinch_server::internal::images::import::{Image, Options};
+use clinch_server::internal::images::scratch;
 
 /// Set actors back to a backup, while all others go on
 #[derive(Debug, clap::Args)]

@@ -10,9 +10,9 @@ use clinch_types::{ActorId, Key, text};
 use serde::Deserialize;
 
 use super::{expect_all, listed};
-use crate::cli::exit::{Outcome, ResultExt as _};
-use crate::cli::terminal::say;
-use crate::images::export::{LeftOut, Wanted};
+use crate::exit::{Outcome, ResultExt as _};
+use crate::terminal::say;
+use clinch_server::internal::images::export::{LeftOut, Wanted};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Selection {

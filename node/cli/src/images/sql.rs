@@ -17,11 +17,11 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use super::{Gateway, failure, listed};
-use crate::cli::exit::Outcome;
-use crate::cli::remote::Common;
-use crate::cli::terminal::{grouped, print, say, table};
-use crate::images::export::{Wanted, fold_live};
-use crate::images::session::{ATTEMPTS, Session};
+use crate::exit::Outcome;
+use crate::remote::Common;
+use crate::terminal::{grouped, print, say, table};
+use clinch_server::internal::images::export::{Wanted, fold_live};
+use clinch_server::internal::images::session::{ATTEMPTS, Session};
 
 /// A file whose tables go into an actor.
 #[derive(Clone)]

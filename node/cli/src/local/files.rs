@@ -12,9 +12,9 @@ use toml::Table;
 
 use super::ports::Place;
 use super::{CLIENT, LocalOptions, Regions};
-use crate::NodeConfig;
-use crate::config::file::{Settings, merge, parse};
-use crate::node::certificates::{ensure_authority, ensure_client, ensure_node};
+use clinch_server::NodeConfig;
+use clinch_server::internal::certificates::{ensure_authority, ensure_client, ensure_node};
+use clinch_server::internal::file::{Settings, merge, parse};
 
 /// The name of the cluster in its certificates.
 const NAME: &str = "local";
@@ -52,7 +52,7 @@ pub(crate) enum Kind {
 pub(crate) fn claim(dir: &Path, kind: Kind) -> anyhow::Result<()> {
     let what = || format!("folder {}", dir.display());
     std::fs::create_dir_all(dir).with_context(what)?;
-    crate::platform::file_owner::check(dir, "certs").with_context(what)?;
+    clinch_server::internal::file_owner::check(dir, "certs").with_context(what)?;
     let (own, other, made_by) = match kind {
         Kind::Dev => ("data", "node-1", "`clinch up`"),
         Kind::Local => ("node-1", "data", "`clinch dev`"),

@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 
-pub use crate::node::certificates::CLIENT;
+pub use clinch_server::internal::certificates::CLIENT;
 pub(crate) use files::{Kind, claim};
 pub use ports::Ports;
 pub(crate) use ports::free_port;
@@ -128,7 +128,7 @@ impl LocalCluster {
     }
 
     /// Like [`LocalCluster::start`], with the nodes of several regions. The nodes of all but the first one are gateways, until
-    /// [`LocalCluster::add_regions`] gives them shards. The program must be one that runs [`crate::cli::main_with`].
+    /// [`LocalCluster::add_regions`] gives them shards. The program must be one that runs [`crate::main_with`].
     ///
     /// # Errors
     /// As [`LocalCluster::start`].
@@ -435,7 +435,8 @@ impl LocalCluster {
     /// # Errors
     /// As [`LocalCluster::status`].
     pub async fn owners(&self) -> anyhow::Result<BTreeMap<ShardId, Option<NodeId>>> {
-        let status: crate::api::model::ClusterStatus = super::typed::read(&self.status().await?)?;
+        let status: clinch_server::internal::model::ClusterStatus =
+            super::typed::read(&self.status().await?)?;
         Ok(status
             .shards
             .iter()

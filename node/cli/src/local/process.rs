@@ -167,7 +167,7 @@ impl Process {
             biased;
             () = ended => {}
             () = patience => {
-                tracing::warn!(pid = self.pid, "a process did not stop in time: killing it");
+                clinch_server::warn!(pid = self.pid, "a process did not stop in time: killing it");
                 self.signal_group(Signal::KILL);
             }
         }
@@ -179,7 +179,7 @@ impl Process {
         let _ = self.signal(Signal::Resume);
         let _ = self.signal(Signal::Terminate);
         if tokio::time::timeout(patience, self.wait()).await.is_err() {
-            tracing::warn!(
+            clinch_server::warn!(
                 pid = self.pid,
                 "a node did not stop within {patience:?}: killing it"
             );

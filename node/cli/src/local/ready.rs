@@ -10,9 +10,9 @@ use clinch_types::NodeId;
 use tokio::time::Instant;
 
 use super::LocalCluster;
-use crate::api::model::{ClusterStatus, Probe, SeenState};
-use crate::cli::ask::{Answer, Reach, get};
-use crate::cli::typed::Ask as _;
+use crate::ask::{Answer, Reach, get};
+use crate::typed::Ask as _;
+use clinch_server::internal::model::{ClusterStatus, Probe, SeenState};
 
 /// Pause between two requests to nodes that are not ready.
 const PAUSE: Duration = Duration::from_millis(20);

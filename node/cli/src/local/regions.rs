@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::ports::Place;
 use super::{LocalCluster, NODES_MAX};
-use crate::cli::typed::Ask as _;
+use crate::typed::Ask as _;
 
 /// Maximum number of regions.
 const REGIONS_MAX: usize = 16;

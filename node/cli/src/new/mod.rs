@@ -18,7 +18,7 @@ use self::source::Source;
 use super::exit::{Outcome, ResultExt as _};
 use super::program_name;
 use super::terminal::print;
-use crate::config::file as config_file;
+use clinch_server::internal::file as config_file;
 
 /// The name also becomes that of a Debian package and of its user, which has at most this many characters.
 const NAME_MAX: usize = 32;

@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use super::VENDOR;
 
 /// The crates that a project gets, without `clinch-`. Cargo also reads the optional ones.
-const PARTS: &str = "actor backup client gateway harness macros membership raft runner seams shard sim sql storage transport types";
+const PARTS: &str = "actor backup cli client example-actors gateway harness macros membership raft runner seams server shard sim sql storage transport types";
 
 /// The code of Clinch on this machine.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl Source {
         if installed.exists() {
             return Self::at(&installed).with_context(|| installed.display().to_string());
         }
-        Self::at(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
+        Self::at(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
             .ok()
             .with_context(|| {
                 format!(

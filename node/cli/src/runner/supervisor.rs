@@ -12,11 +12,11 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::Program;
-use crate::api::model::{PoolDetails, RunnerList, RunnerState, RunnerView};
-use crate::cli::exit::Outcome;
-use crate::cli::local::process::Process;
-use crate::cli::terminal::{announce, say};
-use crate::cli::typed::Ask as _;
+use crate::exit::Outcome;
+use crate::local::process::Process;
+use crate::terminal::{announce, say};
+use crate::typed::Ask as _;
+use clinch_server::internal::model::{PoolDetails, RunnerList, RunnerState, RunnerView};
 
 /// The first and the longest pause before a restart. A process that has run for the longest one gets the first again.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -77,7 +77,7 @@ async fn is_listening(url: &str) -> bool {
 
 impl Supervisor {
     /// Without a command it does nothing. A serverless program is one web server for all nodes.
-    pub(in crate::cli) fn new(
+    pub(crate) fn new(
         program: &Program,
         serverless: Option<String>,
         is_json: bool,

@@ -11,7 +11,8 @@ mod images;
 mod import;
 mod inspector_tokens;
 mod listing;
-pub(crate) mod model;
+#[doc(hidden)]
+pub mod model;
 mod overview;
 mod regions;
 mod routes;

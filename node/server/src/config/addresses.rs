@@ -50,7 +50,7 @@ fn to_listen_on(typed: &str) -> Result<SocketAddr, String> {
 ///
 /// # Errors
 /// The problem, as text to follow the value.
-pub(crate) fn to_dial(address: &str) -> Result<(), &'static str> {
+pub fn to_dial(address: &str) -> Result<(), &'static str> {
     if address.contains("://") {
         return Err("write HOST:PORT, without a scheme like http://");
     }

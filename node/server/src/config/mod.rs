@@ -3,8 +3,8 @@
 //! Programs build [`NodeConfig`] by its fields, so it gets no new ones: a new setting goes to `tuning`. `file` reads both from TOML and
 //! from variables.
 
-pub(crate) mod addresses;
-pub(crate) mod file;
+pub mod addresses;
+pub mod file;
 mod origins;
 pub(crate) mod tokens;
 pub(crate) mod tuning;
@@ -265,12 +265,14 @@ impl NodeConfig {
     }
 
     /// Whether the gateway requires tokens, whatever the cluster has.
-    pub(crate) fn requires_tokens(&self, tuning: &tuning::Tuning) -> bool {
+    #[doc(hidden)]
+    pub fn requires_tokens(&self, tuning: &tuning::Tuning) -> bool {
         !self.tokens.is_empty() || tuning.auth == tuning::Auth::Tokens
     }
 
     /// As [`NodeConfig::validate`], for a node with these further settings.
-    pub(crate) fn validate_with(self, tuning: &tuning::Tuning) -> Result<Self, ConfigError> {
+    #[doc(hidden)]
+    pub fn validate_with(self, tuning: &tuning::Tuning) -> Result<Self, ConfigError> {
         let RaftConfig {
             heartbeat_ms,
             election_min_ms,

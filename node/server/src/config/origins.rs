@@ -6,7 +6,8 @@ use super::NodeConfig;
 
 impl NodeConfig {
     /// A sentence for each entry that no browser sends.
-    pub(crate) fn wrong_origins(&self) -> impl Iterator<Item = String> {
+    #[doc(hidden)]
+    pub fn wrong_origins(&self) -> impl Iterator<Item = String> {
         let origins = self
             .http
             .allowed_origins

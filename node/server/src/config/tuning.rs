@@ -182,7 +182,8 @@ pub enum StorageEngine {
 
 impl StorageEngine {
     /// The engine that the setting demands.
-    pub(crate) fn wanted(self) -> Option<Engine> {
+    #[doc(hidden)]
+    pub fn wanted(self) -> Option<Engine> {
         match self {
             Self::Auto => None,
             Self::Sled => Some(Engine::Sled),

@@ -7,7 +7,7 @@ use clinch_types::NodeId;
 
 /// Whether the cluster bars a node. Among the answers of several nodes, the greatest counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Barred {
+pub enum Barred {
     /// The cluster refuses the node or its data directory, also after a restart.
     Refused,
     /// A restart may help.
@@ -27,7 +27,7 @@ impl Barred {
     }
 
     /// The value that an error or one of its causes carries.
-    pub(crate) fn of(error: &anyhow::Error) -> Self {
+    pub fn of(error: &anyhow::Error) -> Self {
         error
             .downcast_ref::<BarredError>()
             .map_or(Self::No, |error| error.0)

@@ -279,7 +279,7 @@ pub(crate) async fn join_by_seeds(
                 Err(error) => error.to_string(),
             };
             if logged.get(seed) != Some(&problem) {
-                tracing::warn!(
+                crate::warn!(
                     seed,
                     problem,
                     "the cluster has not admitted this node yet; retrying"

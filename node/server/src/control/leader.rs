@@ -111,15 +111,15 @@ impl Control {
             memory.update(&state);
             if let Err(error) = self.form_group(&state, &memory.gone_for(SEAT_AFTER)).await {
                 // Usually the leadership is just moving to another node; otherwise the next round tries again.
-                tracing::debug!(%error, "the control group could not be changed");
+                crate::debug!(%error, "the control group could not be changed");
             }
             if !state.is_placed()
                 && state.restore.is_none()
                 && state.placeable().count() >= state.settings.expect_nodes as usize
             {
                 match self.judge(Command::PlaceInitial).await {
-                    Ok(()) => tracing::info!(shards = state.settings.shards, "the shards are placed"),
-                    Err(error) => tracing::warn!(%error, "the shards could not be placed"),
+                    Ok(()) => crate::info!(shards = state.settings.shards, "the shards are placed"),
+                    Err(error) => crate::warn!(%error, "the shards could not be placed"),
                 }
             }
             self.prefer_leaders(&state).await;
@@ -201,12 +201,12 @@ impl Control {
         }
         let (base, count) = (state.version, shards.len());
         match self.judge(Command::SetDesired { base, shards }).await {
-            Ok(()) => tracing::info!(
+            Ok(()) => crate::info!(
                 shards = count,
                 "the preferred leaders of some shards have changed"
             ),
             // Usually the cluster state has changed meanwhile; the next round tries again.
-            Err(error) => tracing::debug!(%error, "the preferred leaders could not be recorded"),
+            Err(error) => crate::debug!(%error, "the preferred leaders could not be recorded"),
         }
     }
 
@@ -235,15 +235,15 @@ impl Control {
             let transport = &self.inner.transport;
             let asked = transport.call(node, Class::Control, question, Bytes::new(), HEARTBEAT_TTL);
             if let Err(error) = asked.await {
-                tracing::debug!(%node, %error, "no replicas move yet: a node does not answer, or runs an earlier release");
+                crate::debug!(%node, %error, "no replicas move yet: a node does not answer, or runs an earlier release");
                 return;
             }
         }
         let (base, count) = (state.version, shards.len());
         match self.judge(Command::SetDesired { base, shards }).await {
-            Ok(()) => tracing::info!(shards = count, "replicas of some shards go to other nodes"),
+            Ok(()) => crate::info!(shards = count, "replicas of some shards go to other nodes"),
             // Usually the cluster state has changed meanwhile; the next round tries again.
-            Err(error) => tracing::debug!(%error, "the new places of replicas could not be recorded"),
+            Err(error) => crate::debug!(%error, "the new places of replicas could not be recorded"),
         }
     }
 
@@ -300,8 +300,8 @@ impl Control {
                 })
                 .await
             {
-                Ok(()) => tracing::info!(%node, state = %next, "the state of a node has changed"),
-                Err(error) => tracing::warn!(%node, %error, "a node's state could not be recorded"),
+                Ok(()) => crate::info!(%node, state = %next, "the state of a node has changed"),
+                Err(error) => crate::warn!(%node, %error, "a node's state could not be recorded"),
             }
         }
     }

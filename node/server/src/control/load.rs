@@ -71,8 +71,8 @@ impl Control {
             .measured(now, answers.into_iter().flatten().collect());
         if let Some(shard) = memory.loads.split_due(now, state) {
             match self.split(shard).await {
-                Ok(()) => tracing::info!(%shard, "a shard is split, because its task is busy all the time"),
-                Err(error) => tracing::debug!(%error, "a busy shard is not split yet"),
+                Ok(()) => crate::info!(%shard, "a shard is split, because its task is busy all the time"),
+                Err(error) => crate::debug!(%error, "a busy shard is not split yet"),
             }
             return;
         }
@@ -84,13 +84,13 @@ impl Control {
             Ok(()) => {
                 for (shard, desired) in &swapped {
                     let (from, to) = (state.shards[shard].leader, desired.leader);
-                    tracing::info!(%shard, %from, %to, "a shard gets another leader, because one node is busier than the others");
+                    crate::info!(%shard, %from, %to, "a shard gets another leader, because one node is busier than the others");
                 }
                 metrics::counter!(LEADER_SWAPS).increment(1);
                 memory.loads.swapped(now, swapped.into_keys());
             }
             // Usually the cluster state has changed meanwhile; the next measurement decides again.
-            Err(error) => tracing::debug!(%error, "the leaders of two shards could not be swapped"),
+            Err(error) => crate::debug!(%error, "the leaders of two shards could not be swapped"),
         }
     }
 
@@ -102,7 +102,7 @@ impl Control {
             self.ask_for_loads(node, average).await
         };
         let shares = shares.unwrap_or_else(|error| {
-            tracing::debug!(%node, %error, "a node did not report the load of its shards");
+            crate::debug!(%node, %error, "a node did not report the load of its shards");
             Shares::new()
         });
         let known = shares.into_iter();

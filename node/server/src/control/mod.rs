@@ -35,7 +35,7 @@ use openraft::impls::ProgressResponder;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-pub(crate) use barred::Barred;
+pub use barred::Barred;
 pub(crate) use join::{EndsBy, JoinReply, JoinRequest, OTHERS_MAX, end_if_removed, join_by_seeds};
 pub(crate) use layout::mark_layout;
 pub(crate) use removed::Removed;
@@ -200,7 +200,7 @@ impl Control {
             Ok(None) => {}
             // The state can be read when the group has applied more entries.
             Err(error) if error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::WouldBlock) => {}
-            Err(error) => tracing::error!(%error, "the cluster state cannot be read"),
+            Err(error) => crate::error!(%error, "the cluster state cannot be read"),
         }
     }
 
@@ -320,7 +320,7 @@ impl Control {
                     | ControlError::PerhapsDone(reason)
                     | ControlError::NotSent(reason),
                 ) => {
-                    tracing::warn!(
+                    crate::warn!(
                         reason,
                         "the restart of this node is not recorded in the cluster yet; retrying"
                     );

@@ -97,7 +97,7 @@ impl Removed {
                 let bytes = codec::encode(&*all).expect("the number of nodes is limited");
                 if let Err(error) = inner.storage.node_meta_put(KEY, &bytes) {
                     // The failure also poisons the store, which ends the node.
-                    tracing::error!(%error, "the ids of removed nodes cannot be kept");
+                    crate::error!(%error, "the ids of removed nodes cannot be kept");
                 }
             }
             for node in news {

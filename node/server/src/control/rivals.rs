@@ -128,7 +128,7 @@ impl Rivals {
                     // Not at the first answer: a new node is a member a moment before it knows that.
                     self.raft.doubts().note_other(node, Some(without_data(node)));
                 } else if belonging == Belonging::Other {
-                    tracing::warn!(%node, "a member of this cluster runs in another cluster, probably because it started without its data");
+                    crate::warn!(%node, "a member of this cluster runs in another cluster, probably because it started without its data");
                 }
             }
         }
@@ -188,7 +188,7 @@ impl Rivals {
                     break (by, state.cluster);
                 }
                 if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(%by, "a node of another cluster counts this node as a member of that cluster: its requests are refused");
+                    crate::warn!(%by, "a node of another cluster counts this node as a member of that cluster: its requests are refused");
                 }
             }
             if claimants.changed().await.is_err() {
@@ -203,7 +203,7 @@ impl Rivals {
         );
         self.control.bar(super::Barred::Refused);
         if let Err(error) = self.control.inner.storage.supersede(&reason) {
-            tracing::error!(%error, "the data directory cannot be marked as superseded");
+            crate::error!(%error, "the data directory cannot be marked as superseded");
         }
     }
 }

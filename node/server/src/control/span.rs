@@ -31,7 +31,7 @@ pub(crate) async fn follow_span(control: Control, parts: GroupParts, refused: wa
                 if is_far.is_err() {
                     return;
                 }
-                tracing::info!("the cluster has nodes in several regions: the control group gets longer timings");
+                crate::info!("the cluster has nodes in several regions: the control group gets longer timings");
                 Span::Regions
             }
             span = group.next_span() => span,

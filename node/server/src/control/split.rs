@@ -85,8 +85,8 @@ impl Control {
                 },
             };
             match self.split(shard).await {
-                Ok(()) => tracing::info!(%shard, reason, "a shard is split"),
-                Err(error) => tracing::debug!(%error, "no shard is split yet"),
+                Ok(()) => crate::info!(%shard, reason, "a shard is split"),
+                Err(error) => crate::debug!(%error, "no shard is split yet"),
             }
         }
     }

@@ -64,7 +64,7 @@ impl Control {
                 return Ok(false);
             }
         }
-        tracing::info!(voters = ?next, "the votes of the control group are spread over the regions");
+        crate::info!(voters = ?next, "the votes of the control group are spread over the regions");
         raft.change_membership(ChangeMembers::ReplaceAllVoters(next), true)
             .await?;
         Ok(true)
@@ -119,7 +119,7 @@ impl Control {
         match voters::replace(self.inner.node.0, now, leaving, spare, wanted, answers) {
             Some(Step::Transfer(successor)) => raft.trigger().transfer_leader(successor).await?,
             Some(Step::Voters(next)) => {
-                tracing::info!(node = leaving, voters = ?next, "a node no longer votes in the control group");
+                crate::info!(node = leaving, voters = ?next, "a node no longer votes in the control group");
                 raft.change_membership(ChangeMembers::ReplaceAllVoters(next), true)
                     .await?;
             }

@@ -49,7 +49,7 @@ impl Suspensions {
         let suspended = self.clock.suspended();
         let mut seen = self.seen.lock();
         if suspended > seen.suspended + JITTER {
-            tracing::warn!(
+            crate::warn!(
                 "this machine was suspended for {:?}: other nodes may have taken over its shards",
                 suspended - seen.suspended
             );

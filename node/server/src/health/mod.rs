@@ -275,10 +275,10 @@ impl Health {
         let before = std::mem::replace(&mut *self.problems.lock(), found.clone());
         let lacks = |all: &[Problem], one: &Problem| all.iter().all(|other| other.kind != one.kind);
         for new in found.iter().filter(|problem| lacks(&before, problem)) {
-            tracing::warn!("{}: {}", new.found, new.advice);
+            crate::warn!("{}: {}", new.found, new.advice);
         }
         for old in before.iter().filter(|problem| lacks(&found, problem)) {
-            tracing::info!("this problem has ended: {}", old.found);
+            crate::info!("this problem has ended: {}", old.found);
         }
     }
 }

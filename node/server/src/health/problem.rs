@@ -33,7 +33,7 @@ impl ProblemKind {
 /// A problem of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Problem {
+pub struct Problem {
     pub(crate) kind: ProblemKind,
     pub(crate) found: String,
     pub(crate) advice: String,

@@ -17,15 +17,15 @@ use super::session::{ATTEMPTS, Session};
 
 /// An actor to export: the stored names that it may have. If several actors have them, the newest is meant.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Wanted(Vec<Name>);
+pub struct Wanted(Vec<Name>);
 
 impl Wanted {
-    pub(crate) fn exactly(name: Name) -> Self {
+    pub fn exactly(name: Name) -> Self {
         Self(vec![name])
     }
 
     /// The Rust or TypeScript actor that users know by this name. An id that it has had tells which.
-    pub(crate) fn shown_as(name: Name, id: Option<ActorId>) -> Self {
+    pub fn shown_as(name: Name, id: Option<ActorId>) -> Self {
         let hosted = Name {
             actor_type: hosted::stored_name(&name.actor_type),
             ..name.clone()
@@ -41,14 +41,14 @@ impl Wanted {
 
 /// The wanted actors that an image lacks.
 #[derive(Debug, Default)]
-pub(crate) struct LeftOut {
-    pub(crate) missing: Vec<Name>,
+pub struct LeftOut {
+    pub missing: Vec<Name>,
     /// Their state is damaged, or an import was replacing them.
-    pub(crate) incomplete: Vec<Name>,
+    pub incomplete: Vec<Name>,
 }
 
 /// An image of actors that is being written.
-pub(crate) struct Export<'a> {
+pub struct Export<'a> {
     image: Writer<&'a mut (dyn Write + Send)>,
     left_out: LeftOut,
     /// Whether it lacks an actor, or a part of one, because a file has failed.
@@ -56,7 +56,7 @@ pub(crate) struct Export<'a> {
 }
 
 impl<'a> Export<'a> {
-    pub(crate) fn new(out: &'a mut (dyn Write + Send)) -> Result<Self> {
+    pub fn new(out: &'a mut (dyn Write + Send)) -> Result<Self> {
         Ok(Self {
             image: Writer::new(out)?,
             left_out: LeftOut::default(),
@@ -84,7 +84,7 @@ impl<'a> Export<'a> {
         Ok(())
     }
 
-    pub(crate) fn finish(self) -> Result<LeftOut> {
+    pub fn finish(self) -> Result<LeftOut> {
         anyhow::ensure!(!self.has_failed, "an actor could not be written");
         self.image.finish()?;
         Ok(self.left_out)
@@ -112,7 +112,7 @@ pub(super) async fn fold_cut(
     Ok(())
 }
 
-pub(crate) async fn from_backup(
+pub async fn from_backup(
     archive: Archive<'_>,
     cut: &Manifest,
     wanted: &[Wanted],
@@ -128,7 +128,7 @@ pub(crate) async fn from_backup(
 }
 
 /// Fails for an actor of which more than `bytes_max` must be read.
-pub(crate) async fn live(
+pub async fn live(
     owners: &dyn Owners,
     wanted: &[Wanted],
     bytes_max: usize,
@@ -142,7 +142,7 @@ pub(crate) async fn live(
 }
 
 /// Reads an actor from the cluster.
-pub(crate) async fn fold_live(owners: &dyn Owners, wanted: &Wanted, bytes_max: usize) -> Result<Fold> {
+pub async fn fold_live(owners: &dyn Owners, wanted: &Wanted, bytes_max: usize) -> Result<Fold> {
     let mut fold = Fold::of_names(&wanted.0);
     for name in &wanted.0 {
         read(owners, name, bytes_max, &mut fold).await?;

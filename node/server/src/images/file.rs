@@ -17,10 +17,10 @@ pub(super) const CHANGED: &str = "the image has changed while it was read";
 
 /// The first row in the image of a namespace.
 #[derive(Debug, Clone, Encode, Decode)]
-pub(crate) struct Header {
-    pub(crate) namespace: String,
+pub struct Header {
+    pub namespace: String,
     /// The time of its cut.
-    pub(crate) at: WallMs,
+    pub at: WallMs,
     /// The highest version of its actors.
     pub(super) highest: Version,
 }

@@ -16,10 +16,10 @@ use super::session::{ATTEMPTS, Session};
 
 /// How the actors of an image are imported.
 #[derive(Debug)]
-pub(crate) struct Options {
+pub struct Options {
     /// The key of a fork, which also gets a new id.
-    pub(crate) fork_as: Option<Key>,
-    pub(crate) replaces: bool,
+    pub fork_as: Option<Key>,
+    pub replaces: bool,
 }
 
 impl Options {
@@ -47,14 +47,14 @@ impl Options {
 }
 
 /// An image that is whole.
-pub(crate) struct Image<F> {
+pub struct Image<F> {
     file: F,
-    pub(crate) actors: Vec<Summary>,
+    pub actors: Vec<Summary>,
 }
 
 impl<F: Read + Seek> Image<F> {
     /// Reads all of a file. The error says what is wrong with it.
-    pub(crate) fn open(mut file: F) -> Result<Self> {
+    pub fn open(mut file: F) -> Result<Self> {
         let (mut entries, mut actors, mut names) = (Entries::new(&mut file)?, Vec::new(), BTreeSet::new());
         // Its first actors would run, and call those that have not arrived.
         ensure!(
@@ -73,7 +73,7 @@ impl<F: Read + Seek> Image<F> {
     }
 
     /// Asks whether the cluster would accept all actors.
-    pub(crate) async fn check(&self, owners: &dyn Owners, options: &Options) -> Result<()> {
+    pub async fn check(&self, owners: &dyn Owners, options: &Options) -> Result<()> {
         for actor in &self.actors {
             let (name, plan) = options.plan(actor);
             Session::new(owners, &name).ask(Step::Check(plan)).await?;
@@ -82,7 +82,7 @@ impl<F: Read + Seek> Image<F> {
     }
 
     /// Stops at the first actor that fails. Those before it are in `done`. `undo` gets each actor that may be replaced, with its last write.
-    pub(crate) async fn import(
+    pub async fn import(
         &mut self,
         owners: &dyn Owners,
         options: &Options,

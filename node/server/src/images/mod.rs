@@ -2,13 +2,13 @@
 //!
 //! Invariant: the cluster and chance are reached only through [`Owners`], and an image is any reader or writer. So a command, a node and
 //! a simulation run the same code.
-//! Not here: the owner's side (`clinch-shard`), the blocks of the file (`clinch-backup`), the commands (`crate::cli`).
+//! Not here: the owner's side (`clinch-shard`), the blocks of the file (`clinch-backup`), the commands (`clinch-cli`).
 
-pub(crate) mod export;
+pub mod export;
 mod file;
-pub(crate) mod import;
-pub(crate) mod namespace;
-pub(crate) mod session;
+pub mod import;
+pub mod namespace;
+pub mod session;
 
 use std::time::Duration;
 
@@ -30,13 +30,13 @@ const ROW_BYTES: usize = 128;
 const IN_MEMORY_MAX: usize = 16 << 20;
 
 /// A file without a name.
-pub(crate) fn scratch() -> tempfile::SpooledTempFile {
+pub fn scratch() -> tempfile::SpooledTempFile {
     tempfile::spooled_tempfile(IN_MEMORY_MAX)
 }
 
 /// What a command asks a gateway.
 #[derive(Debug, Encode, Decode)]
-pub(crate) enum Request {
+pub enum Request {
     /// A step for the owner of a key.
     Actor { name: Name, ticket: u128, step: Step },
     /// Begins or continues the import of a namespace → its [`Reply::Version`], or [`Reply::Wait`].
@@ -49,7 +49,7 @@ pub(crate) enum Request {
 
 /// What the cluster must know of the image of a namespace.
 #[derive(Debug, Clone, Encode, Decode)]
-pub(crate) struct Closing {
+pub struct Closing {
     pub(crate) namespace: String,
     /// The region of its ids, unless they have several.
     pub(crate) region: Option<RegionId>,
@@ -61,7 +61,7 @@ pub(crate) struct Closing {
 
 impl Request {
     /// Its route. Those that only carry data leave no audit line.
-    pub(crate) fn path(&self) -> &'static str {
+    pub fn path(&self) -> &'static str {
         match self {
             Self::Actor {
                 step: Step::Watch, ..
@@ -76,7 +76,7 @@ impl Request {
     }
 
     /// Repeats it until it is done or refused.
-    pub(crate) async fn ask(self, owners: &dyn Owners) -> Result<Reply, ActorError> {
+    pub async fn ask(self, owners: &dyn Owners) -> Result<Reply, ActorError> {
         let (mut answered, mut pause) = (Instant::now(), PAUSE_MIN);
         loop {
             match owners.send(&self).await {
@@ -91,7 +91,7 @@ impl Request {
 }
 
 /// The error for a step or a reply that cannot be encoded or decoded.
-pub(crate) fn malformed(error: codec::CodecError) -> ActorError {
+pub fn malformed(error: codec::CodecError) -> ActorError {
     ActorError::new(
         group::MESSAGE,
         "malformed",
@@ -100,7 +100,7 @@ pub(crate) fn malformed(error: codec::CodecError) -> ActorError {
 }
 
 /// The way to the owners of a cluster.
-pub(crate) trait Owners: Sync {
+pub trait Owners: Sync {
     /// Sends a step once.
     fn send<'a>(&'a self, request: &'a Request) -> BoxFuture<'a, Result<Reply, ActorError>>;
 

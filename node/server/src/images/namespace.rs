@@ -23,7 +23,7 @@ use super::{Closing, Owners, PART_BYTES, ROW_BYTES, Request};
 const REQUESTS_MAX: usize = 8;
 
 /// Writes the image. Returns the actors that it lacks, because their state is damaged or an import was replacing them.
-pub(crate) async fn export(
+pub async fn export(
     archive: Archive<'_>,
     cut: &Manifest,
     namespace: &str,
@@ -61,19 +61,19 @@ pub(crate) async fn export(
 
 /// What the image of a namespace has.
 #[derive(Debug, Default, serde::Serialize)]
-pub(crate) struct Totals {
-    pub(crate) actors: usize,
-    pub(crate) bytes: u64,
+pub struct Totals {
+    pub actors: usize,
+    pub bytes: u64,
     /// The sends that had not arrived.
-    pub(crate) sends: u64,
+    pub sends: u64,
 }
 
 /// The image of a namespace, which was read to its end.
-pub(crate) struct NamespaceImage<F> {
+pub struct NamespaceImage<F> {
     file: F,
     checksum: u128,
-    pub(crate) header: Header,
-    pub(crate) totals: Totals,
+    pub header: Header,
+    pub totals: Totals,
     /// The regions of its ids.
     regions: BTreeSet<RegionId>,
     /// An actor for each type and code version.
@@ -82,7 +82,7 @@ pub(crate) struct NamespaceImage<F> {
 
 impl<F: Read + Seek> NamespaceImage<F> {
     /// Reads all of a file, and shows each actor to `each`. The error says what is wrong with it.
-    pub(crate) fn open(mut file: F, mut each: impl FnMut(&Summary)) -> Result<Self> {
+    pub fn open(mut file: F, mut each: impl FnMut(&Summary)) -> Result<Self> {
         let mut entries = Entries::new(&mut file)?;
         let header = entries
             .header
@@ -117,7 +117,7 @@ impl<F: Read + Seek> NamespaceImage<F> {
     }
 
     /// Checks that the cluster accepts the image, and closes the namespace. Returns the version of the import.
-    pub(crate) async fn close(&self, owners: &dyn Owners) -> Result<Version> {
+    pub async fn close(&self, owners: &dyn Owners) -> Result<Version> {
         let Header {
             namespace, highest, ..
         } = self.header.clone();
@@ -139,7 +139,7 @@ impl<F: Read + Seek> NamespaceImage<F> {
     }
 
     /// Sends all records, and opens the namespace. `progress` gets the number of actors that were read.
-    pub(crate) async fn fill(
+    pub async fn fill(
         &mut self,
         owners: &dyn Owners,
         version: Version,

@@ -11,17 +11,17 @@ use super::{Owners, PART_BYTES, ROW_BYTES, Request, may_pass};
 /// How long a command that has failed tries to tell the owner. Otherwise its export or stage expires.
 const CANCEL_MAX: Duration = Duration::from_secs(2);
 /// How often an export or a hold begins. Each change of owner ends it.
-pub(crate) const ATTEMPTS: usize = 10;
+pub const ATTEMPTS: usize = 10;
 
 /// See the module.
-pub(crate) struct Session<'a> {
+pub struct Session<'a> {
     owners: &'a dyn Owners,
     name: &'a Name,
     ticket: u128,
 }
 
 impl<'a> Session<'a> {
-    pub(crate) fn new(owners: &'a dyn Owners, name: &'a Name) -> Self {
+    pub fn new(owners: &'a dyn Owners, name: &'a Name) -> Self {
         Self {
             owners,
             name,
@@ -29,17 +29,17 @@ impl<'a> Session<'a> {
         }
     }
 
-    pub(crate) async fn ask(&self, step: Step) -> Result<Reply, ActorError> {
+    pub async fn ask(&self, step: Step) -> Result<Reply, ActorError> {
         let (name, ticket) = (self.name.clone(), self.ticket);
         Request::Actor { name, ticket, step }.ask(self.owners).await
     }
 
-    pub(crate) async fn cancel(&self) {
+    pub async fn cancel(&self) {
         drop(tokio::time::timeout(CANCEL_MAX, self.ask(Step::Cancel)).await);
     }
 
     /// Sends all rows, and returns their number.
-    pub(crate) async fn stage(&self, rows: impl Iterator<Item = Result<Row>>) -> Result<u64> {
+    pub async fn stage(&self, rows: impl Iterator<Item = Result<Row>>) -> Result<u64> {
         let (mut part, mut bytes, mut sent, mut count) = (Vec::new(), 0, 0, 0);
         for row in rows {
             let row = row?;
@@ -56,7 +56,7 @@ impl<'a> Session<'a> {
     }
 
     /// Stops the present actor, and keeps it so during some work, which must not block. Returns the number of the hold, too.
-    pub(crate) async fn hold<T>(&self, work: impl Future<Output = Result<T>>) -> Result<(u128, T)> {
+    pub async fn hold<T>(&self, work: impl Future<Output = Result<T>>) -> Result<(u128, T)> {
         let Reply::Held(number) = self.ask(Step::Hold).await? else {
             bail!("the owner has not stopped {}", self.name);
         };
@@ -76,7 +76,7 @@ impl<'a> Session<'a> {
     }
 
     /// Replaces the actor by so many staged rows. `None` if that needs a hold which has ended.
-    pub(crate) async fn finish(&self, rows: u64, hold: Option<u128>) -> Result<Option<ActorId>> {
+    pub async fn finish(&self, rows: u64, hold: Option<u128>) -> Result<Option<ActorId>> {
         match self
             .ask(hold.map_or(Step::Finish(rows), |hold| Step::FinishHeld(rows, hold)))
             .await

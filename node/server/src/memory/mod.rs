@@ -79,7 +79,7 @@ impl NodeMemory {
             metrics::gauge!(MEMORY_BUDGET).set((budget_mib << 20) as f64);
             if pressure >= Pressure::Full && warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                 warned = Some(Instant::now());
-                tracing::warn!(
+                crate::warn!(
                     used_mib,
                     budget_mib,
                     "the memory budget is used up, so wakes wait: raise `memory-mib`, or add nodes"

@@ -206,7 +206,8 @@ impl NodeBuilder {
         self.run_until(Signals::listen()?).await
     }
 
-    pub(crate) async fn run_until(self, mut signals: Signals) -> anyhow::Result<()> {
+    #[doc(hidden)]
+    pub async fn run_until(self, mut signals: Signals) -> anyhow::Result<()> {
         let Some(node) = signals.unless_stopped(self.start()).await?.transpose()? else {
             return Ok(());
         };

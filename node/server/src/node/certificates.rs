@@ -32,7 +32,7 @@ pub(crate) fn load(config: &NodeConfig, clock: &dyn Clock) -> anyhow::Result<Cer
     let bundle = CertBundle::load(&config.cert_dir, &PeerId::Node(config.node))
         .with_context(|| format!("certificates in {folder}"))?;
     if let Err(error) = check_identity(&bundle, clock.wall()) {
-        tracing::warn!(%error, %folder, "other nodes refuse the certificate of this node");
+        crate::warn!(%error, %folder, "other nodes refuse the certificate of this node");
     }
     Ok(bundle)
 }
@@ -62,13 +62,13 @@ pub(crate) async fn watch(tls: Tls, clock: Arc<dyn Clock>) {
     loop {
         match tls.valid_for(clock.wall()) {
             Ok(left) => tokio::time::sleep(left.clamp(Duration::from_secs(1), LOOK_MAX)).await,
-            Err(error) => return tracing::warn!("TLS of the gateway: {error}"),
+            Err(error) => return crate::warn!("TLS of the gateway: {error}"),
         }
     }
 }
 
 /// Loads the certificate authority of a folder, or creates it.
-pub(crate) fn ensure_authority(certs: &Path, cluster: &str) -> anyhow::Result<ClusterCa> {
+pub fn ensure_authority(certs: &Path, cluster: &str) -> anyhow::Result<ClusterCa> {
     let made = if certs.join("ca.key").exists() {
         ClusterCa::load(certs)
     } else {
@@ -77,12 +77,12 @@ pub(crate) fn ensure_authority(certs: &Path, cluster: &str) -> anyhow::Result<Cl
     made.with_context(|| format!("certificate authority in {}", certs.display()))
 }
 
-pub(crate) fn ensure_node(certs: &Path, ca: &ClusterCa, node: NodeId) -> anyhow::Result<()> {
+pub fn ensure_node(certs: &Path, ca: &ClusterCa, node: NodeId) -> anyhow::Result<()> {
     let issue = || ca.issue_node(node, &["127.0.0.1".into(), "::1".into(), "localhost".into()]);
     ensure_bundle(certs, &format!("node-{node}"), &PeerId::Node(node), issue)
 }
 
-pub(crate) fn ensure_client(certs: &Path, ca: &ClusterCa, name: &str) -> anyhow::Result<()> {
+pub fn ensure_client(certs: &Path, ca: &ClusterCa, name: &str) -> anyhow::Result<()> {
     ensure_bundle(
         certs,
         &format!("client-{name}"),

@@ -9,13 +9,13 @@ use super::Node;
 const STOP_MAX: Duration = Duration::from_secs(7);
 
 /// Exits with status 1, unless it is dropped within [`STOP_MAX`].
-pub(crate) struct ExitDeadline {
+pub struct ExitDeadline {
     _running: Sender<()>,
 }
 
 impl ExitDeadline {
     /// A deadline for a node that is about to stop, if its disk has failed or stalls.
-    pub(crate) fn of(node: &Node) -> Option<Self> {
+    pub fn of(node: &Node) -> Option<Self> {
         let stalls = || {
             node.parts
                 .backend
@@ -38,7 +38,7 @@ impl ExitDeadline {
             }
         };
         if let Err(error) = std::thread::Builder::new().name("clinch-exit".into()).spawn(wait) {
-            tracing::warn!(%error, "the stop of this node has no deadline");
+            crate::warn!(%error, "the stop of this node has no deadline");
         }
         Self { _running }
     }

@@ -177,12 +177,12 @@ fn warn_of_unused(config: &NodeConfig, cluster: &Settings) {
     let (mine, default) = (&config.cluster, ClusterConfig::default());
     if mine.replicas != default.replicas && mine.replicas != cluster.replicas {
         let (here, there) = (mine.replicas, cluster.replicas);
-        tracing::warn!(
+        crate::warn!(
             "cluster.replicas = {here} has no effect: this cluster has {there} replicas of each shard. `clinch set replicas` changes that"
         );
     }
     if mine.shards != default.shards && mine.shards != cluster.shards {
-        tracing::warn!(
+        crate::warn!(
             "cluster.shards = {} has no effect: this cluster exists already, and `clinch shard split` gives it more shards",
             mine.shards
         );
@@ -297,14 +297,14 @@ async fn end_return(control: Control, raft: RaftDispatcher, record: NodeRecord) 
     };
     while control.state().is_some_and(is_joining) {
         if let Err(error) = control.propose(command.clone(), SEEDS_MAX).await {
-            tracing::debug!(%error, "the cluster does not know yet that this node has its data again");
+            crate::debug!(%error, "the cluster does not know yet that this node has its data again");
             tokio::time::sleep(LOOK).await;
         }
     }
     match raft.doubts().end_return() {
-        Ok(()) => tracing::info!("this node has got its data from the other nodes"),
+        Ok(()) => crate::info!("this node has got its data from the other nodes"),
         // The failure also poisons the store, which ends the node.
-        Err(error) => tracing::error!(%error, "the end of the return cannot be recorded"),
+        Err(error) => crate::error!(%error, "the end of the return cannot be recorded"),
     }
 }
 
@@ -442,7 +442,7 @@ async fn follow_routes(
             let noted = parts.storage.note_replicated(is_replicated(&state, parts.node));
             if let Err(error) = keep_addresses(&parts.storage, parts.node, &state).and_then(|()| Ok(noted?)) {
                 // The failure also poisons the store, which ends the node.
-                tracing::error!(%error, "the addresses of the other nodes cannot be kept");
+                crate::error!(%error, "the addresses of the other nodes cannot be kept");
                 return;
             }
         }

@@ -23,7 +23,7 @@ use crate::config::tuning::Tuning;
 const BACKLOG: i32 = 1024;
 
 /// Makes the program's own routes.
-pub(crate) type MakeRoutes = Box<dyn FnOnce(&Node) -> Router + Send + Sync>;
+pub type MakeRoutes = Box<dyn FnOnce(&Node) -> Router + Send + Sync>;
 
 /// The gateways of a node that starts.
 pub(crate) struct Listeners {
@@ -106,7 +106,7 @@ impl Listeners {
 ///
 /// # Errors
 /// The error of the system.
-pub(crate) fn listen(address: SocketAddr, all: &[SocketAddr]) -> io::Result<TcpListener> {
+pub fn listen(address: SocketAddr, all: &[SocketAddr]) -> io::Result<TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.is_ipv6() && address.ip().is_unspecified() {
         socket.set_only_v6(

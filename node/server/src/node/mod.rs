@@ -3,16 +3,18 @@
 //! Not here: the parts themselves, the settings (`config`), the command line (`cli`).
 
 pub(crate) mod builder;
-pub(crate) mod certificates;
-pub(crate) mod exit_deadline;
+#[doc(hidden)]
+pub mod certificates;
+pub mod exit_deadline;
 mod identity;
 mod join;
-pub(crate) mod listeners;
+pub mod listeners;
 pub(crate) mod local;
 mod opening;
-pub(crate) mod recover;
-pub(crate) mod region_name;
-pub(crate) mod runners;
+pub mod recover;
+pub mod region_name;
+#[doc(hidden)]
+pub mod runners;
 pub(crate) mod shutdown;
 #[cfg(feature = "simulate")]
 mod simulated;
@@ -28,16 +30,18 @@ use anyhow::Context;
 use clinch_actor::{Caller, Registry};
 use clinch_client::{Cluster, Recent, Router, RouterConfig};
 use clinch_gateway::GatewayConfig;
+use clinch_gateway::scoped::{IssuedToken, TokenRequest};
 use clinch_runner::Runners;
 use clinch_storage::{Driver, Storage};
 use clinch_transport::{Transport, TransportConfig};
-use clinch_types::{NodeId, SessionId, hash_128};
+use clinch_types::{ActorError, NodeId, SessionId, hash_128};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::opening::open_files;
 use self::opening::open_storage;
+use crate::TokenIssuer;
 use crate::api::access::certificates::Certificates;
 use crate::api::access::follow::{self, Follower};
 use crate::api::access::reload::Reload;
@@ -61,7 +65,6 @@ use crate::rpc::local::LocalDispatcher;
 use crate::rpc::{Dispatcher, Here};
 use crate::telemetry::scrape::Metrics;
 use crate::telemetry::start_stage::note_stage;
-use crate::{ActorError, IssuedToken, TokenIssuer, TokenRequest};
 use clinch_raft::{
     Doubts, GivenUp, GroupParts, Pace, RaftDispatcher, ask_all, elect_fast, recover, send_heartbeats,
 };
@@ -383,7 +386,7 @@ impl Node {
         work.spawn_until_stop(async move { upkeep.keep_metrics().await });
         let watch = backend.clone();
         work.spawn_until_stop(async move { watch.watch_nodes().await });
-        tracing::info!(node = %config.node, %address, gateways = ?gateways.addresses, incarnation = %identity.incarnation, "node started");
+        crate::info!(node = %config.node, %address, gateways = ?gateways.addresses, incarnation = %identity.incarnation, "node started");
         let id = config.node;
         let parts = Parts {
             cluster,
@@ -565,7 +568,7 @@ impl Node {
         ];
         for (name, stage) in stages {
             if tokio::time::timeout(STOP_STAGE_MAX, stage).await.is_err() {
-                tracing::warn!(
+                crate::warn!(
                     stage = name,
                     "a stage of the shutdown did not end in time: the shutdown goes on without it"
                 );
@@ -573,14 +576,14 @@ impl Node {
         }
         for raft in self.parts.raft.close_all() {
             if let Err(error) = raft.shutdown().await {
-                tracing::warn!(%error, "a group did not stop cleanly");
+                crate::warn!(%error, "a group did not stop cleanly");
             }
         }
         if tokio::time::timeout(STOP_STAGE_MAX, self.network.end())
             .await
             .is_err()
         {
-            tracing::warn!(
+            crate::warn!(
                 stage = "network",
                 "a stage of the shutdown did not end in time: the shutdown goes on without it"
             );
@@ -607,7 +610,7 @@ impl Node {
         ));
         // The thread of the log releases the directory when it has reached the end of its queue.
         if tokio::time::timeout(STOP_STAGE_MAX, closed).await.is_err() {
-            tracing::warn!(
+            crate::warn!(
                 stage = "disk",
                 "a stage of the shutdown did not end in time: the shutdown goes on without it"
             );

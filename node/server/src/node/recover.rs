@@ -53,7 +53,7 @@ pub(crate) fn remind(storage: &Storage) {
         .node_meta_get(RECOVERED)
         .and_then(|bytes| codec::decode(&bytes).ok());
     if let Some(Recovered { at, from, lost }) = record {
-        tracing::warn!(
+        crate::warn!(
             at_ms = at.0, %from, ?lost,
             "this cluster was recovered from the data of this node; nodes of the earlier cluster must never start again"
         );
@@ -61,11 +61,11 @@ pub(crate) fn remind(storage: &Storage) {
 }
 
 /// The data of a stopped node.
-pub(crate) struct Survivor {
+pub struct Survivor {
     node: NodeId,
     storage: Storage,
     /// The newest cluster state that the node has received.
-    pub(crate) state: ClusterState,
+    pub state: ClusterState,
 }
 
 impl Survivor {
@@ -73,7 +73,7 @@ impl Survivor {
     ///
     /// # Errors
     /// When the node runs, or when its directory has no cluster state.
-    pub(crate) fn open(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Self> {
+    pub fn open(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Self> {
         let dir = config.data_dir.display();
         // Opening an empty folder would create the files of a new node in it.
         anyhow::ensure!(
@@ -102,7 +102,7 @@ impl Survivor {
     ///
     /// # Errors
     /// When it was removed, or is not in the first region.
-    pub(crate) fn check(&self) -> anyhow::Result<()> {
+    pub fn check(&self) -> anyhow::Result<()> {
         self.state
             .clone()
             .refounded(self.node, self.state.cluster, |_| false)?;
@@ -113,7 +113,7 @@ impl Survivor {
     ///
     /// # Errors
     /// When the certificate of this node cannot be used.
-    pub(crate) async fn others_that_answer(&self, config: &NodeConfig) -> anyhow::Result<Vec<NodeId>> {
+    pub async fn others_that_answer(&self, config: &NodeConfig) -> anyhow::Result<Vec<NodeId>> {
         let (tasks, identity) = (Tasks::default(), certificates::load(config, &SystemClock)?);
         let transport = Transport::start(
             TransportConfig::default(),
@@ -147,7 +147,7 @@ impl Survivor {
     }
 
     /// The last entry of each shard that was not given up with its region. `None` if there is no complete replica here.
-    pub(crate) fn copies(&self) -> BTreeMap<ShardId, Option<LogId>> {
+    pub fn copies(&self) -> BTreeMap<ShardId, Option<LogId>> {
         let shards = self.state.shards.iter();
         shards
             .filter(|(shard, _)| !self.state.is_shard_given_up(**shard))
@@ -163,7 +163,7 @@ impl Survivor {
     ///
     /// # Errors
     /// When the disk fails.
-    pub(crate) fn doubted(&self) -> anyhow::Result<Vec<ShardId>> {
+    pub fn doubted(&self) -> anyhow::Result<Vec<ShardId>> {
         let groups = Doubts::stored(&self.storage)?;
         let shards = self.copies().into_iter();
         let doubted = shards.filter(|(shard, copy)| copy.is_some() && groups.contains(&group_of(*shard)));
@@ -174,7 +174,7 @@ impl Survivor {
     ///
     /// # Errors
     /// When the disk fails, or the node was removed from its cluster.
-    pub(crate) async fn recover(self) -> anyhow::Result<ClusterId> {
+    pub async fn recover(self) -> anyhow::Result<ClusterId> {
         let copies = self.copies();
         let cluster = ClusterId(NodeRng::new(None).u128());
         let is_lost = |shard| copies.get(&shard).copied().flatten().is_none();

@@ -69,7 +69,7 @@ fn kept(name: &str, config: &NodeConfig) -> Option<RegionId> {
 }
 
 /// Why a node cannot learn the number of its region, if it cannot.
-pub(crate) fn problem(name: &str, config: &NodeConfig) -> Option<String> {
+pub fn problem(name: &str, config: &NodeConfig) -> Option<String> {
     (config.cluster.join.is_empty() && kept(name, config).is_none()).then(|| {
         format!("region = {name:?}: only a cluster that exists knows names of regions. Give the number, as in `region = 0`")
     })
@@ -115,7 +115,7 @@ async fn ask_seeds(name: &str, seeds: &[String], transport: &Transport) -> anyho
                 Err(error) => error.to_string(),
             };
             if logged != problem {
-                tracing::warn!(
+                crate::warn!(
                     seed,
                     problem,
                     "the number of region {name} is not known yet; retrying"

@@ -14,10 +14,10 @@ use std::sync::Arc;
 use crate::control::{CHANGE_MAX, Control};
 
 /// Marks a registry with the example actors, and has their names. Hosted actors of the same names win over them.
-pub(crate) struct ExampleActors(pub(crate) Vec<String>);
+pub struct ExampleActors(pub Vec<String>);
 
 impl ExampleActors {
-    pub(crate) fn of(registry: &Registry) -> Option<Arc<Self>> {
+    pub fn of(registry: &Registry) -> Option<Arc<Self>> {
         registry.data_of(std::any::TypeId::of::<Self>())?.downcast().ok()
     }
 

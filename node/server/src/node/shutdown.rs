@@ -80,11 +80,11 @@ impl Shutdown {
         let left = self.led();
         match (left.is_empty(), informed.is_empty()) {
             (true, _) => {
-                tracing::info!(shards = given, took = ?begun.elapsed(), "all shards are handed over")
+                crate::info!(shards = given, took = ?begun.elapsed(), "all shards are handed over")
             }
-            (false, true) => tracing::info!(shards = left.len(), "no node stays that could take the shards"),
+            (false, true) => crate::info!(shards = left.len(), "no node stays that could take the shards"),
             (false, false) => {
-                tracing::warn!(
+                crate::warn!(
                     shards = left.len(),
                     "no replica can take over the remaining shards now: they are left to an election"
                 );
@@ -154,7 +154,7 @@ impl Shutdown {
             return;
         };
         if tokio::time::timeout(REST_MAX, shard.rest()).await.is_err() {
-            tracing::warn!(shard = %id, "some actors did not fall asleep in time: the shard moves without waiting for them");
+            crate::warn!(shard = %id, "some actors did not fall asleep in time: the shard moves without waiting for them");
         }
         let mut place = None;
         let mut server = group.raft.server_metrics();
@@ -194,12 +194,12 @@ impl Shutdown {
             return;
         };
         if let Err(error) = raft.trigger().transfer_leader(to.0).await {
-            return tracing::warn!(%error, "the control group could not be handed over");
+            return crate::warn!(%error, "the control group could not be handed over");
         }
         let mut server = raft.server_metrics();
         let moved = async { while leads(raft) && server.changed().await.is_ok() {} };
         if tokio::time::timeout(INFORM_MAX, moved).await.is_err() {
-            tracing::warn!(%to, "the control group was not handed over in time: it is left to an election");
+            crate::warn!(%to, "the control group was not handed over in time: it is left to an election");
         }
     }
 

@@ -127,7 +127,7 @@ impl Node {
             NodeChange::Keep
         };
         if let Err(error) = self.parts.backend.change_node(node, change).await {
-            tracing::info!(%node, %error, "the drain was refused");
+            crate::info!(%node, %error, "the drain was refused");
         }
     }
 

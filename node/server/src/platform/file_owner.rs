@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 /// Fails if the data in `dir` belong to another user. `marker` is the file or folder in it that shows whose they are.
-pub(crate) fn check(dir: &Path, marker: &str) -> anyhow::Result<()> {
+pub fn check(dir: &Path, marker: &str) -> anyhow::Result<()> {
     let user = rustix::process::geteuid().as_raw();
     let owner = match (dir.join(marker).metadata(), dir.metadata()) {
         // Kubernetes gives a volume to a group, and may run the pod as another member of it.

@@ -5,11 +5,11 @@
 
 #[cfg(feature = "mimalloc")]
 pub(crate) mod allocator;
-pub(crate) mod file_owner;
-pub(crate) mod open_files;
-pub(crate) mod release;
-pub(crate) mod signals;
-pub(crate) mod usage;
+pub mod file_owner;
+pub mod open_files;
+pub mod release;
+pub mod signals;
+pub mod usage;
 
 use std::fmt;
 use std::sync::Arc;

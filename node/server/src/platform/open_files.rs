@@ -15,12 +15,12 @@ pub(crate) fn make_room_for(connections: u64) {
     let allowed = match raise(needed) {
         Ok(allowed) => allowed,
         Err(error) => {
-            tracing::warn!(%error, "the limit of open files cannot be read");
+            crate::warn!(%error, "the limit of open files cannot be read");
             return;
         }
     };
     if allowed < needed {
-        tracing::warn!(
+        crate::warn!(
             "this process may open {allowed} files, but may need {needed}: http.max-connections, http.max-sockets and {OTHERS} \
              more; raise the hard limit (`ulimit -Hn`, `LimitNOFILE=`), or lower the settings"
         );
@@ -28,7 +28,7 @@ pub(crate) fn make_room_for(connections: u64) {
 }
 
 /// Handles that a node with this many connections may need.
-pub(crate) fn needed_for(connections: u64) -> u64 {
+pub fn needed_for(connections: u64) -> u64 {
     connections.saturating_add(OTHERS)
 }
 
@@ -36,7 +36,7 @@ pub(crate) fn needed_for(connections: u64) -> u64 {
 ///
 /// # Errors
 /// The error of the system.
-pub(crate) fn limits() -> std::io::Result<(u64, u64)> {
+pub fn limits() -> std::io::Result<(u64, u64)> {
     let limit = limit()?;
     Ok((limit.rlim_cur, limit.rlim_max))
 }

@@ -3,7 +3,7 @@
 use clinch_types::codec::{Decode, Encode};
 
 /// What `--version` prints after the name of the program.
-pub(crate) const VERSION: &str = concat!(
+pub const VERSION: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     " (commit ",
     env!("RELEASE_COMMIT"),

@@ -11,7 +11,7 @@ const BLOCKED_MAX: Duration = Duration::from_secs(2);
 
 /// Who has asked the process to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum AskedBy {
+pub enum AskedBy {
     /// SIGTERM.
     Supervisor,
     /// Ctrl-C, or SIGHUP when the terminal closes.
@@ -19,7 +19,7 @@ pub(crate) enum AskedBy {
 }
 
 /// The handlers of the signals. Without a handler, the kernel drops a signal to process 1 of a container.
-pub(crate) struct Signals {
+pub struct Signals {
     terminate: Signal,
     interrupt: Signal,
     /// `None` if the process was started with `nohup`.
@@ -33,7 +33,7 @@ impl Signals {
     ///
     /// # Errors
     /// The error of the system.
-    pub(crate) fn listen() -> io::Result<Self> {
+    pub fn listen() -> io::Result<Self> {
         Ok(Self {
             hang_up: (!is_ignored(libc::SIGHUP))
                 .then(|| signal(SignalKind::hangup()))
@@ -45,7 +45,7 @@ impl Signals {
     }
 
     /// Waits for the next signal to stop.
-    pub(crate) async fn next(&mut self) -> AskedBy {
+    pub async fn next(&mut self) -> AskedBy {
         self.wait(None).await
     }
 
@@ -71,18 +71,18 @@ impl Signals {
     ///
     /// # Errors
     /// The system has refused to install a signal handler.
-    pub(crate) async fn unless_stopped<T>(&mut self, part: impl Future<Output = T>) -> io::Result<Option<T>> {
+    pub async fn unless_stopped<T>(&mut self, part: impl Future<Output = T>) -> io::Result<Option<T>> {
         let (watcher, mut same) = (Tasks::default(), Self::listen()?);
         let _ends_watcher = watcher.stop().clone().drop_guard();
         watcher.spawn_until_stop(async move {
             same.next().await;
             tokio::time::sleep(BLOCKED_MAX).await;
-            tracing::info!("{STOPPED_EARLY}");
+            crate::info!("{STOPPED_EARLY}");
             std::process::exit(0);
         });
         tokio::select! {
             biased;
-            _ = self.next() => tracing::info!("{STOPPED_EARLY}"),
+            _ = self.next() => crate::info!("{STOPPED_EARLY}"),
             done = part => return Ok(Some(done)),
         }
         Ok(None)

@@ -156,7 +156,7 @@ impl Rhythm {
 /// Takes one checkpoint. Returns `false` after a failure, which makes further checkpoints impossible.
 fn take(storage: &Storage, done: &mpsc::Sender<()>) -> bool {
     if let Err(error) = storage.checkpoint_blocking() {
-        tracing::error!(%error, "the checkpoint failed");
+        crate::error!(%error, "the checkpoint failed");
         return false;
     }
     // If the channel is full, the task is still busy with the previous checkpoint and will then use the newest state

@@ -74,13 +74,13 @@ pub(crate) async fn adjust(
         let done = tokio::time::timeout(STEP_MAX, carry_out(group, view, stays, step));
         match done.await {
             Ok(Ok(None)) => {}
-            Ok(Ok(Some(done))) => tracing::info!(%shard, "{done}"),
+            Ok(Ok(Some(done))) => crate::info!(%shard, "{done}"),
             // Usually the leadership is just moving to another node.
             Ok(Err(error)) => {
-                tracing::debug!(%shard, %error, "the members of a shard's group could not be changed")
+                crate::debug!(%shard, %error, "the members of a shard's group could not be changed")
             }
             Err(_) => {
-                tracing::warn!(%shard, "a change of the members of a shard's group takes longer than {STEP_MAX:?}")
+                crate::warn!(%shard, "a change of the members of a shard's group takes longer than {STEP_MAX:?}")
             }
         }
     }
@@ -128,7 +128,7 @@ async fn finish(shard: ShardId, group: &Group) {
     let change = ChangeMembers::AddVoterIds(BTreeSet::new());
     let finished = group.raft.change_membership(change, true);
     if let Ok(Err(error)) = tokio::time::timeout(STEP_MAX, finished).await {
-        tracing::debug!(%shard, %error, "a change of voters could not be finished");
+        crate::debug!(%shard, %error, "a change of voters could not be finished");
     }
 }
 

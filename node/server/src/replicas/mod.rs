@@ -129,7 +129,7 @@ impl LocalReplicas {
                 if state.is_split()
                     && let Err(error) = self.parts.storage.mark_split()
                 {
-                    tracing::error!(%error, "the layout of the data directory cannot be written");
+                    crate::error!(%error, "the layout of the data directory cannot be written");
                 }
                 for id in mine {
                     if self.groups.lock().contains_key(&id) {
@@ -140,7 +140,7 @@ impl LocalReplicas {
                         continue;
                     }
                     if let Err(error) = self.open(id, &state).await {
-                        tracing::error!(shard = %id, %error, "a replica cannot be opened");
+                        crate::error!(shard = %id, %error, "a replica cannot be opened");
                         are_open = false;
                     } else if !state.has_records(id) {
                         empty.insert(id);
@@ -175,7 +175,7 @@ impl LocalReplicas {
     fn close_others(&self, mine: &[ShardId]) {
         let mut groups = self.groups.lock();
         for (id, _) in groups.extract_if(.., |id, _| !mine.contains(id)) {
-            tracing::info!(shard = %id, "this node has no replica of a shard any more");
+            crate::info!(shard = %id, "this node has no replica of a shard any more");
             self.unopened.begin(id);
             // The task of the shard ends with its last handle.
             self.dispatcher.remove_shard(id);
@@ -363,7 +363,7 @@ impl LocalReplicas {
                 if voters != placement.actual && !voters.is_empty() {
                     let command = Command::SetActual { shard: id, voters };
                     if let Err(error) = self.control.propose(command, BALANCE).await {
-                        tracing::debug!(shard = %id, %error, "the voters of a shard could not be recorded");
+                        crate::debug!(shard = %id, %error, "the voters of a shard could not be recorded");
                     }
                 }
                 let mine = state.nodes.get(&self.config.node).map_or(0, |n| n.code_version);

@@ -38,7 +38,7 @@ impl Purges {
             all.push(self.control.group());
             for group in all {
                 if let Err(error) = self.purge(&group).await {
-                    tracing::warn!(group = %group.id, %error, "the log could not be purged");
+                    crate::warn!(group = %group.id, %error, "the log could not be purged");
                 }
             }
         }
@@ -69,7 +69,7 @@ impl Purges {
         let Plan { upto, given_up } = plan(target, &followers, self.storage.log_presses());
         for node in given_up {
             if self.given_up.add(group.id, node, target) {
-                tracing::warn!(
+                crate::warn!(
                     group = %group.id,
                     %node,
                     "a replica is too far behind: the log is at its limit (storage.log-mib), so the replica gets a snapshot"

@@ -63,7 +63,7 @@ impl Replica {
                 Ok(Founding::HasVoted) if planted!("founder-awaited") => return None,
                 Ok(Founding::HasVoted) => {}
                 Err(error) => {
-                    tracing::warn!(shard = %self.id, %error, "the group of a shard could not be made");
+                    crate::warn!(shard = %self.id, %error, "the group of a shard could not be made");
                     return None;
                 }
             }

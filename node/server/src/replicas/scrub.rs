@@ -36,7 +36,7 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
         let readers: Vec<_> = shards.chain([replicas.control.group().reader]).collect();
         for reader in readers {
             if let Err(error) = read(reader.walk(), replicas.scrub_rate).await {
-                tracing::debug!(group = %reader.group(), %error, "a replica was not scrubbed");
+                crate::debug!(group = %reader.group(), %error, "a replica was not scrubbed");
             }
         }
         metrics::counter!(SCRUB_PASSES).increment(1);

@@ -39,14 +39,14 @@ impl LocalReplicas {
                 match self.size_of(shard, &group, &state).await {
                     Ok(size) => {
                         if size.bytes > limit && !size.can_be_halved() {
-                            tracing::info!(
+                            crate::info!(
                                 %shard, bytes = size.bytes,
                                 "a shard is larger than `cluster.split-above-mib`, but a split would not help: few actors have most of its data"
                             );
                         }
                         sizes.counts.lock().insert(shard, Count { size, written });
                     }
-                    Err(error) => tracing::debug!(%shard, %error, "the data of a shard could not be counted"),
+                    Err(error) => crate::debug!(%shard, %error, "the data of a shard could not be counted"),
                 }
             }
         }

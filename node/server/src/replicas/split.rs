@@ -55,7 +55,7 @@ impl LocalReplicas {
                 continue;
             };
             if let Err(error) = self.continue_split(split, slots).await {
-                tracing::debug!(shard = %split.from, %error, "a split cannot go on yet");
+                crate::debug!(shard = %split.from, %error, "a split cannot go on yet");
                 tokio::time::sleep(AGAIN).await;
                 continue;
             }
@@ -92,14 +92,14 @@ impl LocalReplicas {
                 entry: BatchBuilder::default(),
             };
             copy.empty(&to.reader).await?;
-            tracing::info!(shard = %split.from, new = %split.to, "a shard is being split");
+            crate::info!(shard = %split.from, new = %split.to, "a shard is being split");
             copy.all(&old).await?;
             copy.rest(&old).await?;
         }
         fp!("split.before_finish");
         let finish = Command::FinishSplit { shard: split.to };
         self.control.propose(finish, FINISH_MAX).await?;
-        tracing::info!(shard = %split.from, new = %split.to, "a shard is split");
+        crate::info!(shard = %split.from, new = %split.to, "a shard is split");
         Ok(())
     }
 }

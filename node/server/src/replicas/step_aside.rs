@@ -36,7 +36,7 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
         if let Some(to) = successor(&replicas, &state, &control)
             && let Err(error) = control.raft.trigger().transfer_leader(to.0).await
         {
-            tracing::debug!(%error, "the control group could not be handed over");
+            crate::debug!(%error, "the control group could not be handed over");
         }
     }
 }

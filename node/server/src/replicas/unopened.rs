@@ -74,7 +74,7 @@ impl Unopened {
         self.tasks.spawn_until_stop(async move {
             let restored = rebuild(&closed.parts, group_of(id), || closed.others(id)).await;
             if let Err(error) = restored {
-                tracing::error!(shard = %id, %error, "the state of a shard cannot be restored");
+                crate::error!(shard = %id, %error, "the state of a shard cannot be restored");
                 // Not opened before the next start of the node.
                 return;
             }
@@ -98,9 +98,9 @@ impl Unopened {
         match reason {
             Reopen::With(span) => drop(self.spans.lock().insert(id, span)),
             Reopen::Found(voters) => {
-                tracing::info!(shard = %id, "the founder of a group has sent no entry, so this node creates the group");
+                crate::info!(shard = %id, "the founder of a group has sent no entry, so this node creates the group");
                 if let Err(error) = found_closed(&self.parts.storage, group_of(id), &voters).await {
-                    tracing::error!(shard = %id, %error, "the group of a shard could not be made");
+                    crate::error!(shard = %id, %error, "the group of a shard could not be made");
                 }
             }
         }
@@ -116,12 +116,12 @@ impl Unopened {
         while !self.is_placed_here(id) {
             match retire(&self.parts, group_of(id), &self.others(id)).await {
                 Ok(true) => {
-                    tracing::info!(shard = %id, "the data of a shard are deleted here, because other nodes have it");
+                    crate::info!(shard = %id, "the data of a shard are deleted here, because other nodes have it");
                     break;
                 }
                 Ok(false) => tokio::time::sleep(ASK_AGAIN).await,
                 Err(error) => {
-                    tracing::error!(shard = %id, %error, "the data of a shard cannot be deleted");
+                    crate::error!(shard = %id, %error, "the data of a shard cannot be deleted");
                     break;
                 }
             }

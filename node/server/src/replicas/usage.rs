@@ -50,7 +50,7 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
                     counted.insert(shard, now);
                 }
                 Err(error) => {
-                    tracing::warn!(%shard, %error, "the namespaces of a shard could not be counted: their limits use the last count")
+                    crate::warn!(%shard, %error, "the namespaces of a shard could not be counted: their limits use the last count")
                 }
             }
         }

@@ -99,7 +99,7 @@ pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange)
                 let Ok(Some(bytes)) = read else { return };
                 buffer.extend_from_slice(&bytes);
                 if let Err(reason) = feed.read(&from, &mut buffer) {
-                    return tracing::warn!(%from, reason, "a feed is refused");
+                    return crate::warn!(%from, reason, "a feed is refused");
                 }
             }
         }

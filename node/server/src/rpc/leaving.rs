@@ -51,7 +51,7 @@ impl Leaving {
         };
         match codec::decode(&inbound.body) {
             Ok(incarnation) => {
-                tracing::info!(%node, "a node is stopping");
+                crate::info!(%node, "a node is stopping");
                 self.note(node, incarnation);
                 respond(inbound, &self.is_me());
             }

@@ -430,7 +430,7 @@ impl Handler for Dispatcher {
 
     fn exchange(&self, inbound: InboundExchange) {
         if let Err(refusal) = self.removed.admit(&inbound.from, inbound.kind) {
-            return tracing::debug!(reason = refusal.message, "an exchange is refused");
+            return crate::debug!(reason = refusal.message, "an exchange is refused");
         }
         let from = inbound.from.clone();
         match (inbound.kind, self.me.upgrade()) {
@@ -450,20 +450,20 @@ impl Handler for Dispatcher {
                 }
             }
             (kind, _) => {
-                tracing::warn!(kind, from = %inbound.from, "an exchange is refused: this node does not serve its kind")
+                crate::warn!(kind, from = %inbound.from, "an exchange is refused: this node does not serve its kind")
             }
         }
     }
 
     fn stream(&self, inbound: InboundStream) {
         if let Err(refusal) = self.removed.admit(&inbound.from, inbound.kind) {
-            return tracing::debug!(reason = refusal.message, "a stream is refused");
+            return crate::debug!(reason = refusal.message, "a stream is refused");
         }
         match (inbound.kind, self.parts.load().raft.as_ref(), &inbound.from) {
             (kinds::SNAPSHOT, Some(raft), _) => raft.stream(inbound),
             // Dropping the stream stops its sender.
             (kind, _, from) => {
-                tracing::warn!(kind, %from, "a stream is refused: this node does not serve its kind")
+                crate::warn!(kind, %from, "a stream is refused: this node does not serve its kind")
             }
         }
     }

@@ -30,7 +30,7 @@ pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange,
     } = inbound;
     let request = match read_call(&from, &header, arrival) {
         Ok(request) => request,
-        Err(refusal) => return tracing::warn!(%from, reason = refusal.message, "a raw request is refused"),
+        Err(refusal) => return crate::warn!(%from, reason = refusal.message, "a raw request is refused"),
     };
     let wanted = Arc::new(Notify::new());
     let body = announced(&request).map(|length| incoming(input, length, wanted.clone()));
@@ -51,7 +51,7 @@ pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange,
         }
     };
     if let Err(reason) = answer(&mut out, outcome, &wanted).await {
-        return tracing::debug!(%from, reason, "an exchange was aborted");
+        return crate::debug!(%from, reason, "an exchange was aborted");
     }
     // The whole response is sent: an error here only means that the caller has already disconnected.
     let _ended = out.finish().await;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_actor::Registry;
+use clinch_raft::RaftConfig;
+use clinch_shard::ProposerConfig;
 use clinch_sim::{Machine, World, entropy};
 use clinch_storage::SimDisk;
 use clinch_transport::ClusterCa;
@@ -12,7 +14,7 @@ use clinch_types::{Clock as _, NodeId, RegionId};
 
 use super::node::SimNode;
 use super::{PATIENCE, Simulation};
-use crate::{ClusterConfig, NodeConfig, ProposerConfig, RaftConfig, StorageConfig, Tuning};
+use crate::{ClusterConfig, NodeConfig, StorageConfig, Tuning};
 
 /// The port of all nodes.
 const PORT: u16 = 7420;

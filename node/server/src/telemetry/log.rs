@@ -14,7 +14,7 @@ use tracing_subscriber::{EnvFilter, Layer, Registry};
 use super::log_filter;
 
 /// The log, with a filter that a reload can replace.
-pub(crate) fn layer(filter: EnvFilter) -> impl Layer<Registry> {
+pub fn layer(filter: EnvFilter) -> impl Layer<Registry> {
     let colours = io::IsTerminal::is_terminal(&io::stderr());
     tracing_subscriber::fmt::layer()
         .with_writer(move || Log { colours })
@@ -33,12 +33,12 @@ pub(crate) fn obey(setting: &str) -> anyhow::Result<()> {
     if log_filter::is_replaceable() {
         log_filter::replace(filter);
     } else if tracing::dispatcher::has_been_set() {
-        tracing::warn!(
+        crate::warn!(
             log = setting,
             "the setting `log` has no effect: this program has its own subscriber of `tracing`"
         );
     } else if let Err(error) = tracing_subscriber::registry().with(layer(filter)).try_init() {
-        tracing::warn!(%error, "the setting `log` does not cover a logger that this program has set");
+        crate::warn!(%error, "the setting `log` does not cover a logger that this program has set");
     }
     Ok(())
 }

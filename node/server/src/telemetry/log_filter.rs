@@ -11,7 +11,7 @@ use tracing_subscriber::{EnvFilter, Registry, reload};
 
 /// The filter of a node without one. openraft warns about every heartbeat that a dead node does not answer, many times a second. Clinch
 /// itself logs the consequences.
-pub(crate) const DEFAULT: &str = "info,openraft=error";
+pub const DEFAULT: &str = "info,openraft=error";
 /// The target of audit lines.
 const AUDIT: &str = "clinch::audit";
 /// Log targets whose name is a single word.
@@ -26,7 +26,7 @@ static HANDLE: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 ///
 /// # Errors
 /// Shows the text, and the form that it must have.
-pub(crate) fn parse(typed: &str) -> anyhow::Result<EnvFilter> {
+pub fn parse(typed: &str) -> anyhow::Result<EnvFilter> {
     let bare = Some(text::setting(typed))
         .filter(|bare| !bare.is_empty())
         .unwrap_or(DEFAULT);
@@ -43,7 +43,7 @@ pub(crate) fn parse(typed: &str) -> anyhow::Result<EnvFilter> {
 }
 
 /// Why a filter may be a mistake. A single word that is not a level selects one part of the program: all of its events and no others.
-pub(crate) fn doubt(typed: &str) -> Option<String> {
+pub fn doubt(typed: &str) -> Option<String> {
     let is_unknown = |word: &&str| {
         let is_part =
             !word.is_empty() && !word.contains(['=', '[', ':', '_']) && word.parse::<LevelFilter>().is_err();
@@ -69,8 +69,8 @@ pub(crate) fn is_replaceable() -> bool {
 }
 
 /// Uses this filter from now on.
-pub(crate) fn replace(filter: EnvFilter) {
+pub fn replace(filter: EnvFilter) {
     if let Some(Err(error)) = HANDLE.get().map(|handle| handle.reload(filter)) {
-        tracing::warn!(%error, "the filter of the log cannot be replaced");
+        crate::warn!(%error, "the filter of the log cannot be replaced");
     }
 }

@@ -1,7 +1,8 @@
 //! What a node reports about its work: metrics, spans, and the stage of its start.
 
-pub(crate) mod log;
-pub(crate) mod log_filter;
+pub mod events;
+pub mod log;
+pub mod log_filter;
 pub(crate) mod metric_names;
 #[cfg(feature = "otlp")]
 pub mod otlp;

@@ -204,7 +204,7 @@ impl Export {
                 counter!(SPANS_DROPPED).increment(count);
                 // Logged once for each outage; a metric counts the dropped spans.
                 if !std::mem::replace(&mut self.failing, true) {
-                    tracing::warn!(
+                    crate::warn!(
                         endpoint,
                         error,
                         "the collector takes no spans: they are dropped until it does"
@@ -212,7 +212,7 @@ impl Export {
                 }
             }
             None if std::mem::take(&mut self.failing) => {
-                tracing::warn!(endpoint, "the collector takes spans again");
+                crate::warn!(endpoint, "the collector takes spans again");
             }
             None => {}
         }

@@ -18,7 +18,7 @@ use crate::config::NodeConfig;
 use crate::rpc::access::{AccessReport, CertificateEnds};
 
 /// A certificate with fewer days left causes warnings.
-pub(crate) const WARNING_DAYS: i64 = 30;
+pub const WARNING_DAYS: i64 = 30;
 /// Time between two looks at the files. Their contents are compared, because their times mislead with symbolic links.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 const DAY_MS: i64 = 24 * 3600 * 1000;
@@ -125,7 +125,7 @@ impl Certificates {
                 .replace_identity(&new)
                 .context("certificate of the node")?;
             self.report.ends.lock().node = Some(new.end());
-            tracing::info!(
+            crate::info!(
                 days_left = days(new.end()),
                 "the certificate of the node is replaced"
             );
@@ -134,7 +134,7 @@ impl Certificates {
         if let Some((old, new)) = self.gateway.as_ref().zip(gateway) {
             old.replace(&new);
             self.report.ends.lock().gateway = Some(new.end());
-            tracing::info!(
+            crate::info!(
                 days_left = days(new.end()),
                 "the certificate of the gateway is replaced"
             );
@@ -166,14 +166,14 @@ impl Certificates {
                     } else {
                         "expires soon"
                     };
-                    tracing::warn!(%certificate, days_left, "a certificate {when}: replace its files, and run `clinch reload`");
+                    crate::warn!(%certificate, days_left, "a certificate {when}: replace its files, and run `clinch reload`");
                 }
             }
             tokio::time::sleep(LOOK_EVERY).await;
             let found = self.renew();
             for problem in found.iter().filter(|problem| !problems.contains(*problem)) {
                 // A key may be written a moment after its certificate.
-                tracing::warn!(
+                crate::warn!(
                     problem,
                     "new certificate files cannot be used yet: the node keeps its certificate, and tries again"
                 );

@@ -141,7 +141,7 @@ impl Follower {
         let bytes = codec::encode(&*enforced).expect("the number of revoked clients is limited");
         if let Err(error) = self.storage.node_meta_put(KEY, &bytes) {
             // The failure also poisons the store, which ends the node.
-            tracing::error!(%error, "a change of access cannot be kept");
+            crate::error!(%error, "a change of access cannot be kept");
         }
     }
 }

@@ -110,18 +110,18 @@ impl Reload {
             Ok(Reloaded {
                 applied,
                 need_restart,
-            }) if need_restart.is_empty() => tracing::info!(?applied, "reloaded"),
+            }) if need_restart.is_empty() => crate::info!(?applied, "reloaded"),
             Ok(Reloaded {
                 applied,
                 need_restart,
             }) => {
-                tracing::warn!(
+                crate::warn!(
                     ?applied,
                     ?need_restart,
                     "reloaded, but some settings need a restart"
                 );
             }
-            Err(reason) => tracing::error!(reason, "the reload has failed"),
+            Err(reason) => crate::error!(reason, "the reload has failed"),
         }
         reloaded
     }

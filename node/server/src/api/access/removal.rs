@@ -148,7 +148,7 @@ impl NodeBackend {
                     && warned.elapsed() >= WARN_EVERY
                 {
                     warned = Instant::now();
-                    tracing::warn!(namespace = name, problem, "the removal of a namespace waits");
+                    crate::warn!(namespace = name, problem, "the removal of a namespace waits");
                 }
             }
             tokio::time::sleep(AGAIN).await;
@@ -186,7 +186,7 @@ impl NodeBackend {
             .propose(end, CHANGE_MAX)
             .await
             .map_err(|error| error.to_string())?;
-        tracing::info!(namespace = name, "a namespace is removed");
+        crate::info!(namespace = name, "a namespace is removed");
         Ok(())
     }
 

@@ -32,7 +32,7 @@ const RETRY: Duration = Duration::from_secs(10);
 pub(crate) struct AutomaticBackups(BackupTuning);
 
 /// Opens a target for nodes. Nothing is read or written yet.
-pub(crate) fn open(name: &str, keys: &str) -> Result<Box<dyn Target>, String> {
+pub fn open(name: &str, keys: &str) -> Result<Box<dyn Target>, String> {
     let target = target::open_with(name, keys)?;
     if name.contains(char::is_control) || !(name.starts_with('/') || name.contains("://")) {
         return Err(format!(
@@ -101,7 +101,7 @@ impl AutomaticBackups {
                     if failure.contains("Read-only file system") {
                         failure += ". The unit may write only to the folder of `clinch init --backup`, or to its `ReadWritePaths`";
                     }
-                    tracing::error!(failure, "the backup has failed, and is tried again in {RETRY:?}");
+                    crate::error!(failure, "the backup has failed, and is tried again in {RETRY:?}");
                     record(node, setting, Some(failure)).await;
                 }
                 tokio::time::sleep(RETRY).await;
@@ -116,7 +116,7 @@ impl AutomaticBackups {
 
     async fn follow(&self, node: &NodeBackend, setting: &BackupSetting) -> Result<(), Error> {
         let target = self.open(&setting.target).await.map_err(Error::Target)?;
-        tracing::info!(%target, "this node takes the backups");
+        crate::info!(%target, "this node takes the backups");
         let options = BackupOptions {
             follows: true,
             every: setting.every_s.map(Duration::from_secs),
@@ -132,7 +132,7 @@ impl AutomaticBackups {
         let (gateway, stored) = (Own(node), Notify::new());
         let report = |event: Event<'_>| match event {
             Event::Stored { .. } => stored.notify_one(),
-            Event::Note(note) => tracing::warn!(note, "backup"),
+            Event::Note(note) => crate::warn!(note, "backup"),
             _ => {}
         };
         let clearing = async {

@@ -3,7 +3,7 @@
 //! Invariant: this node keeps nothing between two requests.
 //! Not here: what the replicas do (`crate::replicas::backup`), the commands' side (`clinch-backup`).
 
-pub(crate) mod automatic;
+pub mod automatic;
 mod cut;
 mod restore;
 pub(super) mod setting;

@@ -11,51 +11,51 @@ use serde::{Deserialize, Serialize};
 /// The cluster as one node sees it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct ClusterStatus {
+pub struct ClusterStatus {
     /// The node that answers.
-    pub(crate) node: NodeId,
-    pub(crate) engine: Option<String>,
+    pub node: NodeId,
+    pub engine: Option<String>,
     /// Whether the shards are placed.
-    pub(crate) formed: bool,
+    pub formed: bool,
     /// The id of the cluster. `None` while the node has no cluster state.
-    pub(crate) cluster: Option<String>,
-    pub(crate) name: String,
-    pub(crate) version: u64,
+    pub cluster: Option<String>,
+    pub name: String,
+    pub version: u64,
     /// The configured number of replicas of each shard.
-    pub(crate) replicas: Option<usize>,
-    pub(crate) layout: Option<u8>,
-    pub(crate) nodes: Vec<NodeStatus>,
-    pub(crate) shards: Vec<ShardStatus>,
-    pub(crate) regions: Vec<RegionStatus>,
-    pub(crate) control: ControlStatus,
-    pub(crate) split: Option<SplitStatus>,
-    pub(crate) backup: Option<BackupStatus>,
+    pub replicas: Option<usize>,
+    pub layout: Option<u8>,
+    pub nodes: Vec<NodeStatus>,
+    pub shards: Vec<ShardStatus>,
+    pub regions: Vec<RegionStatus>,
+    pub control: ControlStatus,
+    pub split: Option<SplitStatus>,
+    pub backup: Option<BackupStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) automatic_backup: Option<AutomaticBackup>,
-    pub(crate) restore: Option<RestoreStatus>,
-    pub(crate) certificates: Vec<CertificateStatus>,
-    pub(crate) revoked_clients: Vec<String>,
+    pub automatic_backup: Option<AutomaticBackup>,
+    pub restore: Option<RestoreStatus>,
+    pub certificates: Vec<CertificateStatus>,
+    pub revoked_clients: Vec<String>,
     /// The namespaces that are being removed.
-    pub(crate) removing: Vec<String>,
+    pub removing: Vec<String>,
     /// Those that are closed for an import.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) importing: Vec<String>,
-    pub(crate) cannot_wake: clinch_shard::overview::CannotWake,
+    pub importing: Vec<String>,
+    pub cannot_wake: clinch_shard::overview::CannotWake,
     /// Why replicas of this node do not take part yet.
-    pub(crate) problem: Option<String>,
+    pub problem: Option<String>,
 }
 
 impl ClusterStatus {
-    pub(crate) fn node(&self, id: NodeId) -> Option<&NodeStatus> {
+    pub fn node(&self, id: NodeId) -> Option<&NodeStatus> {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    pub(crate) fn is_removed(&self, id: NodeId) -> bool {
+    pub fn is_removed(&self, id: NodeId) -> bool {
         self.node(id).is_some_and(NodeStatus::is_removed)
     }
 
     /// The regions with shards of which no node answers. What happens there is not known here.
-    pub(crate) fn silent_regions(&self) -> impl Iterator<Item = &RegionStatus> {
+    pub fn silent_regions(&self) -> impl Iterator<Item = &RegionStatus> {
         let answers = |id: &NodeId| {
             self.node(*id)
                 .is_some_and(|node| !matches!(node.state, SeenState::Down | SeenState::Unreachable))
@@ -66,7 +66,7 @@ impl ClusterStatus {
     }
 
     /// The shards outside of the silent regions.
-    pub(crate) fn known_shards(&self) -> impl Iterator<Item = &ShardStatus> {
+    pub fn known_shards(&self) -> impl Iterator<Item = &ShardStatus> {
         let silent: Vec<_> = self.silent_regions().collect();
         self.shards
             .iter()
@@ -77,45 +77,45 @@ impl ClusterStatus {
 /// One node, also one that was removed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct NodeStatus {
-    pub(crate) id: NodeId,
-    pub(crate) state: SeenState,
-    pub(crate) incarnation: Incarnation,
-    pub(crate) address: String,
-    pub(crate) gateway: Option<String>,
-    pub(crate) zone: String,
-    pub(crate) region: RegionId,
-    pub(crate) code_version: u32,
-    pub(crate) capacity: Option<u32>,
-    pub(crate) release: Option<String>,
-    pub(crate) commit: Option<String>,
-    pub(crate) replicas: usize,
-    pub(crate) owned: usize,
+pub struct NodeStatus {
+    pub id: NodeId,
+    pub state: SeenState,
+    pub incarnation: Incarnation,
+    pub address: String,
+    pub gateway: Option<String>,
+    pub zone: String,
+    pub region: RegionId,
+    pub code_version: u32,
+    pub capacity: Option<u32>,
+    pub release: Option<String>,
+    pub commit: Option<String>,
+    pub replicas: usize,
+    pub owned: usize,
     /// Only for a node that joins or is drained, because these states do not say it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) answers: Option<bool>,
+    pub answers: Option<bool>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) disk_given_up: bool,
+    pub disk_given_up: bool,
     /// What is wrong with its disk, its clock or its links.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) problems: Vec<crate::health::Problem>,
+    pub problems: Vec<crate::health::Problem>,
 }
 
 impl NodeStatus {
     /// Whether the node answers.
-    pub(crate) fn is_there(&self) -> bool {
+    pub fn is_there(&self) -> bool {
         matches!(
             self.state,
             SeenState::Up | SeenState::Joining | SeenState::Draining
         ) && self.answers != Some(false)
     }
 
-    pub(crate) fn is_removed(&self) -> bool {
+    pub fn is_removed(&self) -> bool {
         matches!(self.state, SeenState::Left | SeenState::Replaced)
     }
 
     /// Whether its settings let it have replicas.
-    pub(crate) fn has_capacity(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.capacity != Some(0)
     }
 }
@@ -123,7 +123,7 @@ impl NodeStatus {
 /// The state of a node, as another one sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum SeenState {
+pub enum SeenState {
     Joining,
     Up,
     Draining,
@@ -160,23 +160,23 @@ impl fmt::Display for SeenState {
 /// One shard.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ShardStatus {
-    pub(crate) id: ShardId,
+pub struct ShardStatus {
+    pub id: ShardId,
     /// The nodes that should have a replica.
-    pub(crate) replicas: Vec<NodeId>,
+    pub replicas: Vec<NodeId>,
     /// The nodes that have one.
-    pub(crate) voters: Vec<NodeId>,
-    pub(crate) preferred: Option<NodeId>,
-    pub(crate) owner: Option<NodeId>,
-    pub(crate) epoch: Option<Epoch>,
+    pub voters: Vec<NodeId>,
+    pub preferred: Option<NodeId>,
+    pub owner: Option<NodeId>,
+    pub epoch: Option<Epoch>,
     /// Whether the node that answers has a replica.
-    pub(crate) here: Option<bool>,
-    pub(crate) available: Option<bool>,
+    pub here: Option<bool>,
+    pub available: Option<bool>,
 }
 
 impl ShardStatus {
     /// Whether it has no owner. A node does not know the owner of a shard without a local replica until it sends a call there.
-    pub(crate) fn is_orphan(&self) -> bool {
+    pub fn is_orphan(&self) -> bool {
         self.available == Some(false) || self.here != Some(false) && self.owner.is_none()
     }
 }
@@ -184,68 +184,68 @@ impl ShardStatus {
 /// One region. Without shards, its nodes are only gateways.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct RegionStatus {
-    pub(crate) id: RegionId,
-    pub(crate) name: String,
-    pub(crate) nodes: Vec<NodeId>,
-    pub(crate) shards: Vec<ShardId>,
+pub struct RegionStatus {
+    pub id: RegionId,
+    pub name: String,
+    pub nodes: Vec<NodeId>,
+    pub shards: Vec<ShardId>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) given_up: bool,
+    pub given_up: bool,
 }
 
 /// The control group.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct ControlStatus {
-    pub(crate) voters: Vec<NodeId>,
+pub struct ControlStatus {
+    pub voters: Vec<NodeId>,
     /// The regions without which it has no majority.
-    pub(crate) cannot_lose: Vec<String>,
+    pub cannot_lose: Vec<String>,
 }
 
 /// The split that is under way.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SplitStatus {
-    pub(crate) from: ShardId,
-    pub(crate) to: ShardId,
+pub struct SplitStatus {
+    pub from: ShardId,
+    pub to: ShardId,
 }
 
 /// The backups that the cluster takes itself.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct AutomaticBackup {
-    pub(crate) target: String,
-    pub(crate) every_s: Option<u64>,
-    pub(crate) keep_s: u64,
+pub struct AutomaticBackup {
+    pub target: String,
+    pub every_s: Option<u64>,
+    pub keep_s: u64,
     /// The node that takes them.
-    pub(crate) node: Option<NodeId>,
+    pub node: Option<NodeId>,
     /// That of any backup.
-    pub(crate) last_cut: Option<WallMs>,
-    pub(crate) failure: Option<String>,
+    pub last_cut: Option<WallMs>,
+    pub failure: Option<String>,
 }
 
 /// The latest backup.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct BackupStatus {
-    pub(crate) at: WallMs,
+pub struct BackupStatus {
+    pub at: WallMs,
 }
 
 /// The restore that fills the cluster, or has filled it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct RestoreStatus {
-    pub(crate) stage: SeenStage,
+pub struct RestoreStatus {
+    pub stage: SeenStage,
     /// The time of its cut.
-    pub(crate) at: Option<WallMs>,
+    pub at: Option<WallMs>,
     /// A sentence, as long as the cluster has no actors.
-    pub(crate) progress: Option<String>,
+    pub progress: Option<String>,
 }
 
 /// How far a restore is.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum SeenStage {
+pub enum SeenStage {
     #[default]
     Waiting,
     Restoring,
@@ -259,10 +259,10 @@ pub(crate) enum SeenStage {
 /// A certificate of a node that answers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct CertificateStatus {
-    pub(crate) node: NodeId,
+pub struct CertificateStatus {
+    pub node: NodeId,
     /// `node` or `gateway`.
-    pub(crate) certificate: String,
-    pub(crate) expires: WallMs,
-    pub(crate) days_left: i64,
+    pub certificate: String,
+    pub expires: WallMs,
+    pub days_left: i64,
 }

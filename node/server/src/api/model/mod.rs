@@ -10,13 +10,13 @@ mod cluster;
 mod copies;
 mod storage;
 
-pub(crate) use clinch_gateway::model::*;
+pub use clinch_gateway::model::*;
 
-pub(crate) use self::access::*;
-pub(crate) use self::actors::*;
-pub(crate) use self::cluster::*;
-pub(crate) use self::copies::*;
-pub(crate) use self::storage::*;
+pub use self::access::*;
+pub use self::actors::*;
+pub use self::cluster::*;
+pub use self::copies::*;
+pub use self::storage::*;
 
 #[cfg(test)]
 mod tests {

@@ -48,7 +48,7 @@ impl Advertised {
                     "this node does not reach itself at {address}, its setting `advertise` ({cause}). Other nodes and Rust clients dial \
                      this address over UDP: correct it, unless they can reach it"
                 );
-                tracing::warn!("{problem}");
+                crate::warn!("{problem}");
                 *self.problem.lock() = Some(problem);
             }
             tokio::time::sleep(ATTEMPT * attempt.min(20)).await;

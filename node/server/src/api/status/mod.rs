@@ -4,7 +4,8 @@
 
 mod advertised;
 pub(super) mod cannot_wake;
-pub(crate) mod notes;
+#[doc(hidden)]
+pub mod notes;
 mod releases;
 mod report;
 mod traffic;

@@ -28,9 +28,9 @@ pub(crate) enum Level {
 }
 
 /// A fact about the cluster, and what it means for the operator.
-pub(crate) struct Note {
-    pub(crate) found: String,
-    pub(crate) advice: String,
+pub struct Note {
+    pub found: String,
+    pub advice: String,
     pub(crate) level: Level,
 }
 
@@ -69,7 +69,7 @@ impl fmt::Display for Note {
 }
 
 /// All notes, one for each line.
-pub(crate) fn all(cluster: &ClusterStatus) -> Vec<String> {
+pub fn all(cluster: &ClusterStatus) -> Vec<String> {
     listed(cluster).iter().map(ToString::to_string).collect()
 }
 
@@ -119,13 +119,13 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
 }
 
 /// The notes about disks, clocks and links.
-pub(crate) fn of_machines(cluster: &ClusterStatus) -> impl Iterator<Item = Note> {
+pub fn of_machines(cluster: &ClusterStatus) -> impl Iterator<Item = Note> {
     let problems = cluster.nodes.iter().flat_map(|node| &node.problems);
     problems.map(|problem| Note::new(cell(&problem.found), cell(&problem.advice)))
 }
 
 /// The note about actors that cannot wake. It names the first three.
-pub(crate) fn cannot_wake(cluster: &ClusterStatus) -> Option<Note> {
+pub fn cannot_wake(cluster: &ClusterStatus) -> Option<Note> {
     let count = Some(cluster.cannot_wake.count).filter(|count| *count > 0)? as usize;
     let named = cluster.cannot_wake.actors.iter().take(3).map(|actor| {
         let [name, key, namespace, error] =
@@ -143,7 +143,7 @@ pub(crate) fn cannot_wake(cluster: &ClusterStatus) -> Option<Note> {
 }
 
 /// The notes about certificates that expire soon.
-pub(crate) fn of_certificates(cluster: &ClusterStatus) -> Vec<Note> {
+pub fn of_certificates(cluster: &ClusterStatus) -> Vec<Note> {
     let notes = cluster.certificates.iter().filter_map(|one| {
         let when = match Some(one.days_left).filter(|days| *days < WARNING_DAYS)? {
             ..0 => "has expired".to_owned(),
@@ -168,7 +168,7 @@ pub(crate) fn of_certificates(cluster: &ClusterStatus) -> Vec<Note> {
 }
 
 /// The note about a cluster that waits for a restore, is being filled, or is quiet.
-pub(crate) fn of_restore(cluster: &ClusterStatus) -> Option<Note> {
+pub fn of_restore(cluster: &ClusterStatus) -> Option<Note> {
     let restore = cluster.restore.as_ref()?;
     if let Some(progress) = &restore.progress {
         let (found, advice) = progress.split_once(": ").unwrap_or((progress, ""));
@@ -183,7 +183,7 @@ pub(crate) fn of_restore(cluster: &ClusterStatus) -> Option<Note> {
 }
 
 /// The notes about the regions of a cluster that has several.
-pub(crate) fn of_regions(cluster: &ClusterStatus) -> Vec<Note> {
+pub fn of_regions(cluster: &ClusterStatus) -> Vec<Note> {
     let regions = &cluster.regions;
     if regions.len() < 2 {
         return Vec::new();
@@ -255,7 +255,7 @@ fn stuck_shards(cluster: &ClusterStatus) -> Vec<(String, BTreeSet<NodeId>)> {
 }
 
 /// Says that the control group or some shards have no majority.
-pub(crate) fn no_majority(cluster: &ClusterStatus) -> Option<Note> {
+pub fn no_majority(cluster: &ClusterStatus) -> Option<Note> {
     let control = missing_of(cluster, &cluster.control.voters);
     let (shards, nodes): (Vec<String>, Vec<BTreeSet<NodeId>>) = stuck_shards(cluster).into_iter().unzip();
     let what = match (control.is_empty(), &shards[..]) {
@@ -272,7 +272,7 @@ pub(crate) fn no_majority(cluster: &ClusterStatus) -> Option<Note> {
 }
 
 /// Whether too few nodes are up to take the replicas of this one.
-pub(crate) fn lacks_room(cluster: &ClusterStatus, node: &NodeStatus) -> bool {
+pub fn lacks_room(cluster: &ClusterStatus, node: &NodeStatus) -> bool {
     let can_hold = |other: &&NodeStatus| {
         other.state == SeenState::Up && other.has_capacity() && other.region == node.region
     };
@@ -282,7 +282,7 @@ pub(crate) fn lacks_room(cluster: &ClusterStatus, node: &NodeStatus) -> bool {
 }
 
 /// The nodes that join, are being drained, or are down with replicas.
-pub(crate) fn of_nodes(cluster: &ClusterStatus) -> BTreeMap<NodeId, Note> {
+pub fn of_nodes(cluster: &ClusterStatus) -> BTreeMap<NodeId, Note> {
     // No command helps then, and another note says what does.
     if !missing_of(cluster, &cluster.control.voters).is_empty() {
         return BTreeMap::new();
@@ -407,7 +407,7 @@ fn copies(cluster: &ClusterStatus) -> Option<String> {
 }
 
 /// A value for a table: strings without quotes, lists separated by commas, a dash for a missing value.
-pub(crate) fn cell(value: &impl serde::Serialize) -> String {
+pub fn cell(value: &impl serde::Serialize) -> String {
     match &serde_json::json!(value) {
         Value::Null => "-".into(),
         Value::String(text) if text.is_empty() => "-".into(),
@@ -419,7 +419,7 @@ pub(crate) fn cell(value: &impl serde::Serialize) -> String {
 }
 
 /// A number with its noun: `1 shard`, `2 shards`.
-pub(crate) fn counted(count: usize, noun: &str) -> String {
+pub fn counted(count: usize, noun: &str) -> String {
     match count {
         1 => format!("1 {noun}"),
         _ => format!("{count} {noun}s"),

@@ -56,7 +56,7 @@ impl Traffic {
         let taken = *self.taken.lock();
         let left = taken.map_or(Duration::ZERO, |taken| delay.saturating_sub(taken.elapsed()));
         if !left.is_zero() {
-            tracing::info!(
+            crate::info!(
                 "this node answers /ready with 503, and stops in {} ms (http.stop-delay-ms)",
                 left.as_millis()
             );

@@ -12,7 +12,7 @@ const SECRET: [&str; 2] = ["tokens", "http.client-endpoint"];
 /// An error in a configuration.
 #[derive(Debug, thiserror::Error)]
 #[error("{place}{cause}")]
-pub(crate) struct ParseError {
+pub struct ParseError {
     place: String,
     cause: String,
     /// The cause, without any text of the file.
@@ -21,7 +21,7 @@ pub(crate) struct ParseError {
 
 impl ParseError {
     /// The error for a report that is sent to other people.
-    pub(crate) fn for_others(&self) -> String {
+    pub fn for_others(&self) -> String {
         format!("{}{}", self.place, self.bare)
     }
 }
@@ -30,7 +30,7 @@ impl ParseError {
 ///
 /// # Errors
 /// The position and the cause of the first error.
-pub(crate) fn parse<T: DeserializeOwned>(toml: &str) -> Result<T, ParseError> {
+pub fn parse<T: DeserializeOwned>(toml: &str) -> Result<T, ParseError> {
     toml::from_str(toml).map_err(|error| explained(toml, error))
 }
 

@@ -17,12 +17,13 @@ use toml::{Table, Value};
 
 use crate::telemetry::log_filter;
 use crate::{NodeConfig, Tuning};
+pub use errors::ParseError;
 use errors::convert;
-pub(crate) use errors::{ParseError, parse};
+pub use errors::parse;
 use origin::Origin;
-pub(crate) use paths::argument as path_argument;
+pub use paths::argument as path_argument;
 use variables::{Kind, OVERRIDES, variable};
-pub(crate) use variables::{variables_help, warn_of_unread};
+pub use variables::{variables_help, warn_of_unread};
 
 /// Parses `SECTION.SETTING=VALUE` of the command line to a table with one setting. A word needs no quotes.
 pub fn setting(text: &str) -> Result<Table, String> {
@@ -51,7 +52,7 @@ pub fn settings(all: &[Table]) -> Table {
 }
 
 /// Merges the settings of `over` into `under`. Tables are merged, other values are replaced.
-pub(crate) fn merge(under: &mut Table, over: &Table) {
+pub fn merge(under: &mut Table, over: &Table) {
     for (name, value) in over {
         match (under.get_mut(name), value) {
             (Some(toml::Value::Table(under)), toml::Value::Table(over)) => merge(under, over),
@@ -90,7 +91,8 @@ impl Settings {
     }
 
     /// Settings without a file.
-    pub(crate) fn new(node: NodeConfig, tuning: Tuning) -> Self {
+    #[doc(hidden)]
+    pub fn new(node: NodeConfig, tuning: Tuning) -> Self {
         Self {
             node,
             tuning,
@@ -102,7 +104,8 @@ impl Settings {
     ///
     /// # Errors
     /// The setting that is wrong, and the cause.
-    pub(crate) fn of(mut table: Table) -> Result<Self, ParseError> {
+    #[doc(hidden)]
+    pub fn of(mut table: Table) -> Result<Self, ParseError> {
         let region = take_region(&mut table);
         let tuning: Tuning = convert(take_tuning(&mut table))?;
         Ok(Self {
@@ -113,7 +116,8 @@ impl Settings {
     }
 
     /// Checks every value, and the rules between settings.
-    pub(crate) fn validate(self) -> anyhow::Result<Self> {
+    #[doc(hidden)]
+    pub fn validate(self) -> anyhow::Result<Self> {
         if !self.tuning.log.is_empty() {
             log_filter::parse(&self.tuning.log).context("log")?;
         }
@@ -125,7 +129,8 @@ impl Settings {
     }
 
     /// All settings as JSON, in the structure of the file.
-    pub(crate) fn to_json(&self) -> serde_json::Result<serde_json::Value> {
+    #[doc(hidden)]
+    pub fn to_json(&self) -> serde_json::Result<serde_json::Value> {
         let (mut all, tuning) = (
             serde_json::to_value(&self.node)?,
             serde_json::to_value(&self.tuning)?,
@@ -150,7 +155,7 @@ pub fn load(path: &Path) -> anyhow::Result<NodeConfig> {
 }
 
 /// Like [`Settings::load`], but neither the result nor an error names the file.
-pub(crate) fn read(path: &Path) -> anyhow::Result<Settings> {
+pub fn read(path: &Path) -> anyhow::Result<Settings> {
     let bytes = std::fs::read(path)?;
     let folder = std::path::absolute(path)?
         .parent()

@@ -15,7 +15,7 @@ use clinch_types::{pem, text};
 const DATA: &str = "node.meta";
 
 /// Parses paths on the command line. It expands `~`, because a shell does not in `--dir=~/data`.
-pub(crate) fn argument() -> impl TypedValueParser<Value = PathBuf> {
+pub fn argument() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(|path| {
         if path.exists() {
             path
@@ -55,7 +55,7 @@ pub(super) fn resolve(setting: &str, typed: &str, folder: &Path) -> anyhow::Resu
              the path of the right one without quotes or blanks around it"
         ),
         true => {
-            tracing::warn!(
+            crate::warn!(
                 "{setting} is {typed:?}: the existing {literal:?} is used, because {meant:?} does not exist"
             );
             literal

@@ -121,7 +121,7 @@ pub(super) fn variable(path: &str) -> String {
 }
 
 /// The section of `clinch start --help` about variables.
-pub(crate) fn variables_help() -> String {
+pub fn variables_help() -> String {
     let mut lines = vec![
         "Environment variables that override the file (separate the values of a list by commas):".to_owned(),
     ];
@@ -184,14 +184,14 @@ pub(super) fn parse(kind: Kind, typed: &str) -> anyhow::Result<Option<Value>> {
 }
 
 /// Warns about unknown `CLINCH_*` variables of this process: a mistyped variable has no effect.
-pub(crate) fn warn_of_unread() {
+pub fn warn_of_unread() {
     for (name, meant) in unread(std::env::vars_os()) {
         match meant {
             Some(meant) => {
-                tracing::warn!("the variable {name} is unknown and has no effect: is {meant} meant?")
+                crate::warn!("the variable {name} is unknown and has no effect: is {meant} meant?")
             }
             None => {
-                tracing::warn!(
+                crate::warn!(
                     "the variable {name} is unknown and has no effect: `clinch start --help` lists the variables"
                 )
             }

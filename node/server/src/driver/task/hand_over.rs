@@ -103,7 +103,7 @@ impl ShardTask {
             let raft = self.raft.clone();
             self.context.shard.tasks.spawn_until_stop(async move {
                 if let Err(error) = raft.trigger().transfer_leader(to.0).await {
-                    tracing::debug!(%error, "the hand-over of an empty shard could not be started");
+                    crate::debug!(%error, "the hand-over of an empty shard could not be started");
                 }
             });
         }
@@ -158,7 +158,7 @@ impl ShardTask {
                         self.give_up_hand_over();
                         return true;
                     }
-                    (true, true) => tracing::warn!(
+                    (true, true) => crate::warn!(
                         shard = %self.context.shard.id,
                         "some work of actors did not end in time and is abandoned: its callers ask the next owner"
                     ),
@@ -166,10 +166,10 @@ impl ShardTask {
             }
             hand_over.is_asked = true;
             let to = hand_over.to;
-            tracing::info!(shard = %self.context.shard.id, %to, "handing the shard over");
+            crate::info!(shard = %self.context.shard.id, %to, "handing the shard over");
             fp!("shard.before_transfer");
             if let Err(error) = self.raft.trigger().transfer_leader(to.0).await {
-                tracing::warn!(shard = %self.context.shard.id, %error, "the hand-over could not be started");
+                crate::warn!(shard = %self.context.shard.id, %error, "the hand-over could not be started");
                 self.end_hand_over();
             } else if planted!("served-on") {
                 self.end_hand_over();
@@ -179,7 +179,7 @@ impl ShardTask {
     }
 
     fn give_up_hand_over(&mut self) {
-        tracing::info!(shard = %self.context.shard.id, "the shard is not handed over, because its turns take too long");
+        crate::info!(shard = %self.context.shard.id, "the shard is not handed over, because its turns take too long");
         self.end_hand_over();
     }
 

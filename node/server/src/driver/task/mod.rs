@@ -326,7 +326,7 @@ impl ShardTask {
             "the Raft group of shard {} has ended; the log says why",
             self.context.shard.id
         );
-        tracing::error!(reason, "this node cannot go on");
+        crate::error!(reason, "this node cannot go on");
         self.context.fatal.send_replace(Some(reason));
     }
 
@@ -419,7 +419,7 @@ impl ShardTask {
                 self.admit_parked();
             }
             Err(error) => {
-                tracing::error!(shard = %self.context.shard.id, %error, "the shard cannot be taken over");
+                crate::error!(shard = %self.context.shard.id, %error, "the shard cannot be taken over");
                 self.role = Role::Follower;
             }
         }
@@ -439,7 +439,7 @@ impl ShardTask {
         let doubtful: Vec<Held> = self.doubtful.drain(..).chain(self.confirming.drain(..)).collect();
         if let Role::Owner { mut owner, .. } = std::mem::replace(&mut self.role, Role::Follower) {
             fp!("shard.lost");
-            tracing::info!(shard = %self.context.shard.id, epoch = %owner.epoch(), "shard no longer owned");
+            crate::info!(shard = %self.context.shard.id, epoch = %owner.epoch(), "shard no longer owned");
             self.given_up = Some(owner.term());
             self.context.calls.take_from(&mut owner);
             for release in doubtful {
@@ -685,7 +685,7 @@ impl ShardTask {
             return (Instant::now() + TICK, None);
         };
         if !is_frozen && let Err(fault) = owner.settle_all() {
-            tracing::error!(shard = %self.context.shard.id, %fault, "the shard gives up its ownership");
+            crate::error!(shard = %self.context.shard.id, %fault, "the shard gives up its ownership");
             self.lose(None);
             return (Instant::now() + TICK, None);
         }
@@ -744,7 +744,7 @@ impl ShardTask {
         if self.is_cut_off() {
             // The other replicas may have elected an owner. Callers must not wait here until this node learns of it.
             if matches!(self.role, Role::Owner { .. }) {
-                tracing::warn!(shard = %self.context.shard.id, "no majority answers: the shard is given up");
+                crate::warn!(shard = %self.context.shard.id, "no majority answers: the shard is given up");
                 self.lose(None);
             }
             for (_, _, reply) in std::mem::take(&mut self.parked) {

@@ -38,7 +38,7 @@ impl ShardTask {
                 }
             }
             Ok(Err(error)) => {
-                tracing::info!(shard = %self.context.shard.id, %error, "a proposal was refused");
+                crate::info!(shard = %self.context.shard.id, %error, "a proposal was refused");
                 self.lose(None);
             }
             Err(()) => self.lose(None),
@@ -68,7 +68,7 @@ impl ShardTask {
         }
         self.batch_delay.proposed(Instant::now());
         let batch = owner.next_batch().map_err(|fault| {
-            tracing::error!(shard = %self.context.shard.id, %fault, "the shard gives up its ownership");
+            crate::error!(shard = %self.context.shard.id, %fault, "the shard gives up its ownership");
         })?;
         metrics::histogram!(SHARD_BATCH_TURNS).record(waiting.turns as f64);
         let (responder, receipt) = ProgressResponder::complete_only();

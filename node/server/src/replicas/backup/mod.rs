@@ -187,7 +187,7 @@ impl Service for Backups {
                 anyhow::Ok(out.finish().await?)
             };
             if let Err(error) = answered.await {
-                tracing::debug!(to = %from, %error, "an answer for a backup has not arrived");
+                crate::debug!(to = %from, %error, "an answer for a backup has not arrived");
             }
         });
     }

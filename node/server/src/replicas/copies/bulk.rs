@@ -54,6 +54,6 @@ pub(crate) async fn answer(inbound: InboundExchange, answer: anyhow::Result<Vec<
         anyhow::Ok(out.finish().await?)
     };
     if let Err(error) = sent.await {
-        tracing::debug!(to = %inbound.from, %error, "an answer about a copy has not arrived");
+        crate::debug!(to = %inbound.from, %error, "an answer about a copy has not arrived");
     }
 }

@@ -66,7 +66,7 @@ impl LocalReplicas {
             let pairs = match self.pairs() {
                 Ok(pairs) => pairs,
                 Err(error) => {
-                    tracing::debug!(%error, "the copies of other regions cannot be read yet");
+                    crate::debug!(%error, "the copies of other regions cannot be read yet");
                     continue;
                 }
             };
@@ -79,7 +79,7 @@ impl LocalReplicas {
                 let (shards, running) = (self.clone(), running.clone());
                 self.tasks.spawn_until_stop(async move {
                     if let Err(error) = shards.follow(pair).await {
-                        tracing::debug!(shard = %pair.0, source = %pair.1, %error, "a copy cannot go on yet");
+                        crate::debug!(shard = %pair.0, source = %pair.1, %error, "a copy cannot go on yet");
                         tokio::time::sleep(AGAIN).await;
                     }
                     running.lock().remove(&pair);
@@ -169,7 +169,7 @@ impl LocalReplicas {
                 continue;
             }
             if answer.is_gone {
-                tracing::info!(shard = %to, source = %from, "a copy begins anew: the log of its source begins later");
+                crate::info!(shard = %to, source = %from, "a copy begins anew: the log of its source begins later");
                 continue;
             }
             let mut next = match known {

@@ -106,7 +106,7 @@ impl<L: Default + Send + 'static> FaultTest<L> {
 
     /// Adds an operation. Four clients each run one after the other, chosen at random.
     ///
-    /// It may return the [`Error`](crate::Error) of a call. Any other error, or a panic, fails the test. Its calls time out after 2 s
+    /// It may return the [`Error`](clinch_actor::Error) of a call. Any other error, or a panic, fails the test. Its calls time out after 2 s
     /// unless they set a timeout, so some of them end with an unknown outcome.
     pub fn operation<F>(mut self, operation: impl Fn(TestClient<L>) -> F + Send + Sync + 'static) -> Self
     where

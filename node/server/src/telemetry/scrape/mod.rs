@@ -154,11 +154,11 @@ mod tests {
     fn every_metric_of_the_workspace_has_a_twin() {
         for source in [
             include_str!("../metric_names.rs"),
-            include_str!("../../../../storage/src/metric_names.rs"),
-            include_str!("../../../../crates/client/src/metric_names.rs"),
-            include_str!("../../../../crates/gateway/src/metric_names.rs"),
-            include_str!("../../../../crates/shard/src/metric_names.rs"),
-            include_str!("../../../../crates/transport/src/metric_names.rs"),
+            include_str!("../../../../../storage/src/metric_names.rs"),
+            include_str!("../../../../../crates/client/src/metric_names.rs"),
+            include_str!("../../../../../crates/gateway/src/metric_names.rs"),
+            include_str!("../../../../../crates/shard/src/metric_names.rs"),
+            include_str!("../../../../../crates/transport/src/metric_names.rs"),
         ] {
             for rest in source.split(": &str = \"").skip(1) {
                 let name = rest.split('"').next().unwrap();
