@@ -153,3 +153,14 @@ fn errors_page_has_each_error_that_the_code_constructs() {
         "only the code has {missing:?}, only the page {listed:?}"
     );
 }
+
+#[test]
+fn code_of_each_guide_is_compiled() {
+    let guides = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guide");
+    for guide in std::fs::read_dir(guides).expect("the guides").flatten() {
+        let name = guide.file_name().to_string_lossy().into_owned();
+        let included = include_str!("../src/lib.rs").contains(&format!("guide/{name}"));
+        let is_guide = name.ends_with(".md") && name != "README.md";
+        assert!(included || !is_guide, "{name} is not compiled");
+    }
+}

@@ -2,6 +2,8 @@
 //!
 //! Both conversions take quadratic time, so [`BYTES_MAX`] limits both.
 
+use num_bigint::BigUint;
+
 use super::{BYTES, CborError, Head, NEGATIVE, TAG, TEXT, UNSIGNED, head, tag};
 
 /// Longest integer converted: 8,192 bits.
@@ -25,13 +27,10 @@ pub(crate) fn from_decimal(text: &str, out: &mut Vec<u8>) -> Result<(), CborErro
             len: digits.len() * 10 / 24,
         });
     }
-    let mut magnitude = to_bytes(digits);
-    if negative && magnitude.iter().any(|&b| b != 0) {
-        // CBOR stores a negative integer n as -1 - n.
-        decrement(&mut magnitude);
-    }
-    let negative = negative && digits.bytes().any(|b| b != b'0');
-    let magnitude = &magnitude[magnitude.iter().take_while(|&&b| b == 0).count()..];
+    let number = BigUint::parse_bytes(digits.as_bytes(), 10).ok_or(bad)?;
+    let negative = negative && number != BigUint::ZERO;
+    // CBOR stores a negative integer n as -1 - n.
+    let magnitude = &(number - u8::from(negative)).to_bytes_be();
     if magnitude.len() <= 8 {
         let mut wide = [0; 8];
         wide[8 - magnitude.len()..].copy_from_slice(magnitude);
@@ -55,31 +54,8 @@ pub(crate) fn to_decimal(bytes: &[u8], negative: bool) -> Result<String, CborErr
     if bytes.len() > BYTES_MAX {
         return Err(CborError::Bignum { len: bytes.len() });
     }
-    let mut magnitude = bytes.to_vec();
-    if negative {
-        increment(&mut magnitude);
-    }
-    // Least significant group of nine digits first.
-    let mut groups: Vec<u32> = Vec::new();
-    let mut start = 0;
-    while start < magnitude.len() {
-        let mut remainder: u64 = 0;
-        for byte in &mut magnitude[start..] {
-            let value = remainder << 8 | u64::from(*byte);
-            // Exact: the remainder is below the divisor, so the quotient is below 256.
-            *byte = (value / 1_000_000_000) as u8;
-            remainder = value % 1_000_000_000;
-        }
-        groups.push(remainder as u32);
-        start += magnitude[start..].iter().take_while(|&&b| b == 0).count();
-    }
-    let mut text = String::from(if negative { "-" } else { "" });
-    let mut groups = groups.into_iter().rev().skip_while(|&group| group == 0);
-    text.push_str(&groups.next().unwrap_or(0).to_string());
-    for group in groups {
-        text.push_str(&format!("{group:09}"));
-    }
-    Ok(text)
+    let number = BigUint::from_bytes_be(bytes) + u8::from(negative);
+    Ok(format!("{}{number}", if negative { "-" } else { "" }))
 }
 
 /// The byte string at `at`, if there is a definite one: what a bignum consists of.
@@ -95,42 +71,6 @@ pub(crate) fn text_of(bytes: &[u8], at: usize) -> Option<&str> {
         return None;
     }
     std::str::from_utf8(head.content(bytes)).ok()
-}
-
-/// Big-endian bytes of decimal digits, perhaps with zeroes in front.
-fn to_bytes(digits: &str) -> Vec<u8> {
-    // log2(10) / 8 < 0.416 bytes a digit.
-    let mut bytes = vec![0u8; digits.len() * 416 / 1000 + 1];
-    for digit in digits.bytes() {
-        let mut carry = u16::from(digit - b'0');
-        for byte in bytes.iter_mut().rev() {
-            let value = u16::from(*byte) * 10 + carry;
-            *byte = (value & 0xff) as u8;
-            carry = value >> 8;
-        }
-    }
-    bytes
-}
-
-fn decrement(bytes: &mut [u8]) {
-    for byte in bytes.iter_mut().rev() {
-        let (value, borrow) = byte.overflowing_sub(1);
-        *byte = value;
-        if !borrow {
-            return;
-        }
-    }
-}
-
-fn increment(bytes: &mut Vec<u8>) {
-    for byte in bytes.iter_mut().rev() {
-        let (value, carry) = byte.overflowing_add(1);
-        *byte = value;
-        if !carry {
-            return;
-        }
-    }
-    bytes.insert(0, 1);
 }
 
 #[cfg(test)]
