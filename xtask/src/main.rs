@@ -27,7 +27,7 @@ Usage: cargo xtask <command>
   gate [--only SUITE]... [--skip SUITE]...  run all that a change must pass, and print the totals; also needs Node.js, Python,
        [--spent SECONDS]                    Chromium, and what .ci/tools installs. --spent shortens the budget of time
   fix                                       format the code and apply clippy's automatic fixes
-  tidy                                      check only the repository rules: crate dependencies, file lengths, words
+  tidy                                      check only the repository rules: crate dependencies, file lengths, methods, words
   fuzz [PART] [--seconds N] [--keep]        fuzz each decoder whose name contains PART for N seconds (default 10); failing
                                             inputs are added to crates/fuzz/corpus, with --keep also inputs with new branches
   docs                                      build the manual into target/book/html and check its links; needs mdBook

@@ -1,4 +1,5 @@
 //! The order of the folders of `node/server/src`: a folder imports only those below it, and no file lies beside the folders.
+//! Also the macros with which the server and the commands log.
 
 use super::Finding;
 
@@ -22,10 +23,7 @@ const FOLDERS: [&str; 13] = [
 
 /// Checks the place of a file, and the paths of the form `crate::FOLDER` in its code.
 pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
-    let Some(inside) = path
-        .strip_prefix(ROOT)
-        .filter(|inside| *inside != "lib.rs")
-    else {
+    let Some(inside) = path.strip_prefix(ROOT).filter(|inside| *inside != "lib.rs") else {
         return Vec::new();
     };
     let finding = |line, message| Finding {
@@ -62,6 +60,28 @@ pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
         .collect()
 }
 
+/// The macros of `tracing` take their target from the name of the crate, where released filters do not find it.
+pub(super) fn check_log_targets(path: &str, text: &str) -> Vec<Finding> {
+    if !path.starts_with(ROOT) && !path.starts_with("node/cli/src/") {
+        return Vec::new();
+    }
+    let is_level = |rest| ["error", "warn", "info", "debug", "trace"].contains(&first_word(rest));
+    let lines = text
+        .lines()
+        .enumerate()
+        .filter(|(_, line)| !line.contains("target: "));
+    lines
+        .filter(|(_, line)| line.split("tracing::").skip(1).any(is_level))
+        .map(|(at, _)| Finding {
+            path: path.to_owned(),
+            line: at + 1,
+            message: format!(
+                "logs with a target outside of `clinch::`: use the macros of {ROOT}telemetry/events.rs"
+            ),
+        })
+        .collect()
+}
+
 fn first_word(text: &str) -> &str {
     text.split(|c: char| !c.is_alphanumeric() && c != '_')
         .next()
@@ -81,6 +101,13 @@ mod tests {
             [3]
         );
         assert_eq!(check("node/server/src/node/mod.rs", text), []);
+    }
+
+    #[test]
+    fn macros_of_tracing_need_a_target_in_the_server() {
+        let text = "tracing::warn!(a);\ncrate::warn!(a);\ntracing::info!(target: AUDIT, a);\n";
+        assert_eq!(check_log_targets("node/server/src/rpc/mod.rs", text).len(), 1);
+        assert_eq!(check_log_targets("storage/src/lib.rs", text), []);
     }
 
     #[test]

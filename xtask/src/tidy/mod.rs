@@ -1,9 +1,11 @@
-//! Repository rules that no compiler checks: allowed dependencies between crates and between the folders of a node, the length of files, forbidden words.
+//! Repository rules that no compiler checks: allowed dependencies between crates and between the folders of a node, the length of files,
+//! the number of methods, forbidden words.
 //!
 //! Each rule is a pure function from content to findings. Only [`run()`] reads files.
 
 mod arrows;
 mod layers;
+mod methods;
 mod sources;
 mod words;
 
@@ -37,6 +39,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     let files = run::files(root)?;
     let mut findings = Vec::new();
     let mut notes = Vec::new();
+    let mut methods = methods::Counts::default();
     for path in &files {
         let bytes = std::fs::read(root.join(path)).with_context(|| format!("cannot read {path}"))?;
         // Binary files have no words and no lines.
@@ -46,8 +49,11 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         findings.extend(words::check(path, &text));
         findings.extend(sources::check(path, &text));
         findings.extend(layers::check(path, &text));
+        findings.extend(layers::check_log_targets(path, &text));
         notes.extend(sources::note(path, &text));
+        methods.add(path, &text);
     }
+    findings.extend(methods.check());
     findings.extend(check_manifests(root)?);
     findings.extend(check_changelog(root));
     findings.sort();

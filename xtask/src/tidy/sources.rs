@@ -1,4 +1,5 @@
-//! Rules for Rust files under `src`: their first line, their length, and types whose fields must stay private.
+//! Rules for Rust files under `src`: their first line, their length, and types whose fields must stay private. The length also
+//! holds for JavaScript and TypeScript.
 
 use super::Finding;
 
@@ -10,17 +11,28 @@ const LINES_NOTE: usize = 400;
 /// Structs that connect parts. If other code could reach their fields, each part could change all others.
 const CLOSED: &[(&str, &str)] = &[("crates/shard/src/shard/mod.rs", "pub struct Shard {")];
 
+/// The preload, which is made of modules that have the limit, and a link to it.
+const GENERATED: [&str; 2] = [
+    "crates/runner/preload/durable.mjs",
+    "bench/src/compare/durable.mjs",
+];
+
 fn is_source(path: &str) -> bool {
     path.ends_with(".rs") && path.split('/').any(|part| part == "src")
+}
+
+fn is_script(path: &str) -> bool {
+    let endings = [".js", ".mjs", ".cjs", ".jsx", ".ts", ".mts", ".tsx"];
+    endings.iter().any(|ending| path.ends_with(ending)) && !GENERATED.contains(&path)
 }
 
 /// A file starts with a description and does not exceed the maximum length.
 pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if !is_source(path) {
+    if !is_source(path) && !is_script(path) {
         return findings;
     }
-    if !text.starts_with("//!") {
+    if is_source(path) && !text.starts_with("//!") {
         findings.push(Finding {
             path: path.to_owned(),
             line: 1,
@@ -107,6 +119,14 @@ mod tests {
             check("node/tests/long.rs", &file(900)).is_empty(),
             "tests are not under src"
         );
+    }
+
+    #[test]
+    fn javascript_may_have_800_lines_unless_it_is_generated() {
+        let path = "crates/runner/preload/src/gate.mjs";
+        assert_eq!(check(path, &"\n".repeat(800)), []);
+        assert_eq!(check(path, &"\n".repeat(801)).len(), 1);
+        assert_eq!(check(GENERATED[0], &"\n".repeat(801)), []);
     }
 
     #[test]
