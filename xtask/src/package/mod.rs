@@ -140,7 +140,9 @@ fn build(root: &Path, is_static: bool) -> Result<PathBuf> {
         args.extend(["--target", &musl]);
         target.push(&musl);
     }
-    ensure!(run::cargo(root, &args, &[])?, "the program could not be built");
+    // The packages have no debug data.
+    let env = [("CARGO_PROFILE_PRODUCTION_DEBUG", "false")];
+    ensure!(run::cargo(root, &args, &env)?, "the program could not be built");
     Ok(target.join("production/clinch"))
 }
 
