@@ -113,7 +113,13 @@ fn run_lanes(session: &Session, suites: &[&'static Suite]) -> Vec<Row> {
         let suites = suites.iter().filter(|suite| suite.lane == lane);
         suites.map(|suite| run_suite(session, suite)).collect()
     };
-    let mut rows = lane(Lane::First);
+    let mut rows = Vec::new();
+    for suite in suites.iter().filter(|suite| suite.lane == Lane::First) {
+        rows.push(run_suite(session, suite));
+        if rows.iter().any(|row| row.tally.failed > 0) {
+            return with_rest_not_run(rows, suites, suite.name);
+        }
+    }
     std::thread::scope(|scope| {
         let idle = scope.spawn(|| lane(Lane::Idle));
         rows.extend(lane(Lane::Tests));
@@ -123,6 +129,21 @@ fn run_lanes(session: &Session, suites: &[&'static Suite]) -> Vec<Row> {
         rows.extend(lane(Lane::Last));
         rows.extend(wait_for(session, idle));
     });
+    rows
+}
+
+/// Adds a line for each suite that has none.
+fn with_rest_not_run(mut rows: Vec<Row>, suites: &[&'static Suite], failed: &str) -> Vec<Row> {
+    for suite in suites {
+        if rows.iter().all(|row| row.name != suite.name) {
+            rows.push(Row {
+                name: suite.name,
+                tally: Tally::skip(&format!("not run, because the suite {failed} has failed")),
+                took: Duration::ZERO,
+                cpu: Duration::ZERO,
+            });
+        }
+    }
     rows
 }
 
@@ -139,11 +160,18 @@ fn wait_for(session: &Session, lane: ScopedJoinHandle<'_, Vec<Row>>) -> Vec<Row>
 }
 
 fn run_suite(session: &Session, suite: &'static Suite) -> Row {
-    let (tally, took) = run::timed(|| (suite.run)(&session.job(suite)?));
+    let mut cpu = Duration::ZERO;
+    let (tally, took) = run::timed(|| {
+        let job = session.job(suite)?;
+        let tally = (suite.run)(&job);
+        cpu = job.cpu.get();
+        tally
+    });
     Row {
         name: suite.name,
         tally: tally.unwrap_or_else(|error| Tally::failure(format!("{error:#}"))),
         took,
+        cpu,
     }
 }
 
@@ -180,9 +208,32 @@ mod tests {
     }
 
     #[test]
+    fn failure_in_the_first_lane_ends_the_gate_with_a_line_for_each_suite() {
+        static FAILS: Suite = Suite {
+            run: |_| bail!("wrong"),
+            ..SUITES[0]
+        };
+        static LATER: Suite = Suite {
+            name: "later",
+            lane: Lane::Tests,
+            run: |_| Ok(Tally::passed(1)),
+            ..SUITES[0]
+        };
+        let settings = Settings::from_variables(|_| None).unwrap();
+        let session = Session::begin(Path::new("."), settings, Duration::ZERO).unwrap();
+        let report = tally::report(&run_lanes(&session, &[&FAILS, &LATER]));
+        std::fs::remove_dir_all(&session.work).unwrap();
+        assert!(
+            report.contains("SKIP later: not run, because the suite rules has failed"),
+            "{report}"
+        );
+        assert!(report.ends_with("0 passed, 1 failed\n"), "{report}");
+    }
+
+    #[test]
     fn options_that_are_wrong_are_named() {
         for (args, expected) in [
-            ("--only tests", "no suite \"tests\"; there are balancers, build"),
+            ("--only tests", "no suite \"tests\"; there are rules, balancers"),
             ("--only", "--only needs a value"),
             ("--spent long", "number of seconds"),
             ("demo", "not \"demo\""),

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
@@ -75,18 +75,24 @@ impl fmt::Display for End {
 }
 
 /// Runs a command. Calls `meanwhile` several times a second, and once after the end.
-pub(super) fn run(command: &mut Command, limit: Duration, mut meanwhile: impl FnMut()) -> Result<End> {
+///
+/// Also returns the CPU time of the command and its descendants, except for those that their parents did not wait for.
+pub(super) fn run(
+    command: &mut Command,
+    limit: Duration,
+    mut meanwhile: impl FnMut(),
+) -> Result<(End, Duration)> {
     let child = command.stdin(Stdio::null()).process_group(0).spawn();
     let child = child.with_context(|| format!("cannot start {}", command.get_program().display()))?;
     let mut family = Family {
         group: child.id().cast_signed(),
-        child,
+        exit: None,
         members: BTreeSet::new(),
     };
     let began = run::now();
     let mut counted = began;
     let end = loop {
-        if let Some(status) = family.child.try_wait()? {
+        if let Some((status, _)) = family.try_wait()? {
             break End::Exited(status);
         } else if signal().is_some() {
             break End::Interrupted;
@@ -100,20 +106,53 @@ pub(super) fn run(command: &mut Command, limit: Duration, mut meanwhile: impl Fn
         meanwhile();
         std::thread::sleep(PAUSE);
     };
-    drop(family);
+    family.end_all();
     meanwhile();
-    Ok(end)
+    Ok((end, family.exit.map_or(Duration::ZERO, |(_, cpu)| cpu)))
 }
 
-/// A command and its descendants. They are ended when this is dropped.
+/// A command and its descendants. They are ended if this is dropped while the command runs.
 struct Family {
-    child: Child,
+    /// Also the pid of the command.
     group: i32,
+    /// The status and the CPU time of the command, once it has exited.
+    exit: Option<(ExitStatus, Duration)>,
     /// Those that lived at the last count. They stay members when their parent ends.
     members: BTreeSet<i32>,
 }
 
 impl Family {
+    #[expect(
+        unsafe_code,
+        reason = "the standard library does not report the CPU time of a child"
+    )]
+    fn try_wait(&mut self) -> std::io::Result<Option<(ExitStatus, Duration)>> {
+        if self.exit.is_none() {
+            let mut status = 0;
+            // SAFETY: `rusage` has only numbers, and both pointers are valid during the call.
+            let (pid, usage) = unsafe {
+                let mut usage: libc::rusage = std::mem::zeroed();
+                (
+                    libc::wait4(self.group, &raw mut status, libc::WNOHANG, &raw mut usage),
+                    usage,
+                )
+            };
+            if pid < 0 {
+                return Err(std::io::Error::last_os_error());
+            }
+            let time = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1000);
+            let cpu = time(usage.ru_utime) + time(usage.ru_stime);
+            self.exit = (pid > 0).then_some((ExitStatus::from_raw(status), cpu));
+        }
+        Ok(self.exit)
+    }
+
+    fn end_all(&mut self) {
+        if !self.end(libc::SIGTERM) {
+            self.end(libc::SIGKILL);
+        }
+    }
+
     fn count(&mut self) {
         self.members = members(&processes(), self.group, &self.members);
     }
@@ -132,7 +171,7 @@ impl Family {
         let began = run::now();
         while began.elapsed() < GRACE {
             self.count();
-            if self.members.is_empty() && !matches!(self.child.try_wait(), Ok(None)) {
+            if self.members.is_empty() && !matches!(self.try_wait(), Ok(None)) {
                 return true;
             }
             std::thread::sleep(PAUSE);
@@ -143,8 +182,8 @@ impl Family {
 
 impl Drop for Family {
     fn drop(&mut self) {
-        if !self.end(libc::SIGTERM) {
-            self.end(libc::SIGKILL);
+        if self.exit.is_none() {
+            self.end_all();
         }
     }
 }
@@ -236,11 +275,19 @@ mod tests {
 
     #[test]
     fn command_ends_with_its_status_or_at_its_limit() {
-        let failed = run(&mut shell("exit 3"), Duration::MAX, || {}).unwrap();
+        let (failed, _) = run(&mut shell("exit 3"), Duration::MAX, || {}).unwrap();
         assert_eq!(failed.to_string(), "ended with exit status: 3");
-        let late = run(&mut shell("exec sleep 600"), PAUSE, || {}).unwrap();
+        let (late, _) = run(&mut shell("exec sleep 600"), PAUSE, || {}).unwrap();
         assert_eq!(late, End::TimedOut(PAUSE));
         assert!(!failed.is_success() && !late.is_success());
+    }
+
+    #[test]
+    fn cpu_time_counts_descendants_and_not_waiting() {
+        let cpu = |line| run(&mut shell(line), Duration::MAX, || {}).unwrap().1;
+        let half = Duration::from_millis(500);
+        assert!(cpu("(ulimit -t 1; while :; do :; done); true") > half);
+        assert!(cpu("sleep 1") < half);
     }
 
     #[test]
@@ -251,7 +298,7 @@ mod tests {
             Duration::MAX,
             || {},
         );
-        assert!(end.unwrap().is_success());
+        assert!(end.unwrap().0.is_success());
         // The pipe ends with the last process that has it.
         assert_eq!(std::io::read_to_string(reader).unwrap(), "left\n");
     }

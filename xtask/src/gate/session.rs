@@ -2,6 +2,7 @@
 //!
 //! Invariant: no command outlasts the budget, and none starts after a signal.
 
+use std::cell::Cell;
 use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
@@ -107,6 +108,7 @@ impl Session {
         let job = Job {
             session: self,
             suite,
+            cpu: Cell::default(),
             log: log.with_context(|| format!("cannot create {}", path.display()))?,
         };
         job.note(&self.heading(&format!("{}: {}", suite.name, suite.about)))?;
@@ -119,6 +121,8 @@ pub(super) struct Job<'a> {
     pub(super) session: &'a Session,
     suite: &'static Suite,
     log: File,
+    /// The CPU time of its commands so far.
+    pub(super) cpu: Cell<Duration>,
 }
 
 impl Job<'_> {
@@ -145,13 +149,14 @@ impl Job<'_> {
         // Through a file and not a pipe, which a process that is left behind could keep open.
         let mut unread = File::open(self.session.log(self.suite.name))?;
         unread.seek(SeekFrom::End(0))?;
-        let end = process::run(command, Duration::from_secs(limit), || {
+        let (end, cpu) = process::run(command, Duration::from_secs(limit), || {
             if self.suite.lane.is_shown() {
                 let mut bytes = Vec::new();
                 let _read_later = unread.read_to_end(&mut bytes);
                 let _unread = std::io::stdout().write_all(&bytes);
             }
         })?;
+        self.cpu.update(|before| before + cpu);
         if !end.is_success() {
             self.note(&format!("{}: {end}\n", self.suite.name))?;
         }

@@ -26,7 +26,7 @@ const REAL_MAX: u64 = 600;
 /// The suites of a lane run one after the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Lane {
-    /// Before all others.
+    /// Before all others. A failure here ends the gate.
     First,
     /// After `First`.
     Tests,
@@ -60,20 +60,20 @@ pub(super) struct Suite {
 
 pub(super) const BUILD: &str = "build";
 
-pub(super) static SUITES: [Suite; 19] = [
+pub(super) static SUITES: [Suite; 20] = [
+    Suite {
+        name: "rules",
+        about: "format, rules of the repository, licences",
+        lane: Lane::First,
+        uses_build: false,
+        run: rules,
+    },
     Suite {
         name: "balancers",
         about: "nginx and haproxy are installed, so that their test is not skipped",
         lane: Lane::First,
         uses_build: false,
         run: balancers,
-    },
-    Suite {
-        name: BUILD,
-        about: "all tests and programs, so that nothing is compiled while they run",
-        lane: Lane::First,
-        uses_build: false,
-        run: build,
     },
     Suite {
         name: "promtool",
@@ -88,6 +88,13 @@ pub(super) static SUITES: [Suite; 19] = [
         lane: Lane::First,
         uses_build: false,
         run: seaweedfs,
+    },
+    Suite {
+        name: BUILD,
+        about: "all tests and programs, so that nothing is compiled while they run",
+        lane: Lane::First,
+        uses_build: false,
+        run: build,
     },
     Suite {
         name: "lints",
@@ -168,7 +175,7 @@ pub(super) static SUITES: [Suite; 19] = [
     },
     Suite {
         name: "sim",
-        about: "the simulator: seeds from a hash of the sources, the corpus, planted bugs",
+        about: "the simulator: seeds from a hash of the sources, a part of the corpus, four planted bugs",
         lane: Lane::Idle,
         uses_build: true,
         run: simulator,
@@ -182,7 +189,7 @@ pub(super) static SUITES: [Suite; 19] = [
     },
     Suite {
         name: "checks",
-        about: "format, rules of the repository, doc tests with the documentation, licences",
+        about: "doc tests, and the links of the documentation",
         lane: Lane::Idle,
         uses_build: true,
         run: checks,
@@ -196,6 +203,11 @@ pub(super) static SUITES: [Suite; 19] = [
         run: runners,
     },
 ];
+
+fn rules(job: &Job<'_>) -> Result<Tally> {
+    let mut check = xtask(job, "check --only fmt --only tidy --only deny");
+    counted(job, CHECKS_MAX, &mut check, tally::check_steps)
+}
 
 fn balancers(job: &Job<'_>) -> Result<Tally> {
     let is_met = needs::is_met(&job.session.root, needs::BALANCERS);
@@ -342,10 +354,10 @@ fn fuzz(job: &Job<'_>) -> Result<Tally> {
     }
 }
 
-/// The steps of `check` that no other suite covers. `.ci/rustdoc` builds the documentation along with the doc tests.
+/// `.ci/rustdoc` builds the documentation along with the doc tests.
 fn checks(job: &Job<'_>) -> Result<Tally> {
     let root = &job.session.root;
-    let mut check = xtask(job, "check --skip test --skip sim --skip clippy --skip doc");
+    let mut check = xtask(job, "check --only doctest");
     check.env("RUSTDOC", root.join(".ci/rustdoc"));
     check.env("CARGO_TARGET_DIR", run::target(root));
     counted(job, CHECKS_MAX, &mut check, tally::check_steps)

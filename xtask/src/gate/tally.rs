@@ -198,6 +198,7 @@ pub(super) struct Row {
     pub(super) name: &'static str,
     pub(super) tally: Tally,
     pub(super) took: Duration,
+    pub(super) cpu: Duration,
 }
 
 /// The end of the gate's output: skipped tests, failed tests, a line for each suite, and `N passed, N failed`.
@@ -216,14 +217,21 @@ pub(super) fn report(rows: &[Row]) -> String {
             ));
         }
     }
-    for Row { name, tally, took } in rows {
+    for Row {
+        name,
+        tally,
+        took,
+        cpu,
+    } in rows
+    {
         let skipped = match tally.skips.len() {
             0 => String::new(),
             count => format!(", {count} skipped"),
         };
         let (passed, failed, seconds) = (tally.passed, tally.failed, took.as_secs());
         lines.push(format!(
-            "{name}: {passed} passed, {failed} failed{skipped} ({seconds} s)"
+            "{name}: {passed} passed, {failed} failed{skipped} ({seconds} s, CPU {} s)",
+            cpu.as_secs()
         ));
     }
     let total = |count: fn(&Tally) -> usize| rows.iter().map(|row| count(&row.tally)).sum::<usize>();
@@ -361,6 +369,7 @@ SKIP listens: needs IPv6";
             name,
             tally,
             took: Duration::from_millis(2900),
+            cpu: Duration::from_secs(5),
         };
         let rows = [
             row("test", tally(7, 1, &["a::fails"], &["listens: needs IPv6"])),
@@ -369,8 +378,8 @@ SKIP listens: needs IPv6";
         let expected = "\
 SKIP test: listens: needs IPv6
 FAIL test: a::fails
-test: 7 passed, 1 failed, 1 skipped (2 s)
-demo: 1 passed, 0 failed (2 s)
+test: 7 passed, 1 failed, 1 skipped (2 s, CPU 5 s)
+demo: 1 passed, 0 failed (2 s, CPU 5 s)
 1 skipped
 8 passed, 1 failed
 ";
