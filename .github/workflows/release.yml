@@ -1,4 +1,5 @@
-# Builds and tries the packages of each platform. For a tag, it attaches them to a draft release. It publishes to no registry.
+# Builds and tries the packages of each platform. For a tag, it runs the soak and attaches them to a draft release.
+# It publishes to no registry.
 name: Release
 
 on:
@@ -77,9 +78,13 @@ jobs:
           path: target/dist/
           if-no-files-found: error
 
+  soak:
+    if: github.ref_type == 'tag'
+    uses: ./.github/workflows/soak.yml
+
   draft:
     if: github.ref_type == 'tag'
-    needs: build
+    needs: [build, soak]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -5,24 +5,40 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+  workflow_call:
 
 permissions:
   contents: read
 
 jobs:
+  parts:
+    runs-on: ubuntu-24.04
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        run: echo "names=$(.ci/soak --list | jq --raw-input --null-input --compact-output '[inputs]')" >>"$GITHUB_OUTPUT"
+
   soak:
+    needs: parts
     strategy:
       fail-fast: false
       matrix:
-        script: [soak, dependents]
+        part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 120
     env:
       RUSTUP_TOOLCHAIN: "1.95"
+      CHROMIUM: google-chrome
     steps:
       - uses: actions/checkout@v4
         with:
-          # Cargo cannot fetch from a shallow clone.
+          # For the last release, and because Cargo cannot fetch from a shallow clone.
           fetch-depth: 0
-      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: .ci/${{ matrix.script }}
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
+      - run: .ci/soak ${{ matrix.part }}

@@ -168,8 +168,7 @@ fn run(seed: u64) -> anyhow::Result<()> {
 
 #[test]
 fn g4_rows_of_sql_commit_with_their_turn_under_faults() -> anyhow::Result<()> {
-    let seeds = std::env::var("SQL_SEEDS").map_or(Ok(1), |seeds| seeds.parse())?;
-    (0..seeds).try_for_each(|seed| run(seed).map_err(|error| error.context(format!("seed {seed}"))))
+    jepsen_like_tests::sim::for_each_seed("SQL_SEEDS", run)
 }
 
 /// The other bugs of SQL need turns that this workload lacks. The tests of the engine catch them.

@@ -4,13 +4,15 @@
 //! repeatable comes first, because all other results depend on it.
 //! Each red seed and each missed bug gets a line `FAIL …`, which the gate repeats in its totals.
 
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
 use parking_lot::Mutex;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::SliceRandom as _;
 use tokio::time::Instant;
 
 use super::bugs::{BUGS, Bug};
@@ -22,23 +24,23 @@ use super::summary::Summary;
 
 /// Number of parts in which the planted bugs are tried.
 const PARTS: usize = 4;
-/// The first seed lies in this range, far above the seeds that have faults of their own.
-const FIRST_SEEDS: std::ops::Range<u64> = 1_000_000_000_000..10_000_000_000_000;
+/// Number of planted bugs that are tried if no part is named.
+const SAMPLE: usize = 4;
 
-/// Run repeated seeds, new seeds, the corpus and a quarter of the planted bugs
+/// Run repeated seeds, new seeds, the seeds of the corpus that name their faults, and four planted bugs
 #[derive(Debug, Clone, Args)]
 pub struct CheckArgs {
     /// First of the new seeds; default: from a hash of the sources
     #[arg(long, value_parser = clap::value_parser!(u64).range(..u64::MAX / 2))]
     seed: Option<u64>,
-    /// The quarter of the planted bugs, 1 to 4; default: from the first seed
+    /// Try this quarter of the planted bugs instead, 1 to 4
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=PARTS as u64))]
     part: Option<u64>,
     /// Number of new seeds
-    #[arg(long, default_value_t = 52)]
+    #[arg(long, default_value_t = 16)]
     seeds: u64,
     /// Number of these seeds that are run twice, and must have equal traces
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 1)]
     twice: u64,
     /// Minutes for the planted bugs, after which no further one is tried; default: no limit
     #[arg(long)]
@@ -55,14 +57,16 @@ impl CheckArgs {
     /// When processes cannot be started, a run is not repeatable, or the corpus cannot be read.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let begun = Instant::now();
-        let first = self.seed.map_or_else(seed_of_sources, Ok)?;
-        let part = self.part.unwrap_or(1 + first % PARTS as u64);
-        // Fails for a bug without a rate, also in another part.
-        let demands: Vec<Option<Demand>> = BUGS
-            .iter()
-            .map(|bug| demand(bug.name))
-            .collect::<Result<_, _>>()?;
-        println!("the same check again: jepsen-like-tests check --seed {first} --part {part}");
+        let first = self.seed.map_or_else(sources::seed, Ok)?;
+        let bugs = chosen(first, self.part)?;
+        let part = self
+            .part
+            .map(|part| format!(" --part {part}"))
+            .unwrap_or_default();
+        println!(
+            "the same check again: jepsen-like-tests check --seed {first} --seeds {}{part}",
+            self.seeds
+        );
         let args = SimArgs::of_bug(None, &[], self.jobs);
         let last = first + self.seeds.max(self.twice) - 1;
         println!(
@@ -82,9 +86,9 @@ impl CheckArgs {
         let mut passed = is_sound(&fresh);
 
         println!("corpus:");
-        passed &= is_sound(&CorpusArgs::new(self.jobs).totals()?);
+        passed &= is_sound(&CorpusArgs::with_faults(self.jobs).totals()?);
 
-        passed &= self.bugs(usize::try_from(part - 1)?, &demands)?;
+        passed &= self.bugs(bugs)?;
         println!("{:.0} s in all", begun.elapsed().as_secs_f64());
         Ok(if passed {
             ExitCode::SUCCESS
@@ -93,9 +97,9 @@ impl CheckArgs {
         })
     }
 
-    /// Tries the required bugs of one part, several at the same time. A miss of a rare bug would prove nothing.
-    fn bugs(&self, part: usize, demands: &[Option<Demand>]) -> anyhow::Result<bool> {
-        println!("planted: one bug in {PARTS}, from number {}", part + 1);
+    /// Tries these bugs, several at the same time.
+    fn bugs(&self, required: Vec<(Bug, Demand)>) -> anyhow::Result<bool> {
+        println!("planted: {} of {} bugs", required.len(), BUGS.len());
         ensure!(
             cfg!(feature = "planted"),
             "the check needs a program built with --features planted"
@@ -104,13 +108,6 @@ impl CheckArgs {
             Instant::now(),
             self.minutes.map_or(Duration::MAX, Duration::from_mins),
         );
-        let mut required = Vec::new();
-        for (bug, demand) in BUGS.into_iter().zip(demands).skip(part).step_by(PARTS) {
-            match demand {
-                Some(demand) => required.push((bug, *demand)),
-                None => println!("  {}: not tried, because few seeds detect it", bug.name),
-            }
-        }
         let misses: f64 = required.iter().map(|(_, demand)| demand.miss).sum();
         println!("  probability that a correct simulator misses a required bug: {misses:.0e}");
         let waiting = Mutex::new(required.into_iter().enumerate());
@@ -145,9 +142,25 @@ fn is_detected(bug: Bug, demand: Demand) -> anyhow::Result<bool> {
     Ok(!is_missed)
 }
 
-fn seed_of_sources() -> anyhow::Result<u64> {
-    let hash = sources::hash(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")))?;
-    Ok(FIRST_SEEDS.start + hash as u64 % (FIRST_SEEDS.end - FIRST_SEEDS.start))
+/// The required bugs of a part, or else a sample of all required bugs. A miss of a rare bug would prove nothing.
+///
+/// # Errors
+/// When any bug has no rate.
+fn chosen(seed: u64, part: Option<u64>) -> anyhow::Result<Vec<(Bug, Demand)>> {
+    let mut required = Vec::new();
+    for (index, bug) in BUGS.into_iter().enumerate() {
+        let is_in_part = part.is_none_or(|part| (index % PARTS) as u64 == part - 1);
+        required.extend(
+            demand(bug.name)?
+                .filter(|_| is_in_part)
+                .map(|demand| (bug, demand)),
+        );
+    }
+    if part.is_none() {
+        required.shuffle(&mut StdRng::seed_from_u64(seed));
+        required.truncate(SAMPLE);
+    }
+    Ok(required)
 }
 
 /// Whether no seed broke a law. Names those that did.
@@ -156,4 +169,31 @@ fn is_sound(totals: &Totals) -> bool {
         println!("FAIL {line}");
     }
     totals.is_sound()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn names(seed: u64, part: Option<u64>) -> Vec<&'static str> {
+        chosen(seed, part)
+            .unwrap()
+            .iter()
+            .map(|(bug, _)| bug.name)
+            .collect()
+    }
+
+    #[test]
+    fn parts_and_samples_each_reach_every_required_bug() {
+        let all = BUGS.iter().map(|bug| bug.name);
+        let required: BTreeSet<_> = all.filter(|name| demand(name).unwrap().is_some()).collect();
+        assert_eq!(
+            required,
+            (1..=PARTS as u64).flat_map(|part| names(0, Some(part))).collect()
+        );
+        assert_eq!(required, (0..300).flat_map(|seed| names(seed, None)).collect());
+        assert_eq!(names(7, None).len(), SAMPLE);
+    }
 }

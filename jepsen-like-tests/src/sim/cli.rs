@@ -62,6 +62,9 @@ pub struct CorpusArgs {
     /// File with the seeds
     #[arg(long, default_value = "jepsen-like-tests/corpus/seeds.txt")]
     file: PathBuf,
+    /// Whether to leave out the seeds that choose their own faults. After a change of the code, they are like any other seed.
+    #[arg(skip)]
+    needs_faults: bool,
     /// Number of concurrent processes; default: one for each processor
     #[arg(long)]
     jobs: Option<usize>,
@@ -94,10 +97,11 @@ impl HistoryArgs {
 }
 
 impl CorpusArgs {
-    /// The options for the file in this repository.
-    pub(super) fn new(jobs: Option<usize>) -> Self {
+    /// The options for those seeds of this repository that name their faults.
+    pub(super) fn with_faults(jobs: Option<usize>) -> Self {
         Self {
             file: concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/seeds.txt").into(),
+            needs_faults: true,
             jobs,
         }
     }
@@ -125,6 +129,7 @@ impl CorpusArgs {
             let words: Vec<&str> = line.split_whitespace().collect();
             let faults = match words[1..] {
                 ["--faults", names, ..] => names.split(',').map(str::parse).collect(),
+                _ if self.needs_faults => continue,
                 _ => Ok(Vec::new()),
             };
             let faults = faults.map_err(anyhow::Error::msg).with_context(what)?;

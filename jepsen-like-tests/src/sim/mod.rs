@@ -31,4 +31,5 @@ mod totals;
 
 pub use faults::Fault;
 pub use run::{Options, run};
+pub use sources::for_each_seed;
 pub use summary::{Broken, Summary};

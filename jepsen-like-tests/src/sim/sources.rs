@@ -1,18 +1,42 @@
-//! A hash of the sources of the product and the simulator, from which the check takes its seeds.
+//! A hash of the sources of the product and the simulator, from which the simulations of the gate take their seeds.
 //!
 //! Invariant: it depends only on the content of the Rust files below a `src`, and of the lock file. So every clone of a commit has the
 //! same hash, and a change of the documentation does not change it.
 
+use std::ops::Range;
 use std::path::Path;
 
 use anyhow::Context as _;
 use clinch_types::hash_128;
 
+use crate::bed::{SEED_VARIABLE, number};
+
 /// The packages outside of `crates` that the simulator is built from.
 const PACKAGES: [&str; 4] = ["jepsen-like-tests", "membership", "node/server", "storage"];
+/// The first seed lies in this range, far above the seeds that have faults of their own.
+const FIRST_SEEDS: Range<u64> = 1_000_000_000_000..10_000_000_000_000;
+
+/// The first seed for these sources.
+pub(super) fn seed() -> anyhow::Result<u64> {
+    let hash = hash(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/..")))?;
+    Ok(FIRST_SEEDS.start + hash as u64 % (FIRST_SEEDS.end - FIRST_SEEDS.start))
+}
+
+/// Runs a test with as many seeds as the variable `count` says, by default one. The first is `CLINCH_SEED`, or that of the sources.
+///
+/// # Errors
+/// The first error of `test`, with its seed.
+pub fn for_each_seed(count: &str, mut test: impl FnMut(u64) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    let first = number(SEED_VARIABLE, seed()?);
+    (first..first + number(count, 1)).try_for_each(|seed| {
+        // Before the test, which may panic.
+        println!("{SEED_VARIABLE}={seed}");
+        test(seed).with_context(|| format!("with {SEED_VARIABLE}={seed}"))
+    })
+}
 
 /// The hash of the repository in `root`.
-pub(super) fn hash(root: &Path) -> anyhow::Result<u128> {
+fn hash(root: &Path) -> anyhow::Result<u128> {
     let read = || {
         let mut packages = Vec::from(PACKAGES.map(|name| root.join(name)));
         for entry in std::fs::read_dir(root.join("crates"))? {

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use clinch::simulate::{Simulate as _, Simulation};
 use clinch_test_support::HttpRequest;
 use jepsen_like_tests::bank::{self, Release, audit, trade};
-use jepsen_like_tests::bed::{Bed, READY_MAX, number};
+use jepsen_like_tests::bed::{Bed, READY_MAX};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::Value;
@@ -79,8 +79,7 @@ fn simulate(seed: u64) -> anyhow::Result<()> {
 #[test]
 fn g5_simulated_bank_keeps_its_sum() -> anyhow::Result<()> {
     let _alone = ONE_AT_A_TIME.blocking_lock();
-    (0..number("BANK_SEEDS", 1))
-        .try_for_each(|seed| simulate(seed).map_err(|error| error.context(format!("seed {seed}"))))
+    jepsen_like_tests::sim::for_each_seed("BANK_SEEDS", simulate)
 }
 
 #[cfg(feature = "planted")]

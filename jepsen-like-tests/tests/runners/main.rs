@@ -374,16 +374,14 @@ fn broken(
 }
 
 fn holds(mode: Mode, faults: &[Fault]) {
-    let seeds = std::env::var("CLINCH_RUNNER_SEEDS").map_or(1, |seeds| seeds.parse().unwrap());
-    for seed in 1..=seeds {
+    let result = jepsen_like_tests::sim::for_each_seed("CLINCH_RUNNER_SEEDS", |seed| {
         let mut faults = faults.to_vec();
         faults.shuffle(&mut StdRng::seed_from_u64(seed));
-        assert_eq!(
-            broken(seed, mode, &faults, None).map_err(|error| error.to_string()),
-            Ok(Vec::new()),
-            "seed {seed}"
-        );
-    }
+        let broken = broken(seed, mode, &faults, None)?;
+        anyhow::ensure!(broken.is_empty(), "{broken:?}");
+        Ok(())
+    });
+    result.unwrap();
 }
 
 #[test]

@@ -132,7 +132,8 @@ pub(super) async fn compare(seed: u64) {
 #[tokio::test(start_paused = true)]
 async fn sql_random_statements_give_the_rows_of_plain_sqlite() {
     let seeds = std::env::var("SQL_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
-    for seed in 0..seeds {
+    let first = std::env::var("CLINCH_SEED").map_or(0, |seed| seed.parse().unwrap());
+    for seed in (first..).take(seeds) {
         compare(seed).await;
     }
 }
