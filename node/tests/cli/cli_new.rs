@@ -73,10 +73,10 @@ fn new_refuses_bad_names_and_used_folders_and_leaves_nothing() {
 #[test]
 fn new_removes_its_files_when_a_crate_is_damaged() {
     let dir = tempfile::tempdir().unwrap();
-    let manifest = include_str!("../../Cargo.toml").lines();
+    let manifest = include_str!("../../../Cargo.toml").lines();
     let parts = manifest.filter(|line| line.starts_with("clinch-"));
     let parts = parts.map(|line| line.split(['.', ' ']).next().unwrap());
-    for name in parts.chain(["clinch", "clinch-sql"]) {
+    for name in parts.chain(["clinch"]) {
         let file = format!("{name}-{}.crate", env!("CARGO_PKG_VERSION"));
         std::fs::write(dir.path().join(file), "cut off").unwrap();
     }
