@@ -166,7 +166,9 @@ impl Connection {
     }
 
     pub(crate) fn check_foreign_keys(&mut self) -> Result<(), Error> {
-        self.guarded(|this| this.keys.check(&this.sqlite))
+        let checked = self.guarded(|this| this.keys.check(&this.sqlite));
+        self.failure = checked.clone().err();
+        checked
     }
 
     /// Runs statements of this crate, for which the rules do not hold.

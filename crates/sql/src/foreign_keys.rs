@@ -1,8 +1,9 @@
 //! Turns foreign keys off inside a transaction, which SQLite's pragma cannot do, so that a table can be rebuilt.
 //!
-//! Invariant: `DROP TABLE` changes no row of another table. A transaction in which foreign keys were off commits only if all of them hold.
+//! Invariant: a transaction in which foreign keys were off commits only if all of them hold.
+//! Not here: the `ON DELETE` actions of a table that stays dropped (`dropped`).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -10,10 +11,12 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OptionalExtension as _};
 
 use crate::Error;
+use crate::dropped::{Dropped, has_rows, quoted};
 
 /// A statement that concerns the enforcement of foreign keys.
 pub(crate) enum Request {
     DropTable(String),
+    AlterTable(String),
     /// `PRAGMA foreign_keys = ..`
     Enforce(bool),
 }
@@ -35,6 +38,7 @@ pub(crate) struct ForeignKeys {
     /// Whether that pragma was the last statement.
     is_pragma_last: Cell<bool>,
     need_check: Cell<bool>,
+    dropped: RefCell<Dropped>,
 }
 
 impl ForeignKeys {
@@ -57,6 +61,7 @@ impl ForeignKeys {
     ) -> Result<T, Error> {
         self.is_pragma_last.set(false);
         match request {
+            Some(Request::AlterTable(table)) => self.dropped.borrow_mut().alter_table(sqlite, &table, run),
             Some(_) if sqlite.is_autocommit() => Err(Error::ReadOnly),
             Some(Request::Enforce(on)) => {
                 self.enforce(sqlite, on)?;
@@ -65,12 +70,11 @@ impl ForeignKeys {
                 run()
             }
             Some(Request::DropTable(table)) if !self.are_off.get() && is_parent(sqlite, &table)? => {
-                self.enforce(sqlite, false)?;
-                let ran = run();
-                self.enforce(sqlite, true)?;
-                ran
+                self.need_check.set(true);
+                self.dropped.borrow_mut().drop_table(sqlite, &table, run)
             }
-            _ => run(),
+            Some(Request::DropTable(table)) => run().inspect(|_| self.dropped.borrow_mut().forget(&table)),
+            None => run(),
         }
     }
 
@@ -87,22 +91,13 @@ impl ForeignKeys {
         Ok(())
     }
 
-    /// Checks all foreign keys, if they were off since the last check.
+    /// Runs the actions of dropped tables and checks all foreign keys, if they were off since the last check.
     pub(crate) fn check(&self, sqlite: &Connection) -> Result<(), Error> {
+        let dropped = self.dropped.take();
         if !self.need_check.take() {
             return Ok(());
         }
-        let first = sqlite.query_row("PRAGMA foreign_key_check", (), |row| {
-            <(String, Option<i64>, String)>::try_from(row)
-        });
-        let Some((child, rowid, parent)) = first.optional()? else {
-            return Ok(());
-        };
-        let row = rowid.map_or("a row".to_owned(), |rowid| format!("row `{rowid}`"));
-        Err(Error::Constraint(format!(
-            "FOREIGN KEY constraint failed: {row} of {child:?} would have no parent in {parent:?}. To rebuild a table, copy all its rows \
-             to a new one, drop it, and then rename the new one. To remove it, delete its rows first"
-        )))
+        dropped.settle(sqlite, || refuse_orphans(sqlite))
     }
 
     /// SQLite then prepares each statement again before it runs.
@@ -113,10 +108,38 @@ impl ForeignKeys {
     }
 }
 
+fn refuse_orphans(sqlite: &Connection) -> Result<(), Error> {
+    let children =
+        "SELECT DISTINCT s.name FROM sqlite_schema s, pragma_foreign_key_list(s.name) WHERE s.type = 'table'";
+    for child in sqlite
+        .prepare(children)?
+        .query_map((), |row| row.get::<_, String>(0))?
+    {
+        let child = child?;
+        // The pragma fails for a key that does not fit its parent, even in a table that was never used.
+        if !has_rows(sqlite, &child, "1")? {
+            continue;
+        }
+        let first = sqlite.query_row(
+            &format!("PRAGMA foreign_key_check({})", quoted(&child)),
+            (),
+            |row| <(String, Option<i64>, String)>::try_from(row),
+        );
+        if let Some((_, rowid, parent)) = first.optional()? {
+            let row = rowid.map_or("a row".to_owned(), |rowid| format!("row `{rowid}`"));
+            return Err(Error::Constraint(format!(
+                "FOREIGN KEY constraint failed: {row} of {child:?} would have no parent in {parent:?}. To rebuild a table, copy all its \
+                 rows to a new one, drop it, and then rename the new one. To remove it, delete its rows first"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Whether a statement may make a [`Request`], now or later: `DROP TABLE IF EXISTS` makes one only while the table exists.
 pub(crate) fn may_request(sql: &str) -> bool {
     let mut words = sql.split(|c: char| !c.is_ascii_alphabetic());
-    words.any(|word| word.eq_ignore_ascii_case("drop") || word.eq_ignore_ascii_case("pragma"))
+    words.any(|word| crate::rules::is_among(&["alter", "drop", "pragma"], word))
 }
 
 /// Whether a foreign key refers to this table.

@@ -5,6 +5,7 @@
 //! Not here: turns and the conversion of rows (`clinch-actor`), the records of pages (`clinch-shard`). The tests of the engine cover this crate.
 
 mod connection;
+mod dropped;
 mod error;
 mod file;
 pub mod files;

@@ -161,6 +161,9 @@ fn authorize(context: &AuthContext<'_>, seen: &mut Seen) -> Authorization {
         AuthAction::DropTable { table_name } => {
             seen.request = Some(Request::DropTable(table_name.to_owned()))
         }
+        AuthAction::AlterTable { table_name, .. } => {
+            seen.request = Some(Request::AlterTable(table_name.to_owned()))
+        }
         _ => {}
     }
     match allows(context) {

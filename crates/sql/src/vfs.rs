@@ -51,6 +51,22 @@ pub(crate) fn forget_last_insert(sqlite: &rusqlite::Connection) {
     unsafe { ffi::sqlite3_set_last_insert_rowid(sqlite.handle(), 0) };
 }
 
+/// Whether a deferred foreign key would fail the commit.
+pub(crate) fn has_deferred_violations(sqlite: &rusqlite::Connection) -> bool {
+    let (mut now, mut most) = (0, 0);
+    // SAFETY: the connection is open, only this thread uses it, and both integers are valid for writes.
+    unsafe {
+        ffi::sqlite3_db_status(
+            sqlite.handle(),
+            ffi::SQLITE_DBSTATUS_DEFERRED_FKS,
+            &raw mut now,
+            &raw mut most,
+            0,
+        )
+    };
+    now != 0
+}
+
 fn register() {
     memory::install();
     let vfs = Box::leak(Box::new(ffi::sqlite3_vfs {

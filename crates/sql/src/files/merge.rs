@@ -10,6 +10,7 @@ use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OptionalExtension as _};
 
 use super::{Source, failed};
+use crate::dropped::quoted;
 use crate::{Error, PAGE, VALUE_MAX};
 
 /// What a merge has done.
@@ -52,10 +53,6 @@ pub(super) fn objects(sqlite: &Connection) -> Result<Vec<Object>, Error> {
         })
     })?;
     Ok(all.collect::<Result<_, _>>()?)
-}
-
-fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 /// A text in small letters, with a blank around each word, and without quotes and other punctuation.

@@ -1,4 +1,4 @@
-//! Rebuilding a table keeps the rows that refer to it, and no pragma outlives its turn.
+//! Rebuilding a table keeps the rows that refer to it, dropping it runs their actions, and no pragma outlives its turn.
 
 use super::*;
 
@@ -43,6 +43,10 @@ async fn sql_rebuild_of_a_table_keeps_its_children() {
         let (_engine, base) = family(action).await;
         for rebuild in [
             format!("{COPY}; {SWAP}"),
+            format!(
+                "{COPY}; DROP TABLE parent; CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent SELECT id FROM next; DROP TABLE next"
+            ),
+            "SAVEPOINT s; DROP TABLE parent; ROLLBACK TO s".to_owned(),
             format!("PRAGMA defer_foreign_keys = ON; {COPY}; {SWAP}"),
             format!(
                 "PRAGMA foreign_keys = OFF; {COPY}; {SWAP}; PRAGMA foreign_key_check; PRAGMA foreign_keys = ON"
@@ -61,7 +65,11 @@ async fn sql_rebuild_of_a_table_keeps_its_children() {
 async fn sql_turn_that_leaves_children_without_a_parent_is_rolled_back() {
     let (_engine, base) = family("CASCADE").await;
     for wrong in [
-        "DROP TABLE parent",
+        "PRAGMA foreign_keys = OFF; DROP TABLE parent",
+        "SAVEPOINT s; DROP TABLE parent; ROLLBACK TO s; PRAGMA foreign_keys = OFF; DROP TABLE parent",
+        "DROP TABLE parent; CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1)",
+        "PRAGMA defer_foreign_keys = ON; DROP TABLE parent; CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO child VALUES (7)",
+        &format!("{COPY} WHERE 0; {SWAP}"),
         &format!("{COPY} WHERE id = 1; {SWAP}"),
         &format!(
             "{COPY}; ALTER TABLE parent RENAME TO old; ALTER TABLE next RENAME TO parent; DROP TABLE old"
@@ -96,5 +104,73 @@ async fn sql_pragmas_of_foreign_keys_do_not_reach_the_next_turn() {
             results.unwrap()[0].is_err(),
             "the statement fails, and not its commit"
         );
+    }
+}
+
+/// Each has the parent `p` and the child `c`, whose action stands in place of `@`.
+const FAMILIES: [&str; 6] = [
+    "CREATE TABLE p (id INTEGER PRIMARY KEY AUTOINCREMENT); CREATE TABLE c (a REFERENCES P @); \
+     INSERT INTO p VALUES (1), (2); INSERT INTO c VALUES (1), ('2'), (NULL); \
+     CREATE TABLE keyless (a); CREATE TABLE misfit (a REFERENCES keyless)",
+    "CREATE TABLE p (id PRIMARY KEY); CREATE TABLE c (a NOT NULL ON CONFLICT IGNORE DEFAULT 1 REFERENCES p @ DEFERRABLE INITIALLY DEFERRED); \
+     INSERT INTO p VALUES (1); INSERT INTO c VALUES (1)",
+    "CREATE TABLE p (id, y, PRIMARY KEY (id, y)) WITHOUT ROWID; \
+     CREATE TABLE c (n PRIMARY KEY, a DEFAULT (3 + 4), [b\" '], FOREIGN KEY (a, [b\" ']) REFERENCES p @) WITHOUT ROWID; \
+     INSERT INTO p VALUES (1, 2); INSERT INTO c VALUES (1, 1, 2), (2, 5, NULL)",
+    "CREATE TABLE p (id PRIMARY KEY, name COLLATE NOCASE, n); CREATE UNIQUE INDEX names ON p (name); CREATE TABLE c (a REFERENCES p (name) @); \
+     CREATE TABLE log (a); CREATE TRIGGER silent AFTER DELETE ON p BEGIN INSERT INTO log VALUES ('p');END; \
+     CREATE TRIGGER deleted AFTER DELETE ON c BEGIN INSERT INTO log VALUES (old.a);UPDATE p SET n = n - 1;END; \
+     CREATE TRIGGER updated AFTER UPDATE OF a ON c BEGIN INSERT INTO log VALUES (old.a || '!');END; \
+     INSERT INTO p VALUES (1, 'a', 1); INSERT INTO c VALUES ('A')",
+    "CREATE TABLE p (id PRIMARY KEY, up REFERENCES p); CREATE TABLE c (n PRIMARY KEY, a UNIQUE REFERENCES p @); \
+     CREATE TABLE g (n REFERENCES c ON DELETE CASCADE, a REFERENCES c (a) ON UPDATE CASCADE); \
+     INSERT INTO p VALUES (1, 1); INSERT INTO c VALUES (1, 1), (2, NULL); INSERT INTO g VALUES (1, 1), (2, NULL)",
+    "CREATE TABLE p (id PRIMARY KEY, head REFERENCES c ON DELETE SET NULL); CREATE TABLE g (n REFERENCES c, a REFERENCES p ON DELETE CASCADE); \
+     CREATE TABLE c (n PRIMARY KEY, a REFERENCES p @); INSERT INTO p VALUES (1, NULL); INSERT INTO c VALUES (1, 1); INSERT INTO g VALUES (1, 1)",
+];
+
+#[tokio::test(start_paused = true)]
+async fn sql_table_that_stays_dropped_leaves_the_rows_that_sqlite_leaves() {
+    let drops = [
+        "DROP TABLE p",
+        "ALTER TABLE p RENAME TO [Old p]; DROP TABLE [old P]",
+        "DROP TABLE p; CREATE VIEW p AS SELECT 1",
+        "DROP TABLE p; AGAIN",
+    ];
+    for action in ["CASCADE", "SET NULL", "SET DEFAULT", "RESTRICT", "NO ACTION"] {
+        for (family, drop) in FAMILIES
+            .iter()
+            .flat_map(|family| drops.map(|drop| (family, drop)))
+        {
+            let ((_engine, base), plain) = (start(), rusqlite::Connection::open_in_memory().unwrap());
+            let family = family.replace('@', &format!("ON DELETE {action}"));
+            let drop = drop.replace("AGAIN", family.split("; CREATE TABLE").next().unwrap());
+            turn(&base, &family).await.unwrap();
+            plain
+                .execute_batch(&format!("PRAGMA foreign_keys = ON; {family}"))
+                .unwrap();
+            let expected = plain.execute_batch(&format!("BEGIN; {drop}; COMMIT"));
+            let result = turn(&base, &drop).await;
+            assert_eq!(
+                result.is_ok(),
+                expected.is_ok(),
+                "{family}; {drop}: {result:?}, {expected:?}"
+            );
+            if expected.is_err() {
+                assert_eq!(code(result), "sql.constraint");
+                plain.execute_batch("ROLLBACK").unwrap();
+            }
+            let schema = "(SELECT name, sql FROM sqlite_schema WHERE tbl_name IN ('p', 'Old p', 'c'))";
+            for table in [schema, "c", "g", "log"] {
+                let sql = format!("SELECT * FROM {table} ORDER BY 1");
+                let rows = base.read(sql.clone()).await.ok();
+                assert_eq!(
+                    rows,
+                    super::random::plain_rows(&plain, &sql).ok(),
+                    "{family}; {drop}; {sql}"
+                );
+            }
+            assert_sound(&base).await;
+        }
     }
 }

@@ -189,3 +189,15 @@ async fn sql_migrations_rebuild_a_table_without_losing_its_children() {
     assert_eq!(width_with::<Rebuilt>(&engine).await.unwrap(), (3, 2));
     assert_eq!(width_with::<Pruned>(&engine).await.unwrap(), (2, 2));
 }
+
+release!(
+    Disowned,
+    sql = [OWNED, "INSERT INTO notes VALUES ('', NULL)", DROP]
+);
+
+#[tokio::test(start_paused = true)]
+async fn sql_migration_that_drops_a_parent_for_good_cascades() {
+    let engine = Engine::start(Registry::new());
+    assert_eq!(width_with::<Owned>(&engine).await.unwrap(), (3, 2));
+    assert_eq!(width_with::<Disowned>(&engine).await.unwrap(), (1, 2));
+}

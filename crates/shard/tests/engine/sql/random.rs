@@ -43,7 +43,7 @@ fn statement(rng: &NodeRng) -> String {
     }
 }
 
-fn plain_rows(plain: &rusqlite::Connection, sql: &str) -> rusqlite::Result<Vec<Vec<Any>>> {
+pub(super) fn plain_rows(plain: &rusqlite::Connection, sql: &str) -> rusqlite::Result<Vec<Vec<Any>>> {
     let mut statement = plain.prepare(sql)?;
     let columns = statement.column_count();
     let value = |value: ValueRef<'_>| match value {
