@@ -70,17 +70,40 @@ fn stores_that_differ_take_a_backup_or_say_why_not() {
         succeeds(site.spawn(site.backup("")));
     }
     site.store.set(Behaviour::IgnoresConditions);
-    assert_fails(site.backup(""), 1, "ignores If-None-Match");
+    let warned = site.spawn(site.backup(""));
+    wait_until("it warns", || warned.stderr().find("ignores If-None-Match"));
+    succeeds(warned);
     let mut alone = site.backup("");
     alone.env("CLINCH_S3_SINGLE_WRITER", "true");
     succeeds(site.spawn(alone));
-    site.assert_intact(3);
+    site.assert_intact(4);
     site.store.set(Behaviour::Archived);
     assert_fails(
         command(site.store.port, VERIFY, &[]),
         1,
         "storage class (DEEP_ARCHIVE)",
     );
+}
+
+#[test]
+fn store_without_conditions_keeps_the_cut_of_another_command() {
+    let site = Site::start();
+    site.store.set(Behaviour::IgnoresConditions);
+    let mut first = site.spawn(site.backup("--follow --every 2s"));
+    assert!(first.line().starts_with("stored cut 1"));
+    first.signal(libc::SIGSTOP);
+    succeeds(Running::start_command(
+        site.backup(""),
+        site.nodes.dir.path().join("second.log"),
+    ));
+    first.signal(libc::SIGCONT);
+    assert_ne!(first.wait(), Some(0));
+    assert!(
+        first.stderr().contains("another command has written"),
+        "{}",
+        first.stderr()
+    );
+    site.assert_intact(site.store.count("cuts/"));
 }
 
 #[test]

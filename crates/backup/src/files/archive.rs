@@ -59,7 +59,7 @@ impl<'a> Archive<'a> {
         listed.map_err(|error| self.failed("listed", folder, &error))
     }
 
-    pub(crate) async fn check_creation(self) -> Result<(), Error> {
+    pub(crate) async fn check_creation(self) -> Result<Option<String>, Error> {
         let checked = self.0.check_creation().await;
         checked.map_err(|error| Error::Target(format!("{} cannot be written: {error}", self.0)))
     }

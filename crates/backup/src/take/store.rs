@@ -66,7 +66,9 @@ impl Store<'_> {
     /// Stores everything until the end of the queue.
     pub(super) async fn run(self, mut queue: mpsc::Receiver<Upload>) -> Result<(), Error> {
         let (store, archive) = (&self, self.archive);
-        self.with_room(|| archive.check_creation()).await?;
+        if let Some(warning) = self.with_room(|| archive.check_creation()).await? {
+            (self.report)(Event::Note(format!("warning: {warning}")));
+        }
         let written = move |upload: Upload| async move {
             if let Upload::File(name, bytes) = &upload
                 && !store.create(name, bytes.clone()).await?

@@ -24,9 +24,9 @@ pub trait Target: std::fmt::Display + Send + Sync {
     /// Stores a new file. It is durable on return. The error is [`io::ErrorKind::AlreadyExists`] if the name is taken.
     fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, io::Result<()>>;
 
-    /// Fails if [`Self::create`] would replace a file.
-    fn check_creation(&self) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(async { Ok(()) })
+    /// Prepares for [`Self::create`]. Returns a warning if two calls at the same moment can both succeed.
+    fn check_creation(&self) -> BoxFuture<'_, io::Result<Option<String>>> {
+        Box::pin(async { Ok(None) })
     }
 
     /// Reads a file. The error is [`io::ErrorKind::NotFound`] if it does not exist, and [`io::ErrorKind::FileTooLarge`] if it is longer

@@ -44,6 +44,8 @@ pub struct Bucket {
     /// Sends none, unless a variable asks for one.
     plain: AmazonS3,
     refuses_checksums: AtomicBool,
+    /// Whether the store may ignore `If-None-Match`, so that each name is looked up before it is written.
+    looks_first: AtomicBool,
     settings: Settings,
     has_answered: AtomicBool,
 }
@@ -72,6 +74,7 @@ impl Bucket {
             store: build(builder)?,
             plain: build(settings.builder())?,
             refuses_checksums: AtomicBool::new(false),
+            looks_first: AtomicBool::new(false),
             settings,
             has_answered: AtomicBool::new(false),
         })
@@ -98,6 +101,16 @@ impl Bucket {
         match put(&self.plain, &path, bytes).await {
             Err(failure) if failure.may_be_unknown_header() => Err(refusal),
             other => other.inspect(|()| self.refuses_checksums.store(true, Ordering::Relaxed)),
+        }
+    }
+
+    /// Makes one attempt to look a name up. Keys that may only list a prefix get 403 for a missing object.
+    async fn has(&self, name: &str) -> Result<bool, Failure> {
+        match within(SILENCE_MAX, self.store.get(&self.path(name))).await {
+            Err(Failure::Status {
+                status: 403 | 404, ..
+            }) => Ok(false),
+            other => other.map(|_| true),
         }
     }
 
@@ -152,23 +165,45 @@ async fn put(store: &AmazonS3, path: &Path, bytes: &Bytes) -> Result<(), Failure
 
 impl Target for Bucket {
     fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, io::Result<()>> {
-        Box::pin(async move { self.repeat(|| self.put(name, &bytes)).await })
+        Box::pin(
+            self.repeat(move || {
+                let bytes = bytes.clone();
+                async move {
+                    if self.looks_first.load(Ordering::Relaxed) && self.has(name).await? {
+                        return Ok(false);
+                    }
+                    self.put(name, &bytes).await.map(|()| true)
+                }
+            })
+            .and_then(async |is_new| is_new.then_some(()).ok_or(io::ErrorKind::AlreadyExists.into())),
+        )
     }
 
-    fn check_creation(&self) -> BoxFuture<'_, io::Result<()>> {
+    fn check_creation(&self) -> BoxFuture<'_, io::Result<Option<String>>> {
         Box::pin(async move {
-            if self.settings.is_single_writer {
-                return Ok(());
+            if self.settings.is_single_writer || self.looks_first.load(Ordering::Relaxed) {
+                return Ok(None);
             }
-            for _ in 0..2 {
-                match self.create(PROBE, Bytes::from_static(b"clinch\n")).await {
-                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
-                    other => other?,
+            let probe = || async {
+                match self.put(PROBE, &Bytes::from_static(b"clinch\n")).await {
+                    // The keys may be limited to the folders of a backup, or to new objects.
+                    Err(Failure::Status { status: 403, .. }) => {
+                        Ok("refuses the object `probe`, and may ignore")
+                    }
+                    other => other.map(|()| "ignores"),
                 }
+            };
+            let mut found = "";
+            for _ in 0..2 {
+                found = match self.repeat(probe).await {
+                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(None),
+                    other => other?,
+                };
             }
-            Err(io::Error::other(format!(
-                "{} ignores If-None-Match, so two commands could replace each other's cuts. Use a store with conditional writes, or \
-                 make sure that only one `clinch backup` runs for this target, and set {SINGLE_WRITER}=true",
+            self.looks_first.store(true, Ordering::Relaxed);
+            Ok(Some(format!(
+                "{} {found} If-None-Match, so two commands that store a cut at the same moment could replace each other's. Make sure \
+                 that only one `clinch backup` runs for this target, and set {SINGLE_WRITER}=true",
                 self.settings.server()
             )))
         })
