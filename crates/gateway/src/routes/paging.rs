@@ -11,12 +11,12 @@ pub(crate) fn keep_page<T>(
     items: &mut Vec<T>,
     name_of: impl Fn(&T) -> &str,
 ) -> Result<Value, HttpError> {
-    let limit = request.parameter("limit")?;
-    if limit == Some(0) {
-        return Err(HttpError::invalid_input(
-            "limit is 0, it must be at least 1: leave it out for the whole list",
-        ));
-    }
+    // Anything but a positive number means the whole list, as in releases that ignored `limit`.
+    let limit = request
+        .parameter::<usize>("limit")
+        .ok()
+        .flatten()
+        .filter(|limit| *limit > 0);
     let after = request.parameter::<String>("cursor")?;
     if limit.is_some() || after.is_some() {
         items.sort_by(|one, other| name_of(one).cmp(name_of(other)));

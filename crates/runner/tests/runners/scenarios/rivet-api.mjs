@@ -115,7 +115,7 @@ const scenarios = {
 		assert.equal((await ask("GET /health/fanout")).datacenters[0].status, "ok", "the health");
 		assert.equal((await ask("GET /runners/names")).names, ["default"], "the pools with runners");
 		assert.equal((await ask(`GET /runners?runner_ids=x,${cluster.runners[0].key}`)).runners.length, 1, "the runner with the id");
-		assert.equal((await gateway.request("GET", "/runners?limit=0")).outcome, "400 validation.invalid_input", "a page without items");
+		assert.equal((await gateway.request("GET", "/runners?limit=0")).status, 200, "a limit of 0 is no limit");
 		assert.equal((await ask("GET /envoys?envoy_key=x")).envoys, [], "the runner with an unknown key");
 
 		const web = { url: `http://127.0.0.1:${port}/api/rivet`, headers: { "x-key": "hidden" } };
