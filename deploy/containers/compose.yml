@@ -5,7 +5,16 @@ x-node: &node
   image: clinch
   pull_policy: never
   # The folder is mounted: the mount of a single file keeps the old content when an editor replaces the file.
-  command: [start, --config, /etc/clinch/config/clinch.toml]
+  # Without config/clinch.toml, the nodes read clinch.toml beside this file.
+  entrypoint:
+    - sh
+    - -c
+    - |
+      file=/etc/clinch/config/clinch.toml
+      if [ ! -e $$file ] && [ -f /etc/clinch/clinch.toml ]; then file=/etc/clinch/clinch.toml; fi
+      if [ $$# = 0 ]; then set -- start --config $$file; fi
+      exec clinch "$$@"
+    - clinch
   restart: unless-stopped
   stop_grace_period: 120s
   ulimits:
@@ -24,6 +33,7 @@ services:
     volumes:
       - data1:/var/lib/clinch
       - ./config:/etc/clinch/config:ro
+      - ./clinch.toml:/etc/clinch/clinch.toml:ro
       - ./certs/1:/etc/clinch/certs:ro
   node2:
     <<: *node
@@ -35,6 +45,7 @@ services:
     volumes:
       - data2:/var/lib/clinch
       - ./config:/etc/clinch/config:ro
+      - ./clinch.toml:/etc/clinch/clinch.toml:ro
       - ./certs/2:/etc/clinch/certs:ro
   node3:
     <<: *node
@@ -46,6 +57,7 @@ services:
     volumes:
       - data3:/var/lib/clinch
       - ./config:/etc/clinch/config:ro
+      - ./clinch.toml:/etc/clinch/clinch.toml:ro
       - ./certs/3:/etc/clinch/certs:ro
 
 volumes:
