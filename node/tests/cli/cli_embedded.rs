@@ -20,7 +20,16 @@ fn embedded_node_obeys_its_whole_file_however_it_is_loaded() {
     let runtime = Runtime::new().unwrap();
     for way in ["settings", "other folder", "other proposer", "tuning"] {
         let nodes = Nodes::new();
-        let file = nodes.configure(1, &format!("{ALONE}auth = 'tokens'\nstorage.engine = 'redb'"));
+        // `load_config` has always accepted values outside their range.
+        let invalid = if way == "settings" {
+            ""
+        } else {
+            "storage.log-mib = 8\n"
+        };
+        let file = nodes.configure(
+            1,
+            &format!("{ALONE}{invalid}auth = 'tokens'\nstorage.engine = 'redb'"),
+        );
         let changed = |change: fn(&mut NodeConfig)| {
             let mut config = load_config(&file).unwrap();
             change(&mut config);

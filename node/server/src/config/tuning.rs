@@ -241,28 +241,8 @@ impl Tuning {
     ///
     /// # Errors
     /// Names the setting, its value and the allowed range.
-    pub fn validate(self) -> Result<Self, ConfigError> {
-        let least = if self.memory_mib == 0 { 0 } else { MEMORY_MIB_MIN };
-        for (name, value, min, max) in [
-            ("memory-mib", self.memory_mib, least, 1 << 24),
-            ("storage.log-mib", self.storage.log_mib, 64, 1 << 20),
-            ("storage.reserve-mib", self.storage.reserve_mib, 0, 1 << 20),
-            ("storage.scrub-mib", self.storage.scrub_mib, 0, 1 << 20),
-            (
-                "cluster.replace-after-s",
-                self.cluster.replace_after_s,
-                1,
-                30 * 24 * 3600,
-            ),
-            (
-                "cluster.split-above-mib",
-                self.cluster.split_above_mib,
-                1,
-                1 << 20,
-            ),
-            ("http.stop-delay-ms", self.http.stop_delay_ms, 0, 600_000),
-            ("moves.bandwidth-mib", self.moves.bandwidth_mib, 1, 1 << 20),
-        ] {
+    pub fn validate(mut self) -> Result<Self, ConfigError> {
+        for (name, &mut value, min, max) in self.ranges() {
             if !(min..=max).contains(&value) {
                 return Err(ConfigError::Range {
                     name,
@@ -273,6 +253,46 @@ impl Tuning {
             }
         }
         Ok(self)
+    }
+
+    /// Replaces each value that would fail the start by its default, with a warning.
+    pub(crate) fn reset_invalid(&mut self) {
+        let mut defaults = Self::default();
+        for ((name, value, min, max), (_, default, ..)) in self.ranges().into_iter().zip(defaults.ranges()) {
+            if !(min..=max).contains(value) {
+                tracing::warn!("`{name} = {value}` is ignored: choose a value from {min} to {max}");
+                *value = *default;
+            }
+        }
+        if let Err(error) = crate::telemetry::log_filter::parse(&self.log) {
+            tracing::warn!("`log` is ignored: {error:#}");
+            self.log = defaults.log;
+        }
+    }
+
+    /// The name, the value, the minimum and the maximum of each number.
+    fn ranges(&mut self) -> Vec<(&'static str, &mut u64, u64, u64)> {
+        let least = if self.memory_mib == 0 { 0 } else { MEMORY_MIB_MIN };
+        vec![
+            ("memory-mib", &mut self.memory_mib, least, 1 << 24),
+            ("storage.log-mib", &mut self.storage.log_mib, 64, 1 << 20),
+            ("storage.reserve-mib", &mut self.storage.reserve_mib, 0, 1 << 20),
+            ("storage.scrub-mib", &mut self.storage.scrub_mib, 0, 1 << 20),
+            (
+                "cluster.replace-after-s",
+                &mut self.cluster.replace_after_s,
+                1,
+                30 * 24 * 3600,
+            ),
+            (
+                "cluster.split-above-mib",
+                &mut self.cluster.split_above_mib,
+                1,
+                1 << 20,
+            ),
+            ("http.stop-delay-ms", &mut self.http.stop_delay_ms, 0, 600_000),
+            ("moves.bandwidth-mib", &mut self.moves.bandwidth_mib, 1, 1 << 20),
+        ]
     }
 }
 

@@ -53,10 +53,13 @@ impl Settings {
                 all.iter()
                     .rfind(|origin| origin.loaded.node.data_dir == node.data_dir)
             });
+        let mut tuning = origin
+            .map(|origin| origin.loaded.tuning.clone())
+            .unwrap_or_default();
+        // Releases before 0.1.1 started with any of these values.
+        tuning.reset_invalid();
         Self {
-            tuning: origin
-                .map(|origin| origin.loaded.tuning.clone())
-                .unwrap_or_default(),
+            tuning,
             origin: origin.cloned(),
             node,
         }
