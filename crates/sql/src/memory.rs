@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use rusqlite::ffi;
 
-/// Most bytes by which one call may grow SQLite's memory.
+/// Most bytes by which one call may grow SQLite's memory in a process without a shared limit, such as a simulation.
 const CALL_MAX: i64 = 256 << 20;
 /// Bytes that every call may allocate, whatever the others have. It takes more from the shared limit, in steps of this size.
 const STEP: i64 = 8 << 20;
@@ -20,17 +20,52 @@ const STEP: i64 = 8 << 20;
 static SHARED_MAX: AtomicI64 = AtomicI64::new(i64::MAX);
 static SHARED: AtomicI64 = AtomicI64::new(0);
 
-/// Limits the memory of all large statements of this process together.
+/// Limits the memory of all large statements of this process together. One statement may take all of it.
 pub fn limit_statement_memory(bytes: u64) {
     SHARED_MAX.store(i64::try_from(bytes).unwrap_or(i64::MAX), Ordering::Relaxed);
+}
+
+fn has_shared_limit() -> bool {
+    SHARED_MAX.load(Ordering::Relaxed) < i64::MAX
+}
+
+/// Takes bytes from the shared limit, if it has so many left.
+fn take(bytes: i64) -> bool {
+    let more = |taken: i64| Some(taken + bytes).filter(|taken| *taken <= SHARED_MAX.load(Ordering::Relaxed));
+    SHARED
+        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
+        .is_ok()
+}
+
+/// A part of the shared limit, for memory of a statement that SQLite does not allocate.
+#[derive(Default)]
+pub(crate) struct Share(i64);
+
+impl Share {
+    /// Returns whether the limit allows so many bytes.
+    pub(crate) fn grow_to(&mut self, bytes: u64) -> bool {
+        let more = bytes as i64 - self.0;
+        if more > 0 && take(more) {
+            self.0 += more;
+        }
+        self.0 >= bytes as i64
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        if self.0 > 0 {
+            SHARED.fetch_sub(self.0, Ordering::Relaxed);
+        }
+    }
 }
 
 /// The error of a statement that has reached a limit.
 pub(crate) fn exceeded() -> String {
     let remedy = "aggregate fewer rows, and check the conditions of its joins";
-    match WAS_SHARED.get() {
+    match has_shared_limit() {
         true => format!(
-            "the running statements need more than {} MiB of memory, a quarter of `memory-mib`: {remedy}",
+            "the running statements need more than {} MiB of memory, a quarter of `memory-mib`: raise it, or {remedy}",
             SHARED_MAX.load(Ordering::Relaxed) >> 20
         ),
         false => format!(
@@ -60,8 +95,6 @@ static INNER: OnceLock<Allocator> = OnceLock::new();
 thread_local! {
     /// The call on this thread.
     static CALL: Cell<Option<Call>> = const { Cell::new(None) };
-    /// Whether the last refusal on this thread was because of the shared limit.
-    static WAS_SHARED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Installs the counter. Call it once. SQLite allows that only before its first use in the process.
@@ -147,14 +180,7 @@ fn count(growth: c_int) -> bool {
     let Some(mut call) = CALL.get() else { return true };
     call.grown += i64::from(growth);
     while call.grown > STEP + call.shared {
-        let take =
-            |taken: i64| Some(taken + STEP).filter(|taken| *taken <= SHARED_MAX.load(Ordering::Relaxed));
-        if call.grown > CALL_MAX
-            || SHARED
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
-                .is_err()
-        {
-            WAS_SHARED.set(call.grown <= CALL_MAX);
+        if call.grown > CALL_MAX && !has_shared_limit() || !take(STEP) {
             call.grown -= i64::from(growth);
             CALL.set(Some(call));
             return false;

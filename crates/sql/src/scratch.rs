@@ -1,21 +1,24 @@
 //! Bytes that live no longer than a transaction: its changed pages, its journals, and what SQLite sorts.
 //!
 //! Invariant: each takes at most [`MEMORY_MAX`] of memory. A larger one is a temporary file without a name, which no crash leaves behind.
-//! It is in the data directory: `/tmp` may be read-only, or be memory.
+//! It is in the data directory, because `/tmp` may be read-only, or be memory. It moves to `TMPDIR` when that disk has no room for it.
 
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::io::{self, Seek as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
 use crate::Error;
+use crate::memory::{self, Share};
 
 /// Most bytes in memory. Usual transactions stay far below, and touch no disk.
 const MEMORY_MAX: u64 = 2 << 20;
 /// Most bytes in all, so that a wrong statement does not fill the disk.
 const BYTES_MAX: u64 = 2 << 30;
+/// Free bytes on the disk of the node that are enough beside a file of any size.
+const ROOM_ENOUGH: u64 = 512 << 20;
 
 /// A file that begins in memory.
 #[derive(Default)]
@@ -23,6 +26,8 @@ pub(crate) struct Scratch {
     memory: Vec<u8>,
     file: Option<File>,
     len: u64,
+    /// Set once the file has moved to `TMPDIR`: the memory that it takes there.
+    moved: Option<Share>,
 }
 
 /// The data directories of the nodes of this process, the latest one last. SQLite has one file system for all of them.
@@ -42,25 +47,63 @@ fn folder() -> PathBuf {
 
 fn unusable(error: io::Error) -> Error {
     Error::Storage(format!(
-        "a large statement needs a temporary file in {}: {error}",
+        "a large statement needs a temporary file in {}, or else in TMPDIR: {error}",
         folder().display()
     ))
 }
 
-/// A file leaves at least as much room as it takes: the log of the node is on the same disk.
+/// A file leaves as much room as it takes, up to [`ROOM_ENOUGH`]: the log of the node is on the same disk.
 fn check_room(file: &File, len: u64) -> io::Result<()> {
     let disk = rustix::fs::fstatvfs(file)?;
     let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let needed = len.min(ROOM_ENOUGH);
     // Some file systems report no size.
-    if free >= len || disk.f_blocks == 0 {
+    if free >= needed || disk.f_blocks == 0 {
         return Ok(());
     }
     Err(io::Error::other(format!(
-        "it has {len} bytes and must leave as many free, but only {free} are. Make room, or do the work in several turns"
+        "it has {len} bytes and must leave {needed} free, but only {free} are. Make room, set TMPDIR to another disk, or do the work in several turns"
     )))
 }
 
+/// Counts a file on a tmpfs as memory of its statement.
+fn check_memory(file: &File, len: u64, share: &mut Share) -> Result<(), Error> {
+    const TMPFS: i128 = 0x0102_1994;
+    let is_memory = rustix::fs::fstatfs(file).is_ok_and(|disk| i128::from(disk.f_type) == TMPFS);
+    if is_memory && !share.grow_to(len) {
+        return Err(Error::TooLarge(memory::exceeded()));
+    }
+    Ok(())
+}
+
 impl Scratch {
+    /// Makes sure that the bytes are in a file which may grow to this length.
+    fn make_room(&mut self, len: u64) -> Result<(), Error> {
+        let file = match &self.file {
+            Some(file) => file.try_clone(),
+            None => tempfile::tempfile_in(folder()),
+        };
+        let mut file = file.map_err(unusable)?;
+        if let Some(share) = &mut self.moved {
+            return check_memory(&file, len, share);
+        }
+        if let Err(no_room) = check_room(&file, len) {
+            let device = |file: &File| file.metadata().ok().map(|found| found.dev());
+            let other = tempfile::tempfile()
+                .ok()
+                .filter(|other| device(other) != device(&file));
+            let (mut other, mut share) = (other.ok_or_else(|| unusable(no_room))?, Share::default());
+            check_memory(&other, len, &mut share)?;
+            file.rewind()
+                .and_then(|()| io::copy(&mut file, &mut other))
+                .map_err(unusable)?;
+            (file, self.moved) = (other, Some(share));
+        }
+        file.write_all_at(&self.memory, 0).map_err(unusable)?;
+        (self.file, self.memory) = (Some(file), Vec::new());
+        Ok(())
+    }
+
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
@@ -85,15 +128,8 @@ impl Scratch {
                 "the turn changes or sorts more than {BYTES_MAX} bytes: do the work in several turns"
             )));
         }
-        if self.file.is_none() && len > MEMORY_MAX {
-            let file = tempfile::tempfile_in(folder()).map_err(unusable)?;
-            check_room(&file, len).map_err(unusable)?;
-            file.write_all_at(&self.memory, 0).map_err(unusable)?;
-            (self.file, self.memory) = (Some(file), Vec::new());
-        } else if let Some(file) = &self.file
-            && len / MEMORY_MAX > self.len / MEMORY_MAX
-        {
-            check_room(file, len).map_err(unusable)?;
+        if len > MEMORY_MAX && (self.file.is_none() || len / MEMORY_MAX > self.len / MEMORY_MAX) {
+            self.make_room(len)?;
         }
         match &self.file {
             Some(file) => file.write_all_at(bytes, at).map_err(unusable)?,

@@ -3,7 +3,11 @@
 use ciborium::Value;
 use rusqlite::{Connection, Statement};
 
+use crate::memory::{self, Share};
 use crate::{Error, values};
+
+/// Bytes of the copy of a row that do not count towards the memory of its statement.
+const ROW_UNCOUNTED: usize = 256 << 20;
 
 /// Takes a row: the names of the columns, the values, and their size in bytes.
 pub type EachRow<'a> = &'a mut dyn FnMut(&[String], Vec<Value>, usize) -> Result<(), Error>;
@@ -27,6 +31,7 @@ pub(crate) fn run(
 ) -> Result<Ran, Error> {
     let names = |statement: &Statement<'_>| statement.column_names().into_iter().map(str::to_owned).collect();
     let (before, mut columns, mut count) = (sqlite.total_changes(), Vec::new(), 0);
+    let mut copy = Share::default();
     let mut rows = statement.raw_query();
     while let Some(row) = rows.next()? {
         // The first step prepares the statement again if the schema has changed, so the columns are known only now.
@@ -38,6 +43,12 @@ pub(crate) fn run(
             let (value, size) = values::read(row.get_ref(column)?);
             values.push(value);
             bytes += size;
+            if !copy.grow_to(bytes.saturating_sub(ROW_UNCOUNTED) as u64) {
+                // Unlike an error alone, this undoes a statement with `RETURNING`.
+                sqlite.get_interrupt_handle().interrupt();
+                let _interrupted = rows.next();
+                return Err(Error::TooLarge(memory::exceeded()));
+            }
         }
         each(&columns, values, bytes)?;
         count += 1;

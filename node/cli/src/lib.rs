@@ -40,6 +40,7 @@ use commands::{cert, config, dev, namespaces, nodes, regions, runners, set, shar
 use exit::{Outcome, ResultExt as _};
 use extension::Extension;
 
+use clinch_server::internal::file_owner::Folder;
 use clinch_server::internal::log_filter;
 use clinch_server::internal::signals::asked_to_end;
 
@@ -137,6 +138,8 @@ fn main_of(app: App, extension: Extension) -> ExitCode {
             return ExitCode::from(code);
         }
     };
+    // For the migrations that commands try. A node replaces this limit by that of its settings.
+    clinch_server::internal::limit_statements(&clinch_server::Tuning::default());
     match app
         .registry
         .check()
@@ -158,6 +161,7 @@ fn run(arguments: &ArgMatches, app: App, extension: Extension) -> Outcome {
         .then(|| Command::from_arg_matches(arguments))
         .transpose()
         .usage()?;
+    command.iter().for_each(keep_file_owner);
     let spans = observe::begin(match &command {
         Some(Command::Start(_)) => log_filter::DEFAULT,
         Some(Command::Dev(args)) if args.verbose => log_filter::DEFAULT,
@@ -211,6 +215,25 @@ fn run(arguments: &ArgMatches, app: App, extension: Extension) -> Outcome {
     // Remaining tasks, like a DNS lookup or the closing of a connection, must not delay the exit.
     runtime.shutdown_background();
     outcome
+}
+
+/// Call it before any thread starts: threads inherit the user for whom they create files.
+fn keep_file_owner(command: &Command) {
+    let config = match command {
+        Command::Dev(dev::Args { dir, .. }) | Command::Up(up::Args { dir, .. }) => {
+            return Folder::Local.create_files_for_owner(dir);
+        }
+        Command::Start(args) => Some(&args.config),
+        Command::Shard(args) => args.config(),
+        _ => None,
+    };
+    // A pipe can be read only once. The command itself reports a wrong file.
+    if let Some(Ok(settings)) = config
+        .filter(|file| file.is_file())
+        .map(clinch_server::Settings::load)
+    {
+        Folder::Data.create_files_for_owner(&settings.node.data_dir);
+    }
 }
 
 /// The name under which this program was started: `clinch`, or that of a program that calls [`main_with`]. It is safe in scripts.

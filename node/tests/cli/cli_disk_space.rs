@@ -48,14 +48,21 @@ fn takes_data_again(nodes: &Nodes, key: usize) {
 
 /// Starts a node on a file system of 48 MiB. Returns its data directory, too.
 fn start_on_a_small_disk(nodes: &Nodes, engine: &str) -> (Running, PathBuf) {
+    start_on_a_disk(nodes, engine, 48, 0)
+}
+
+/// The same with any size in MiB, of which another file takes a part.
+fn start_on_a_disk(nodes: &Nodes, engine: &str, size: u32, taken: u32) -> (Running, PathBuf) {
     let file = nodes.configure(
         1,
         &format!("cluster.replicas = 1\nstorage = {{ engine = '{engine}', checkpoint-ms = 200 }}"),
     );
     let (data, mut start) = (nodes.dir.path().join("data-1"), Command::new("unshare"));
-    let script = r#"mkdir "$0" && mount -t tmpfs -o size=48m tmpfs "$0" && exec "$1" start --config "$2""#;
+    let script = format!(
+        r#"mkdir "$0" && mount -t tmpfs -o size={size}m tmpfs "$0" && head -c {taken}M /dev/zero > "$0/taken" && exec "$1" start --config "$2""#
+    );
     start
-        .args(["-rm", "sh", "-c", script])
+        .args(["-rm", "sh", "-c", &script])
         .args([&data, program(), &file]);
     let node = Running::start_command(start, nodes.dir.path().join("1.log"));
     nodes.wait_for(1, "/ready", 200, "");
@@ -216,4 +223,33 @@ fn namespace_limit_stops_one_tenant_and_outlasts_a_restart() {
         "greedy has no limit"
     );
     takes_data_again(&nodes, stored);
+}
+
+#[test]
+#[ignore = "needs permission to mount a tmpfs"]
+fn disk_with_little_room_at_the_start_takes_data() {
+    let nodes = Nodes::new();
+    let _node = start_on_a_disk(&nodes, "sled", 512, 400);
+    assert_eq!(call(&nodes, 0, "put").0, 200);
+}
+
+#[cfg(feature = "sql")]
+#[test]
+#[ignore = "needs permission to mount a tmpfs"]
+fn temporary_sql_file_moves_to_tmpdir_from_a_small_disk() {
+    let nodes = Nodes::new();
+    let _node = start_on_a_small_disk(&nodes, "sled");
+    let sort = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 7777) \
+                SELECT count(DISTINCT (i % 7000) || hex(zeroblob(4000))) FROM n";
+    let said = stdout_of(&[
+        "actors",
+        "sql",
+        "--gateway",
+        &nodes.gateway(1),
+        "tenant",
+        "a",
+        "--write",
+        sort,
+    ]);
+    assert!(said.lines().any(|line| line.trim() == "7000"), "{said}");
 }

@@ -55,9 +55,13 @@ fn sql_command_writes_only_with_its_flag_and_its_rows_survive_a_kill() {
 
 #[test]
 fn sql_statement_fails_at_its_memory_limit_and_its_actor_goes_on() {
-    let (dir, port) = (tempfile::tempdir().unwrap(), free_base(1));
-    let gateway = format!("http://127.0.0.1:{port}");
-    let (_node, _) = dev(dir.path(), port, Some("node.log"));
+    let nodes = Nodes::new();
+    let start = |mib: u32| {
+        let node = nodes.start(1, &format!("cluster.replicas = 1\nmemory-mib = {mib}"));
+        nodes.wait_for(1, "/ready", 200, "");
+        node
+    };
+    let (node, gateway) = (start(1024), nodes.gateway(1));
     let insert = ["--write", "INSERT INTO invoices (city) VALUES ('a')"];
     stdout_of(&sql(&gateway, "acme", &insert));
     // Each value is within its limit, and all are in memory at once.
@@ -69,6 +73,9 @@ fn sql_statement_fails_at_its_memory_limit_and_its_actor_goes_on() {
     let said = failure_of(&sql(&gateway, "acme", &[&query]), 1);
     assert!(said.contains("more than 256 MiB of memory"), "{said}");
     assert_eq!(stdout_of(&sql(&gateway, "acme", &insert)), "1 row changed\n");
+    drop(node);
+    let _node = start(4096);
+    stdout_of(&sql(&gateway, "acme", &[&query]));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Invariant: while a [`FileDisk`] exists, no other process can open the same directory. The kernel releases the lock
 //! when the process ends, so a crash needs no cleanup.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{
     DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
@@ -23,6 +23,8 @@ const LOCK: &str = "lock";
 #[derive(Debug)]
 pub struct FileDisk {
     dir: PathBuf,
+    /// The lock file, if it belongs to another user than the process.
+    foreign_lock: Option<Metadata>,
     // Held for its lock.
     _lock: Option<File>,
 }
@@ -72,6 +74,10 @@ impl FileDisk {
         check_layout(&dir)?;
         Ok(Self {
             dir,
+            foreign_lock: lock
+                .metadata()
+                .ok()
+                .filter(|lock| lock.uid() != rustix::process::geteuid().as_raw()),
             _lock: Some(lock),
         })
     }
@@ -80,6 +86,7 @@ impl FileDisk {
     pub(crate) fn without_lock(&self) -> Self {
         Self {
             dir: self.dir.clone(),
+            foreign_lock: self.foreign_lock.clone(),
             _lock: None,
         }
     }
@@ -131,14 +138,26 @@ impl Disk for FileDisk {
             && !parent.exists()
         {
             make_dir(parent).map_err(|error| at(parent, error))?;
+            if let Some(lock) = &self.foreign_lock {
+                let folder = OpenOptions::new()
+                    .read(true)
+                    .custom_flags(libc::O_NOFOLLOW | libc::O_DIRECTORY)
+                    .open(parent)?;
+                share(&folder, lock, (lock.mode() & 0o444) >> 2);
+            }
             sync_path(&self.dir)?;
         }
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).mode(0o600);
+        if create
+            && let Some(lock) = &self.foreign_lock
+            && let Ok(new) = options.clone().create_new(true).open(&path)
+        {
+            share(&new, lock, 0);
+        }
+        let file = options
             .create(create)
             .truncate(false)
-            .mode(0o600)
             .open(&path)
             .map_err(|error| at(&path, error))?;
         let file = Arc::new(RealFile { file, path });
@@ -161,6 +180,15 @@ impl Disk for FileDisk {
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         sync_path(&self.path(dir))
     }
+}
+
+/// Gives a new file the mode, the group and the owner of the lock file, as far as this process may, so that the same users can use it.
+fn share(new: &File, lock: &Metadata, more_mode: u32) {
+    let _not_on_each_file_system = new.set_permissions(std::fs::Permissions::from_mode(
+        lock.mode() & 0o666 | 0o600 | more_mode,
+    ));
+    let _only_for_members = std::os::unix::fs::fchown(new, None, Some(lock.gid()));
+    let _only_for_root = std::os::unix::fs::fchown(new, Some(lock.uid()), None);
 }
 
 fn make_dir(dir: &Path) -> io::Result<()> {

@@ -16,6 +16,7 @@ use crate::terminal::{announce, say};
 use crate::{App, local};
 use clinch_server::internal::certificates;
 use clinch_server::internal::file as config_file;
+use clinch_server::internal::file_owner::Folder;
 use clinch_server::internal::signals::Signals;
 use clinch_server::{NodeConfig, Settings, Tuning};
 
@@ -32,7 +33,7 @@ pub(super) const READY_MAX: Duration = Duration::from_secs(60);
 pub(crate) struct Args {
     /// Folder for certificates and data
     #[arg(long, value_name = "DIR", value_parser = config_file::path_argument(), default_value = "./clinch-data")]
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Port of the gateway (HTTP)
     #[arg(long, default_value_t = 6420, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
@@ -112,6 +113,7 @@ pub(super) fn prepare(dir: &Path, port: u16, listen_port: u16) -> anyhow::Result
     let ca = certificates::ensure_authority(&certs, "dev")?;
     certificates::ensure_node(&certs, &ca, NodeId(1))?;
     certificates::ensure_client(&certs, &ca, local::CLIENT)?;
+    Folder::Local.give_back(dir);
     Ok(Settings::new(config(dir, port, listen_port)?, Tuning::default()))
 }
 

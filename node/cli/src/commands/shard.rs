@@ -56,6 +56,16 @@ struct RecoverArgs {
     json: bool,
 }
 
+impl Args {
+    /// The configuration of the node whose files the command opens.
+    pub(crate) fn config(&self) -> Option<&PathBuf> {
+        match &self.command {
+            Command::Recover(args) => Some(&args.config),
+            Command::Split(_) => None,
+        }
+    }
+}
+
 pub(crate) async fn run(args: &Args) -> Outcome {
     match &args.command {
         Command::Recover(args) => recover(args).await,

@@ -36,7 +36,7 @@ pub(crate) const WITH_RUNNERS: &str = "--with-runners";
 pub(crate) struct Args {
     /// Configuration file (TOML); relative paths in it are relative to its folder
     #[arg(long, value_name = "FILE", value_parser = config_file::path_argument())]
-    config: PathBuf,
+    pub(crate) config: PathBuf,
     /// Node through which to join the cluster, instead of those in the file; may be repeated
     #[arg(long, value_name = "HOST:PORT")]
     join: Vec<String>,

@@ -40,7 +40,7 @@ pub(crate) struct Args {
     base_port: u16,
     /// Folder for certificates, configurations, data and logs
     #[arg(long, value_name = "DIR", value_parser = config_file::path_argument(), default_value = "./clinch-cluster")]
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// Number of shards of a new cluster; 0: one for each node, at least 2
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1024))]
     shards: u32,

@@ -15,6 +15,7 @@ use super::{CLIENT, LocalOptions, Regions};
 use clinch_server::NodeConfig;
 use clinch_server::internal::certificates::{ensure_authority, ensure_client, ensure_node};
 use clinch_server::internal::file::{Settings, merge, parse};
+use clinch_server::internal::file_owner::Folder;
 
 /// The name of the cluster in its certificates.
 const NAME: &str = "local";
@@ -52,7 +53,7 @@ pub(crate) enum Kind {
 pub(crate) fn claim(dir: &Path, kind: Kind) -> anyhow::Result<()> {
     let what = || format!("folder {}", dir.display());
     std::fs::create_dir_all(dir).with_context(what)?;
-    clinch_server::internal::file_owner::check(dir, "certs").with_context(what)?;
+    Folder::Local.check_access(dir).with_context(what)?;
     let (own, other, made_by) = match kind {
         Kind::Dev => ("data", "node-1", "`clinch up`"),
         Kind::Local => ("node-1", "data", "`clinch dev`"),
@@ -121,6 +122,7 @@ pub(super) fn prepare(
         std::fs::create_dir_all(node_dir(dir, node)).with_context(|| format!("folder of node {node}"))?;
         std::fs::write(&path, text).with_context(|| format!("writing {}", path.display()))?;
     }
+    Folder::Local.give_back(dir);
     Ok(places)
 }
 

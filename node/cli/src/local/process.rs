@@ -197,10 +197,15 @@ impl Process {
 )]
 fn end_with_parent(command: &mut Command) {
     let parent = std::process::id();
-    // SAFETY: between fork and exec only async-signal-safe calls are allowed. `prctl` and `getppid` are safe, nothing
+    // SAFETY: between fork and exec only async-signal-safe calls are allowed. These system calls are safe, nothing
     // is allocated, and the errors have no text.
     unsafe {
         command.pre_exec(move || {
+            // Root may be creating files for another user. If `exec` had to reset these ids, it would clear the signal.
+            if libc::geteuid() == 0 {
+                libc::setfsuid(0);
+                libc::setfsgid(libc::getegid());
+            }
             if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGTERM) != 0 {
                 return Err(io::Error::last_os_error());
             }

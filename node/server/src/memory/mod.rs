@@ -29,6 +29,16 @@ const LOOK: Duration = Duration::from_millis(100);
 const LOOK_SHORT: Duration = Duration::from_millis(10);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
+/// Gives the SQL statements of this process their share of the budget.
+#[cfg_attr(
+    not(feature = "sql"),
+    expect(unused_variables, reason = "there are no statements")
+)]
+pub fn limit_statements(tuning: &Tuning) {
+    #[cfg(feature = "sql")]
+    clinch_actor::limit_statement_memory(Budget::of(tuning).bytes() / 4);
+}
+
 /// See the module.
 pub(crate) struct NodeMemory {
     /// `None` where nothing can be measured.

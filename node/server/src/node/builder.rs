@@ -123,8 +123,11 @@ impl NodeBuilder {
     /// When the configuration, the data directory, the certificates or the addresses are wrong, or when the cluster
     /// does not admit the node.
     pub async fn start(mut self) -> anyhow::Result<Node> {
-        self.registry.check()?;
         self.settings.tune(&self.tuning)?;
+        if self.platform.store.is_none() {
+            crate::memory::limit_statements(&self.settings.tuning);
+        }
+        self.registry.check()?;
         // Not validated: what that normalises would count as a change of the program.
         let source = self.settings.clone();
         self.settings = self.settings.validate()?;

@@ -11,6 +11,10 @@ use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
 use crate::memory::Budget;
 use crate::platform::PlatformStore;
+use crate::platform::file_owner::Folder;
+
+/// The default reserve is not lowered below this on a disk that is nearly full.
+const RESERVE_MIN: u64 = 64 << 20;
 
 /// Opens the given store, or the files in `data-dir`. Files are opened on a thread, because a migration may take minutes, and the node
 /// must answer probes and signals meanwhile.
@@ -38,6 +42,8 @@ pub(super) async fn open_storage(
 
 /// As [`open_files`], for a node that starts: sets a damaged log aside where that is safe, and watches the disk.
 fn open_to_serve(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Storage> {
+    // For the threads of the storage in a program without the commands, which do this for the whole process.
+    Folder::Data.create_files_for_owner(&config.data_dir);
     check_free_space(config)?;
     let storage = open_files(config, tuning).or_else(|error| {
         if !matches!(error.downcast_ref(), Some(OpenError::Damaged { .. })) {
@@ -48,7 +54,7 @@ fn open_to_serve(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Storage
         open_files(config, tuning)
     })?;
     storage
-        .watch_disk(&config.data_dir, tuning.storage.reserve_mib << 20)
+        .watch_disk(&config.data_dir, reserve_bytes(config, tuning))
         .with_context(|| name(config))?;
     Ok(storage)
 }
@@ -69,6 +75,17 @@ fn check_free_space(config: &NodeConfig) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The disk reserve. The default takes at most a quarter of the free space, so that a node which starts with little can use most of it.
+fn reserve_bytes(config: &NodeConfig, tuning: &Tuning) -> u64 {
+    let mib = tuning.storage.reserve_mib;
+    match Volume::of(&config.data_dir) {
+        Ok(volume) if mib == Tuning::default().storage.reserve_mib => {
+            (volume.free / 4).clamp(RESERVE_MIN, mib << 20)
+        }
+        _ => mib << 20,
+    }
+}
+
 /// The limit of the log: at most a quarter of a small disk.
 fn log_bytes(config: &NodeConfig, tuning: &Tuning) -> u64 {
     let size = Volume::of(&config.data_dir)
@@ -80,15 +97,16 @@ fn log_bytes(config: &NodeConfig, tuning: &Tuning) -> u64 {
 
 /// Opens the files in `data-dir`. Blocks.
 pub(crate) fn open_files(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Storage> {
-    crate::platform::file_owner::check(&config.data_dir, "node.meta").with_context(|| name(config))?;
+    Folder::Data
+        .check_access(&config.data_dir)
+        .with_context(|| name(config))?;
+    Folder::Data.give_back(&config.data_dir);
     let open = || {
         let disk = FileDisk::open(&config.data_dir)?;
         Volume::release_reserve(disk.dir());
         #[cfg(feature = "sql")]
         clinch_actor::use_scratch_folder(disk.dir());
         let budget = Budget::of(tuning);
-        #[cfg(feature = "sql")]
-        clinch_actor::limit_statement_memory(budget.bytes() / 4);
         let engine = tuning.storage.engine.wanted();
         let state = match config.storage.cache_mib {
             0 => FileStore::open_sized(&disk, engine, budget.store_cache(), budget.large_values())?,
@@ -103,7 +121,10 @@ pub(crate) fn open_files(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result
         };
         Storage::open(options, Arc::new(disk), Arc::new(state))
     };
-    open().with_context(|| name(config))
+    let storage = open();
+    // Where root cannot create files for another user.
+    Folder::Data.give_back(&config.data_dir);
+    storage.with_context(|| name(config))
 }
 
 fn name(config: &NodeConfig) -> String {

@@ -1,26 +1,200 @@
-//! Refuses a data directory that belongs to another user, as under `sudo`. New files are readable only by the user who created them, so
-//! the node could not open them at its next start.
+//! Keeps the owner of a folder in which root works, as under `sudo` or in a container. Only their owner can read the files of a node.
+//!
+//! On Linux, root creates files under the owner's id and keeps all its rights, so no crash leaves a file of root.
+//! Invariant: only Clinch's own files change their owner, and no link is followed to them.
 
+use std::fs::File;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-/// Fails if the data in `dir` belong to another user. `marker` is the file or folder in it that shows whose they are.
-pub fn check(dir: &Path, marker: &str) -> anyhow::Result<()> {
-    let user = rustix::process::geteuid().as_raw();
-    let owner = match (dir.join(marker).metadata(), dir.metadata()) {
-        // Kubernetes gives a volume to a group, and may run the pod as another member of it.
-        (Ok(marker), _) if user != 0 && marker.mode() & 0o020 != 0 => return Ok(()),
-        (Ok(marker), _) => marker.uid(),
-        // Without data, only a private folder is meant for its owner. An open one may be a volume for a container.
-        (Err(_), Ok(dir)) if dir.mode() & 0o027 == 0 => dir.uid(),
-        (Err(_), _) => return Ok(()),
-    };
-    // Network file systems may give all files to one user, whoever writes them.
-    let of_new_file = || Some(tempfile::tempfile_in(dir).ok()?.metadata().ok()?.uid());
-    anyhow::ensure!(
-        owner == user || of_new_file() == Some(owner),
-        "its files belong to user {owner}, and this command runs as user {user}. Run it with `sudo -u '#{owner}'`, or change the owner \
-         for good with `sudo chown -R {user} {dir:?}`"
-    );
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, statat};
+use rustix::process::geteuid;
+
+/// The files and folders of a node, each also with any extension. Its data directory may have others, such as root's certificates.
+const OF_NODE: [&str; 11] = [
+    "disk-test",
+    "layout",
+    "lock",
+    "log",
+    "node.meta",
+    "place",
+    "region",
+    "reserve",
+    "snap",
+    "state",
+    "superseded",
+];
+
+/// A kind of folder in which Clinch writes.
+#[derive(Debug, Clone, Copy)]
+pub enum Folder {
+    /// The data directory of a node.
+    Data,
+    /// That of `clinch dev` or `clinch up`.
+    Local,
+}
+
+/// The ids of a user and a group.
+type Owner = (u32, u32);
+
+impl Folder {
+    /// The entry that shows whose the data are.
+    fn marker(self) -> &'static str {
+        match self {
+            Self::Data => "node.meta",
+            Self::Local => "certs",
+        }
+    }
+
+    fn has(self, name: &str) -> bool {
+        match self {
+            Self::Data => OF_NODE
+                .iter()
+                .filter_map(|own| name.strip_prefix(own))
+                .any(|rest| rest.is_empty() || rest.starts_with('.')),
+            Self::Local => {
+                matches!(name, "certs" | "data")
+                    || name
+                        .strip_prefix("node-")
+                        .is_some_and(|id| id.parse::<u64>().is_ok())
+            }
+        }
+    }
+
+    /// The user of the data, or else of the folder, if this process is root and that user is not.
+    fn owner(self, dir: &File) -> Option<Owner> {
+        let found = [
+            statat(dir, self.marker(), AtFlags::SYMLINK_NOFOLLOW),
+            rustix::fs::fstat(dir),
+        ];
+        let mut owners = found
+            .into_iter()
+            .flatten()
+            .map(|found| (found.st_uid, found.st_gid));
+        owners.find(|(user, _)| *user != 0 && geteuid().is_root())
+    }
+
+    /// Under root, makes this thread and those that it starts create all files for the owner of `dir`. A folder that does not exist yet
+    /// gets the owner of its parent.
+    pub fn create_files_for_owner(self, dir: &Path) {
+        let of_parent = || {
+            let parent = std::path::absolute(dir)
+                .ok()?
+                .ancestors()
+                .find_map(|path| path.metadata().ok())?;
+            (parent.uid() != 0 && geteuid().is_root()).then(|| (parent.uid(), parent.gid()))
+        };
+        if let Some(owner) = open_folder(dir).map_or_else(|_| of_parent(), |dir| self.owner(&dir)) {
+            create_files_as(owner);
+        }
+    }
+
+    /// Under root, gives the owner of `dir` the files that root has left in it.
+    pub fn give_back(self, dir: &Path) {
+        if let Ok(folder) = open_folder(dir)
+            && let Some(owner) = self.owner(&folder)
+            && let Err(error) = give(&folder, owner, &|name| self.has(name))
+        {
+            let user = owner.0;
+            tracing::warn!(%error, "root cannot give its files to user {user}: run `chown -R {user} {dir:?}` before that user starts a node");
+        }
+    }
+
+    /// Explains why this process cannot read the data of another user.
+    ///
+    /// # Errors
+    /// When it cannot.
+    pub fn check_access(self, dir: &Path) -> anyhow::Result<()> {
+        let (marker, user) = (dir.join(self.marker()), geteuid().as_raw());
+        if File::open(&marker).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+            && let Ok(owner) = marker
+                .metadata()
+                .or_else(|_| dir.metadata())
+                .map(|found| found.uid())
+            && owner != user
+        {
+            anyhow::bail!(
+                "its files belong to user {owner}, and user {user} cannot read them. Run this command with `sudo -u '#{owner}'`, or change \
+                 the owner for good with `sudo chown -R {user} {dir:?}`"
+            );
+        }
+        Ok(())
+    }
+}
+
+fn open_folder(dir: &Path) -> io::Result<File> {
+    Ok(rustix::fs::open(dir, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?.into())
+}
+
+/// Changes the owner of root's entries of a folder, and of all below them. It goes by descriptors, because the owner can change the paths.
+fn give(dir: &File, owner: Owner, is_wanted: &dyn Fn(&str) -> bool) -> io::Result<()> {
+    for entry in Dir::read_from(dir)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy();
+        let is_plain = matches!(
+            entry.file_type(),
+            FileType::RegularFile | FileType::Directory | FileType::Unknown
+        );
+        if !is_plain || name == "." || name == ".." || !is_wanted(&name) {
+            continue;
+        }
+        let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = match openat(dir, entry.file_name(), flags, Mode::empty()) {
+            Err(rustix::io::Errno::NOENT | rustix::io::Errno::LOOP) => continue,
+            file => File::from(file?),
+        };
+        let found = file.metadata()?;
+        if found.uid() == 0 && (found.is_dir() || found.is_file() && found.nlink() == 1) {
+            std::os::unix::fs::fchown(&file, Some(owner.0), Some(owner.1))?;
+        }
+        if found.is_dir() {
+            give(&file, owner, &|_| true)?;
+        }
+    }
     Ok(())
 }
+
+/// Sets the file system ids of this thread. Does nothing if root would lose access to its own files by that.
+#[cfg(target_os = "linux")]
+#[expect(
+    unsafe_code,
+    reason = "the standard library knows neither file system ids nor capabilities"
+)]
+fn create_files_as((user, group): Owner) {
+    use rustix::process::{
+        getpid, getppid, kill_process, parent_process_death_signal, set_parent_process_death_signal,
+    };
+
+    /// `CAP_DAC_OVERRIDE`, `CAP_FOWNER`, `CAP_SETGID` and `CAP_SETUID`.
+    const NEEDED: u32 = 1 << 1 | 1 << 3 | 1 << 6 | 1 << 7;
+    // Version 3, for this thread. The first word of the sets is the lower half of the effective one.
+    let (mut header, mut sets) = ([0x2008_0522_u32, 0], [0_u32; 6]);
+    // SAFETY: both arrays have the size and the alignment of the structures of that version.
+    let mut capabilities = |call| unsafe {
+        (libc::syscall(call, header.as_mut_ptr(), sets.as_mut_ptr()) == 0).then_some(sets[0])
+    };
+    if capabilities(libc::SYS_capget).is_none_or(|effective| effective & NEEDED != NEEDED)
+        || capabilities(libc::SYS_capset).is_none()
+    {
+        return;
+    }
+    let (parent, signal) = (getppid(), parent_process_death_signal());
+    // SAFETY: the calls take integers, and touch no memory.
+    unsafe {
+        libc::setfsgid(group);
+        libc::setfsuid(user);
+    }
+    // The kernel has now cleared the capabilities for files, and the signal with which a node of `clinch up` follows its parent.
+    capabilities(libc::SYS_capset);
+    if let Ok(Some(signal)) = signal
+        && set_parent_process_death_signal(Some(signal)).is_ok()
+        && getppid() != parent
+    {
+        let _always_allowed = kill_process(getpid(), signal);
+    }
+}
+
+/// Other systems have no such ids. There, files change their owner after their creation.
+#[cfg(not(target_os = "linux"))]
+fn create_files_as(_owner: Owner) {}

@@ -9,7 +9,7 @@ const WASM = { actors: "engine", isWasm: true, isPlain: true };
 const ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
 
 async function start(cluster) {
-	await cluster.up();
+	await cluster.up({ settings: ["memory-mib = 1024"] });
 	await cluster.startRunner(cluster.node(1), WASM);
 }
 
