@@ -260,12 +260,12 @@ impl Tuning {
         let mut defaults = Self::default();
         for ((name, value, min, max), (_, default, ..)) in self.ranges().into_iter().zip(defaults.ranges()) {
             if !(min..=max).contains(value) {
-                tracing::warn!("`{name} = {value}` is ignored: choose a value from {min} to {max}");
+                crate::warn!("`{name} = {value}` is ignored: choose a value from {min} to {max}");
                 *value = *default;
             }
         }
         if let Err(error) = crate::telemetry::log_filter::parse(&self.log) {
-            tracing::warn!("`log` is ignored: {error:#}");
+            crate::warn!("`log` is ignored: {error:#}");
             self.log = defaults.log;
         }
     }

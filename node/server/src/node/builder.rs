@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use clinch_actor::Registry;
+use clinch_actor::{BoxFuture, Registry};
 use clinch_seams::Tasks;
 
 use super::Node;
@@ -156,7 +156,7 @@ impl NodeBuilder {
         };
         let clock = self.platform.clock.clone();
         let gateways = Listeners::open(config, tuning, starting, self.routes.take(), clock, door.clone())?;
-        let started = stage.follow(Box::pin(self.start_behind(gateways, agreed))).await;
+        let started = stage.follow(self.start_boxed(gateways, agreed)).await;
         if let Ok(node) = &started {
             node.parts.backend.reload.read_from(source);
         }
@@ -166,6 +166,17 @@ impl NodeBuilder {
             Err(_) => door.end().await,
         }
         started
+    }
+
+    /// An `async fn` is compiled in the crate that awaits it, with all the tasks that it spawns. This keeps them in the server, with its
+    /// level of optimisation.
+    #[inline(never)]
+    fn start_boxed(
+        self,
+        gateways: Listeners,
+        clock: Arc<AgreedClock>,
+    ) -> BoxFuture<'static, anyhow::Result<Node>> {
+        Box::pin(self.start_behind(gateways, clock))
     }
 
     async fn start_behind(self, gateways: Listeners, clock: Arc<AgreedClock>) -> anyhow::Result<Node> {

@@ -97,7 +97,7 @@ impl Folder {
             && let Err(error) = give(&folder, owner, &|name| self.has(name))
         {
             let user = owner.0;
-            tracing::warn!(%error, "root cannot give its files to user {user}: run `chown -R {user} {dir:?}` before that user starts a node");
+            crate::warn!(%error, "root cannot give its files to user {user}: run `chown -R {user} {dir:?}` before that user starts a node");
         }
     }
 
