@@ -1,6 +1,6 @@
 //! The checks of the repository: `cargo xtask check`, `gate`, `fix`, `tidy`, `fuzz`; and `docs` and `package`. Developers and CI run the same commands.
 //!
-//! Invariant: `check`, `gate` and `tidy` change no tracked file. Only `fix` changes files, and fuzzing adds to the corpus.
+//! Invariant: `check`, `gate` and `tidy` change no tracked file. Only `fix` and `preload` change files, and fuzzing adds to the corpus.
 
 mod book;
 mod check;
@@ -10,6 +10,7 @@ mod needs;
 mod package;
 mod packages;
 mod pins;
+mod preload;
 mod run;
 mod tidy;
 
@@ -26,7 +27,8 @@ Usage: cargo xtask <command>
   check [--only STEP]... [--skip STEP]...   run the checks that need only Rust, and print the time of each step
   gate [--only SUITE]... [--skip SUITE]...  run all that a change must pass, and print the totals; also needs Node.js, Python,
        [--spent SECONDS]                    Chromium, and what .ci/tools installs. --spent shortens the budget of time
-  fix                                       format the code and apply clippy's automatic fixes
+  fix                                       format the code, apply clippy's automatic fixes, and write the preload
+  preload                                   join the modules of crates/runner/preload/src into durable.mjs
   tidy                                      check only the repository rules: crate dependencies, file lengths, methods, words
   fuzz [PART] [--seconds N] [--keep]        fuzz each decoder whose name contains PART for N seconds (default 10); failing
                                             inputs are added to crates/fuzz/corpus, with --keep also inputs with new branches
@@ -82,6 +84,7 @@ fn try_main() -> Result<ExitCode> {
         ("check", _) => check::run(&root, &check::Selection::parse(rest)?)?,
         ("gate", _) => return gate::run(&root, &gate::Options::parse(rest)?),
         ("fix", []) => fix(&root)?,
+        ("preload", []) => preload::write(&root).map(|()| true)?,
         ("tidy", []) => tidy::run(&root)?,
         ("fuzz", _) => fuzz::run(&root, &fuzz::Options::parse(rest)?)?,
         ("docs", []) => {
@@ -101,6 +104,7 @@ fn try_main() -> Result<ExitCode> {
 
 /// Fixes what can be fixed automatically.
 fn fix(root: &Path) -> Result<bool> {
+    preload::write(root)?;
     let clippy = [
         "clippy",
         "--fix",

@@ -14,7 +14,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::run;
+use crate::{preload, run};
 
 /// A violation of a rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +56,11 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     findings.extend(methods.check());
     findings.extend(check_manifests(root)?);
     findings.extend(check_changelog(root));
+    findings.extend(preload::check(root).err().map(|error| Finding {
+        path: preload::SHIPPED.to_owned(),
+        line: 0,
+        message: format!("{error:#}"),
+    }));
     findings.sort();
     for note in &notes {
         println!("note: {note}");

@@ -1,0 +1,153 @@
+// Wraps the actions and hooks of an actor, so that their results pass its gate.
+
+import { withLog } from "./errors.mjs";
+import { Handler, handlers } from "./handler.mjs";
+import { SCHEDULE } from "./own-sql.mjs";
+import { adopt, gateOf } from "./ownership.mjs";
+import { restoreReceipts, settle, untilSettled } from "./receipts.mjs";
+import { features, refuseVersion } from "./versions.mjs";
+import { words } from "./wrap.mjs";
+/** @import { Callback, Native } from "./wrap.mjs" */
+
+/** The hooks of a start. `onMigrate` is the first, and `onBeforeActorStart` the last. */
+const START_HOOKS = words("onMigrate createState onCreate createVars onWake onBeforeActorStart");
+/** The callbacks besides actions whose result goes to a client. */
+const ANSWERING = words("onBeforeActionResponse onQueueSend onRequest");
+/** The callbacks of which only an error goes to a client. */
+const ADMITTING = words("createConnState onBeforeConnect onBeforeSubscribe onConnect onWebSocket");
+
+/**
+ * Runs a callback as a handler of its actor.
+ * @param {Callback} callback
+ * @param {(payload: Native, failed: boolean) => boolean} isOutput Whether a client sees its end.
+ * @returns {Callback}
+ */
+function asHandler(callback, isOutput, isLasting = false) {
+  return async (error, payload) => {
+    if (!payload?.ctx) return callback(error, payload);
+    const gate = gateOf(payload.ctx);
+    const handler = new Handler(gate);
+    handler.isLasting = isLasting;
+    adopt(payload.conn, gate);
+    adopt(payload.ws, gate);
+    if (payload.responseBodyStream && !features.streams) refuseVersion("its native module lacks HttpResponseBodyStream");
+    adopt(payload.responseBodyStream, gate);
+    if (payload.scheduledFire?.kind === "at") {
+      handler.receipts.push(SCHEDULE + payload.scheduledFire.id);
+    }
+    let failed = true;
+    gate.handlers.add(handler);
+    try {
+      const result = await handlers.run(handler, callback, error, payload);
+      handler.isRunning = false;
+      if (handler.statements && isOutput(payload, false)) await gate.database.finish(handler);
+      failed = false;
+      return result;
+    } finally {
+      handler.isRunning = false;
+      if (handler.statements && failed) await gate.database.abort(handler);
+      gate.handlers.delete(handler);
+      if (handler.receipts.length > 0) await settle(gate, handler.receipts.splice(0));
+      if (isOutput(payload, failed) && !gate.isOpen()) await gate.hold(() => {});
+    }
+  };
+}
+
+/**
+ * @param {string} name
+ * @returns {(payload: Native, failed: boolean) => boolean}
+ */
+function outputRule(name) {
+  // The client of a WebSocket learns that `onConnect` has ended. Others only get their answer.
+  if (name === "onConnect") {
+    return ({ request }, failed) => failed || "sec-websocket-protocol" in (request?.headers ?? {});
+  }
+  if (ADMITTING.includes(name)) return (_, failed) => failed;
+  const isAnswer = ANSWERING.includes(name);
+  return () => isAnswer;
+}
+
+/**
+ * Wraps the callbacks of one actor definition.
+ * @param {Native} callbacks
+ * @param {number} graceMs
+ */
+export function wrapCallbacks(callbacks, graceMs) {
+  for (const name of ["actions", "onDestroy", "onMigrate", "onSleep", "serializeState"]) {
+    if (!callbacks[name]) refuseVersion(`its actors have no callback ${name}`);
+  }
+  const { actions, serializeState, ...hooks } = { ...callbacks, ...lifeHooks(callbacks, graceMs) };
+  const wrapped = { serializeState: asEncoder(serializeState), actions: Object.create(null) };
+  for (const [name, action] of Object.entries(actions)) {
+    wrapped.actions[name] = asHandler(withLog(name, action), () => true);
+  }
+  for (const [name, hook] of Object.entries(hooks)) {
+    if (typeof hook !== "function") continue;
+    const isStart = START_HOOKS.includes(name);
+    const handler = asHandler(/** @type {Callback} */ (hook), outputRule(name), isStart || name === "run");
+    hooks[name] = isStart ? asStartHook(handler, wrapped.serializeState) : handler;
+  }
+  return { ...hooks, ...wrapped };
+}
+
+/**
+ * @param {Callback} serializeState
+ * @returns {Callback}
+ */
+function asEncoder(serializeState) {
+  return (error, payload) => {
+    const serialize = () => serializeState(error, payload);
+    if (payload?.reason !== "save") return serialize();
+    const gate = gateOf(payload.ctx);
+    return payload.isOwn ? gate.encode(serialize, true) : gate.answerSave(serialize);
+  };
+}
+
+/**
+ * @param {Callback} hook
+ * @param {Callback} serializeState
+ * @returns {Callback}
+ */
+function asStartHook(hook, serializeState) {
+  return (error, payload) => {
+    const ctx = payload?.ctx;
+    if (ctx) gateOf(ctx, true).serialize = () => serializeState(null, { ctx, reason: "save", isOwn: true });
+    return hook(error, payload);
+  };
+}
+
+/**
+ * The hooks that tell a gate where its actor is in its life.
+ * @param {Native} callbacks
+ * @param {number} graceMs
+ * @returns {Record<string, Callback>}
+ */
+function lifeHooks({ actions, createState, onMigrate, onBeforeActorStart, onSleep, onDestroy }, graceMs) {
+  /** @type {Callback} RivetKit itself saves the first state. */
+  const createSnapshot = async (error, payload) => {
+    const encoded = await createState(error, payload);
+    const { snapshot, memory } = gateOf(payload.ctx);
+    snapshot.update(memory.persistState?.state);
+    return encoded;
+  };
+  return {
+    createState: createState && createSnapshot,
+    async onMigrate(error, payload) {
+      await onMigrate(error, payload);
+      await restoreReceipts(gateOf(payload.ctx), Object.keys(actions));
+    },
+    async onBeforeActorStart(error, payload) {
+      await onBeforeActorStart?.(error, payload);
+      await gateOf(payload.ctx).finishStart();
+    },
+    async onSleep(error, payload) {
+      if (payload) await untilSettled(gateOf(payload.ctx), graceMs);
+      return onSleep(error, payload);
+    },
+    onDestroy(error, payload) {
+      if (payload && features.certainDestroy) gateOf(payload.ctx).beginDestroy();
+      else if (payload) gateOf(payload.ctx).takeOverSaves();
+      return onDestroy(error, payload);
+    },
+  };
+}

@@ -1,0 +1,270 @@
+// Orders the statements and transactions of an actor.
+//
+// All handlers of an actor, its KV, queues and schedules, and the saves of its state share one
+// connection to SQLite. So they share its open transaction and its counters of changed rows.
+
+import { Counters } from "./counters.mjs";
+import { errorForCaller } from "./errors.mjs";
+import { Handler, handlers } from "./handler.mjs";
+import { SQL } from "./own-sql.mjs";
+import { unwrapped } from "./wrap.mjs";
+/** @import { Gate } from "./gate.mjs" */
+/** @import { Script } from "./script.mjs" */
+/** @import { Native } from "./wrap.mjs" */
+
+/** How long an idle SQL transaction may delay others: while its handler runs, and afterwards. */
+const IDLE_TRANSACTION_S = 60;
+const LEFT_TRANSACTION_S = 5;
+/** Statements that RivetKit gets at once. It refuses more than 128. */
+const STATEMENTS_AT_ONCE = 64;
+
+/**
+ * A transaction that a statement has begun. RivetKit itself guards those of `db.transaction`.
+ * @typedef {object} Transaction
+ * @property {Handler} owner
+ * @property {Promise<unknown>} ended
+ * @property {() => void} end
+ * @property {number} idleSeconds
+ * @property {boolean} isAwaited Whether the answer of its owner waits for its end.
+ * @property {boolean} hasOutput Whether its owner has sent something that may tell of its rows.
+ */
+
+/**
+ * Orders the uses of one actor's connection.
+ *
+ * Invariant: a transaction has only the writes of the handler that began it. All others wait.
+ */
+export class Database {
+  counters = new Counters();
+  /** @type {Transaction | undefined} */
+  #transaction;
+  /** @type {{ handler?: Handler, isAlone: boolean, start: () => void }[]} */
+  #waiting = [];
+  #running = 0;
+  /** Whether nothing may start beside what runs. */
+  #isAlone = false;
+  /** @type {Handler | undefined} Stands for code that no handler of this actor has started. */
+  #outside;
+
+  /** @param {Gate} gate */
+  constructor(gate) {
+    this.gate = gate;
+  }
+
+  /** The connection without our wrappers. */
+  native() {
+    if (!this.gate.ctx) throw new Error(`Actor ${this.gate.actorId} has stopped.`);
+    return unwrapped.sql.call(this.gate.ctx);
+  }
+
+  /** Whether the running code is inside a transaction that it has begun with a statement. */
+  get isInTransaction() {
+    return this.#transaction?.owner === this.#caller();
+  }
+
+  /**
+   * Runs statements of the program.
+   * @param {Script} script
+   * @param {(text: string) => Promise<Native>} run
+   */
+  runScript(script, run) {
+    const handler = this.#caller();
+    const { begins, hidesChanges, dropsTriggers, counters } = script;
+    if (counters.some(({ isTotal }) => isTotal)) this.counters.ownTotal ??= 0;
+    return this.#enqueue(handler, begins || hidesChanges || dropsTriggers || counters.length > 0, async () => {
+      if (begins) handler.rollback = undefined;
+      // The rest of its transaction would be committed without the beginning.
+      if (handler.rollback) throw handler.rollback;
+      let isOpen;
+      try {
+        const result = await this.counters.run(script, run, (sql) => this.#ask(sql));
+        isOpen = script.leavesOpen;
+        return result;
+      } finally {
+        if (begins || this.#transaction) {
+          if (isOpen ?? (await this.#hasTransaction())) this.#open(handler);
+          else this.#transaction?.end();
+        }
+        if (dropsTriggers) await this.native().execute(SQL.keepSchedules);
+        if (dropsTriggers && this.gate.mayKeepMessages) await this.native().execute(SQL.keepMessages);
+      }
+    });
+  }
+
+  /**
+   * Runs something of the program for which RivetKit makes the statements.
+   * @template T
+   * @param {() => Promise<T>} work
+   */
+  run(work) {
+    const handler = this.#caller();
+    return this.#enqueue(handler, false, () => (handler.rollback ? Promise.reject(handler.rollback) : work()));
+  }
+
+  /**
+   * Runs a write of the preload.
+   * @template T
+   * @param {() => Promise<T>} write
+   */
+  runOwn(write) {
+    const { counters } = this;
+    if (counters.ownTotal === undefined) return this.#enqueue(undefined, false, write);
+    return this.#enqueue(undefined, true, async () => {
+      const before = await this.#ask("SELECT total_changes()");
+      const result = await write();
+      counters.ownTotal = (await this.#ask("SELECT total_changes()")) - before + (counters.ownTotal ?? 0);
+      return result;
+    });
+  }
+
+  /** Notes that the running code has an output that waits. */
+  noteOutput() {
+    if (this.#transaction) this.#transaction.hasOutput ||= this.isInTransaction;
+  }
+
+  /**
+   * Waits until the statements of a handler that has returned are committed, or throws. Work that
+   * it has left running may still end its transaction.
+   * @param {Handler} handler
+   */
+  async finish(handler) {
+    await handler.statements;
+    if (this.#transaction?.owner === handler) {
+      this.#transaction.isAwaited = true;
+      await this.#transaction.ended;
+    }
+    if (handler.rollback) throw errorForCaller("transaction_left_open", handler.rollback.message);
+  }
+
+  /**
+   * Rolls back what a handler that has thrown leaves open.
+   * @param {Handler} handler
+   */
+  async abort(handler) {
+    await handler.statements;
+    if (this.#transaction?.owner === handler) await this.#rollBack(this.#transaction, "its handler has thrown");
+  }
+
+  /** The actor has stopped. What waits gets its error from RivetKit. */
+  close() {
+    if (!this.#transaction) return;
+    this.gate.fail("it has stopped inside an SQL transaction");
+    for (const { handler } of this.#waiting) if (handler) handler.rollback = this.gate.failure;
+    this.#transaction.end();
+    this.#startWaiting();
+  }
+
+  #caller() {
+    const handler = handlers.getStore();
+    if (handler?.gate === this.gate) return handler;
+    return (this.#outside ??= Object.assign(new Handler(this.gate, false), { isLasting: true }));
+  }
+
+  /** @param {string} sql */
+  async #ask(sql) {
+    return Number((await this.native().execute(sql)).rows[0][0]);
+  }
+
+  /**
+   * Asks SQLite, because `RELEASE` and an error may or may not end a transaction. Inside one, this
+   * setting cannot be changed. A trial `BEGIN` would put an error into the log.
+   */
+  async #hasTransaction() {
+    try {
+      const pragma = "PRAGMA foreign_keys";
+      const before = await this.#ask(pragma);
+      const { rows } = await this.native().exec(`${pragma} = ${1 - before}; ${pragma}; ${pragma} = ${before}`);
+      return Number(rows[0][0]) === before;
+    } catch {
+      return this.gate.ctx !== undefined;
+    }
+  }
+
+  /** @param {Handler} owner */
+  #open(owner) {
+    if (this.#transaction) return;
+    const timer = setInterval(() => this.#checkIdle(), 1000);
+    let end = () => {};
+    const ended = new Promise((resolve) => {
+      end = () => {
+        clearInterval(timer);
+        owner.transactions--;
+        resolve((this.#transaction = undefined));
+      };
+    });
+    owner.transactions++;
+    this.#transaction = { owner, ended, end, idleSeconds: 0, isAwaited: false, hasOutput: false };
+    void this.gate.track(ended);
+  }
+
+  #checkIdle() {
+    const transaction = this.#transaction;
+    if (!transaction || this.#running > 0) return;
+    if (!transaction.isAwaited && !this.gate.isHolding && this.#waiting.length === 0) return;
+    const limit = transaction.owner.isRunning ? IDLE_TRANSACTION_S : LEFT_TRANSACTION_S;
+    if (++transaction.idleSeconds <= limit) return;
+    const reason = `it had no statement for ${limit} s while other work waited`;
+    // Its owner may have taken later writes for committed.
+    if (transaction.hasOutput || transaction.owner.isLasting) this.gate.fail("it has left an SQL transaction open");
+    void this.#rollBack(transaction, reason);
+  }
+
+  /**
+   * @param {Transaction} transaction
+   * @param {string} reason
+   */
+  #rollBack(transaction, reason) {
+    return this.#enqueue(transaction.owner, true, async () => {
+      if (this.#transaction !== transaction) return;
+      const message =
+        `An open SQL transaction was rolled back, because ${reason}. ` +
+        "End it in the handler that begins it, or use c.db.transaction().";
+      transaction.owner.rollback = new Error(message);
+      this.gate.report(message);
+      await this.native().execute("ROLLBACK").catch((/** @type {unknown} */ error) => {
+        this.gate.fail(`its SQL transaction could not be rolled back (${error})`);
+      });
+      this.#transaction?.end();
+    });
+  }
+
+  /**
+   * @template T
+   * @param {Handler | undefined} handler
+   * @param {boolean} isAlone
+   * @param {() => Promise<T>} work
+   * @returns {Promise<T>}
+   */
+  #enqueue(handler, isAlone, work) {
+    const result = new Promise((resolve, reject) => {
+      const start = async () => {
+        try {
+          resolve(await work());
+        } catch (error) {
+          reject(error);
+        }
+        this.#running--;
+        this.#startWaiting();
+      };
+      this.#waiting.push({ handler, isAlone, start });
+    });
+    if (handler) handler.statements = Promise.allSettled([handler.statements, result]).then(() => {});
+    this.#startWaiting();
+    return result;
+  }
+
+  #startWaiting() {
+    while (this.#running < STATEMENTS_AT_ONCE) {
+      const transaction = this.#transaction;
+      const at = transaction ? this.#waiting.findIndex(({ handler }) => handler === transaction.owner) : 0;
+      const next = this.#waiting[at];
+      if (!next || (this.#running > 0 && (this.#isAlone || next.isAlone))) return;
+      this.#waiting.splice(at, 1);
+      // Any statement may end a transaction by its error.
+      this.#isAlone = next.isAlone || transaction !== undefined;
+      if (transaction) transaction.idleSeconds = 0;
+      this.#running++;
+      next.start();
+    }
+  }
+}

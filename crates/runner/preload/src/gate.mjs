@@ -1,0 +1,386 @@
+// Holds the output of an actor, and saves the changes that it waits for.
+
+import { Buffer } from "node:buffer";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { Database } from "./database.mjs";
+import { SQL } from "./own-sql.mjs";
+import { Snapshot } from "./snapshot.mjs";
+import { features } from "./versions.mjs";
+import { unwrapped } from "./wrap.mjs";
+/** @import { Handler } from "./handler.mjs" */
+/** @import { Native } from "./wrap.mjs" */
+
+/** What one actor may have waiting. An actor that sends more is stopped. */
+const HELD_BYTES_MAX = 64 * 1024 * 1024;
+/** What a waiting output costs besides its data. */
+export const OUTPUT_BYTES = 256;
+
+/** A save is asked for again after this time, because RivetKit can miss a wake-up. */
+const REMINDER_MS = 1000;
+
+/** An actor is stopped after this many saves in a row have committed nothing. */
+const SAVE_ATTEMPTS = 3;
+/** Outputs of an actor whose state has more values than this share one search for changes. */
+const SMALL_STATE = 1024;
+
+/** Stands for a state that is being encoded. No encoded state equals it. */
+const UNKNOWN_STATE = Uint8Array.of(0xff);
+
+/** Holds the output of one generation of one actor. */
+export class Gate {
+  /** @type {"starting" | "running" | "destroying" | "ended"} */
+  phase = "running";
+  /** Counts the changes of state. The first `saved` of them are committed. */
+  changes = 0;
+  saved = 0;
+  /** Whether a save is needed for something that is not in the state, such as a connection. */
+  mustSave = false;
+  /** @type {Error | undefined} Why nothing may leave any more. */
+  failure;
+  /** @type {Promise<unknown> | undefined} The trigger that keeps received queue messages. */
+  keepsMessages;
+  mayKeepMessages = false;
+  /** @type {(() => Promise<Native>) | undefined} Encodes the state. */
+  serialize;
+  /** @type {Set<Handler>} The handlers that run. */
+  handlers = new Set();
+  /** The number of running steps that take or delete receipts. */
+  receiptSteps = 0;
+  /** @type {string[]} Receipts that wait for their deletion. */
+  forgotten = [];
+  /** @type {Promise<void> | undefined} */
+  lastForget;
+  /** @type {Promise<void> | undefined} */
+  nextForget;
+  /** A transaction that includes the state saves it without our encoder. */
+  usesStateTransactions = false;
+  /** The number of running saves of a workflow. Each commits the state together with its history. */
+  workflowSaves = 0;
+  /** The state when its changes were last counted. */
+  snapshot = new Snapshot();
+  /** @type {Database} */
+  database = new Database(this);
+
+  /** @type {Set<Promise<unknown>>} Writes to KV, schedules and queues that have not ended. */
+  #writes = new Set();
+  /** @type {{ release: () => void, refuse: (error: Error) => void }[]} */
+  #held = [];
+  #heldBytes = 0;
+  /** @type {{ changes: number, state?: Uint8Array }[]} What the last two saves were given. */
+  #encodings = [];
+  #draining = false;
+  #savesAlone = false;
+  /** Ends the wait for the current save. */
+  #interrupt = () => {};
+  /** @type {Promise<unknown> | undefined} */
+  #ownSave;
+  /** @type {Uint8Array | undefined} The state in RivetKit's last save, until it is committed. */
+  #foreignState;
+  /** @type {Promise<unknown> | undefined} */
+  #lastMark;
+  /** @type {Promise<unknown> | undefined} */
+  #nextMark;
+
+  /**
+   * @param {Native} ctx
+   * @param {Native} memory What RivetKit's JavaScript keeps for this generation.
+   */
+  constructor(ctx, memory) {
+    this.ctx = ctx;
+    this.memory = memory;
+    this.actorId = ctx.actorId();
+  }
+
+  /** Whether an output of this size may leave at once. */
+  isOpen(bytes = 0) {
+    const idle = !this.#draining && this.#writes.size === 0 && !this.failure && !this.mustSave;
+    if (!idle || this.saved < this.changes || this.mayHaveUncountedChange) return false;
+    return this.snapshot.size <= SMALL_STATE + bytes && !this.findChange();
+  }
+
+  get isHolding() {
+    return this.#draining;
+  }
+
+  /** Counts a change if the state differs from its snapshot, and returns whether it does. */
+  findChange() {
+    const differs = this.snapshot.update(this.memory.persistState?.state);
+    if (differs) this.changes++;
+    return differs;
+  }
+
+  /** Whether the state may have a change for which RivetKit has not yet asked for a save. */
+  get mayHaveUncountedChange() {
+    const state = this.memory.persistState;
+    return !features.flagSeen || state?.saveScheduled || state?.stateTransactionSaveDeferred;
+  }
+
+  /**
+   * Calls `send` after all that is held already, when the changes made so far are committed.
+   * Later outputs do not wait for its result, so a stream with a slow reader stalls nobody else.
+   * @template T
+   * @param {() => T} send
+   * @returns {Promise<Awaited<T>>}
+   */
+  hold(send, bytes = 0) {
+    return new Promise((resolve, refuse) => {
+      this.#heldBytes += bytes + OUTPUT_BYTES;
+      if (this.#heldBytes > HELD_BYTES_MAX) {
+        this.fail(`more than ${HELD_BYTES_MAX >> 20} MiB of its output waited for a save`);
+      }
+      if (this.failure) return refuse(this.failure);
+      const release = () => {
+        this.#heldBytes -= bytes + OUTPUT_BYTES;
+        try {
+          resolve(/** @type {Awaited<T>} */ (send()));
+        } catch (error) {
+          refuse(error);
+        }
+      };
+      this.#held.push({ release, refuse });
+      this.database.noteOutput();
+      if (!this.#draining) void this.#drain();
+    });
+  }
+
+  /**
+   * Makes later outputs wait for a write, also if the actor does not await it.
+   * @template T
+   * @param {Promise<T>} write
+   */
+  track(write) {
+    // A write may fail for its arguments, or because the database is lost. A save tells which.
+    /** @type {Promise<unknown>} */
+    const ended = write.catch(() => (this.mustSave = true)).then(() => this.#writes.delete(ended));
+    this.#writes.add(ended);
+    return write;
+  }
+
+  /**
+   * Encodes the state for a save, and notes which changes that covers.
+   * @param {() => Promise<Native>} serialize It reads the state before it returns.
+   * @param {boolean} isOwn Whether this gate makes the save, and not RivetKit.
+   */
+  async encode(serialize, isOwn) {
+    this.findChange();
+    const [encoding, changes] = [serialize(), this.changes];
+    const wasSaving = this.#isRivetKitSaving();
+    if (!isOwn) this.#foreignState = UNKNOWN_STATE;
+    const { state, ...connections } = await encoding;
+    this.#encodings = [...this.#encodings.slice(-1), { changes, state }];
+    if (isOwn) return encoding;
+    // The end of a save that changes nothing cannot be seen, so it must not write the state.
+    const isIdle = !this.#ownSave && state && this.phase === "running" && this.ctx?.state().equals(state);
+    this.#foreignState = isIdle && !wasSaving ? undefined : state;
+    return this.#foreignState || !state ? encoding : connections;
+  }
+
+  /**
+   * Answers RivetKit when it wants to save. RivetKit 3.0.0 hangs for a minute if a schedule becomes
+   * due during its save. So this gate saves instead where it may, and leaves nothing to write.
+   * @param {() => Promise<Native>} serialize
+   */
+  async answerSave(serialize) {
+    const mayTakeOver = () => this.phase === "running" && this.workflowSaves === 0 && this.#maySave();
+    while (this.#ownSave && mayTakeOver()) await this.#ownSave.catch(() => {});
+    if (!mayTakeOver()) return this.encode(serialize, false);
+    await this.#saveDirectly(async () => {
+      const { state, ...connections } = await this.encode(serialize, true);
+      return state && this.ctx?.state().equals(state) ? connections : { state, ...connections };
+    });
+    return { connHibernation: [], connHibernationRemoved: [] };
+  }
+
+  /** Makes a commit that begins after this call. Calls at the same time share one. */
+  mark() {
+    const begin = () => {
+      this.#nextMark = undefined;
+      return (this.#lastMark = this.execute(SQL.mark));
+    };
+    return (this.#nextMark ??= Promise.resolve(this.#lastMark).then(begin, begin));
+  }
+
+  /**
+   * @param {string} sql
+   * @param {string[]} texts
+   * @param {boolean} joins Whether it is a part of the caller's open transaction.
+   */
+  async execute(sql, texts = [], joins = false) {
+    const values = texts.map((textValue) => ({ kind: "text", textValue }));
+    const write = () => this.database.native().execute(sql, values);
+    await (joins ? this.database.run(write) : this.database.runOwn(write));
+  }
+
+  /** From here on RivetKit may save too, so our save must have ended. */
+  async finishStart() {
+    if (this.phase === "starting") this.phase = "running";
+    await this.#ownSave;
+  }
+
+  /** From here on only RivetKit saves, so that an older state never follows a newer one. */
+  async beginStateTransaction() {
+    this.usesStateTransactions = true;
+    await this.#ownSave?.catch(() => {});
+  }
+
+  /** RivetKit does not save an actor that it destroys, so no output waits for that. */
+  beginDestroy() {
+    this.phase = "destroying";
+    this.#interrupt();
+  }
+
+  /** RivetKit saves no more, but the actor may live on. So outputs still need their commits. */
+  takeOverSaves() {
+    this.#savesAlone = true;
+    this.#interrupt();
+  }
+
+  /** Drops the native context, which would otherwise keep this gate and itself alive. */
+  end() {
+    if (this.phase !== "destroying") this.phase = "ended";
+    this.findChange();
+    this.#countCommitted();
+    this.ctx = this.serialize = undefined;
+    this.memory = {};
+    this.snapshot = new Snapshot();
+    this.database.close();
+    this.#interrupt();
+  }
+
+  /**
+   * Logs an error that has no caller to go to.
+   * @param {unknown} error
+   */
+  report = (error) => {
+    if (error !== this.failure) console.error(`clinch: actor ${this.actorId}:`, error);
+  };
+
+  /** Releases what is held in batches, with at most one save for each. */
+  async #drain() {
+    this.#draining = true;
+    try {
+      while (this.#held.length > 0) {
+        // Lets the running code add its other outputs to the batch.
+        await undefined;
+        const size = this.#held.length;
+        if (this.#writes.size > 0) await Promise.all(this.#writes);
+        if (this.mayHaveUncountedChange) await this.#awaitCount();
+        this.findChange();
+        // The state must not be saved apart from a transaction that includes it.
+        if (this.saved < this.changes) await this.memory.persistState?.stateTransactionTail;
+        await this.#save();
+        for (const output of this.#held.splice(0, size)) output.release();
+      }
+    } catch (error) {
+      this.fail(`its state could not be saved (${error})`);
+    }
+    this.#draining = false;
+  }
+
+  /** Waits until RivetKit has asked for a save of the changes so far. */
+  async #awaitCount() {
+    await nextTurn();
+    // A transaction that includes the state puts that off until its end.
+    const state = this.memory.persistState;
+    if (!state?.stateTransactionSaveDeferred) return;
+    await state.stateTransactionTail;
+    await nextTurn();
+  }
+
+  /** Commits the changes so far, or throws. */
+  async #save() {
+    const changes = this.changes;
+    if (this.mustSave) {
+      this.mustSave = false;
+      await this.#attemptSave(false);
+      if (this.#savesAlone) await this.#attemptSave(true);
+      // A refused commit closes the database.
+      if ((this.ctx || this.#savesAlone) && this.phase !== "destroying") await this.execute("SELECT 1");
+    }
+    for (let attempts = 0; this.phase !== "destroying"; attempts++) {
+      this.#countCommitted();
+      if (this.saved >= changes) return;
+      if (!this.ctx) throw new Error("the actor has stopped");
+      if (attempts === SAVE_ATTEMPTS) throw new Error("no commit succeeded");
+      if (attempts > 0) await Promise.all(this.#writes);
+      await this.#attemptSave(attempts === 0);
+    }
+  }
+
+  /** RivetKit also reports a save as done after its commit failed. Only its copy tells. */
+  #countCommitted() {
+    const unproven = this.#encodings.filter(({ changes }) => changes > this.saved);
+    if (unproven.length === 0 || !this.ctx) return;
+    const committed = this.ctx.state();
+    const proven = unproven.findLast(({ state }) => !state || committed.equals(state));
+    this.saved = proven?.changes ?? this.saved;
+    this.#encodings = unproven.filter(({ changes }) => changes > this.saved);
+  }
+
+  #isRivetKitSaving() {
+    if (this.#foreignState && this.ctx?.state().equals(this.#foreignState)) this.#foreignState = undefined;
+    return this.#foreignState !== undefined;
+  }
+
+  /** A save by this gate is unsafe if one of RivetKit could then overwrite it with an older state. */
+  #maySave() {
+    return !this.usesStateTransactions && !this.#isRivetKitSaving();
+  }
+
+  /**
+   * RivetKit serves no request for a save until the actor has started, so then this gate must save.
+   * @param {boolean} prefersOwn
+   */
+  async #attemptSave(prefersOwn) {
+    while (this.#ownSave) await this.#ownSave.catch(() => {});
+    if (!this.ctx || this.phase === "destroying") return undefined;
+    const isOwn = ((prefersOwn || this.#savesAlone) && this.#maySave()) || this.phase === "starting";
+    if (this.#savesAlone && !isOwn) throw new Error("the actor is stopping");
+    return this.serialize && isOwn ? this.#saveDirectly(this.serialize) : this.#requestSave(this.ctx);
+  }
+
+  /** @param {Native} ctx */
+  async #requestSave(ctx) {
+    /** @type {NodeJS.Timeout | undefined} */
+    let reminder;
+    await new Promise((resolve, reject) => {
+      const ask = () => unwrapped.requestSaveAndWait.call(ctx, { immediate: true }).then(resolve, reject);
+      this.#interrupt = () => resolve(undefined);
+      reminder = setTimeout(ask, REMINDER_MS).unref();
+      ask();
+    }).finally(() => clearTimeout(reminder));
+  }
+
+  /**
+   * The caller makes sure that no other save of this gate runs.
+   * @param {() => Promise<Native>} serialize
+   */
+  #saveDirectly(serialize) {
+    const { ctx } = this;
+    const save = async () => {
+      const { state, ...connections } = await serialize();
+      await ctx.saveState({ ...connections, state: state && Buffer.from(state) });
+    };
+    return (this.#ownSave = this.database.runOwn(save).finally(() => {
+      this.#ownSave = undefined;
+      // A save of RivetKit has begun meanwhile, and may have been committed first.
+      if (this.#foreignState) this.ctx?.requestSave({ immediate: false });
+    }));
+  }
+
+  /**
+   * Closes the gate for good, and lets the actor start again from what is committed.
+   * @param {string} reason
+   */
+  fail(reason) {
+    if (this.failure) return;
+    this.failure = new Error(`The output of actor ${this.actorId} is dropped: ${reason}.`);
+    console.error(`clinch: ${this.failure.message}`);
+    for (const output of this.#held.splice(0)) output.refuse(this.failure);
+    try {
+      if (this.ctx) unwrapped.sleep.call(this.ctx);
+    } catch {
+      // It is stopping already.
+    }
+  }
+}

@@ -1,0 +1,92 @@
+// Makes a RivetKit process durable. Load it first: `node --import ./durable.mjs server.mjs`.
+//
+// Invariant: what an actor sends leaves in order, and only after the changes that the actor had
+// made by then are committed. Once a save has failed, nothing that the actor sends leaves.
+//
+// RivetKit's JavaScript does everything through one native module. The preload wraps that module
+// when it is loaded, and gives each running actor a `Gate`. It is also loaded from a `data:` URL
+// and into processes without RivetKit, so it imports only `node:` modules.
+//
+// `cargo xtask preload` joins these modules into `../durable.mjs`. xtask/src/preload.rs has the rules for them.
+
+import Module from "node:module";
+import process from "node:process";
+import { wrapCallbacks } from "./callbacks.mjs";
+import { wrapChanges } from "./changes.mjs";
+import { wrapOutputs } from "./outputs.mjs";
+import { wrapOwnership } from "./ownership.mjs";
+import { wrapReceipts } from "./receipts.mjs";
+import { clientSocketClass, wrapClientSocket, wrapFetch } from "./requests.mjs";
+import { ignoreStartEngine, noteGracePeriod, wrapServing } from "./serving.mjs";
+import { wrapStatements, wrapTransactions } from "./statements.mjs";
+import { checkNeeds, features, warnOfPlainRunner } from "./versions.mjs";
+import { unwrapped, words, wrap } from "./wrap.mjs";
+/** @import { Native } from "./wrap.mjs" */
+
+/** The actor name that tells the engine that this runner is durable. */
+const ANNOUNCEMENT = "clinch.durable";
+
+/** @param {Native} native */
+function wrapRegistry(native) {
+  const { CoreRegistry, NapiActorFactory } = native;
+  native.NapiActorFactory = new Proxy(NapiActorFactory, {
+    construct(_, [callbacks, config]) {
+      const graceMs = config?.sleepGracePeriodMs ?? 0;
+      noteGracePeriod(graceMs);
+      return new NapiActorFactory(wrapCallbacks(callbacks, graceMs), config);
+    },
+  });
+  const register = CoreRegistry.prototype.register;
+  const announced = new WeakSet();
+  wrap(CoreRegistry, "register", (registry, call) => {
+    call();
+    if (announced.has(registry)) return;
+    announced.add(registry);
+    register.call(registry, ANNOUNCEMENT, new NapiActorFactory({ actions: {} }, {}));
+  });
+}
+
+/**
+ * @param {Native} native
+ * @param {string} file
+ */
+function wrapNative(native, file) {
+  checkNeeds(native);
+  Object.assign(features, { queues: Boolean(native.Queue), streams: Boolean(native.HttpResponseBodyStream) });
+  for (const name of words("requestSaveAndWait sleep sql")) unwrapped[name] = native.ActorContext.prototype[name];
+  // A later wrapper of a method runs around an earlier one.
+  wrapOwnership(native);
+  wrapStatements(native);
+  wrapTransactions(native);
+  wrapReceipts(native);
+  wrapChanges(native);
+  wrapOutputs(native);
+  wrapRegistry(native);
+  wrapServing(native);
+  const Socket = clientSocketClass(file);
+  if (Socket) wrapClientSocket(Socket);
+}
+
+function install() {
+  const installed = Symbol.for(ANNOUNCEMENT);
+  if (installed in process) return;
+  Object.defineProperty(process, installed, { value: true });
+  // Now, because libraries keep the `fetch` that they find. Outside an actor it does not wait.
+  wrapFetch();
+  warnOfPlainRunner();
+  // Only `clinch dev`, `up` and `test` set it.
+  if (process.env.CLINCH_IS_LOCAL) ignoreStartEngine();
+  // Deno's `require` does not call `process.dlopen`.
+  const [loaders, name] = "Deno" in globalThis ? [Reflect.get(Module, "_extensions"), ".node"] : [process, "dlopen"];
+  loaders[name] = new Proxy(loaders[name], {
+    apply(load, self, args) {
+      Reflect.apply(load, self, args);
+      const [{ exports }, file] = args;
+      if (exports?.NapiActorFactory || /rivetkit-napi[^/\\]*\.node$/.test(file)) {
+        wrapNative(exports, file);
+      }
+    },
+  });
+}
+
+install();

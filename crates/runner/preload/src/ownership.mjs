@@ -1,0 +1,64 @@
+// Finds the gate of the actor to which a native object or a listener belongs.
+
+import { Gate } from "./gate.mjs";
+import { Handler, handlers } from "./handler.mjs";
+import { wrap } from "./wrap.mjs";
+/** @import { Native } from "./wrap.mjs" */
+
+/** The property of a native object that names the gate of its actor. */
+export const GATE = Symbol("gate");
+
+/** @type {WeakMap<object, Gate>} The gates, by the memory of their generation. */
+const gates = new WeakMap();
+
+/**
+ * Each callback gets a new context object, but all contexts of a generation share one memory.
+ * @param {Native} ctx
+ * @returns {Gate}
+ */
+export function gateOf(ctx, isStart = false) {
+  if (ctx[GATE] && !isStart) return ctx[GATE];
+  const memory = ctx.runtimeState();
+  let gate = gates.get(memory);
+  if (!gate || (isStart && gate.phase !== "starting")) {
+    gate = new Gate(ctx, memory);
+    gates.set(memory, gate);
+  }
+  if (isStart) gate.phase = "starting";
+  return (ctx[GATE] = gate);
+}
+
+/**
+ * @param {Native} handle
+ * @param {Gate} gate
+ */
+export function adopt(handle, gate) {
+  if (handle) handle[GATE] = gate;
+  return handle;
+}
+
+/**
+ * Keeps track of which actor each native object and each listener belongs to.
+ * @param {Native} native
+ */
+export function wrapOwnership({ ActorContext, WebSocket }) {
+  wrap(ActorContext, "kv queue schedule sql", (ctx, call) => adopt(call(), gateOf(ctx)));
+  wrap(ActorContext, "conns", (ctx, call) => {
+    const conns = call();
+    for (const conn of conns) adopt(conn, gateOf(ctx));
+    return conns;
+  });
+  wrap(ActorContext, "clearRuntimeState", (ctx, call) => {
+    const gate = gateOf(ctx);
+    call();
+    gate.end();
+    gates.set(ctx.runtimeState(), gate);
+  });
+  wrap(WebSocket, "setEventCallback", (socket, call, args) => {
+    const [listener] = args;
+    const gate = socket[GATE];
+    if (!gate) return call();
+    args[0] = (/** @type {unknown[]} */ ...event) => handlers.run(new Handler(gate, false), listener, ...event);
+    return call();
+  });
+}

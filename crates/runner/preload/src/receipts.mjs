@@ -1,0 +1,186 @@
+// Runs a schedule or a queue message again if its runner dies before the effect is saved.
+//
+// RivetKit deletes a due schedule or a received queue message, commits, and then hands it to the
+// actor. A trigger copies the row in that same commit. The copy is a receipt: it is deleted when
+// the effect is saved, and a start puts back what is left. Triggers are temporary, and receipts are
+// rows of RivetKit's own table of settings, so the schema stays as it is.
+
+import { setTimeout as delay } from "node:timers/promises";
+import { handlers } from "./handler.mjs";
+import { MESSAGE, SCHEDULE, SQL } from "./own-sql.mjs";
+import { GATE, adopt, gateOf } from "./ownership.mjs";
+import { features } from "./versions.mjs";
+import { wrap } from "./wrap.mjs";
+/** @import { Gate } from "./gate.mjs" */
+/** @import { Handler } from "./handler.mjs" */
+/** @import { Native } from "./wrap.mjs" */
+
+/** A stop waits for running schedules and messages until this much of the grace period is left. */
+const LAST_SAVE_MS = 5000;
+const SETTLE_MIN_MS = 10_000;
+
+/**
+ * Puts back what the last generation took and did not finish. Without that, nothing is committed.
+ * @param {Gate} gate
+ * @param {string[]} actions
+ */
+export function restoreReceipts(gate, actions) {
+  const names = { kind: "text", textValue: JSON.stringify(actions) };
+  return gate.database.runOwn(() =>
+    gate.database.native().executeBatch([
+      { sql: SQL.restoreSchedules, params: [names] },
+      { sql: SQL.forgetSchedules },
+      ...(features.queues ? [{ sql: SQL.restoreMessages }, { sql: SQL.forgetMessages }] : []),
+      { sql: SQL.keepSchedules },
+    ]),
+  );
+}
+
+/**
+ * @param {Gate} gate
+ * @param {string[]} receipts
+ */
+function forget(gate, receipts) {
+  gate.forgotten.push(...receipts);
+  // Those that come during one commit share the next.
+  const begin = () => {
+    gate.nextForget = undefined;
+    return (gate.lastForget = gate.execute(SQL.forget, [JSON.stringify(gate.forgotten.splice(0))]));
+  };
+  return (gate.nextForget ??= Promise.resolve(gate.lastForget).then(begin, begin));
+}
+
+/**
+ * Deletes receipts that the running code has just made, in its transaction if it has one.
+ * @param {Gate} gate
+ * @param {string[]} receipts
+ */
+function discard(gate, receipts) {
+  if (!gate.database.isInTransaction) return forget(gate, receipts);
+  return gate.execute(SQL.forget, [JSON.stringify(receipts)], true);
+}
+
+/**
+ * Deletes receipts when the changes so far are saved. If that fails, their work runs again.
+ * @param {Gate} gate
+ * @param {string[]} receipts
+ */
+export async function settle(gate, receipts) {
+  if (gate.phase === "destroying" || gate.phase === "ended") return;
+  // An actor may stop before that is done, which is no error.
+  const report = (/** @type {unknown} */ error) => gate.ctx && gate.report(error);
+  const settled = gate.hold(() => forget(gate, receipts)).catch(report);
+  try {
+    gate.ctx.waitUntil(settled.then(() => null));
+  } catch {
+    // The actor is about to stop, and waits for nothing new.
+  }
+  await withReceipts(gate, settled);
+}
+
+/**
+ * @template T
+ * @param {Gate} gate
+ * @param {Promise<T>} step
+ */
+function withReceipts(gate, step) {
+  gate.receiptSteps++;
+  return step.finally(() => gate.receiptSteps--);
+}
+
+/**
+ * After `onSleep` no receipt can be deleted, and its work would run again. So that hook waits.
+ * @param {Gate} gate
+ * @param {number} graceMs
+ */
+export async function untilSettled(gate, graceMs) {
+  const deadline = Date.now() + Math.max(SETTLE_MIN_MS, graceMs - LAST_SAVE_MS);
+  const isBusy = () => gate.receiptSteps > 0 || [...gate.handlers].some((one) => one.receipts.length > 0);
+  while (isBusy() && Date.now() < deadline) await delay(5);
+}
+
+/**
+ * Receives queue messages. A handler that asks for more has finished those before.
+ * @param {Gate} gate
+ * @param {boolean} completable Such a message stays in the queue, and needs no receipt.
+ * @param {() => Promise<Native>} take
+ */
+async function receive(gate, completable, take) {
+  const current = handlers.getStore();
+  const handler = current?.gate === gate ? current : undefined;
+  const finished = handler?.transactions === 0 ? takeMessageReceipts(handler) : [];
+  if (finished.length > 0) await settle(gate, finished);
+  if (!completable && gate.ctx) await keepMessages(gate);
+
+  const result = await withReceipts(gate, take());
+  const messages = [result].flat().map((message) => adopt(message, gate));
+  if (completable || messages.length === 0) return result;
+  const receipts = messages.map((message) => MESSAGE + message.id());
+  // For a timer or a listener, nothing says when its work is done.
+  if (handler?.isRunning) handler.receipts.push(...receipts);
+  else await discard(gate, receipts);
+  return result;
+}
+
+/** @param {Gate} gate */
+function keepMessages(gate) {
+  gate.mayKeepMessages = true;
+  // A roll-back would drop the trigger again.
+  if (gate.database.isInTransaction) return gate.execute(SQL.keepMessages, [], true);
+  return (gate.keepsMessages ??= gate.execute(SQL.keepMessages).catch((error) => {
+    gate.keepsMessages = undefined;
+    throw error;
+  }));
+}
+
+/** @param {Handler} handler */
+function takeMessageReceipts(handler) {
+  const all = handler.receipts;
+  handler.receipts = all.filter((receipt) => !receipt.startsWith(MESSAGE));
+  return all.filter((receipt) => receipt.startsWith(MESSAGE));
+}
+
+/**
+ * Completes a queue message when the changes so far are saved.
+ * @param {Gate} gate
+ * @param {bigint} id
+ * @param {() => Promise<unknown>} complete
+ */
+function completeMessage(gate, id, complete) {
+  const remove = async () => {
+    const result = await gate.database.runOwn(complete);
+    if (gate.mayKeepMessages) await forget(gate, [MESSAGE + id]);
+    return result;
+  };
+  return gate.hold(() => gate.track(remove()));
+}
+
+/** @param {Native} native */
+export function wrapReceipts({ ActorContext, Queue, QueueMessage, Schedule }) {
+  wrap(Queue, "nextBatch", (queue, call, [options]) =>
+    receive(queue[GATE], options?.completable, call),
+  );
+  wrap(Queue, "waitForNames", (queue, call, [, options]) =>
+    receive(queue[GATE], options?.completable, call),
+  );
+  wrap(Queue, "completePersisted", (queue, call, [id]) => completeMessage(queue[GATE], id, call));
+  wrap(QueueMessage, "complete", (message, call) =>
+    message[GATE] ? completeMessage(message[GATE], message.id(), call) : call(),
+  );
+  wrap(Queue, "reset", async (queue, call) => {
+    await call();
+    await queue[GATE].execute(SQL.forgetMessages, [], queue[GATE].database.isInTransaction);
+  });
+  wrap(Schedule, "cancel", async (schedule, call, [id]) => {
+    const wasWaiting = await call();
+    if (wasWaiting) await discard(schedule[GATE], [SCHEDULE + id]);
+    return wasWaiting;
+  });
+  // A workflow commits the messages that it has received with its history.
+  wrap(ActorContext, "saveStateAndWorkflowBatch", async (ctx, call) => {
+    const handler = handlers.getStore();
+    const recorded = handler?.gate === gateOf(ctx) ? takeMessageReceipts(handler) : [];
+    await call();
+    if (recorded.length > 0) await forget(gateOf(ctx), recorded);
+  });
+}
