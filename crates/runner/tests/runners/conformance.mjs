@@ -81,6 +81,10 @@ async function runCases(cluster, { rivetkit, cases = rivetkit, quirks = [], impo
 
 const score = new Score();
 for (const runner of RUNNERS.filter(({ name }) => new RegExp(opt.runner).test(name))) {
+	if (!runner.inGate && !opt.all && !opt.runner) {
+		console.log(`SKIP runner ${runner.name}: a soak, which runs with --all`);
+		continue;
+	}
 	const dir = resolve(join(opt.dir, runner.name.replaceAll(" ", "-")));
 	const cluster = new Cluster({ clinch: resolve(opt.clinch), dir, port: Number(opt.port) });
 	await score.run(`runner ${runner.name}: TypeScript answers, and no runner crashes`, async () => {

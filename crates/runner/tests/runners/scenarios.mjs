@@ -85,6 +85,16 @@ class Scenario {
 	}
 }
 
+/** These run only with --all or --filter: most scenarios of other versions and runtimes than RivetKit 3.0.0 on Node.js. */
+const SOAK = [
+	/^import-2/,
+	/^old-serverless/,
+	/^(moves|find|inspect|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
+	/^upgrades › they go from/,
+	/^(engine|worker) › .*(kill|split|endless)/,
+];
+const isLeftOut = (name) => !opt.all && !opt.filter && SOAK.some((pattern) => pattern.test(name));
+
 function chosen(group) {
 	const all = Object.entries(group.scenarios).map(([name, body]) => ({ name: `${group.name} › ${name}`, body }));
 	return all.filter(({ name }) => new RegExp(opt.filter, "i").test(name));
@@ -94,6 +104,10 @@ function chosen(group) {
 async function runGroup(group, job) {
 	let cluster;
 	for (const [index, { name, body }] of chosen(group).entries()) {
+		if (isLeftOut(name)) {
+			console.log(`SKIP ${name}: a soak, which runs with --all`);
+			continue;
+		}
 		const hasPassed = await score.run(name, async () => {
 			if (!cluster) {
 				const dir = resolve(join(opt.dir, `${group.name}-${index}`));

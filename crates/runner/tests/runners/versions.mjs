@@ -2,6 +2,7 @@
 //
 //   cases       the client version whose cases it gets, if they know none of its own
 //   quirks      defects of the runner itself, which it has with any engine; the cases tolerate them. Those of Rivet's engines are not here.
+//   inGate      it also runs without --all or --runner
 //   isOld       in its serverless mode, an ordinary runner connects
 //   impossible  patterns of cases that the runner cannot pass with any engine
 
@@ -44,19 +45,19 @@ const V2_0 = {
 };
 
 export const RUNNERS = [
-	{ name: "3.0.0 durable", ...V3_0, isDurable: true, isWhole: true },
-	{ name: "3.0.0 plain", ...V3_0, isPlain: true },
+	{ name: "3.0.0 durable", ...V3_0, isDurable: true, isWhole: true, inGate: true },
+	{ name: "3.0.0 plain", ...V3_0, isPlain: true, inGate: true },
 	{ name: "2.3.19 durable", ...V2_3, isDurable: true },
 	{ name: "2.3.19 plain", ...V2_3, isPlain: true },
-	{ name: "2.3.19 serverless", ...V2_3, isDurable: true, isServerless: true },
+	{ name: "2.3.19 serverless", ...V2_3, isDurable: true, isServerless: true, inGate: true },
 	{ name: "3.0.0 on Bun", ...V3_0, isDurable: true, runtime: ["bun"] },
 	{ name: "3.0.0 on WebAssembly", ...V3_0, impossible: NOT_ON_WASM, isPlain: true, isWasm: true },
 	{ name: "2.3.19 on workerd", ...V2_3, impossible: NOT_ON_WASM, isPlain: true, isServerless: true, isWorker: true },
 	{ name: "2.3.11", ...V2_3, rivetkit: "2.3.11", cases: "2.3.19", isDurable: true },
-	{ name: "2.2.1", ...V2_2 },
+	{ name: "2.2.1", ...V2_2, inGate: true },
 	{ name: "2.2.1 serverless", ...V2_2, isServerless: true, isOld: true },
 	{ name: "2.1.5", ...V2_2, rivetkit: "2.1.5" },
-	{ name: "2.0.33", ...V2_0 },
+	{ name: "2.0.33", ...V2_0, inGate: true },
 ];
 
 /** Without --all, runners that are not `isWhole` get these cases: some for each kind of message between a runner and its node. */
