@@ -15,8 +15,6 @@ const rivetkit = await import(name);
 const { buildActors } = await import(`./actors/${opt.actors}.mjs`);
 
 async function webAssembly() {
-	// That runtime does not start if RivetKit finds its own engine on the disk.
-	process.env.RIVET_ENGINE_BINARY = "none";
 	const bindings = `rivetkit-wasm-${opt.rivetkit}`;
 	const initInput = readFileSync(new URL(import.meta.resolve(`${bindings}/rivetkit_wasm_bg.wasm`)));
 	return { runtime: "wasm", wasm: { bindings: await import(bindings), initInput } };

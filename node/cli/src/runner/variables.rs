@@ -77,10 +77,14 @@ pub(super) fn forbid_other_engine(command: &mut Command) {
     let idle = ["/usr/bin/true", "/bin/true"]
         .into_iter()
         .find(|path| Path::new(path).exists());
-    for name in ["RIVET_ENGINE_BINARY", "RIVET_ENGINE_BINARY_PATH"] {
-        command.env(name, idle.unwrap_or("/dev/null"));
+    let idle = idle.unwrap_or("/dev/null");
+    // The WebAssembly runtime starts only if this one names no file.
+    let given = std::env::var_os("RIVET_ENGINE_BINARY");
+    if given.is_none_or(|path| Path::new(&path).exists()) {
+        command.env("RIVET_ENGINE_BINARY", idle);
     }
     command
+        .env("RIVET_ENGINE_BINARY_PATH", idle)
         .env("RIVET_RUN_SERVICES", "0")
         .env_remove("RIVET_RUN_ENGINE");
 }

@@ -22,6 +22,12 @@ const scenarios = {
 
 	"Node.js is durable in a command that names Deno": isDurableOn(["env", "OTHER=deno", process.execPath]),
 
+	async "a program keeps a path of the engine that names no file, as WebAssembly needs"({ cluster }) {
+		const command = [cluster.clinch, "runner", "--endpoint", cluster.gateway.url, "--", "printenv", "RIVET_ENGINE_BINARY"];
+		await cluster.launch("variable", command, { RIVET_ENGINE_BINARY: "no-engine" }).exit;
+		assert.match(cluster.log("variable"), /^no-engine$/m, "the variable");
+	},
+
 	async "runners before their node wait for it, and start no other engine"({ cluster }) {
 		await cluster.stop();
 		const engine = join(cluster.dir, "engine");
