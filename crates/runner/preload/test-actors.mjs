@@ -2,7 +2,7 @@
 
 import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
-import { inspect } from "node:util";
+import { inspect, types } from "node:util";
 import { actor, queue, setup, UserError } from "rivetkit";
 import { db } from "rivetkit/db";
 import { workflow } from "rivetkit/workflow";
@@ -65,6 +65,14 @@ const requests = {
     }),
 };
 
+async function inTransaction(c, kind, body) {
+  if (kind !== "manual") return c.db.transaction(body, { experimental: { includeState: kind === "with state" } });
+  await c.db.execute("BEGIN");
+  const result = await body(c.db);
+  await c.db.execute("COMMIT");
+  return result;
+}
+
 const probe = actor({
   state: { count: 0 },
   createVars: () => ({ chunks: 0 }),
@@ -75,13 +83,11 @@ const probe = actor({
   onConnect(c, conn) {
     if (conn.params?.change) change(c);
   },
-  onBeforeActionResponse: (c, name, _, output) => (name === "changeLater" ? change(c) : output),
   onRequest: (c, request) => requests[request.url.split("/").pop()](c),
   onWebSocket(c, socket) {
     socket.addEventListener("message", ({ data }) => {
       change(c);
       if (data === "close") socket.close(1000);
-      else if (data === "fetch") outside(c).catch(() => {});
       else socket.send("changed");
     });
     socket.send("ready");
@@ -89,7 +95,6 @@ const probe = actor({
   actions: {
     read: (c) => c.state.count,
     change,
-    changeLater() {},
     chunks: (c) => c.vars.chunks,
     // Not at once, so that the answer of this action does not hide what the stream does.
     proceed: (c) => void setTimeout(c.vars.proceed, 50),
@@ -97,7 +102,6 @@ const probe = actor({
       throw new UserError(`${change(c)}`);
     },
     broadcast: (c) => c.broadcast("event", change(c)),
-    broadcastLater: (c) => void setTimeout(() => c.broadcast("event", change(c)), 50),
     broadcastMany(c, count) {
       for (let i = 0; i < count; i++) c.broadcast("event", i % 3 ? c.state.count : change(c), i);
     },
@@ -114,14 +118,13 @@ const probe = actor({
       change(c);
       for (let i = 0; i < 80; i++) c.broadcast("event", "x".repeat(1 << 20));
     },
-    sendToCaller: (c) => c.conn.send("event", change(c)),
     sendToAll: (c) => change(c) && c.conns.forEach((conn) => conn.send("event")),
     hangUp: (c) => change(c) && c.conn.disconnect("actor.done"),
     put: (c) => void c.kv.put("key", "value").catch(() => {}),
-    schedule: (c) => void c.schedule.after(600_000, "read"),
     fetchChanged: async (c) => void (change(c) && (await outside(c))),
     fetchOnly: async (c) => void (await outside(c)),
     callChanged: (c) => change(c) && callee(c).visit(),
+    destroyAndCall: (c) => (c.destroy(), callee(c).visit()),
     callOnly: (c) => callee(c).visit(),
     async connectToCallee(c) {
       c.vars.callee = callee(c).connect();
@@ -135,6 +138,20 @@ const probe = actor({
       await callee(c).visit();
       await c.db.execute("COMMIT");
     },
+    askEarly(c, kind) {
+      const answer = callee(c).visit();
+      return inTransaction(c, kind, () => answer);
+    },
+    readBack(c, kind, changesInside) {
+      change(c);
+      return inTransaction(c, kind, async (sql) => {
+        await sql.execute("CREATE TABLE IF NOT EXISTS items (n)");
+        c.broadcast("event");
+        if (changesInside) change(c);
+        return callee(c).readCaller();
+      });
+    },
+    callInTransactionAndDie: (c) => c.db.transaction(() => callee(c).visit().then(() => awaitKill(c))),
     changeInTransaction(c) {
       const slowly = async () => {
         change(c);
@@ -151,7 +168,8 @@ const probe = actor({
       await callee(c).visit();
       await awaitKill(c);
     },
-    async die(c) {
+    async die(c, hasEvent) {
+      if (hasEvent) c.broadcast("event");
       await awaitKill(c);
       return "repeated";
     },
@@ -243,11 +261,27 @@ const keeping = actor({
   options: { stateSaveInterval: 60_000 },
   onWake(c) {
     c.state.filler = c.key[0].includes("large") ? Array(5000).fill(0) : [];
-    c.state.kept = c.vars.kept = { count: c.state.kept?.count ?? 0 };
+    c.state.kept = c.vars.kept = { count: (c.state.kept ?? c.state.list?.[0])?.count ?? 0 };
   },
   actions: {
     read: (c) => c.state.kept.count,
     change: changeKept,
+    filter(c) {
+      c.state.list = [c.state.kept].filter(Boolean);
+      delete c.state.kept;
+    },
+    keepProxy(c) {
+      const { vars } = c;
+      vars.reads = 0;
+      const card = {
+        get id() {
+          if (types.isProxy(this)) vars.reads++;
+          return 1;
+        },
+      };
+      c.state.list = [...(c.state.list ?? []), card];
+    },
+    proxyReads: (c) => c.vars.reads,
     broadcast: (c) => c.broadcast("event", changeKept(c)),
   },
 });
@@ -343,6 +377,7 @@ setup({
       state: { count: 0 },
       actions: {
         read: (c) => c.state.count,
+        readCaller: (c) => c.client().probe.getOrCreate(c.key).read(),
         visit(c) {
           at(c, "callee");
           return change(c);

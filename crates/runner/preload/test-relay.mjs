@@ -3,17 +3,22 @@
 import { EventEmitter, once } from "node:events";
 import http from "node:http";
 import net from "node:net";
+import { text } from "node:stream/consumers";
 
 /** The tags of a runner's commit, and of the engine's answer to it. */
 const COMMIT = 8;
 const COMMIT_ANSWER = 7;
 
-/** Emits `commit ID` when a commit of that actor arrives, and `outside PATH` for `/outside/PATH`. */
+/** Emits `commit ID` when a commit of that actor arrives, and `outside PATH` for `/outside/PATH`, with a promise of its query and body. */
 export class Relay extends EventEmitter {
   #held = new Map();
   #refused = new Set();
   #counts = new Map();
 
+  /**
+   * @param {any} WebSocket The package `ws`.
+   * @param {number} gatewayPort
+   */
   constructor(WebSocket, gatewayPort) {
     super();
     this.WebSocket = WebSocket;
@@ -22,40 +27,51 @@ export class Relay extends EventEmitter {
     this.server = http.createServer((request, response) => this.#passRequest(request, response));
     this.server.on("upgrade", (request, socket, head) => {
       socket.on("error", () => {});
-      if (request.url.startsWith("/envoys/")) this.#passRunner(request, socket, head);
+      if (request.url?.startsWith("/envoys/")) this.#passRunner(request, socket, head);
       else this.#passUpgrade(request, socket);
     });
   }
 
+  /** @param {number} port */
   async listen(port) {
     await once(this.server.listen(port, "127.0.0.1"), "listening");
   }
 
-  /** How many commits of an actor have arrived. */
+  /**
+   * How many commits of an actor have arrived.
+   * @param {string} actor
+   */
   commits(actor) {
     return this.#counts.get(actor) ?? 0;
   }
 
+  /** @param {string} actor */
   hold(actor) {
     this.#held.set(actor, []);
   }
 
+  /** @param {string} actor */
   release(actor) {
     const held = this.#held.get(actor) ?? [];
     this.#held.delete(actor);
     for (const pass of held) pass();
   }
 
-  /** Answers the actor's next commit with an error. */
+  /**
+   * Answers the actor's next commit with an error.
+   * @param {string} actor
+   */
   refuseNext(actor) {
     this.#refused.add(actor);
   }
 
+  /** @type {(request: any, response: any) => void} */
   #passRequest(request, response) {
     const { url: path, method, headers } = request;
     if (path.startsWith("/outside/")) {
-      this.emit(`outside ${path.slice("/outside/".length)}`);
-      return void response.end();
+      const [name, query = ""] = path.slice("/outside/".length).split("?");
+      const body = text(request).catch(() => "broken").finally(() => response.end());
+      return void this.emit(`outside ${name}`, body.then((content) => query + content));
     }
     const options = { host: "127.0.0.1", port: this.gatewayPort, path, method, headers };
     const upstream = http.request(options, (answer) => {
@@ -64,6 +80,7 @@ export class Relay extends EventEmitter {
     request.pipe(upstream).on("error", () => response.destroy());
   }
 
+  /** @type {(request: http.IncomingMessage, socket: any) => void} */
   #passUpgrade(request, socket) {
     const upstream = net.connect(this.gatewayPort, "127.0.0.1");
     const headers = Object.entries(request.headers).map(([name, value]) => `${name}: ${value}\r\n`);
@@ -73,18 +90,19 @@ export class Relay extends EventEmitter {
     socket.pipe(upstream).pipe(socket);
   }
 
+  /** @type {(request: any, socket: any, head: Buffer) => void} */
   #passRunner(request, socket, head) {
     const protocols = request.headers["sec-websocket-protocol"].split(/,\s*/);
     const url = `ws://127.0.0.1:${this.gatewayPort}${request.url}`;
     const engine = new this.WebSocket(url, protocols);
     engine.on("error", () => socket.destroy());
     engine.on("open", () =>
-      this.sockets.handleUpgrade(request, socket, head, (runner) => {
-        engine.on("message", (message) => {
+      this.sockets.handleUpgrade(request, socket, head, (/** @type {any} */ runner) => {
+        engine.on("message", (/** @type {Buffer} */ message) => {
           runner.send(message);
           this.emit("engine speaks");
         });
-        runner.on("message", (message) => this.#fromRunner(message, runner, engine));
+        runner.on("message", (/** @type {Buffer} */ message) => this.#fromRunner(message, runner, engine));
         runner.on("error", () => {});
         runner.on("close", () => engine.terminate());
         engine.on("close", () => runner.terminate());
@@ -92,6 +110,7 @@ export class Relay extends EventEmitter {
     );
   }
 
+  /** @type {(message: Buffer, runner: any, engine: any) => void} */
   #fromRunner(message, runner, engine) {
     const pass = () => engine.send(message);
     if (message[0] !== COMMIT) return pass();
@@ -105,6 +124,7 @@ export class Relay extends EventEmitter {
   }
 }
 
+/** @param {Buffer} requestNumber */
 function refusal(requestNumber) {
   const texts = ["depot", "head_fence_mismatch", "refused by the test"];
   const fields = texts.flatMap((text) => [Buffer.of(text.length), Buffer.from(text)]);

@@ -1,151 +1,28 @@
 // Tests durable.mjs with real runners. Each promise is also tried without the preload, where it
 // must break; otherwise its test would show nothing.
 //
-//   PROGRAM=/path/to/clinch RIVETKIT=/folder/with/node_modules PORT=21000 node test.mjs [WORDS]
+//   node test.mjs [PATTERN]      with the variables of test-harness.mjs, and these:
 //
-// It uses the TCP ports PORT and PORT + 1, and the UDP port PORT + 1000. With WORDS, only the tests
-// whose name matches that pattern run. Other variables:
-//
-//   RUNTIME    the program `bun` or `deno`, for the runners; default: this Node.js
-//   VERSION    of RivetKit; default: 3.0.0
 //   SEED       of the first random program; default: 0
 //   PROGRAMS   their number; default: 11, one for each kind of last edit
-//   VERBOSE=1  shows what the processes print
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { EventEmitter, once } from "node:events";
+import { once } from "node:events";
 import fs from "node:fs";
-import { createRequire } from "node:module";
-import os from "node:os";
 import path from "node:path";
-import readline from "node:readline";
 import { setTimeout as delay } from "node:timers/promises";
+import {
+  PORT, PRELOAD, PROGRAM, VERSION, client, connectRunner, folder, importOption, isChosen, kill, limited, line, relay, runTests, start, startRunner, test,
+} from "./test-harness.mjs";
 import { programOf } from "./test-programs.mjs";
-import { Relay } from "./test-relay.mjs";
 
-const { PROGRAM, RIVETKIT, RUNTIME, VERBOSE, VERSION = "3.0.0", SEED = 0, PROGRAMS = 11 } = process.env;
-if (!PROGRAM || !RIVETKIT) throw new Error("Set PROGRAM and RIVETKIT; see the top of test.mjs.");
-const PORT = Number(process.env.PORT ?? 21000);
+const { SEED = 0, PROGRAMS = 11 } = process.env;
 /** How long an output gets to come early. */
 const EARLY_MS = 400;
 /** The same after a refusal. RivetKit needs up to a second to try a save again. */
 const REFUSED_MS = 2500;
-const TEST_MS = 40_000;
-/** How long a process gets to start or to end. The whole run has no limit of its own. */
-const PROCESS_MS = 30_000;
-
-process.env.RIVET_LOG_LEVEL ??= "silent";
-// RivetKit would make one for each failed statement, which is slow.
-delete process.env.RUST_BACKTRACE;
-const require = createRequire(path.resolve(RIVETKIT, "index.js"));
-const client = require("rivetkit/client").createClient({ endpoint: `http://127.0.0.1:${PORT}` });
-const relay = new Relay(require("ws"), PORT).setMaxListeners(0);
-const folder = fs.mkdtempSync(path.join(os.tmpdir(), "clinch-preload-"));
-const PRELOAD = importOption(fs.readFileSync(new URL("durable.mjs", import.meta.url)));
-
-// ---- Processes ----
-
-const children = new Set();
-/** Emits each line that a runner prints. */
-const printed = new EventEmitter().setMaxListeners(0);
-
-function importOption(source) {
-  return `--import=data:text/javascript;base64,${Buffer.from(source).toString("base64")}`;
-}
-
-function start(command, args, env = {}) {
-  const child = spawn(command, args, { cwd: folder, env: { ...process.env, ...env } });
-  children.add(child);
-  child.lines = [];
-  child.ended = once(child, "close").finally(() => children.delete(child));
-  for (const input of [child.stdout, child.stderr]) {
-    readline.createInterface({ input }).on("line", (line) => {
-      if (VERBOSE) console.log(`  | ${line.slice(0, 400)}`);
-      child.lines.push(line);
-      printed.emit("line", line);
-    });
-  }
-  return child;
-}
-
-function startRunner(options, env = {}) {
-  const preloads = options.replaceAll("--import=", "--preload=").split(" ").filter(Boolean);
-  const flags = RUNTIME?.endsWith("deno") ? ["run", "--allow-all", ...preloads] : RUNTIME ? preloads : [];
-  return start(RUNTIME ?? process.execPath, [...flags, "test-actors.mjs"], {
-    NODE_OPTIONS: RUNTIME ? "" : options,
-    RIVET_ENDPOINT: `http://127.0.0.1:${PORT + 1}`,
-    RIVET_RUN_SERVICES: "0",
-    ...env,
-  });
-}
-
-async function connectRunner(options, env) {
-  const runner = startRunner(options, env);
-  const ended = runner.ended.then(() =>
-    assert.fail(`The runner ended: ${runner.lines.join("\n")}`),
-  );
-  const connected = Promise.race([once(relay, "engine speaks"), ended]);
-  await limited(connected, PROCESS_MS, () => `the runner did not connect: ${runner.lines}`);
-  return runner;
-}
-
-async function kill(child) {
-  child.kill("SIGKILL");
-  await limited(child.ended, PROCESS_MS, () => "the killed runner did not end");
-}
-
-async function startCluster() {
-  fs.mkdirSync(path.join(folder, "node_modules"));
-  fs.symlinkSync(path.resolve(RIVETKIT, `node_modules/rivetkit-${VERSION}`), path.join(folder, "node_modules/rivetkit"));
-  fs.writeFileSync(path.join(folder, "package.json"), "{}");
-  for (const file of ["test-actors.mjs", "test-programs.mjs"]) {
-    fs.copyFileSync(new URL(file, import.meta.url), path.join(folder, file));
-  }
-  const ports = ["--port", `${PORT}`, "--listen-port", `${PORT + 1000}`];
-  const node = start(path.resolve(PROGRAM), ["dev", "--dir", "data", ...ports, "--json"]);
-  const ended = node.ended.then(() => assert.fail(`Clinch ended: ${node.lines.join("\n")}`));
-  const started = Promise.race([once(node.stdout, "data"), ended]);
-  await limited(started, PROCESS_MS, () => `Clinch did not start: ${node.lines}`);
-  await relay.listen(PORT + 1);
-}
-
-/** Resolves with the first line from now on that passes a check. */
-function line(check) {
-  return new Promise((resolve) => {
-    printed.on("line", function listener(text) {
-      if (!check(text)) return;
-      printed.off("line", listener);
-      resolve(text);
-    });
-  });
-}
 
 const reaches = (place, key) => line((text) => text === `at ${place} ${key}`);
-
-// ---- Running tests ----
-
-const results = { passed: 0, failed: 0 };
-/** RivetKit 2.3.11 reads a response to its end before it sends it, so an endless one fills its memory. */
-const isPossible = (name) => VERSION !== "2.3.11" || !/stream|stalled reader/.test(name);
-const isChosen = (name) => isPossible(name) && new RegExp(process.argv[2] ?? "").test(name);
-
-function limited(promise, ms = TEST_MS, problem = () => "no result") {
-  const late = delay(ms).then(() => assert.fail(`after ${ms} ms, ${problem()}`));
-  return Promise.race([promise, late]);
-}
-
-async function test(name, body) {
-  if (!isChosen(name)) return;
-  try {
-    await limited(body(name));
-    results.passed++;
-    console.log(`ok    ${name}`);
-  } catch (error) {
-    results.failed++;
-    console.log(`FAIL  ${name}: ${error.message}`);
-  }
-}
 
 /** Runs tests side by side. Each has its own actor, whose key is the test's name. */
 function testAll(prefix, cases, run) {
@@ -191,6 +68,7 @@ async function rawSocket(handle) {
 
 // ---- Outputs ----
 //
+// Those that test-combinations.mjs lacks, and those that are also tried with a refused commit.
 // Each of these prepares an actor. It returns the actor's id, and a function that causes a change
 // and resolves when an output that follows the change has arrived.
 
@@ -241,12 +119,8 @@ const afterWake = (arrival) => async (key) => {
 
 const outputs = {
   answer: answerOf("change"),
-  "answer after a change of a kept object": answerOf("change", "keeping"),
-  "broadcast after a change of a kept object": eventOf("broadcast", "keeping"),
   "broadcast after a change of a kept object in a large state": eventOf("broadcast", "keeping"),
-  "answer after onBeforeActionResponse": answerOf("changeLater"),
   "answer after a put that is not awaited": answerOf("put"),
-  "answer after a schedule that is not awaited": answerOf("schedule"),
   async error(key) {
     const { handle, id } = await open("probe", key);
     return { id, cause: () => assert.rejects(handle.fail(), { message: "1" }) };
@@ -266,8 +140,6 @@ const outputs = {
     return { id, cause };
   },
   broadcast: eventOf("broadcast"),
-  "broadcast from a timer": eventOf("broadcastLater"),
-  "event to the caller": eventOf("sendToCaller"),
   "event to each connection": eventOf("sendToAll"),
   async disconnect(key) {
     const { handle, id } = await open("probe", key);
@@ -284,7 +156,6 @@ const outputs = {
   "error of a stream": streamPart("error", (read) => assert.rejects(read)),
   "raw WebSocket message": rawReply("send", (socket) => next(socket, "message")),
   "raw WebSocket close": rawReply("close", (socket) => next(socket, "close")),
-  "fetch from a listener": rawReply("fetch", (_, key) => once(relay, `outside ${key}`)),
   async fetch(key) {
     const { handle, id } = await open("probe", key);
     return {
@@ -294,6 +165,7 @@ const outputs = {
   },
   "call to an actor": callOf("callChanged"),
   "call to an actor without a change": callOf("callOnly"),
+  "call to an actor after c.destroy()": callOf("destroyAndCall"),
   "call through a connection": callOf("callConnected", "connectToCallee"),
   async "opening of a connection"(key) {
     const { id } = await open("probe", key);
@@ -431,6 +303,36 @@ const behaviour = {
     assert.equal(await handle.callInTransaction(), 1);
     const [, count] = await Promise.all([handle.callInOwnTransaction(), handle.change()]);
     assert.ok(count > 1);
+  },
+  async "a transaction gets the answer of a call that began before it, or that reads back"(key) {
+    const { handle } = await openWithCallee(key);
+    for (const [index, kind] of ["managed", "with state", "manual"].entries()) {
+      assert.equal(await handle.askEarly(kind), index + 1);
+      assert.equal(await handle.readBack(kind, false), index + 1);
+    }
+  },
+  async "a transaction that awaits its own uncommitted state gets an error"(key) {
+    await Promise.all(["managed", "with state", "manual"].map(async (kind, index) => {
+      const { handle } = await openWithCallee(key + index);
+      await assert.rejects(handle.readBack(kind, true), { code: "transaction_blocks_output" });
+      await handle.change();
+    }));
+  },
+  async "an actor that cannot commit delays the requests of others once"(key) {
+    const [stuck, { handle }] = await Promise.all([open("probe", `${key}-stuck`), open("probe", key)]);
+    relay.hold(stuck.id);
+    const changed = stuck.handle.change();
+    await once(relay, `commit ${stuck.id}`);
+    await Promise.all([line((text) => text.includes(stuck.id) && text.includes("no longer wait")), handle.fetchOnly()]);
+    // With 2 s for each, these would take longer than a test may.
+    for (let i = 0; i < 25; i++) await handle.fetchOnly();
+    relay.release(stuck.id);
+    await changed;
+  },
+  async "the search for changes does not read through RivetKit's proxies"(key) {
+    const { handle } = await open("keeping", key);
+    for (let i = 0; i < 4; i++) await handle.keepProxy();
+    assert.equal(await handle.proxyReads(), await handle.proxyReads());
   },
   async "a cancellation and a save within a transaction do not wait for it"(key) {
     assert.deepEqual(await (await open("table", key)).handle.cancelInTransaction(), []);
@@ -586,6 +488,28 @@ const kills = {
     while (!(await handle.planAndCancel())) await staysAt(handle, ++fired);
     return countOf(handle, fired);
   },
+  async "answered change behind the proxies of a filter"(key) {
+    const { handle } = await open("keeping", key);
+    await handle.filter();
+    await handle.change();
+    return countOf(handle, 1);
+  },
+  async "action with a call in a transaction is not repeated"(key) {
+    const { handle } = await openWithCallee(key);
+    const answer = handle.callInTransactionAndDie().catch((error) => error.code);
+    await reaches("kill", key);
+    return async () => {
+      assert.equal(await answer, "request_timeout");
+      await staysAt(client.callee.getOrCreate([key]), 1);
+    };
+  },
+  async "action with an event is not repeated"(key) {
+    const { handle } = await open("probe", key);
+    const { event } = await connect(handle);
+    const answer = handle.die(true).catch((error) => error.code);
+    await Promise.all([reaches("kill", key), event]);
+    return async () => assert.equal(await answer, "request_timeout");
+  },
   async "action without a call is repeated"(key) {
     const { handle } = await open("probe", key);
     const answer = handle.die().catch((error) => error.code);
@@ -647,11 +571,14 @@ async function comparePrograms(plainRuns) {
 /** Prepares all cases, replaces the runner, and checks them. */
 async function testKills(prefix, cases, runner, options) {
   const checks = {};
-  for (const [name, prepare] of Object.entries(cases)) {
-    if (!isChosen(`${prefix}: ${name}`)) continue;
-    checks[name] = limited(prepare(keyOf(`${prefix}: ${name}`)));
+  // Calls come first, because each commits the unfinished work of all actors.
+  for (const hasCall of [true, false]) {
+    for (const [name, prepare] of Object.entries(cases)) {
+      if (!isChosen(`${prefix}: ${name}`) || name.includes("with a call") !== hasCall) continue;
+      checks[name] = limited(prepare(keyOf(`${prefix}: ${name}`)));
+    }
+    await Promise.allSettled(Object.values(checks));
   }
-  await Promise.allSettled(Object.values(checks));
   await kill(runner);
   if (Object.keys(checks).length === 0) return;
   const successor = await connectRunner(options);
@@ -679,6 +606,28 @@ const LATER_NUMBER = otherVersion(`
   native.CoreRegistry.prototype.serve = function (config) {
     return serve.call(this, { ...config, serverlessPackageVersion: "9.0.0" });
   };`);
+
+/** Runs before the preload. RivetKit then keeps its field `persistState` under another name. */
+const RENAMED_FIELD = importOption(`
+  import { registerHooks } from "node:module";
+  registerHooks({
+    load(url, context, next) {
+      const loaded = next(url, context);
+      const isRivetKit = loaded.format === "module" && url.includes("/dist/tsup/");
+      return isRivetKit ? { ...loaded, source: String(loaded.source).replaceAll("persistState", "storedState") } : loaded;
+    },
+  });`);
+
+async function renamedFieldMakesPlain() {
+  const runner = await connectRunner(`${RENAMED_FIELD} ${PRELOAD}`);
+  try {
+    await open("callee", "with a renamed field");
+    assert.ok(!(await isListedAsDurable()));
+    assert.match(runner.lines.join(), /NOT durable, because its RivetKit keeps the state/);
+  } finally {
+    await kill(runner);
+  }
+}
 
 const loading = {
   async "a version that does not fit is refused in one sentence"() {
@@ -722,8 +671,8 @@ async function isListedAsDurable() {
 }
 
 async function main() {
-  await startCluster();
   await testAll("loading", loading, (body) => body());
+  await test("loading: a version that keeps its state elsewhere is plain, and says so", renamedFieldMakesPlain);
 
   const plain = await connectRunner("", { TO_BE_KILLED: "1" });
   await test("plain: is not listed as durable", async () =>
@@ -743,17 +692,4 @@ async function main() {
   await testKills("durable, after a kill", { ...kills, ...(await comparePrograms(plainRuns)) }, durable, PRELOAD);
 }
 
-function finish(problem) {
-  if (problem) {
-    results.failed++;
-    console.log(`FAIL  ${problem.stack ?? problem}`);
-  }
-  for (const child of children) child.kill("SIGKILL");
-  fs.rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
-  console.log(`${results.passed} passed, ${results.failed} failed`);
-  process.exit(results.failed > 0 ? 1 : 0);
-}
-
-for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => finish(`got ${signal}`));
-process.on("uncaughtException", finish);
-main().then(() => finish(), finish);
+runTests("test-actors.mjs", main);

@@ -5,6 +5,7 @@ import { Handler, handlers } from "./handler.mjs";
 import { SCHEDULE } from "./own-sql.mjs";
 import { adopt, gateOf } from "./ownership.mjs";
 import { restoreReceipts, settle, untilSettled } from "./receipts.mjs";
+import { activeGates } from "./senders.mjs";
 import { features, refuseVersion } from "./versions.mjs";
 import { words } from "./wrap.mjs";
 /** @import { Callback, Native } from "./wrap.mjs" */
@@ -22,12 +23,14 @@ const ADMITTING = words("createConnState onBeforeConnect onBeforeSubscribe onCon
  * @param {(payload: Native, failed: boolean) => boolean} isOutput Whether a client sees its end.
  * @returns {Callback}
  */
-function asHandler(callback, isOutput, isLasting = false) {
+function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
   return async (error, payload) => {
     if (!payload?.ctx) return callback(error, payload);
     const gate = gateOf(payload.ctx);
     const handler = new Handler(gate);
     handler.isLasting = isLasting;
+    if (isOfCall && !payload.scheduledFire) handler.call = ++gate.marks.calls;
+    if (gate.ctx) activeGates.add(gate);
     adopt(payload.conn, gate);
     adopt(payload.ws, gate);
     if (payload.responseBodyStream && !features.streams) refuseVersion("its native module lacks HttpResponseBodyStream");
@@ -48,7 +51,9 @@ function asHandler(callback, isOutput, isLasting = false) {
       if (handler.statements && failed) await gate.database.abort(handler);
       gate.handlers.delete(handler);
       if (handler.receipts.length > 0) await settle(gate, handler.receipts.splice(0));
-      if (isOutput(payload, failed) && !gate.isOpen()) await gate.hold(() => {});
+      if (isOutput(payload, failed) && !gate.isOpen() && (handler.hasHeld || !gate.mayPassTransaction())) {
+        await gate.transactions.limit(gate.hold(() => {}), true);
+      }
     }
   };
 }
@@ -84,7 +89,9 @@ export function wrapCallbacks(callbacks, graceMs) {
   for (const [name, hook] of Object.entries(hooks)) {
     if (typeof hook !== "function") continue;
     const isStart = START_HOOKS.includes(name);
-    const handler = asHandler(/** @type {Callback} */ (hook), outputRule(name), isStart || name === "run");
+    const isLasting = isStart || name === "run";
+    const isOfCall = !isLasting && name !== "onSleep" && name !== "onDestroy";
+    const handler = asHandler(/** @type {Callback} */ (hook), outputRule(name), isLasting, isOfCall);
     hooks[name] = isStart ? asStartHook(handler, wrapped.serializeState) : handler;
   }
   return { ...hooks, ...wrapped };
@@ -133,8 +140,12 @@ function lifeHooks({ actions, createState, onMigrate, onBeforeActorStart, onSlee
   return {
     createState: createState && createSnapshot,
     async onMigrate(error, payload) {
+      const gate = gateOf(payload.ctx);
+      if (payload.isNew) gate.marks.noteFirstStart();
+      gate.isMigrating = true;
       await onMigrate(error, payload);
-      await restoreReceipts(gateOf(payload.ctx), Object.keys(actions));
+      gate.isMigrating = false;
+      await restoreReceipts(gate, Object.keys(actions));
     },
     async onBeforeActorStart(error, payload) {
       await onBeforeActorStart?.(error, payload);

@@ -1,6 +1,7 @@
 // Tells a gate of each change that its actor makes.
 
 import { GATE, gateOf } from "./ownership.mjs";
+import { noteUse } from "./senders.mjs";
 import { KV_WRITES, SCHEDULE_WRITES, features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native, Wrapper } from "./wrap.mjs" */
@@ -29,7 +30,10 @@ export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
   });
 
   /** @type {Wrapper} */
-  const track = (store, call) => store[GATE].track(call());
+  const track = (store, call) => {
+    noteUse(store[GATE]);
+    return store[GATE].track(call());
+  };
   wrap(Kv, KV_WRITES, track);
   wrap(Queue, "send", track);
   wrap(Schedule, SCHEDULE_WRITES, track);

@@ -10,6 +10,7 @@ import { SQL } from "./own-sql.mjs";
 import { unwrapped } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Script } from "./script.mjs" */
+/** @import { Span } from "./transactions.mjs" */
 /** @import { Native } from "./wrap.mjs" */
 
 /** How long an idle SQL transaction may delay others: while its handler runs, and afterwards. */
@@ -22,7 +23,7 @@ const STATEMENTS_AT_ONCE = 64;
  * A transaction that a statement has begun. RivetKit itself guards those of `db.transaction`.
  * @typedef {object} Transaction
  * @property {Handler} owner
- * @property {Promise<unknown>} ended
+ * @property {Span} span
  * @property {() => void} end
  * @property {number} idleSeconds
  * @property {boolean} isAwaited Whether the answer of its owner waits for its end.
@@ -41,6 +42,8 @@ export class Database {
   /** @type {{ handler?: Handler, isAlone: boolean, start: () => void }[]} */
   #waiting = [];
   #running = 0;
+  /** Writes of RivetKit that have begun inside a transaction. Only its own statements may pass them. */
+  #outlasting = 0;
   /** Whether nothing may start beside what runs. */
   #isAlone = false;
   /** @type {Handler | undefined} Stands for code that no handler of this actor has started. */
@@ -69,6 +72,26 @@ export class Database {
    */
   runScript(script, run) {
     const handler = this.#caller();
+    const { transactions } = this.gate;
+    const span = script.begins && !this.isInTransaction && !transactions.of(handlers.getStore()) ? transactions.prepare(true) : undefined;
+    if (span?.prepared) {
+      handler.beginning = span.prepared.catch(() => {});
+      void handler.beginning.then(() => (handler.beginning = undefined));
+    }
+    const enqueue = () => this.#enqueueScript(handler, script, run, span);
+    if (!handler.beginning) return enqueue();
+    const result = handler.beginning.then(enqueue);
+    handler.statements = Promise.allSettled([handler.statements, result]).then(() => {});
+    return result;
+  }
+
+  /**
+   * @param {Handler} handler
+   * @param {Script} script
+   * @param {(text: string) => Promise<Native>} run
+   * @param {Span | undefined} span For the transaction that it may begin.
+   */
+  #enqueueScript(handler, script, run, span) {
     const { begins, hidesChanges, dropsTriggers, counters } = script;
     if (counters.some(({ isTotal }) => isTotal)) this.counters.ownTotal ??= 0;
     return this.#enqueue(handler, begins || hidesChanges || dropsTriggers || counters.length > 0, async () => {
@@ -77,13 +100,15 @@ export class Database {
       if (handler.rollback) throw handler.rollback;
       let isOpen;
       try {
-        const result = await this.counters.run(script, run, (sql) => this.#ask(sql));
+        const running = this.counters.run(script, run, (sql) => this.#ask(sql));
+        const result = await (this.#transaction?.span.during(running) ?? running);
         isOpen = script.leavesOpen;
         return result;
       } finally {
         if (begins || this.#transaction) {
-          if (isOpen ?? (await this.#hasTransaction())) this.#open(handler);
+          if (isOpen ?? (await this.#hasTransaction())) this.#open(handler, span);
           else this.#transaction?.end();
+          if (span !== this.#transaction?.span) span?.end();
         }
         if (dropsTriggers) await this.native().execute(SQL.keepSchedules);
         if (dropsTriggers && this.gate.mayKeepMessages) await this.native().execute(SQL.keepMessages);
@@ -99,6 +124,25 @@ export class Database {
   run(work) {
     const handler = this.#caller();
     return this.#enqueue(handler, false, () => (handler.rollback ? Promise.reject(handler.rollback) : work()));
+  }
+
+  /**
+   * Runs a write to KV, a queue or a schedule. RivetKit puts some off until the open transaction has
+   * ended, so its `COMMIT` must not wait for them.
+   * @param {() => Promise<unknown>} write
+   */
+  async runWrite(write) {
+    const { result } = await this.run(async () => {
+      this.counters.changes = undefined;
+      if (!this.#transaction) return { result: await write() };
+      const result = write().finally(() => {
+        this.#outlasting--;
+        this.#startWaiting();
+      });
+      this.#outlasting++;
+      return { result };
+    });
+    return result;
   }
 
   /**
@@ -131,7 +175,7 @@ export class Database {
     await handler.statements;
     if (this.#transaction?.owner === handler) {
       this.#transaction.isAwaited = true;
-      await this.#transaction.ended;
+      await this.#transaction.span.ended;
     }
     if (handler.rollback) throw errorForCaller("transaction_left_open", handler.rollback.message);
   }
@@ -180,21 +224,22 @@ export class Database {
     }
   }
 
-  /** @param {Handler} owner */
-  #open(owner) {
+  /**
+   * @param {Handler} owner
+   * @param {Span | undefined} prepared
+   */
+  #open(owner, prepared) {
     if (this.#transaction) return;
+    const { transactions } = this.gate;
+    const span = prepared ?? handlers.run(owner, () => transactions.add(true));
     const timer = setInterval(() => this.#checkIdle(), 1000);
-    let end = () => {};
-    const ended = new Promise((resolve) => {
-      end = () => {
-        clearInterval(timer);
-        owner.transactions--;
-        resolve((this.#transaction = undefined));
-      };
-    });
-    owner.transactions++;
-    this.#transaction = { owner, ended, end, idleSeconds: 0, isAwaited: false, hasOutput: false };
-    void this.gate.track(ended);
+    const end = () => {
+      clearInterval(timer);
+      this.#transaction = undefined;
+      span.end();
+    };
+    this.#transaction = { owner, span, end, idleSeconds: 0, isAwaited: false, hasOutput: false };
+    transactions.open(span);
   }
 
   #checkIdle() {
@@ -256,6 +301,7 @@ export class Database {
   #startWaiting() {
     while (this.#running < STATEMENTS_AT_ONCE) {
       const transaction = this.#transaction;
+      if (!transaction && this.#outlasting > 0) return;
       const at = transaction ? this.#waiting.findIndex(({ handler }) => handler === transaction.owner) : 0;
       const next = this.#waiting[at];
       if (!next || (this.#running > 0 && (this.#isAlone || next.isAlone))) return;

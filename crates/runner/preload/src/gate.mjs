@@ -3,8 +3,9 @@
 import { Buffer } from "node:buffer";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Database } from "./database.mjs";
-import { SQL } from "./own-sql.mjs";
+import { Marks } from "./marks.mjs";
 import { Snapshot } from "./snapshot.mjs";
+import { Transactions } from "./transactions.mjs";
 import { features } from "./versions.mjs";
 import { unwrapped } from "./wrap.mjs";
 /** @import { Handler } from "./handler.mjs" */
@@ -60,6 +61,11 @@ export class Gate {
   snapshot = new Snapshot();
   /** @type {Database} */
   database = new Database(this);
+  /** @type {Transactions} */
+  transactions = new Transactions(this);
+  /** @type {Marks} */
+  marks = new Marks(this);
+  isMigrating = false;
 
   /** @type {Set<Promise<unknown>>} Writes to KV, schedules and queues that have not ended. */
   #writes = new Set();
@@ -70,16 +76,16 @@ export class Gate {
   #encodings = [];
   #draining = false;
   #savesAlone = false;
+  /** Whether the save for `mustSave` runs. */
+  #isChecking = false;
   /** Ends the wait for the current save. */
   #interrupt = () => {};
   /** @type {Promise<unknown> | undefined} */
   #ownSave;
   /** @type {Uint8Array | undefined} The state in RivetKit's last save, until it is committed. */
   #foreignState;
-  /** @type {Promise<unknown> | undefined} */
-  #lastMark;
-  /** @type {Promise<unknown> | undefined} */
-  #nextMark;
+  /** @type {Promise<unknown> | undefined} The end of the transaction during which an output came. */
+  #transactionEnd;
 
   /**
    * @param {Native} ctx
@@ -93,9 +99,43 @@ export class Gate {
 
   /** Whether an output of this size may leave at once. */
   isOpen(bytes = 0) {
-    const idle = !this.#draining && this.#writes.size === 0 && !this.failure && !this.mustSave;
-    if (!idle || this.saved < this.changes || this.mayHaveUncountedChange) return false;
+    if (this.#draining || this.#owesCommit || this.mayHaveUncountedChange || this.transactions.current?.hasWritten) return false;
     return this.snapshot.size <= SMALL_STATE + bytes && !this.findChange();
+  }
+
+  get #owesCommit() {
+    return this.#writes.size > 0 || this.failure !== undefined || this.mustSave || this.saved < this.changes || this.#isChecking;
+  }
+
+  /**
+   * Whether all changes outside a transaction are committed, and the marks cover a call.
+   * @param {number} call
+   */
+  isSettled(call) {
+    return !this.#owesCommit && !this.findChange() && this.marks.cover(call);
+  }
+
+  /** Whether a reply or a request may pass the open transaction of another handler, which may be waiting for it. */
+  mayPassTransaction() {
+    const span = this.transactions.current;
+    // In a shared queue, a statement may have joined a manual transaction of another handler.
+    if (!span || (span.isManual && span.requests.length === 0)) return false;
+    return !this.#owesCommit && !this.findChange();
+  }
+
+  /**
+   * What a request must wait for, if anything: the changes so far, and a mark after a call.
+   * @param {number} call
+   * @returns {Promise<unknown> | undefined}
+   */
+  confirm(call, bytes = 0) {
+    const mark = () => (this.marks.cover(call) ? undefined : this.marks.extendTo(call));
+    return this.isOpen(bytes) || this.mayPassTransaction() ? mark() : this.hold(mark, bytes);
+  }
+
+  /** RivetKit decodes the state at its first use, which looks like a change. This has the next save do it. */
+  loadState() {
+    if (this.phase === "running" && this.changes === 0 && this.memory.persistState?.state === undefined) this.changes++;
   }
 
   get isHolding() {
@@ -139,6 +179,7 @@ export class Gate {
       };
       this.#held.push({ release, refuse });
       this.database.noteOutput();
+      if (this.transactions.current?.hasWritten) this.#transactionEnd = this.transactions.current.ended;
       if (!this.#draining) void this.#drain();
     });
   }
@@ -162,8 +203,9 @@ export class Gate {
    * @param {boolean} isOwn Whether this gate makes the save, and not RivetKit.
    */
   async encode(serialize, isOwn) {
+    const encoding = serialize();
     this.findChange();
-    const [encoding, changes] = [serialize(), this.changes];
+    const { changes } = this;
     const wasSaving = this.#isRivetKitSaving();
     if (!isOwn) this.#foreignState = UNKNOWN_STATE;
     const { state, ...connections } = await encoding;
@@ -189,15 +231,6 @@ export class Gate {
       return state && this.ctx?.state().equals(state) ? connections : { state, ...connections };
     });
     return { connHibernation: [], connHibernationRemoved: [] };
-  }
-
-  /** Makes a commit that begins after this call. Calls at the same time share one. */
-  mark() {
-    const begin = () => {
-      this.#nextMark = undefined;
-      return (this.#lastMark = this.execute(SQL.mark));
-    };
-    return (this.#nextMark ??= Promise.resolve(this.#lastMark).then(begin, begin));
   }
 
   /**
@@ -244,6 +277,7 @@ export class Gate {
     this.memory = {};
     this.snapshot = new Snapshot();
     this.database.close();
+    this.transactions.close();
     this.#interrupt();
   }
 
@@ -263,11 +297,12 @@ export class Gate {
         // Lets the running code add its other outputs to the batch.
         await undefined;
         const size = this.#held.length;
+        if (this.#transactionEnd) await this.#transactionEnd;
         if (this.#writes.size > 0) await Promise.all(this.#writes);
-        if (this.mayHaveUncountedChange) await this.#awaitCount();
+        if (this.mayHaveUncountedChange) await nextTurn();
         this.findChange();
         // The state must not be saved apart from a transaction that includes it.
-        if (this.saved < this.changes) await this.memory.persistState?.stateTransactionTail;
+        if (this.saved < this.changes) await this.transactions.withState;
         await this.#save();
         for (const output of this.#held.splice(0, size)) output.release();
       }
@@ -277,32 +312,23 @@ export class Gate {
     this.#draining = false;
   }
 
-  /** Waits until RivetKit has asked for a save of the changes so far. */
-  async #awaitCount() {
-    await nextTurn();
-    // A transaction that includes the state puts that off until its end.
-    const state = this.memory.persistState;
-    if (!state?.stateTransactionSaveDeferred) return;
-    await state.stateTransactionTail;
-    await nextTurn();
-  }
-
   /** Commits the changes so far, or throws. */
   async #save() {
     const changes = this.changes;
     if (this.mustSave) {
-      this.mustSave = false;
+      [this.mustSave, this.#isChecking] = [false, true];
       await this.#attemptSave(false);
       if (this.#savesAlone) await this.#attemptSave(true);
       // A refused commit closes the database.
       if ((this.ctx || this.#savesAlone) && this.phase !== "destroying") await this.execute("SELECT 1");
+      this.#isChecking = false;
     }
     for (let attempts = 0; this.phase !== "destroying"; attempts++) {
       this.#countCommitted();
       if (this.saved >= changes) return;
       if (!this.ctx) throw new Error("the actor has stopped");
       if (attempts === SAVE_ATTEMPTS) throw new Error("no commit succeeded");
-      if (attempts > 0) await Promise.all(this.#writes);
+      if (attempts > 0) await Promise.all([...this.#writes, this.transactions.current?.ended]);
       await this.#attemptSave(attempts === 0);
     }
   }

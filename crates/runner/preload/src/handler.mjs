@@ -3,10 +3,10 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 /** @import { Gate } from "./gate.mjs" */
 
+/** @typedef {{ callsActor: boolean, hasEffect: boolean }} Outgoing A request. One without an effect may be repeated. */
+
 /** One run of an action, a hook or a listener, with all the asynchronous work that it starts. */
 export class Handler {
-  /** The number of its open SQL transactions. No save can end before they do. */
-  transactions = 0;
   /** Whether its work may last as long as the actor: that of `run` and of the hooks of a start. */
   isLasting = false;
   /** @type {Error | undefined} Set from the forced end of its transaction until it begins another. */
@@ -15,6 +15,16 @@ export class Handler {
   statements;
   /** @type {string[]} The receipts of the schedules and messages that it is working on. */
   receipts = [];
+  /** Its number among the calls of its actor, or 0 if no node would run it again. */
+  call = 0;
+  /** Whether an output of it has had to wait. Its reply must not overtake that. */
+  hasHeld = false;
+  /** @type {Set<Outgoing>} Its requests that have no response yet. */
+  requests = new Set();
+  /** @type {Gate | undefined} The other actor that code in its async context has used last. */
+  otherGate;
+  /** @type {Promise<unknown> | undefined} What its `BEGIN` waits for, and so its later statements. */
+  beginning;
 
   /** @param {Gate} gate */
   constructor(gate, isRunning = true) {
@@ -23,5 +33,5 @@ export class Handler {
   }
 }
 
-/** @type {AsyncLocalStorage<Handler>} */
+/** @type {AsyncLocalStorage<Handler | undefined>} */
 export const handlers = new AsyncLocalStorage();

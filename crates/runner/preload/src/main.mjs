@@ -10,13 +10,15 @@
 // `cargo xtask preload` joins these modules into `../durable.mjs`. xtask/src/preload.rs has the rules for them.
 
 import Module from "node:module";
+import { createRequire } from "node:module";
 import process from "node:process";
 import { wrapCallbacks } from "./callbacks.mjs";
 import { wrapChanges } from "./changes.mjs";
 import { wrapOutputs } from "./outputs.mjs";
 import { wrapOwnership } from "./ownership.mjs";
+import { findMisfit } from "./probe.mjs";
 import { wrapReceipts } from "./receipts.mjs";
-import { clientSocketClass, wrapClientSocket, wrapFetch } from "./requests.mjs";
+import { clientSocketClass, wrapClientSocket, wrapFetch, wrapHttp } from "./requests.mjs";
 import { ignoreStartEngine, noteGracePeriod, wrapServing } from "./serving.mjs";
 import { wrapStatements, wrapTransactions } from "./statements.mjs";
 import { checkNeeds, features, warnOfPlainRunner } from "./versions.mjs";
@@ -29,20 +31,31 @@ const ANNOUNCEMENT = "clinch.durable";
 /** @param {Native} native */
 function wrapRegistry(native) {
   const { CoreRegistry, NapiActorFactory } = native;
+  /** @type {Promise<string | undefined>[]} */
+  const trials = [];
   native.NapiActorFactory = new Proxy(NapiActorFactory, {
     construct(_, [callbacks, config]) {
       const graceMs = config?.sleepGracePeriodMs ?? 0;
       noteGracePeriod(graceMs);
-      return new NapiActorFactory(wrapCallbacks(callbacks, graceMs), config);
+      const wrapped = wrapCallbacks(callbacks, graceMs);
+      trials.push(findMisfit(callbacks.serializeState));
+      return new NapiActorFactory(wrapped, config);
     },
   });
-  const register = CoreRegistry.prototype.register;
-  const announced = new WeakSet();
-  wrap(CoreRegistry, "register", (registry, call) => {
-    call();
-    if (announced.has(registry)) return;
-    announced.add(registry);
-    register.call(registry, ANNOUNCEMENT, new NapiActorFactory({ actions: {} }, {}));
+  /** @param {Native} registry */
+  const announce = async (registry) => {
+    const misfit = (await Promise.all(trials)).find(Boolean);
+    if (!misfit) return registry.register(ANNOUNCEMENT, new NapiActorFactory({ actions: {} }, {}));
+    console.error(
+      `clinch: warning: this runner is NOT durable, because its RivetKit ${misfit}. ` +
+        "A crash can lose answered changes of c.state. Use an unmodified RivetKit 3.0.0 or 2.3.19.",
+    );
+  };
+  const announced = new WeakMap();
+  wrap(CoreRegistry, "handleServerlessRequest serve serveListener", async (registry, call) => {
+    if (!announced.has(registry)) announced.set(registry, announce(registry));
+    await announced.get(registry);
+    return call();
   });
 }
 
@@ -63,6 +76,7 @@ function wrapNative(native, file) {
   wrapOutputs(native);
   wrapRegistry(native);
   wrapServing(native);
+  wrapHttp(createRequire(file)("node:http"));
   const Socket = clientSocketClass(file);
   if (Socket) wrapClientSocket(Socket);
 }
@@ -71,7 +85,7 @@ function install() {
   const installed = Symbol.for(ANNOUNCEMENT);
   if (installed in process) return;
   Object.defineProperty(process, installed, { value: true });
-  // Now, because libraries keep the `fetch` that they find. Outside an actor it does not wait.
+  // Now, because libraries keep the `fetch` that they find. Without actors it does not wait.
   wrapFetch();
   warnOfPlainRunner();
   // Only `clinch dev`, `up` and `test` set it.

@@ -2,6 +2,7 @@
 
 import { Buffer } from "node:buffer";
 import { OUTPUT_BYTES } from "./gate.mjs";
+import { handlers } from "./handler.mjs";
 import { GATE, gateOf } from "./ownership.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
@@ -78,7 +79,9 @@ class BodyWriter {
         return this.abort();
       },
     );
-    return this.#hasFailed || this.#waiting > STREAM_AHEAD_BYTES ? written : undefined;
+    // The source may be the transaction that these chunks wait for.
+    const isAhead = this.#waiting > STREAM_AHEAD_BYTES && !this.gate.transactions.current;
+    return this.#hasFailed || isAhead ? written : undefined;
   }
 
   /** @param {() => unknown} call */
@@ -108,7 +111,12 @@ class BodyWriter {
  * @param {unknown[]} args
  */
 function send(gate, call, args) {
-  return !gate || gate.isOpen(sizeOf(args)) ? call() : gate.hold(call, sizeOf(args)).catch(gate.report);
+  if (!gate || gate.isOpen(sizeOf(args))) return call();
+  const handler = handlers.getStore();
+  if (handler) handler.hasHeld = true;
+  const sent = gate.hold(call, sizeOf(args)).catch(gate.report);
+  // A transaction that awaits the closing of a socket would wait for itself.
+  return gate.transactions.current ? Promise.resolve() : sent;
 }
 
 /** @param {any[]} args */

@@ -2,6 +2,7 @@
 
 import { Gate } from "./gate.mjs";
 import { Handler, handlers } from "./handler.mjs";
+import { activeGates, noteUse } from "./senders.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
@@ -21,6 +22,7 @@ export function gateOf(ctx, isStart = false) {
   const memory = ctx.runtimeState();
   let gate = gates.get(memory);
   if (!gate || (isStart && gate.phase !== "starting")) {
+    if (gate) activeGates.delete(gate);
     gate = new Gate(ctx, memory);
     gates.set(memory, gate);
   }
@@ -43,6 +45,13 @@ export function adopt(handle, gate) {
  */
 export function wrapOwnership({ ActorContext, WebSocket }) {
   wrap(ActorContext, "kv queue schedule sql", (ctx, call) => adopt(call(), gateOf(ctx)));
+  // RivetKit calls it at each use of the state.
+  wrap(ActorContext, "runtimeState", (_, call) => {
+    const memory = call();
+    const gate = gates.get(memory);
+    if (gate) noteUse(gate);
+    return memory;
+  });
   wrap(ActorContext, "conns", (ctx, call) => {
     const conns = call();
     for (const conn of conns) adopt(conn, gateOf(ctx));
@@ -52,6 +61,7 @@ export function wrapOwnership({ ActorContext, WebSocket }) {
     const gate = gateOf(ctx);
     call();
     gate.end();
+    activeGates.delete(gate);
     gates.set(ctx.runtimeState(), gate);
   });
   wrap(WebSocket, "setEventCallback", (socket, call, args) => {

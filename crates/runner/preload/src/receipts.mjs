@@ -108,7 +108,7 @@ export async function untilSettled(gate, graceMs) {
 async function receive(gate, completable, take) {
   const current = handlers.getStore();
   const handler = current?.gate === gate ? current : undefined;
-  const finished = handler?.transactions === 0 ? takeMessageReceipts(handler) : [];
+  const finished = handler && !gate.transactions.of(handler) ? takeMessageReceipts(handler) : [];
   if (finished.length > 0) await settle(gate, finished);
   if (!completable && gate.ctx) await keepMessages(gate);
 

@@ -1,42 +1,41 @@
-// Passes `fetch` and calls to other actors through the gate.
+// Passes `fetch`, `node:http`, `node:https` and calls to other actors through the gate.
 
 import { createRequire } from "node:module";
 import { handlers } from "./handler.mjs";
 import { sizeOf } from "./outputs.mjs";
-import { wrap } from "./wrap.mjs";
+import { activeGates, beforeRequest } from "./senders.mjs";
+import { words, wrap } from "./wrap.mjs";
+/** @import { Outgoing } from "./handler.mjs" */
 /** @import { Native } from "./wrap.mjs" */
 
 /** The paths through which RivetKit's client calls and creates actors. */
 const ENGINE_PATH = /^[^?#]*\/(gateway\/|actors([/?]|$))/;
 
+/** By the rules of HTTP these have no effect, so their call may run again. */
+const SAFE_METHOD = /^(GET|HEAD|OPTIONS)$/i;
+
 /**
- * What a request of the current handler must wait for, if anything.
- *
- * The engine repeats an action whose runner died before a commit. So a call to another actor
- * needs a commit even if nothing has changed, or the other actor could be called twice.
+ * @param {string | undefined} method
  * @param {boolean} callsActor
- * @returns {Promise<unknown> | undefined}
+ * @returns {Outgoing}
  */
-function beforeRequest(callsActor, bytes = 0) {
-  const handler = handlers.getStore();
-  if (!handler || handler.transactions > 0) return undefined;
-  const { gate } = handler;
-  // A library may have started a timer for the whole process in a handler of this actor.
-  if (!gate.ctx && !handler.isRunning && !callsActor) return undefined;
-  // No action runs during a start, and a destroyed actor has none to repeat.
-  const needsMark = callsActor && gate.phase === "running" && !gate.failure;
-  if (!needsMark && gate.isOpen(bytes)) return undefined;
-  return gate.hold(() => needsMark && gate.mark(), bytes);
+function outgoing(method, callsActor) {
+  return { callsActor, hasEffect: callsActor || !SAFE_METHOD.test(method ?? "GET") };
 }
 
 export function wrapFetch() {
   if (typeof globalThis.fetch !== "function") return;
   globalThis.fetch = new Proxy(globalThis.fetch, {
     apply(fetch, self, args) {
-      const ready = handlers.getStore() && beforeRequest(isActorCall(args[0], args[1]));
-      if (!ready) return Reflect.apply(fetch, self, args);
-      const copies = copyRequest(args[0], args[1]);
-      return ready.then(() => Reflect.apply(fetch, self, copies));
+      const handler = handlers.getStore();
+      if (!handler && activeGates.size === 0) return Reflect.apply(fetch, self, args);
+      const [input, init] = args;
+      const request = outgoing(init?.method ?? input?.method, isActorCall(input, init));
+      const ready = beforeRequest(request);
+      const copies = ready ? copyRequest(input, init) : args;
+      const start = async () => Reflect.apply(fetch, self, copies);
+      handler?.requests.add(request);
+      return (ready ? ready.then(start) : start()).finally(() => handler?.requests.delete(request));
     },
   });
 }
@@ -68,7 +67,77 @@ function copyOf(value) {
   if (value instanceof URL) return new URL(value);
   if (value instanceof URLSearchParams) return new URLSearchParams(value);
   if (value instanceof Headers) return new Headers(value);
+  if (value instanceof FormData) {
+    const copy = new FormData();
+    for (const [name, field] of value) copy.append(name, field);
+    return copy;
+  }
   return value?.constructor === Object ? { ...value } : value;
+}
+
+/** @type {WeakMap<object, Promise<unknown>>} The last thing that waits, for each socket and request. */
+const tails = new WeakMap();
+
+/**
+ * Writes to a socket or a request when `ready`, and after its earlier writes.
+ * @param {object} channel
+ * @param {unknown} ready
+ * @param {() => unknown} write
+ * @param {(error: unknown) => void} fail
+ */
+function writeLater(channel, ready, write, fail) {
+  const tail = Promise.all([tails.get(channel), ready]).then(() => {
+    if (tails.get(channel) === tail) tails.delete(channel);
+    write();
+  });
+  tails.set(channel, tail);
+  tail.catch(fail);
+}
+
+/**
+ * Holds the head and each part of the body of a request. `node:https` has the same class.
+ * @param {Native} http
+ */
+export function wrapHttp({ Agent, ClientRequest }) {
+  // The server may close an idle connection during the wait, so a request takes one only afterwards.
+  wrap(Agent, "addRequest", (agent, call, [message]) => {
+    // Agents for proxies make their own sockets, and tell HTTPS by the call stack.
+    const mayReuse = agent.createSocket === Agent.prototype.createSocket && Object.keys(agent.freeSockets ?? {}).length > 0;
+    const ready = mayReuse && beforeRequest(outgoing(message.method, false));
+    if (!ready) return call();
+    // A request reports its error when it gets its socket.
+    void ready.catch((error) => message.destroy(error)).then(call).catch((error) => message.emit("error", error));
+  });
+  const known = new WeakSet();
+  /** @type {object | undefined} In some runtimes, these methods call each other. */
+  let writing;
+  for (const name of words("end flushHeaders write")) {
+    wrap(ClientRequest, name, (message, call) => {
+      if (writing === message) return call();
+      const write = () => {
+        writing = message;
+        try {
+          return call();
+        } finally {
+          writing = undefined;
+        }
+      };
+      const request = outgoing(message.method, false);
+      const requests = handlers.getStore()?.requests;
+      if (requests && !known.has(message)) {
+        known.add(message);
+        requests.add(request);
+        message.once("close", () => requests.delete(request));
+      }
+      const ready = beforeRequest(request);
+      if (!ready && !tails.has(message)) return write();
+      // A source that was told to pause waits for this event.
+      const resume = () => write() === true && !tails.has(message) && message.emit("drain");
+      writeLater(message, ready, resume, (error) => message.destroy(error));
+      if (name === "write") return false;
+      return name === "end" ? message : undefined;
+    });
+  }
 }
 
 /**
@@ -76,25 +145,18 @@ function copyOf(value) {
  * @param {Native} Socket
  */
 export function wrapClientSocket(Socket) {
-  /** @type {WeakMap<object, Promise<unknown>>} The last thing that waits, for each socket. */
-  const tails = new WeakMap();
   const close = Socket.prototype.close;
   /** @type {(socket: Native, ready: unknown, call: () => void) => void} */
   const enqueue = (socket, ready, call) => {
     if (!ready && !tails.has(socket)) return call();
-    const tail = Promise.all([tails.get(socket), ready]).then(call);
-    tails.set(socket, tail);
-    tail.then(
-      () => tails.get(socket) === tail && tails.delete(socket),
-      (error) => {
-        handlers.getStore()?.gate.report(error);
-        close.call(socket);
-      },
-    );
+    writeLater(socket, ready, call, (error) => {
+      handlers.getStore()?.gate.report(error);
+      close.call(socket);
+    });
   };
   wrap(Socket, "send", (socket, call, args) => {
     const isOpenToActor = socket.readyState === Socket.OPEN && ENGINE_PATH.test(socket.url);
-    const ready = isOpenToActor && beforeRequest(true, sizeOf([args[0]]));
+    const ready = isOpenToActor && beforeRequest(outgoing(undefined, true), sizeOf([args[0]]));
     if (ready) args[0] = copyOf(args[0]);
     enqueue(socket, ready, call);
   });

@@ -41,6 +41,7 @@ export class Script {
   /** @type {boolean | undefined} Whether its success leaves a transaction open, if it has one. */
   leavesOpen = true;
   setsChanges = false;
+  writes = false;
 
   /**
    * @param {string} text
@@ -59,6 +60,7 @@ export class Script {
       else if (ENDS.test(statement)) this.leavesOpen = false;
       else if (MAY_END.test(statement)) this.leavesOpen = undefined;
       this.setsChanges ||= SETS_CHANGES.test(statement);
+      this.writes ||= this.setsChanges || /^(CREATE|ALTER|DROP)\b/i.test(statement);
     }
     /** Whether only SQLite can tell `changes()` after it. */
     this.hidesChanges = this.setsChanges && (!reportsChanges || /\bOR\s+FAIL\b/i.test(code));

@@ -6,6 +6,36 @@ import { types } from "node:util";
 /** Ends the values of an object in a snapshot. */
 const END = Symbol("end");
 
+/** @type {WeakMap<object, object>} */
+const proxyTargets = new WeakMap();
+
+/** A proxy of RivetKit first asks an assigned value for a private key, under which it has its own target. This value throws that key. */
+const KEY_FINDER = new Proxy({}, {
+  get(_, key) {
+    if (typeof key === "symbol" && key.description === "ProxyTarget") throw key;
+  },
+});
+
+/**
+ * `c.state.list = c.state.list.filter(..)` leaves one more of RivetKit's proxies around each element,
+ * and each makes reading slower. This returns the object behind them all.
+ * @param {any} proxy
+ * @returns {object}
+ */
+function behindProxies(proxy) {
+  if (proxyTargets.has(proxy)) return /** @type {object} */ (proxyTargets.get(proxy));
+  let target = proxy;
+  try {
+    // Only a proxy of another kind stores it.
+    if (Reflect.set(proxy, END, KEY_FINDER)) delete proxy[END];
+  } catch (key) {
+    if (typeof key === "symbol") target = proxy[key] ?? proxy;
+  }
+  if (target !== proxy && types.isProxy(target)) target = behindProxies(target);
+  proxyTargets.set(proxy, target);
+  return target;
+}
+
 /**
  * The values of a state in a flat list. RivetKit sees only changes that go through `c.state`, and
  * none of an object that the program has put there and still holds. A comparison finds those.
@@ -40,6 +70,7 @@ export class Snapshot {
   /** @param {any} value */
   #visit(value) {
     if (typeof value !== "object" || value === null) return this.#note(value);
+    if (types.isProxy(value)) value = behindProxies(value);
     const type = Object.getPrototypeOf(value) ?? Object.prototype;
     this.#note(type);
     if (type === Object.prototype) this.#visitFields(value);

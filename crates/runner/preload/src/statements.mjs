@@ -1,13 +1,19 @@
 // Leads each use of SQLite through the `Database` of its actor.
 
-import { handlers } from "./handler.mjs";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { GATE, adopt, gateOf } from "./ownership.mjs";
 import { Script } from "./script.mjs";
 import { KV_READS, KV_WRITES, SCHEDULE_READS, SCHEDULE_WRITES } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
-/** @import { Handler } from "./handler.mjs" */
 /** @import { Native, Wrapper } from "./wrap.mjs" */
+
+/** The properties of a native transaction that have its `Span`, its timer, and what lets its state be saved again. */
+const SPAN = Symbol("span");
+const EXPIRY = Symbol("expiry");
+const RELEASE_STATE = Symbol("release state");
+/** RivetKit's default for the time after which it rolls a transaction back. */
+const TRANSACTION_MS = 60_000;
 
 /** @param {Native} native */
 export function wrapStatements({ JsActorStateTransaction, JsNativeDatabase, JsSqliteTransaction }) {
@@ -28,7 +34,9 @@ export function wrapStatements({ JsActorStateTransaction, JsNativeDatabase, JsSq
     /** @type {(reportsChanges: boolean) => Wrapper} */
     const inTransaction = (reportsChanges) => (transaction, call, args) => {
       const ask = async (/** @type {string} */ sql) => Number((await execute.call(transaction, sql)).rows[0][0]);
-      return transaction[GATE].database.counters.run(new Script(args[0], reportsChanges), withText(call, args), ask);
+      const script = new Script(args[0], reportsChanges);
+      transaction[SPAN].hasWritten ||= script.writes;
+      return transaction[SPAN].during(transaction[GATE].database.counters.run(script, withText(call, args), ask));
     };
     wrap(type, "execute", inTransaction(true));
     if (exec) wrap(type, "exec", inTransaction(false));
@@ -47,38 +55,54 @@ export function wrapStatements({ JsActorStateTransaction, JsNativeDatabase, JsSq
 /** @param {Native} native */
 export function wrapTransactions(native) {
   const { ActorContext, Kv, Queue, Schedule } = native;
-  /** @type {WeakMap<object, Handler>} */
-  const openers = new WeakMap();
-  /** @type {(gate: Gate, call: () => Promise<object>) => Promise<object>} */
-  const begin = async (gate, call) => {
-    const handler = handlers.getStore();
-    const transaction = await gate.database.run(call);
-    if (handler) {
-      handler.transactions++;
-      openers.set(transaction, handler);
+  /** @type {(gate: Gate, call: () => Promise<Native>, timeoutMs: number | undefined, hasState: boolean) => Promise<object>} */
+  const begin = async (gate, call, timeoutMs, hasState) => {
+    const { transactions, database } = gate;
+    // Inside a manual transaction nothing can be committed, and RivetKit has the error.
+    const span = database.isInTransaction ? transactions.add(false) : transactions.prepare(false);
+    try {
+      // If that fails, its requests do.
+      await span.prepared?.catch(() => {});
+      if (hasState) await gate.beginStateTransaction();
+      const transaction = await database.run(call);
+      const timer = setTimeout(span.end, Math.min(timeoutMs ?? TRANSACTION_MS, 2 ** 31 - 1)).unref();
+      void span.ended.then(() => clearTimeout(timer));
+      transactions.open(span);
+      if (hasState) transactions.withState = new Promise((resolve) => (transaction[RELEASE_STATE] = resolve));
+      return Object.assign(adopt(transaction, gate), { [SPAN]: span, [EXPIRY]: timer });
+    } catch (error) {
+      span.end();
+      throw error;
     }
-    return adopt(transaction, gate);
   };
-  /** @type {Wrapper} */
-  const end = (transaction, call) => {
-    const handler = openers.get(transaction);
-    if (handler && openers.delete(transaction)) handler.transactions--;
-    return call();
+  /** @param {Native} transaction */
+  const end = (transaction) => {
+    transaction[SPAN].end();
+    // By then RivetKit has restored the state of a transaction that was rolled back.
+    transaction[RELEASE_STATE]?.(nextTurn());
   };
-  wrap(native.JsNativeDatabase, "beginTransaction", (sql, call) => begin(sql[GATE], call));
-  wrap(ActorContext, "beginStateTransaction", async (ctx, call) => {
-    await gateOf(ctx).beginStateTransaction();
-    return begin(gateOf(ctx), call);
-  });
-  wrap(native.JsSqliteTransaction, "commit rollback", end);
-  wrap(native.JsActorStateTransaction, "commit rollback", end);
+  wrap(native.JsNativeDatabase, "beginTransaction", (sql, call, [timeoutMs]) => begin(sql[GATE], call, timeoutMs, false));
+  wrap(ActorContext, "beginStateTransaction", (ctx, call, [timeoutMs]) => begin(gateOf(ctx), call, timeoutMs, true));
+  for (const type of [native.JsSqliteTransaction, native.JsActorStateTransaction]) {
+    wrap(type, "rollback", (transaction, call) => call().finally(() => end(transaction)));
+    wrap(type, "commit", async (transaction, call) => {
+      clearTimeout(transaction[EXPIRY]);
+      // It awaits no request any more.
+      transaction[SPAN].opener = null;
+      try {
+        await transaction[SPAN].during(call());
+        end(transaction);
+      } catch (error) {
+        // It may have broken a constraint, or the database is lost. A save tells which.
+        transaction[GATE].mustSave = true;
+        transaction[SPAN].end();
+        throw error;
+      }
+    });
+  }
 
   /** @type {Wrapper} */
-  const write = ({ [GATE]: { database } }, call) =>
-    database.run(() => {
-      database.counters.changes = undefined;
-      return call();
-    });
+  const write = (store, call) => store[GATE].database.runWrite(call);
   wrap(Kv, KV_WRITES, write);
   wrap(Queue, "reset send", write);
   wrap(Schedule, SCHEDULE_WRITES, write);

@@ -23,7 +23,7 @@ const NEEDS = {
   CoreRegistry: "handleServerlessRequest register serve serveListener shutdown",
   HttpResponseBodyStream: "end error write",
   JsActorStateTransaction: "commit execute rollback",
-  JsNativeDatabase: "beginTransaction exec execute executeBatch query run",
+  JsNativeDatabase: "beginTransaction exec execute executeBatch metrics query run",
   JsSqliteTransaction: "commit exec execute rollback",
   Kv: `${KV_READS} ${KV_WRITES}`,
   NapiActorFactory: "",

@@ -38,7 +38,8 @@ pub(super) struct Tunnels {
     restored: BTreeMap<TunnelId, Vec<(Output, Share)>>,
     /// The number of requests without a response.
     unanswered: usize,
-    /// The number of writes that the runner has asked for.
+    /// The number of writes that the runner has asked for, and of the events and chunks that it has sent. Any running call may have
+    /// caused one.
     pub(super) writes: u64,
     pub(super) effects: Effects,
 }
@@ -234,6 +235,7 @@ impl Tunnels {
 
     /// A message of the runner.
     pub(super) fn output(&mut self, id: TunnelId, output: Output, share: Share) {
+        self.writes += u64::from(matches!(output, Output::Message(_) | Output::Chunk { .. }));
         if let Some(meanwhile) = self.restored.get_mut(&id) {
             return meanwhile.push((output, share));
         }
@@ -321,7 +323,7 @@ impl Tunnels {
         for (id, tunnel) in std::mem::take(&mut self.open) {
             self.effects.routes.push((id, false));
             tunnel.downlink.send(match tunnel.kind {
-                // No commit followed it, so it has left no trace.
+                // No commit or event followed it, so it has left no trace.
                 Kind::Request {
                     writes: Some(writes), ..
                 } if may_repeat && (writes == self.writes || planted!("runner-repeat-after-commit")) => {

@@ -1,0 +1,38 @@
+// Tries whether RivetKit keeps an actor's state where the gate looks for changes.
+//
+// That place is a private field. The trial gives RivetKit's encoder a context without an actor, so
+// it needs no node, and runs no code of the program.
+
+import { Buffer } from "node:buffer";
+/** @import { Callback, Native } from "./wrap.mjs" */
+
+/** `{ a: 0 }` in CBOR. */
+const TRIAL_STATE = [0xa1, 0x61, 0x61, 0x00];
+const TRIAL_CHANGE = "changed by the preload";
+
+/**
+ * Returns what is wrong, if anything.
+ * @param {Callback} serializeState The encoder of one actor definition.
+ */
+export async function findMisfit(serializeState) {
+  /** @type {Native} */
+  const memory = {};
+  /** @type {Native} */
+  const known = { runtimeState: () => memory, state: () => Buffer.from(TRIAL_STATE), actorId: () => "trial", then: undefined };
+  // The encoder also asks for lists of connections.
+  const ctx = new Proxy(known, { get: (_, name) => (name in known ? known[name] : () => []) });
+  /** @type {() => Promise<Native>} */
+  const encode = () => serializeState(null, { ctx, reason: "save" });
+  try {
+    // This actor has no state.
+    if (!(await encode()).state) return undefined;
+    const state = memory.persistState?.state;
+    if (state?.a !== 0) return "keeps the state of an actor where the preload cannot find it";
+    state.a = TRIAL_CHANGE;
+    const encoding = encode();
+    state.a = 0;
+    return Buffer.from((await encoding).state).includes(TRIAL_CHANGE) ? undefined : "saves another state than the preload sees";
+  } catch (error) {
+    return `has failed to encode a trial state (${error})`;
+  }
+}

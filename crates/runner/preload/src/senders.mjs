@@ -1,0 +1,123 @@
+// Decides for which actors an outgoing request waits.
+//
+// The async context may name the wrong actor or none: a job of a shared queue runs in that of the
+// job before it. So a request waits for every actor of this process that owes a commit. It waits
+// without a limit only for those that are known to take part.
+
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { handlers } from "./handler.mjs";
+/** @import { Gate } from "./gate.mjs" */
+/** @import { Handler, Outgoing } from "./handler.mjs" */
+
+/** How long the other actors may delay a request. */
+const OTHERS_MS = 2000;
+
+/** @type {Set<Gate>} The actors that have a running call, or were used since they last owed nothing. */
+export const activeGates = new Set();
+/** @type {WeakSet<Gate>} Those that have used up that time. They delay nobody until their commit ends. */
+const lateGates = new WeakSet();
+/** @type {{ hasEffect: boolean, ended: Promise<unknown> } | undefined} Shared by the requests of one turn of the event loop. */
+let nextRound;
+
+/**
+ * Notes that the running code uses an actor.
+ * @param {Gate} gate
+ */
+export function noteUse(gate) {
+  if (!gate.ctx) return;
+  activeGates.add(gate);
+  const handler = handlers.getStore();
+  if (handler && handler.gate !== gate) handler.otherGate = gate;
+}
+
+/**
+ * What a request of the running code must wait for, if anything.
+ * @param {Outgoing} request
+ * @returns {Promise<unknown> | undefined}
+ */
+export function beforeRequest(request, bytes = 0) {
+  const handler = handlers.getStore();
+  const waits = handler ? [ownWait(handler, request, bytes), otherWait(handler, request)] : [];
+  if (activeGates.size > (handler && activeGates.has(handler.gate) ? 1 : 0)) {
+    nextRound ??= { hasEffect: false, ended: handlers.run(undefined, runRound) };
+    nextRound.hasEffect ||= request.hasEffect;
+    waits.push(nextRound.ended);
+  }
+  return waits.some(Boolean) ? Promise.all(waits) : undefined;
+}
+
+/**
+ * The wait for the actor of the async context.
+ * @param {Handler} handler
+ * @param {Outgoing} request
+ * @param {number} bytes
+ */
+function ownWait(handler, { callsActor, hasEffect }, bytes) {
+  const { gate } = handler;
+  const { marks, transactions } = gate;
+  const span = transactions.of(handler);
+  if (span) return span.prepared;
+  // A library may have started a timer for the whole process in a handler of this actor.
+  if (!gate.ctx && !handler.isRunning && !callsActor) return undefined;
+  let call = hasEffect ? handler.call : 0;
+  if (hasEffect && !transactions.current) {
+    // A mark of its own keeps a generation that was replaced from calling other actors.
+    call = callsActor && gate.phase === "running" ? ++marks.calls : Math.max(call, marks.lastRunning);
+  }
+  const wait = gate.confirm(call, bytes);
+  return wait && transactions.limit(wait, false);
+}
+
+/**
+ * The wait for another actor that the running code has used.
+ * @param {Handler} handler
+ * @param {Outgoing} request
+ */
+function otherWait(handler, { hasEffect }) {
+  const gate = handler.otherGate;
+  if (!gate) return undefined;
+  // The next job in this context may have nothing to do with that actor.
+  const release = () => void (handler.otherGate === gate && (handler.otherGate = undefined));
+  const wait = gate.ctx && handlers.run(undefined, () => unlessInTransaction(gate, hasEffect));
+  return wait ? wait.finally(release) : release();
+}
+
+/**
+ * Waits for what an actor owes, but not for its transaction, which may await the request.
+ * @param {Gate} gate
+ * @param {boolean} hasEffect
+ * @returns {Promise<unknown> | undefined}
+ */
+function unlessInTransaction(gate, hasEffect) {
+  const { current, onOpen } = gate.transactions;
+  const wait = current ? undefined : gate.confirm(hasEffect ? gate.marks.lastRunning : 0);
+  return wait && new Promise((resolve, reject) => {
+    const stop = () => resolve(undefined);
+    onOpen.add(stop);
+    wait.then(resolve, reject).finally(() => onOpen.delete(stop));
+  });
+}
+
+/** Waits for what all actors owe. One that cannot commit fails no request of another. */
+async function runRound() {
+  await nextTurn();
+  const hasEffect = nextRound?.hasEffect ?? true;
+  nextRound = undefined;
+  /** @type {Map<Gate, Promise<unknown>>} */
+  const waits = new Map();
+  for (const gate of [...activeGates]) {
+    if (lateGates.has(gate) || gate.transactions.current) continue;
+    const wait = !gate.failure && !gate.isSettled(hasEffect ? gate.marks.lastRunning : 0) && unlessInTransaction(gate, hasEffect);
+    if (wait) waits.set(gate, wait.catch(() => activeGates.delete(gate)).then(() => waits.delete(gate) && lateGates.delete(gate)));
+    else if (gate.marks.lastRunning === 0 && (gate.phase !== "starting" || gate.handlers.size === 0)) activeGates.delete(gate);
+  }
+  if (waits.size === 0) return;
+  await new Promise((resolve) => {
+    const timer = setTimeout(resolve, OTHERS_MS);
+    void Promise.all(waits.values()).then(() => resolve(clearTimeout(timer)));
+  });
+  for (const gate of waits.keys()) {
+    if (!lateGates.has(gate)) gate.report(`its commit takes more than ${OTHERS_MS} ms, so requests of other actors no longer wait for it`);
+    lateGates.add(gate);
+  }
+}

@@ -1,0 +1,199 @@
+// Tries each change, followed by each output, in each context. While the actor's commits are held,
+// the output must not arrive. Afterwards it must, with the same value as on a plain runner.
+//
+//   node test-combinations.mjs [PATTERN]      with the variables of test-harness.mjs
+//
+// Without a pattern, an action gets all. In other contexts, each output gets one of the changes, in turns.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { setTimeout as delay } from "node:timers/promises";
+import { PRELOAD, VERSION, client, connectRunner, isChosen, kill, limited, line, relay, restartCluster, runTests, test } from "./test-harness.mjs";
+
+/** @typedef {{ context: string, change: string, output: string }} Combination */
+/** @typedef {(handle: any, key: string) => Promise<any>} Step */
+
+const AT_ONCE = 32;
+/** How long an output gets to come early. */
+const EARLY_MS = 400;
+/** For so long a request waits for any actor of its process, so the held commits of other tests would hide a fault. */
+const OTHERS_MS = 2000;
+
+const CHANGES = ["state", "kept", "kv", "sql", "schedule", "queue", "nothing"];
+const WITH_EFFECT = ["post", "http", "call", "message"];
+const REQUESTS = ["fetch", ...WITH_EFFECT];
+const OUTPUTS = ["reply", "error", "event", "send", "chunk", "socket", ...REQUESTS];
+
+const FIRST_START = ["onMigrate", "createState", "onCreate", "createVars", "onWake"];
+const WITHOUT_CLIENTS = [...FIRST_START, "onLaterWake", "onSleep", "onDestroy"];
+const TRANSACTIONS = ["transaction", "stateTransaction", "manualTransaction"];
+const QUEUES = ["sharedQueue", "beforeSharedQueue", "queueOfNoActor"];
+const ACTIONS = ["action", "beforeTransaction", "beforeManualTransaction", ...QUEUES];
+const ADMISSIONS = ["onBeforeConnect", "createConnState", "onConnect"];
+/** The parts of a call that a node may run again. */
+const REPEATABLE = [...ACTIONS, ...ADMISSIONS, "onBeforeActionResponse"];
+const BACKGROUND = ["onDisconnect", "onWebSocket", "listener", "onStateChange", "timer", "scheduled", "run", "step"];
+const CONTEXTS = [...REPEATABLE, ...TRANSACTIONS, "onRequest", ...BACKGROUND, ...WITHOUT_CLIENTS];
+
+/** @param {Combination} combination */
+function isPossible({ context, change, output }) {
+  const isOfState = change === "state" || change === "kept";
+  if (change === "nothing") return REPEATABLE.includes(context) && WITH_EFFECT.includes(output);
+  if (isOfState && ["onMigrate", "createState"].includes(context)) return false;
+  // RivetKit closes the database of a destroyed actor before unawaited writes end.
+  if (context === "onDestroy" && ["kv", "schedule", "queue"].includes(change)) return false;
+  // RivetKit 2 makes these writes with a `BEGIN` of its own.
+  if (VERSION < "3" && /manual/i.test(context) && ["kv", "queue"].includes(change)) return false;
+  // A step has neither.
+  if (context === "step" && ["kv", "schedule"].includes(change)) return false;
+  if (WITHOUT_CLIENTS.includes(context)) return REQUESTS.includes(output);
+  // RivetKit passes no error of these two on.
+  if (output === "error" && ["onRequest", "onBeforeActionResponse"].includes(context)) return false;
+  return !(BACKGROUND.includes(context) && ["reply", "error"].includes(output));
+}
+
+/**
+ * The exceptions of docs/GUARANTEES.md.
+ * @param {Combination} combination
+ * @returns {"not" | "for 2 s" | "until the commit"}
+ */
+function howItWaits({ context, change, output }) {
+  if (!REQUESTS.includes(output)) return "until the commit";
+  if (TRANSACTIONS.includes(context) || (context === "onDestroy" && ["state", "kept"].includes(change))) return "not";
+  const namesItsActor = context === "sharedQueue" && !["kept", "nothing"].includes(change);
+  return QUEUES.includes(context) && !namesItsActor ? "for 2 s" : "until the commit";
+}
+
+/** @type {(word: string, key: string) => Promise<string>} What the runner prints after these two. */
+const printed = async (word, key) => (await line((text) => text.startsWith(`${word} ${key} `))).split(" ")[2];
+/** @type {(socket: any) => Promise<string>} */
+const nextMessage = (socket) => new Promise((resolve) => socket.addEventListener("message", (/** @type {any} */ { data }) => resolve(data)));
+
+/**
+ * Prepares to receive an output that is no reply.
+ * @param {any} handle
+ * @param {string} key
+ * @param {string} output
+ * @returns {Promise<{ arrival: Promise<unknown>, close?: () => unknown } | undefined>}
+ */
+async function listen(handle, key, output) {
+  if (output === "event" || output === "send") {
+    const conn = handle.connect();
+    const arrival = new Promise((resolve) => conn.on("event", resolve));
+    await conn.open();
+    await conn.listen();
+    return { arrival, close: () => conn.dispose() };
+  }
+  if (output === "chunk") {
+    const reader = (await handle.fetch("stream")).body.pipeThrough(new TextDecoderStream()).getReader();
+    await reader.read();
+    return { arrival: reader.read(), close: () => reader.cancel() };
+  }
+  if (output === "socket") {
+    const socket = await handle.webSocket();
+    await nextMessage(socket);
+    return { arrival: nextMessage(socket), close: () => socket.close() };
+  }
+  if (output === "call" || output === "message") return { arrival: printed("seen", key) };
+  return REQUESTS.includes(output) ? { arrival: once(relay, `outside ${key}`) } : undefined;
+}
+
+/** @type {Record<string, Step>} How a client leads an actor into a context, if not by the action `begin`. */
+const entries = {
+  onRequest: async (handle) => (await handle.fetch("act")).text(),
+  onWebSocket: async (handle) => void (await handle.webSocket("acts")),
+  async listener(handle) {
+    const socket = await handle.webSocket("acts");
+    await nextMessage(socket);
+    socket.send("act");
+  },
+  async onLaterWake(handle, key) {
+    await Promise.all([printed("sleeps", key), handle.begin()]);
+    await handle.open();
+  },
+};
+
+/**
+ * Returns the output, and the answer of the call that has led to it.
+ * @param {Combination} combination
+ * @param {import("./test-harness.mjs").Child} runner
+ * @param {"plain" | "durable"} kind
+ */
+async function observe(combination, runner, kind) {
+  const { context, change, output } = combination;
+  const key = [context, change, output, kind].join(".");
+  const type = client[context === "run" || context === "step" ? context : "subject"];
+  const handle = type.getOrCreate([key]);
+  if (!FIRST_START.includes(context)) await handle.open();
+  if (QUEUES.includes(context)) await client.witness.getOrCreate([kind]).occupy(key);
+  const listener = await listen(handle, key, output);
+  const ready = printed("ready", key);
+  const entered = entries[context]?.(handle, key) ?? type.getOrCreate([key], { params: { acts: true } }).begin();
+  const answer = entered.catch((error) => `error ${error.message}`);
+  const arrival = listener?.arrival ?? answer;
+  const id = await ready;
+  // The control: on a plain runner, these come although nothing is committed.
+  const isControl = ["state", "kept", "nothing"].includes(change) && ["action", "timer", "listener", ...QUEUES].includes(context);
+  if (kind === "durable" || isControl) relay.hold(id);
+  try {
+    runner.stdin.write(`${key}\n`);
+    await printed("changes", key);
+    const wait = kind === "plain" ? "not" : howItWaits(combination);
+    if (wait === "not") await limited(arrival, 30_000, () => `the output has not come on the ${kind} runner`);
+    else {
+      const isHidden = wait === "until the commit" && REQUESTS.includes(output) && change !== "nothing";
+      const first = await Promise.race([arrival.then((value) => `came early: ${value}`), delay(EARLY_MS + (isHidden ? OTHERS_MS : 0), "waited")]);
+      assert.equal(first, "waited");
+    }
+  } finally {
+    relay.release(id);
+  }
+  const seen = await arrival;
+  const result = [Array.isArray(seen) ? await seen[0] : seen, await answer];
+  await listener?.close?.();
+  return result;
+}
+
+/** @param {Combination} combination */
+const nameOf = ({ context, change, output }) => `${context}: ${change}, then ${output === "chunk" ? "chunk of a stream" : output}`;
+
+const combinations = CONTEXTS.flatMap((context, row) =>
+  OUTPUTS.flatMap((output, column) => {
+    const all = CHANGES.map((change) => ({ context, change, output })).filter(isPossible);
+    return process.argv[2] || context === "action" ? all : all.filter((_, index) => index === (row + column) % all.length);
+  }),
+).filter((combination) => isChosen(nameOf(combination)));
+
+/**
+ * @param {Combination[]} some
+ * @param {(combination: Combination) => Promise<unknown>} work
+ */
+async function forAll(some, work, atOnce = AT_ONCE) {
+  const waiting = some.values();
+  await Promise.all(Array.from({ length: atOnce }, async () => {
+    for (const combination of waiting) await work(combination);
+  }));
+}
+
+/** @param {string} options */
+async function connectForGood(options) {
+  const runner = await connectRunner(options);
+  runner.on("close", () => assert.ok(runner.killed, `The runner ended: ${runner.lines.slice(-20).join("\n")}`));
+  return runner;
+}
+
+runTests("test-combination-actors.mjs", async () => {
+  const expected = new Map();
+  const plain = await connectForGood("");
+  await forAll(combinations, (one) => expected.set(one, limited(observe(one, plain, "plain"))).get(one).catch(() => {}));
+  await kill(plain);
+
+  // Otherwise the next runner would start all these actors again.
+  await restartCluster();
+  const durable = await connectForGood(PRELOAD);
+  /** @param {Combination} one */
+  const compare = (one) => test(nameOf(one), async () => assert.deepEqual(await observe(one, durable, "durable"), await expected.get(one)));
+  // The request of another test would make the mark before the commits are held.
+  await forAll(combinations.filter(({ change }) => change === "nothing"), compare, 1);
+  await forAll(combinations.filter(({ change }) => change !== "nothing"), compare);
+});
