@@ -229,6 +229,8 @@ const consumer = (completable) =>
     options: { stateSaveInterval: 60_000 },
     async run(c) {
       for await (const message of c.queue.iter({ completable })) {
+        // The answer to the sender would save the change. The test makes the file after that answer.
+        while (message.body === "die" && !existsSync(c.key[0])) await delay(10);
         change(c);
         if (message.body === "die") await awaitKill(c);
         if (completable) await message.complete("done");

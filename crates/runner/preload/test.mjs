@@ -375,7 +375,7 @@ const countOf = (handle, durable, plain) => (isDurable) => {
 
 const messageUntilKill = (type, body, durable, plain) => async (key) => {
   const { handle } = await open(type, key);
-  await Promise.all([reaches("kill", key), handle.send("jobs", body)]);
+  await Promise.all([reaches("kill", key), handle.send("jobs", body).then(() => fs.writeFileSync(path.join(folder, key), ""))]);
   return countOf(handle, durable, plain);
 };
 
