@@ -12,6 +12,7 @@ mod blocking;
 mod condition;
 mod digest;
 mod disk;
+mod diverged;
 mod error;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

@@ -4,7 +4,7 @@
 
 use std::io;
 
-use crate::disk::{Disk as _, FileDisk};
+use crate::disk::{Disk, FileDisk};
 use crate::log::segment;
 use crate::node_meta::NodeMeta;
 use crate::{FileStore, OpenError, Storage, layout, metric_names, place};
@@ -13,6 +13,21 @@ use crate::{FileStore, OpenError, Storage, layout, metric_names, place};
 const IS_REPLICATED: &str = "is-replicated";
 const LOST_LOG: &str = "lost-log";
 const YES: &[u8] = &[1];
+
+/// Refuses a directory whose whole log is gone, although peers count on its votes. The replicas of a copy ask them in any case.
+pub(crate) fn check_present(disk: &dyn Disk, meta: &NodeMeta) -> Result<(), OpenError> {
+    let is_noted = |key| meta.get(key).as_deref() == Some(YES);
+    let files = disk.list(segment::DIR).map_err(OpenError::io("list the log"))?;
+    let is_gone = files.iter().all(|name| segment::seq_of(name).is_none());
+    if is_gone && is_noted(IS_REPLICATED) && !is_noted(LOST_LOG) && !place::is_copy(disk).unwrap_or(false) {
+        return Err(OpenError::damaged(
+            segment::DIR,
+            0,
+            "all its segments are missing",
+        ));
+    }
+    Ok(())
+}
 
 impl Storage {
     /// Notes whether each group of this node keeps its majority without it. Blocks if that has changed.
@@ -50,7 +65,9 @@ impl Storage {
             meta.put(disk, LOST_LOG, YES)?;
             crate::snapshot::remove_all(disk)?;
             FileStore::set_aside_in(disk)?;
-            disk.rename(segment::DIR, &aside)?;
+            if disk.dir().join(segment::DIR).exists() {
+                disk.rename(segment::DIR, &aside)?;
+            }
             disk.sync_dir("")
         };
         rename().map_err(OpenError::io("set the damaged log aside"))

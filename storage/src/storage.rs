@@ -141,8 +141,15 @@ impl Core {
         let committed = self.log.committed(cell.group);
         let applied = cell.state.read().applied.log_id;
         applied
+            .filter(|_| !planted!("replaced-entries-kept"))
             .filter(|applied| committed.is_none_or(|known| known < *applied && known.index < applied.index))
             .map_or(Ok(()), |applied| self.log.drop_contradiction(cell.group, applied))
+    }
+
+    /// The last entry that is applied to a group.
+    pub(crate) fn applied(&self, group: GroupId) -> Option<LogId> {
+        let cell = self.cells.lock().get(&group).cloned()?;
+        cell.state.read().applied.log_id
     }
 
     pub(crate) fn cells(&self) -> Vec<Arc<Cell>> {
@@ -167,7 +174,15 @@ impl Storage {
         let meta = NodeMeta::open(&*disk)?;
         let layout = Layout::read(&*disk).map_err(OpenError::io("read the layout"))?;
         let has_layout_7 = layout::is_7(&*disk).map_err(OpenError::io("read the layout"))?;
-        let log = Log::open(&options, &disk, poison.clone());
+        crate::lost_log::check_present(&*disk, &meta)?;
+        // A store that cannot be read replaces no entries.
+        let stored = |group| {
+            Applied::decode_with(&store.get(&keys::applied(group)).ok()??)
+                .ok()?
+                .0
+                .log_id
+        };
+        let log = Log::open(&options, &disk, poison.clone(), &stored);
         let log = Arc::new(log.map_err(|error| place::explain(&*disk, error))?);
         let core = Arc::new(Core {
             waiting: Arc::new(Waiting::new(options.waiting_bytes_max)),
@@ -216,8 +231,7 @@ impl Storage {
         &self.core
     }
 
-    /// Log, state machine and reader of a group. A new group is empty. The log and the machine belong to the group's
-    /// only Raft instance.
+    /// Log, state machine and reader of a group. A new group is empty. A Raft instance gets them from [`Self::open_group`].
     ///
     /// # Errors
     /// When the state store fails.
@@ -227,6 +241,26 @@ impl Storage {
         let log = GroupLog::new(Arc::clone(&self.core.log), group);
         let machine = GroupMachine::new(Arc::clone(&self.core), Arc::clone(&cell));
         Ok((log, machine, GroupReader::new(cell)))
+    }
+
+    /// As [`Self::group`], for a new Raft instance, which takes all that it finds for durable and for its own. An instance that was shut
+    /// down may still have entries in the queue of the log, and its machine goes on applying and installing. This waits for both.
+    ///
+    /// # Errors
+    /// When the log or the state store fails.
+    pub async fn open_group(&self, group: GroupId) -> io::Result<(GroupLog, GroupMachine, GroupReader)> {
+        let cell = self.core.cell(group)?;
+        let mut instance = Arc::clone(&cell.instance).lock_owned().await;
+        if std::mem::replace(&mut *instance, true) {
+            // The last instance may have ended between the install of a snapshot and its purge.
+            self.core.drop_replaced_entries(&cell)?;
+            if !planted!("reopen-without-sync") {
+                self.sync_log().await?;
+            }
+        }
+        let (log, mut machine, reader) = self.group(group)?;
+        machine.instance = Some(instance);
+        Ok((log, machine, reader))
     }
 
     /// A hash of a group's state, with the last applied entry. Equal on all replicas that have applied the same
@@ -317,8 +351,9 @@ impl Storage {
     pub async fn retire_group(&self, group: GroupId) -> io::Result<()> {
         if let Some(applied) = self.delete_state(group).await? {
             self.core.log.purge(group, applied)?;
-            self.core.log.barrier().await?;
         }
+        // Also without a purge: with a new cell, `open_group` relies on a synced log.
+        self.core.log.barrier().await?;
         self.core.cells.lock().remove(&group);
         Ok(())
     }

@@ -1,6 +1,7 @@
-//! The note that a data directory belongs to a cluster that was created by mistake. It is a text file, which an operator can delete.
+//! The note that a data directory belongs to a cluster that was created by mistake, or that a clone has replaced it. It is a text file,
+//! which an operator can delete.
 //!
-//! Not here: when it is written (`clinch`, `control/rivals.rs`).
+//! Not here: when it is written (`clinch`, `control/rivals.rs` and `control/twins.rs`).
 
 use std::io;
 
@@ -27,10 +28,6 @@ impl Storage {
     /// # Errors
     /// When the disk fails.
     pub fn superseded(&self) -> io::Result<Option<String>> {
-        if !self.core.disk.list("")?.iter().any(|name| name == SUPERSEDED) {
-            return Ok(None);
-        }
-        let bytes = disk::read_all(&*self.core.disk.open(SUPERSEDED, false)?)?;
-        Ok(Some(String::from_utf8_lossy(&bytes).into_owned()))
+        disk::read_note(&*self.core.disk, SUPERSEDED)
     }
 }

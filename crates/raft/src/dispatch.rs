@@ -354,6 +354,11 @@ impl RaftDispatcher {
         if !self.doubts().gate(header.group).follows() {
             return Err(IN_DOUBT.to_owned());
         }
+        let checked = self
+            .inner
+            .storage
+            .check_leader(group, header.vote, header.meta.last_log_id);
+        checked.map_err(|e| e.to_string())?;
         let snapshot = self.store(group, &header.meta, inbound.stream).await?;
         let snapshot = Snapshot {
             meta: header.meta,
@@ -454,6 +459,13 @@ async fn append(
     if !rpc.entries.is_empty() && storage.log_is_full() {
         return Err("the log of this replica is full until its next checkpoint".to_owned());
     }
+    let named = rpc
+        .prev_log_id
+        .into_iter()
+        .chain(rpc.entries.iter().map(|entry| entry.log_id));
+    storage
+        .check_leader(group, rpc.vote, named)
+        .map_err(|e| e.to_string())?;
     let last = last_of(&rpc);
     let appended = match raft.append_entries(rpc).await.map_err(|e| e.to_string())? {
         Ok(synced) if synced == last => Appended::All,

@@ -69,7 +69,7 @@ pub struct Group {
 /// When openraft or the storage fails.
 pub async fn open_group(parts: &GroupParts, id: GroupId, span: Span) -> anyhow::Result<Group> {
     let is_in_doubt = parts.dispatcher.doubts().enter(id)?;
-    let (log, machine, reader) = parts.storage.group(id)?;
+    let (log, machine, reader) = parts.storage.open_group(id).await?;
     let (election_min_ms, election_max_ms) = parts.config.elections(span);
     // The lease is some milliseconds by default, and at most the value of a setting, so it fits.
     let lease_ms = election_max_ms.max(parts.config.lease().as_millis() as u64);

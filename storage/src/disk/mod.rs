@@ -90,6 +90,14 @@ pub(crate) fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Reads a text file, if it exists.
+pub(crate) fn read_note(disk: &dyn Disk, name: &str) -> io::Result<Option<String>> {
+    match disk.open(name, false) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        file => Ok(Some(String::from_utf8_lossy(&read_all(&*file?)?).into_owned())),
+    }
+}
+
 /// Reads exactly `buf.len()` bytes.
 pub(crate) fn read_exact_at(file: &dyn DiskFile, mut offset: u64, mut buf: &mut [u8]) -> io::Result<()> {
     while !buf.is_empty() {

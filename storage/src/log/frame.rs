@@ -29,6 +29,8 @@ pub(crate) enum Kind {
     /// First frame of a segment: names the previous segment and its end.
     Segment = 1,
     /// All data of a group except its entries, so that older segments are needed only for entries.
+    /// The frame is repeated for each truncation of the group, with its position as the term and the first removed entry as the index.
+    /// Releases up to 0.1.1 write zeros there, and ignore both.
     Group = 2,
     /// An entry.
     Entry = 3,
@@ -162,6 +164,13 @@ fn header_crc(frame: &[u8], seed: u32) -> u32 {
 
 /// Parses the frame at the start of `bytes`, which extend to the end of the segment. `None` if it is invalid.
 pub(crate) fn parse(bytes: &[u8], seed: u32) -> Option<(Header, &[u8])> {
+    let header = parse_header(bytes, seed)?;
+    let body = &bytes[HEADER..header.len];
+    (crc32c::crc32c_append(seed, body) == le_u32(bytes, 8)).then_some((header, body))
+}
+
+/// As [`parse`], but the body may be damaged.
+pub(crate) fn parse_header(bytes: &[u8], seed: u32) -> Option<Header> {
     // Cheap checks first: the search for frames after an invalid one tries every byte.
     if bytes.len() < HEADER || bytes[18] != VERSION || bytes[19] != 0 || bytes[17] > FLAG_LAST {
         return None;
@@ -169,10 +178,6 @@ pub(crate) fn parse(bytes: &[u8], seed: u32) -> Option<(Header, &[u8])> {
     let kind = Kind::from_u8(bytes[KIND_AT])?;
     let len = le_u32(bytes, 0) as usize;
     if len < HEADER || len > bytes.len() || header_crc(bytes, seed) != le_u32(bytes, 4) {
-        return None;
-    }
-    let body = &bytes[HEADER..len];
-    if crc32c::crc32c_append(seed, body) != le_u32(bytes, 8) {
         return None;
     }
     let header = Header {
@@ -184,7 +189,7 @@ pub(crate) fn parse(bytes: &[u8], seed: u32) -> Option<(Header, &[u8])> {
         term: le_u64(bytes, 28),
         index: le_u64(bytes, 36),
     };
-    Some((header, body))
+    Some(header)
 }
 
 /// Whether `bytes` start with zeros: the regular end of the data in a new segment.

@@ -4,10 +4,12 @@
 //! the content of entries (`machine`), snapshots, the disk itself.
 
 mod driver;
+mod end;
 mod frame;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod recovery;
+mod scrub;
 pub(crate) mod segment;
 mod state;
 mod writer;
@@ -83,10 +85,19 @@ impl Log {
         options: &StorageOptions,
         disk: &Arc<dyn Disk>,
         poison: Poison,
+        stored: recovery::Stored<'_>,
     ) -> Result<Self, OpenError> {
-        let recovered = recovery::recover(&**disk, options.free_segments_max)?;
+        let recovered = recovery::recover(&**disk, options.free_segments_max, stored)?;
         let cache_max = options.cache_bytes as u64;
-        let state = LogState::new(recovered.groups, recovered.segments, cache_max);
+        let mut state = LogState::new(recovered.groups, recovered.segments, cache_max);
+        for (group, upto) in recovered.purges {
+            let released = state::Released::new();
+            state.queue.push_back(state::Op::Purge {
+                group,
+                upto,
+                released,
+            });
+        }
         let shared = Arc::new(Shared {
             state: Mutex::new(state),
             work: Condvar::new(),
@@ -164,6 +175,26 @@ impl Log {
     /// The last entry of a group that is known to be committed.
     pub(crate) fn committed(&self, group: GroupId) -> Option<LogId> {
         self.shared.state.lock().groups.get(&group)?.committed
+    }
+
+    /// The first of a leader's entries that contradicts the committed ones, and the last of those. A deposed leader may well have such entries.
+    pub(crate) fn contradiction(
+        &self,
+        group: GroupId,
+        applied: Option<LogId>,
+        term: u64,
+        ids: impl IntoIterator<Item = LogId>,
+    ) -> Option<(LogId, LogId)> {
+        let state = self.shared.state.lock();
+        let index = state.groups.get(&group)?;
+        let committed = index.committed.max(applied)?;
+        if term < index.vote?.leader_id.term.max(raft::term_of(&committed)) {
+            return None;
+        }
+        Some((
+            ids.into_iter().find(|id| index.contradicts(committed, *id))?,
+            committed,
+        ))
     }
 
     /// Removes the entries that can never be committed, because this one is. Afterwards the log either has this entry, or ends before

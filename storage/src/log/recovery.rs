@@ -3,7 +3,9 @@
 //! Invariant: the result is everything that the writer had made durable, and possibly a prefix of its last, unfinished
 //! batch. Otherwise recovery fails with [`OpenError::Damaged`]. An invalid frame counts as a torn tail only if nothing
 //! proves that its batch was synced. The sync of batch n is proven by any valid frame of a later batch, and by the mark
-//! of n.
+//! of n. The file `end` proves what a log that was cut cannot.
+//!
+//! One kind of damage loses nothing: that of entries whose effects are in the state store. They are purged.
 //!
 //! Segments are freed out of order, so an old one may contain entries that were truncated, purged or overwritten later.
 //! This is safe because every segment starts with all data of the older ones except entries: each group's range
@@ -14,24 +16,30 @@ use std::sync::Arc;
 
 use clinch_types::{codec, fp, planted};
 
+use super::end::{End, EndFile};
 use super::frame::{self, HEADER, Header, Kind};
 use super::segment::{self, Segment};
 use super::state::{GroupIndex, Live, Slot};
 use super::writer::{Current, GroupHead, SegmentHead, WriterGroup, WriterState};
 use crate::disk::{self, Disk};
-use crate::raft::log_id;
+use crate::raft::{LogId, log_id, term_of};
 use crate::wire::decode_vote;
-use crate::{GroupId, OpenError};
+use crate::{GroupId, OpenError, metric_names};
 
 /// Upper bound of indexes and batch numbers, with room for further increments. No writer reaches it, so a greater
 /// number is damage that the checksums did not detect.
 const NUMBER_MAX: u64 = u64::MAX >> 1;
+
+/// Returns the last entry of a group whose effects are in the state store.
+pub(crate) type Stored<'a> = &'a dyn Fn(GroupId) -> Option<LogId>;
 
 /// The content of the log.
 pub(super) struct Recovered {
     pub(super) groups: BTreeMap<GroupId, GroupIndex>,
     pub(super) segments: BTreeMap<u64, Live>,
     pub(super) writer: WriterState,
+    /// Purges of damaged entries. `groups` has them already, and the writer must get them first.
+    pub(super) purges: Vec<(GroupId, LogId)>,
 }
 
 /// The place of an entry and the length of its frame.
@@ -53,6 +61,8 @@ struct Replay {
 struct Scan {
     bytes: Vec<u8>,
     frames: Vec<(usize, Header)>,
+    /// The offsets of the entries among them whose bodies are damaged.
+    damaged: BTreeSet<usize>,
     /// The end of the valid frames.
     end: usize,
     /// Valid frames after that end: the offset after the frame, and the newest batch that they prove to be synced.
@@ -62,6 +72,13 @@ struct Scan {
 }
 
 impl Scan {
+    /// Whether all synced frames are there. A file that has become shorter has lost none if zeros follow its last one.
+    fn reaches(&self, synced: End) -> bool {
+        let is_whole =
+            self.bytes.len() as u64 >= synced.len || self.bytes[self.end..].starts_with(&[0; HEADER]);
+        self.end as u64 >= synced.pos && is_whole
+    }
+
     /// The oldest batch that may be incomplete or missing.
     fn open_batch(&self) -> u64 {
         let ended = |h: &Header| h.last || h.kind == Kind::Synced;
@@ -84,7 +101,7 @@ impl Scan {
 }
 
 /// Recovers the log and removes its torn tail. Keeps at most `free_max` segments for reuse.
-pub(super) fn recover(disk: &dyn Disk, free_max: usize) -> Result<Recovered, OpenError> {
+pub(super) fn recover(disk: &dyn Disk, free_max: usize, stored: Stored<'_>) -> Result<Recovered, OpenError> {
     let listed = disk.list(segment::DIR).map_err(OpenError::io("list the log"))?;
     let mut free: VecDeque<String> = listed
         .iter()
@@ -99,53 +116,25 @@ pub(super) fn recover(disk: &dyn Disk, free_max: usize) -> Result<Recovered, Ope
         disk.sync_dir(segment::DIR)
             .map_err(OpenError::io("sync the log's folder"))?;
     }
-    drop_torn_creation(disk, &mut seqs)?;
-
-    let mut replay = Replay::default();
-    let mut segments = BTreeMap::new();
-    let mut prev: Option<(u64, Scan)> = None;
-    for (at, &seq) in seqs.iter().enumerate() {
-        let name = segment::name(seq);
-        let file = disk
-            .open(&name, false)
-            .map_err(OpenError::io(format!("open {name}")))?;
-        let scan = scan(
-            disk::read_all(&*file).map_err(OpenError::io(format!("read {name}")))?,
-            seq,
-        );
-        check(&name, &scan, prev.as_ref(), at + 1 == seqs.len())?;
-        replay.segment(seq, &scan)?;
-        segments.insert(
-            seq,
-            Live {
-                segment: Arc::new(Segment { seq, file }),
-                entries: 0,
-            },
-        );
-        // From here on only the end of the segment is needed.
-        prev = Some((
-            seq,
-            Scan {
-                bytes: Vec::new(),
-                ..scan
-            },
-        ));
+    let synced = End::read(disk, next_seq - 1).map_err(OpenError::io("read the end of the log"))?;
+    drop_torn_creation(disk, &mut seqs, synced)?;
+    if seqs.last().copied().unwrap_or(0) < synced.seq {
+        return Err(synced.not_reached(0));
     }
-    let (groups, writer_groups) = replay.finish(&mut segments)?;
-    let mut writer = WriterState {
-        groups: writer_groups,
-        next_seq,
-        next_batch: 1,
-        ..WriterState::default()
-    };
-    if let Some((seq, scan)) = prev {
-        let segment = Arc::clone(&segments[&seq].segment);
-        writer.current = Some(cut(segment, &scan)?);
+    let (mut found, newest) =
+        read(disk, &seqs, synced, None).or_else(|damage| read_around(disk, &seqs, synced, stored, damage))?;
+    let Recovered { segments, writer, .. } = &mut found;
+    (writer.next_seq, writer.next_batch) = (next_seq, 1);
+    if let Some((seq, scan)) = newest {
+        let (current, end) = cut(Arc::clone(&segments[&seq].segment), &scan)?;
+        writer.end = Some(EndFile::create(disk, end).map_err(OpenError::io("note the end of the log"))?);
+        writer.current = Some(current);
         writer.next_batch = scan.next_batch();
     }
     free_dead(
         disk,
-        &mut segments,
+        &seqs,
+        segments,
         &mut free,
         writer.current.as_ref().map(|c| c.segment.seq),
     );
@@ -157,15 +146,71 @@ pub(super) fn recover(disk: &dyn Disk, free_max: usize) -> Result<Recovered, Ope
         }
     }
     writer.free = free;
-    Ok(Recovered {
-        groups,
-        segments,
-        writer,
-    })
+    Ok(found)
+}
+
+/// The content of some segments, and the newest of them.
+type Read = (Recovered, Option<(u64, Scan)>);
+
+/// Reads segments, and changes nothing. With `stored`, entries may be damaged or missing if the state store has their effects.
+fn read(disk: &dyn Disk, seqs: &[u64], synced: End, stored: Option<Stored<'_>>) -> Result<Read, OpenError> {
+    let mut replay = Replay::default();
+    let mut segments = BTreeMap::new();
+    let mut prev: Option<(u64, Scan)> = None;
+    for (at, &seq) in seqs.iter().enumerate() {
+        let name = segment::name(seq);
+        let file = disk
+            .open(&name, false)
+            .map_err(OpenError::io(format!("open {name}")))?;
+        let bytes = disk::read_all(&*file).map_err(OpenError::io(format!("read {name}")))?;
+        let mut found = scan(bytes, seq, 0);
+        if let Some((_, proven)) = found.tail.filter(|_| stored.is_some()) {
+            found = scan(found.bytes, seq, proven);
+        }
+        check(&name, &found, prev.as_ref(), at + 1 == seqs.len())?;
+        if seq == synced.seq && !found.reaches(synced) && !planted!("damage-ignored") {
+            return Err(synced.not_reached(found.end as u64));
+        }
+        replay.segment(seq, &found)?;
+        segments.insert(seq, Live::new(Arc::new(Segment { seq, file }), found.end as u64));
+        // From here on only the end of the segment is needed.
+        found.bytes = Vec::new();
+        prev = Some((seq, found));
+    }
+    Ok((replay.finish(segments, stored)?, prev))
+}
+
+/// Reads a damaged log without the parts that the state store replaces. Fails with `damage` if a vote or another entry may be lost.
+fn read_around(
+    disk: &dyn Disk,
+    seqs: &[u64],
+    synced: End,
+    stored: Stored<'_>,
+    damage: OpenError,
+) -> Result<Read, OpenError> {
+    if !matches!(damage, OpenError::Damaged { .. }) {
+        return Err(damage);
+    }
+    let mut first = 0;
+    let found = loop {
+        match read(disk, &seqs[first..], synced, Some(stored)) {
+            // The head of the next segment has all but the entries.
+            Err(OpenError::Damaged { file, .. }) => {
+                match seqs.iter().position(|seq| segment::name(*seq) == file) {
+                    Some(at) if at + 1 < seqs.len() => first = at + 1,
+                    _ => return Err(damage),
+                }
+            }
+            other => break other?,
+        }
+    };
+    tracing::warn!(%damage, "the log is damaged, but the state store has all of that part: nothing is lost. Check the disk");
+    metrics::counter!(metric_names::REPAIRS).increment(1);
+    Ok(found)
 }
 
 /// Removes the newest segment if the crash happened before its head was durable: nothing in it was acknowledged.
-fn drop_torn_creation(disk: &dyn Disk, seqs: &mut Vec<u64>) -> Result<(), OpenError> {
+fn drop_torn_creation(disk: &dyn Disk, seqs: &mut Vec<u64>, synced: End) -> Result<(), OpenError> {
     let Some(&seq) = seqs.last() else { return Ok(()) };
     let name = segment::name(seq);
     let file = disk
@@ -174,6 +219,7 @@ fn drop_torn_creation(disk: &dyn Disk, seqs: &mut Vec<u64>) -> Result<(), OpenEr
     let scan = scan(
         disk::read_all(&*file).map_err(OpenError::io(format!("read {name}")))?,
         seq,
+        0,
     );
     if scan.head.is_some() {
         return Ok(());
@@ -188,6 +234,9 @@ fn drop_torn_creation(disk: &dyn Disk, seqs: &mut Vec<u64>) -> Result<(), OpenEr
             scan.end as u64,
             "the head of the segment is damaged",
         ));
+    }
+    if seq <= synced.seq {
+        return Err(synced.not_reached(0));
     }
     // It is not kept for reuse: if its number were used again, its frames could be taken for new ones.
     tracing::info!(%name, "removing an incomplete new log segment");
@@ -222,11 +271,18 @@ impl Scan {
     }
 }
 
-fn scan(bytes: Vec<u8>, seq: u64) -> Scan {
+/// Passes over entries with a damaged body in the batches up to `tolerated`.
+fn scan(bytes: Vec<u8>, seq: u64, tolerated: u64) -> Scan {
     let seed = frame::seed(seq);
     let mut frames: Vec<(usize, Header)> = Vec::new();
-    let mut at = 0;
-    while let Some((header, _)) = frame::parse(&bytes[at..], seed) {
+    let (mut at, mut damaged) = (0, BTreeSet::new());
+    while let Some(header) = frame::parse_header(&bytes[at..], seed) {
+        if frame::parse(&bytes[at..], seed).is_none() {
+            if header.kind != Kind::Entry || !(1..=tolerated).contains(&header.batch) {
+                break;
+            }
+            damaged.insert(at);
+        }
         let follows = match frames.last() {
             None => header.kind == Kind::Segment,
             // This also holds after a batch that recovery has truncated: the mark ends it.
@@ -245,6 +301,7 @@ fn scan(bytes: Vec<u8>, seq: u64) -> Scan {
     let mut scan = Scan {
         bytes,
         frames,
+        damaged,
         end: at,
         tail: None,
         head: None,
@@ -331,8 +388,8 @@ fn check(name: &str, scan: &Scan, prev: Option<&(u64, Scan)>, newest: bool) -> R
     Ok(())
 }
 
-/// Makes the recovered data durable, and erases what follows it.
-fn cut(segment: Arc<Segment>, scan: &Scan) -> Result<Current, OpenError> {
+/// Makes the recovered data durable, and erases what follows it. Also returns their end.
+fn cut(segment: Arc<Segment>, scan: &Scan) -> Result<(Current, End), OpenError> {
     fp!("log.before_cut");
     let name = segment::name(segment.seq);
     let failed = |source| OpenError::Io {
@@ -370,6 +427,7 @@ fn cut(segment: Arc<Segment>, scan: &Scan) -> Result<Current, OpenError> {
     let mut again = vec![0; scan.end - unproven];
     disk::read_exact_at(&*segment.file, unproven as u64, &mut again).map_err(failed)?;
     segment.file.write_at(unproven as u64, &again).map_err(failed)?;
+    segment.file.set_len(filled).map_err(failed)?;
     segment.file.sync_data().map_err(failed)?;
     let marked = scan.frames.last().map(|(_, h)| h.batch);
     let mut current = Current {
@@ -379,6 +437,7 @@ fn cut(segment: Arc<Segment>, scan: &Scan) -> Result<Current, OpenError> {
         dirty: false,
         marked,
     };
+    let synced = current.end();
     if scan.frames.last().is_some_and(|(_, h)| h.kind != Kind::Synced) {
         // The data is synced now. If the batch was truncated, this mark is its end.
         let mark = frame::synced_mark(frame::seed(current.segment.seq), scan.next_batch() - 1);
@@ -393,22 +452,18 @@ fn cut(segment: Arc<Segment>, scan: &Scan) -> Result<Current, OpenError> {
             current.dirty = false;
         }
     }
-    Ok(current)
+    Ok((current, synced))
 }
 
 fn free_dead(
     disk: &dyn Disk,
+    seqs: &[u64],
     segments: &mut BTreeMap<u64, Live>,
     free: &mut VecDeque<String>,
     current: Option<u64>,
 ) {
-    let dead: Vec<u64> = segments
-        .iter()
-        .filter(|(s, l)| l.entries == 0 && Some(**s) != current)
-        .map(|(s, _)| *s)
-        .collect();
-    for seq in dead {
-        segments.remove(&seq);
+    segments.retain(|seq, live| live.entries > 0 || Some(*seq) == current);
+    for &seq in seqs.iter().filter(|seq| !segments.contains_key(seq)) {
         let (name, free_name) = (segment::name(seq), segment::free_name(seq));
         match disk.rename(&name, &free_name) {
             Ok(()) => free.push_back(free_name),
@@ -423,6 +478,11 @@ impl Replay {
             let body = &scan.bytes[at + HEADER..at + header.len];
             self.frame(seq, *at as u64, header, body)
                 .map_err(|reason| OpenError::damaged(segment::name(seq), *at as u64, reason))?;
+            if scan.damaged.contains(at)
+                && let Some((_, entries)) = self.groups.get_mut(&header.group)
+            {
+                entries.remove(&header.index);
+            }
         }
         Ok(())
     }
@@ -465,6 +525,7 @@ impl Replay {
                 group.committed = head.committed.map(Into::into);
                 group.purged = head.purged.map(Into::into);
                 group.range = head.range;
+                group.note_truncation(header.term, header.index);
                 check_range(group)?;
                 keep_range(group, entries);
             }
@@ -495,7 +556,10 @@ impl Replay {
             Kind::Vote => group.vote = Some(decode_vote(body).map_err(|e| e.to_string())?),
             Kind::Committed => group.committed = Some(id),
             Kind::Truncate => {
-                group.truncated((header.term == 1).then_some(header.index));
+                group.truncated(
+                    segment::position(seq, offset),
+                    (header.term == 1).then_some(header.index),
+                );
                 keep_range(group, entries);
             }
             Kind::Purge => {
@@ -508,28 +572,47 @@ impl Replay {
     }
 
     /// Checks that no entry is missing, and builds the log's initial state.
-    #[expect(clippy::type_complexity, reason = "the two halves of one result")]
     fn finish(
         mut self,
-        segments: &mut BTreeMap<u64, Live>,
-    ) -> Result<(BTreeMap<GroupId, GroupIndex>, BTreeMap<GroupId, WriterGroup>), OpenError> {
+        mut segments: BTreeMap<u64, Live>,
+        stored: Option<Stored<'_>>,
+    ) -> Result<Recovered, OpenError> {
         for gone in std::mem::take(&mut self.unnamed) {
             self.groups.remove(&gone);
         }
-        let (mut indexes, mut writer) = (BTreeMap::new(), BTreeMap::new());
-        for (id, (mut group, entries)) in self.groups {
-            let (first, end) = group.range.map_or((0, 0), |(first, last)| (first, last + 1));
+        let (mut indexes, mut writer, mut purges) = (BTreeMap::new(), WriterState::default(), Vec::new());
+        for (id, (mut group, mut entries)) in self.groups {
+            entries.retain(|index, found| {
+                let before = group.truncations.partition_point(|(_, first)| first <= index);
+                let removed_at = group.truncations[..before]
+                    .last()
+                    .map_or(0, |(position, _)| *position);
+                segment::position(found.segment, found.offset) > removed_at
+                    || planted!("truncation-forgotten")
+            });
+            let mut purged = group.purged;
+            let (mut first, end) = group.range.map_or((0, 0), |(first, last)| (first, last + 1));
             let front = group.purged.map_or(first, |purged| purged.index + 1);
-            if let Some(hole) = (front.min(end)..end).find(|index| !entries.contains_key(index)) {
+            if let Some(hole) = (front.min(end)..end).rfind(|index| !entries.contains_key(index)) {
                 let reason = format!(
                     "entry {hole} of group {id} is missing, the log holds {front} to {}",
                     end - 1
                 );
-                return Err(OpenError::damaged(segment::DIR, 0, reason));
+                // The entries after the state must be known to continue it.
+                let replaces = |state: &LogId| {
+                    let next = entries.get(&state.index.max(hole + 1));
+                    state.index >= hole
+                        && (state.index >= end - 1 || next.is_some_and(|next| next.term == term_of(state)))
+                };
+                let state = stored.and_then(|stored| stored(id)).filter(replaces);
+                let state = state.ok_or_else(|| OpenError::damaged(segment::DIR, 0, reason))?;
+                (purged, first) = (Some(state), state.index + 1);
+                entries = entries.split_off(&first);
+                purges.push((id, state));
             }
             let mut index = GroupIndex {
                 vote: group.vote,
-                purged: group.purged,
+                purged,
                 first,
                 ..GroupIndex::default()
             };
@@ -542,12 +625,21 @@ impl Replay {
                 index.slots.push_back(slot);
             }
             // A hint may be written before the entry that it names replaces another one. It says nothing about such a log.
-            group.committed = group.committed.filter(|hint| index.covers(*hint));
+            group.committed = if planted!("commit-of-replaced-entries") {
+                group.committed.min(index.last_log_id())
+            } else {
+                group.committed.filter(|hint| index.covers(*hint))
+            };
             index.committed = group.committed;
             indexes.insert(id, index);
-            writer.insert(id, group);
+            writer.groups.insert(id, group);
         }
-        Ok((indexes, writer))
+        Ok(Recovered {
+            groups: indexes,
+            segments,
+            writer,
+            purges,
+        })
     }
 }
 

@@ -31,6 +31,11 @@ pub(crate) fn free_name(seq: u64) -> String {
     format!("{DIR}/free-{seq:016}")
 }
 
+/// A number that orders all frames of a log. It is never zero.
+pub(crate) fn position(seq: u64, offset: u64) -> u64 {
+    seq << 32 | offset
+}
+
 /// The sequence number in a listed file name.
 pub(crate) fn seq_of(listed: &str) -> Option<u64> {
     listed.strip_suffix(".seg")?.parse().ok()

@@ -50,6 +50,8 @@ pub(crate) enum Op {
         released: Released,
         done: oneshot::Sender<io::Result<()>>,
     },
+    /// Starts a new segment if this is the current one.
+    Leave { seq: u64 },
     /// Writes nothing. It is answered when all operations queued before it are durable.
     Barrier { done: oneshot::Sender<io::Result<()>> },
 }
@@ -150,6 +152,16 @@ impl GroupIndex {
             .map(|(index, _)| index)
     }
 
+    /// Whether no log can have both this entry and the committed one.
+    pub(crate) fn contradicts(&self, committed: LogId, id: LogId) -> bool {
+        if id.index >= committed.index {
+            return id < committed || id.index == committed.index && id != committed;
+        }
+        // Right after a snapshot, the log may still have entries that it replaces.
+        id > committed
+            || self.covers(committed) && self.term_at(id.index).is_some_and(|term| term != term_of(&id))
+    }
+
     /// The body of the entry with this index, if it is in memory.
     fn body(&self, index: u64) -> Option<&Body> {
         let at = index.checked_sub(self.end() - self.bodies.len() as u64)?;
@@ -172,11 +184,26 @@ impl GroupIndex {
 }
 
 /// A segment in use.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Live {
     pub(crate) segment: Arc<Segment>,
     /// The number of entries in it that are still needed.
     pub(crate) entries: u64,
+    /// The end of its synced frames.
+    pub(crate) synced: u64,
+    /// Whether the scrub has reported it.
+    pub(crate) is_damaged: bool,
+}
+
+impl Live {
+    pub(crate) fn new(segment: Arc<Segment>, synced: u64) -> Self {
+        Self {
+            segment,
+            entries: 0,
+            synced,
+            is_damaged: false,
+        }
+    }
 }
 
 /// One entry returned by [`LogState::read`].

@@ -14,6 +14,7 @@ use bincode::{Decode, Encode};
 use clinch_types::{codec, fp, planted};
 
 use super::Shared;
+use super::end::{End, EndFile};
 use super::frame::{self, HEADER, Head, Kind};
 use super::segment::{self, Segment};
 use super::state::{Live, LogState, Op, Released};
@@ -51,6 +52,9 @@ pub(crate) struct WriterGroup {
     pub(crate) committed: Option<LogId>,
     pub(crate) purged: Option<LogId>,
     pub(crate) range: Option<(u64, u64)>,
+    /// The position and the first removed index of each truncation that still matters, both ascending. If the frame of one is lost, the
+    /// removed entries in an older segment must not be taken for those that have replaced them.
+    pub(crate) truncations: Vec<(u64, u64)>,
 }
 
 impl WriterGroup {
@@ -67,7 +71,15 @@ impl WriterGroup {
         self.range = Some((self.range.map_or(index, |(first, _)| first), index));
     }
 
-    pub(crate) fn truncated(&mut self, last: Option<u64>) {
+    pub(crate) fn note_truncation(&mut self, position: u64, first: u64) {
+        if position > self.truncations.last().map_or(0, |(known, _)| *known) {
+            self.truncations.retain(|(_, index)| *index < first);
+            self.truncations.push((position, first));
+        }
+    }
+
+    pub(crate) fn truncated(&mut self, position: u64, last: Option<u64>) {
+        self.note_truncation(position, last.map_or(0, |last| last + 1));
         self.range = match (self.range, last) {
             (Some((first, old)), Some(last)) if last >= first => Some((first, last.min(old))),
             _ => None,
@@ -76,6 +88,10 @@ impl WriterGroup {
 
     pub(crate) fn purged(&mut self, upto: LogId) {
         self.purged = Some(upto);
+        let below = self
+            .truncations
+            .partition_point(|(_, first)| *first <= upto.index);
+        self.truncations.drain(..below.saturating_sub(1));
         self.range = self
             .range
             .filter(|(_, last)| *last > upto.index)
@@ -104,10 +120,21 @@ pub(crate) struct Current {
     pub(crate) marked: Option<u64>,
 }
 
+impl Current {
+    pub(super) fn end(&self) -> End {
+        End {
+            seq: self.segment.seq,
+            pos: self.pos,
+            len: self.filled,
+        }
+    }
+}
+
 /// The writer's state after recovery.
 #[derive(Debug, Default)]
 pub(crate) struct WriterState {
     pub(crate) current: Option<Current>,
+    pub(super) end: Option<EndFile>,
     pub(crate) groups: BTreeMap<GroupId, WriterGroup>,
     pub(crate) next_seq: u64,
     /// Starts at 1, so that a frame of the first batch proves nothing about an earlier batch.
@@ -208,7 +235,9 @@ impl LogWriter {
             if planted!("no-sync") {
                 return Ok(true);
             }
-            self.sync()
+            let synced = self.sync()?;
+            self.note_end()?;
+            Ok(synced)
         });
         fp!("log.after_sync");
         match &synced {
@@ -235,7 +264,7 @@ impl LogWriter {
                     // The caller may have stopped waiting. The write is done in any case.
                     let _ = done.send(answer());
                 }
-                Op::Truncate { .. } | Op::Purge { .. } => {}
+                Op::Truncate { .. } | Op::Purge { .. } | Op::Leave { .. } => {}
             }
         }
         fp!("log.before_retire");
@@ -368,7 +397,7 @@ impl LogWriter {
                 fp!("log.truncate");
                 // The unused term field marks the case that no entry is kept.
                 let (term, index) = last.map_or((0, 0), |last| (1, last));
-                self.frame(
+                let (seq, offset, _) = self.frame(
                     Head {
                         group: *group,
                         kind: Kind::Truncate,
@@ -377,7 +406,8 @@ impl LogWriter {
                     },
                     |_| Ok(()),
                 )?;
-                self.group(*group).truncated(*last);
+                self.group(*group)
+                    .truncated(segment::position(seq, offset), *last);
             }
             Op::Purge { group, upto, .. } => {
                 fp!("log.purge");
@@ -402,9 +432,14 @@ impl LogWriter {
                 )?;
                 self.state.groups.remove(group);
             }
-            Op::Barrier { .. } => {}
+            Op::Leave { seq } if self.current_seq() == Some(*seq) => self.roll()?,
+            Op::Leave { .. } | Op::Barrier { .. } => {}
         }
         Ok(())
+    }
+
+    fn current_seq(&self) -> Option<u64> {
+        self.state.current.as_ref().map(|current| current.segment.seq)
     }
 
     fn group(&mut self, group: GroupId) -> &mut WriterGroup {
@@ -464,10 +499,7 @@ impl LogWriter {
         self.state.next_seq = seq + 1;
         let filled = file.len()?;
         let segment = Arc::new(Segment { seq, file });
-        let live = Live {
-            segment: Arc::clone(&segment),
-            entries: 0,
-        };
+        let live = Live::new(Arc::clone(&segment), 0);
         self.shared.state.lock().segments.insert(seq, live);
         self.state.current = Some(Current {
             segment,
@@ -484,18 +516,25 @@ impl LogWriter {
             index: seq,
         };
         self.only_head = true;
-        let count = u32::try_from(groups.len()).expect("group ids have 32 bits");
-        self.head_frame(head, &SegmentHead { prev, groups: count })?;
+        let mut frames = Vec::new();
         for (&group, state) in &groups {
-            self.head_frame(
-                Head {
-                    group,
-                    kind: Kind::Group,
-                    term: 0,
-                    index: 0,
-                },
-                &state.head(),
-            )?;
+            let plain = state.truncations.is_empty().then_some((0, 0));
+            for (term, index) in state.truncations.iter().copied().chain(plain) {
+                frames.push((
+                    Head {
+                        group,
+                        kind: Kind::Group,
+                        term,
+                        index,
+                    },
+                    state.head(),
+                ));
+            }
+        }
+        let count = u32::try_from(frames.len()).map_err(io::Error::other)?;
+        self.head_frame(head, &SegmentHead { prev, groups: count })?;
+        for (head, body) in frames {
+            self.head_frame(head, &body)?;
         }
         self.state.groups = groups;
         Ok(())
@@ -560,7 +599,20 @@ impl LogWriter {
         };
         current.segment.file.sync_data()?;
         current.dirty = false;
+        if let Some(live) = self.shared.state.lock().segments.get_mut(&current.segment.seq) {
+            live.synced = current.pos;
+        }
         Ok(true)
+    }
+
+    /// Records, after a sync, how far the log reaches.
+    fn note_end(&mut self) -> io::Result<()> {
+        match (self.state.current.as_ref().map(Current::end), &mut self.state.end) {
+            (None, _) => {}
+            (Some(end), Some(file)) => file.advance(end)?,
+            (Some(end), None) => self.state.end = Some(EndFile::create(&*self.disk, end)?),
+        }
+        Ok(())
     }
 
     /// Writes the proof, for recovery, that the last batch was synced. Without it, damage in that batch would look like
@@ -580,7 +632,7 @@ impl LogWriter {
 
     /// Publishes the places of the entries to the readers, and releases what is no longer needed.
     fn settle(&mut self, work: &mut Work) {
-        let current = self.state.current.as_ref().map(|current| current.segment.seq);
+        let current = self.current_seq();
         let mut state = self.shared.state.lock();
         for p in work.placed.drain(..) {
             state.placed(p.group, p.index, p.ticket, p.segment, p.offset, p.bytes);

@@ -80,6 +80,8 @@ pub(crate) struct Cell {
     pub(crate) state: RwLock<State>,
     /// Notified whenever the phase returns to idle.
     pub(crate) idle: Notify,
+    /// Held by the machine of the group's Raft instance. Says whether there has been one in this process.
+    pub(crate) instance: Arc<tokio::sync::Mutex<bool>>,
 }
 
 impl fmt::Debug for Cell {
@@ -119,6 +121,7 @@ impl Cell {
             waiting,
             state: RwLock::new(state),
             idle: Notify::new(),
+            instance: Arc::default(),
         }
     }
 

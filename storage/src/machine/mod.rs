@@ -48,6 +48,8 @@ const INLINE_CHECKPOINT_KEYS: usize = 1024;
 pub struct GroupMachine {
     core: Arc<Core>,
     cell: Arc<Cell>,
+    /// See [`Cell::instance`].
+    pub(crate) instance: Option<tokio::sync::OwnedMutexGuard<bool>>,
 }
 
 /// Builds snapshots of one group, for openraft.
@@ -60,7 +62,11 @@ pub struct GroupSnapshotBuilder {
 
 impl GroupMachine {
     pub(crate) fn new(core: Arc<Core>, cell: Arc<Cell>) -> Self {
-        Self { core, cell }
+        Self {
+            core,
+            cell,
+            instance: None,
+        }
     }
 }
 

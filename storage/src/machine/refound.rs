@@ -36,9 +36,7 @@ impl Storage {
 
     /// The last entry of a group that is here. After a crash the state may be ahead of the log.
     pub fn last_entry(&self, group: GroupId) -> Option<LogId> {
-        let cell = self.core().cells().into_iter().find(|cell| cell.group == group);
-        let applied = cell.and_then(|cell| cell.state.read().applied.log_id);
-        self.standing(group).1.max(applied)
+        self.standing(group).1.max(self.core().applied(group))
     }
 
     /// Makes this node the only member of a group, in a term of its own, and applies everything. `change` is committed with it.

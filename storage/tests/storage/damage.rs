@@ -6,7 +6,7 @@ use clinch_storage::raft::{Entry, LeaderId, Vote, log_id};
 use clinch_storage::{Driver, GroupId, MemStore, OpenError, SimDisk, Storage};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 
-use crate::util::{append, entries, entry, open, queue};
+use crate::util::{append, apply, entries, entry, open, queue};
 
 const A: GroupId = GroupId(1);
 const B: GroupId = GroupId(2);
@@ -294,8 +294,9 @@ async fn a_segment_whose_creation_was_cut_short_is_dropped() {
     let (mut log, ..) = storage.group(A).unwrap();
     log.save_vote(&vote(4)).await.unwrap();
     let second = "log/0000000000000002.seg";
-    let mut index = 0;
+    let (mut index, mut end) = (0, Vec::new());
     while disk.read(second).is_none() {
+        end = disk.read("log/end").unwrap();
         append(&mut log, vec![entry(A, 1, index, 400)]).await.unwrap();
         index += 1;
     }
@@ -310,6 +311,12 @@ async fn a_segment_whose_creation_was_cut_short_is_dropped() {
     for cut in 0..first_entry.end {
         let torn = disk.fork(2);
         torn.overwrite(second, bytes[..cut].to_vec());
+        let after_the_answer = on(&torn);
+        assert!(
+            matches!(after_the_answer, Err(OpenError::Damaged { .. })),
+            "cut at {cut}"
+        );
+        torn.overwrite("log/end", end.clone());
         let storage = on(&torn).unwrap_or_else(|e| panic!("cut at {cut}: {e}"));
         let (found, found_vote) = log_of(&storage, A).await;
         assert_eq!(found.len() as u64, index - 1, "cut at {cut}");
@@ -352,4 +359,100 @@ async fn a_batch_cut_short_is_no_damage_once_the_next_segment_has_begun() {
     disk.crash();
     let storage = on(&disk).unwrap();
     assert_eq!(log_of(&storage, A).await.0, all);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_whose_files_are_all_emptied_or_deleted_is_damaged_unless_it_is_a_copy() {
+    let (disk, _) = written().await;
+    let storage = on(&disk).unwrap();
+    storage.note_replicated(true).unwrap();
+    storage.mark_place().unwrap();
+    for is_deleted in [false, true] {
+        let harmed = disk.image();
+        for name in [FIRST, "log/end"] {
+            harmed.overwrite(name, Vec::new());
+            if is_deleted {
+                harmed.mount().remove(name).unwrap();
+            }
+        }
+        assert!(matches!(on(&harmed), Err(OpenError::Damaged { .. })));
+        assert!(on(&harmed.fork(7)).unwrap().is_copy().unwrap());
+    }
+}
+
+/// A running node with 60 entries in four segments, of which the state store has this many.
+async fn stored(count: usize) -> (SimDisk, Storage, Vec<Entry>) {
+    let disk = SimDisk::new(1);
+    let storage = crate::machine::on(&disk);
+    let (mut log, mut machine, _) = storage.group(A).unwrap();
+    let all: Vec<Entry> = (0..60).map(|index| entry(A, 1, index, 400)).collect();
+    append(&mut log, all.clone()).await.unwrap();
+    log.save_vote(&vote(4)).await.unwrap();
+    apply(&mut machine, all[..count].to_vec()).await.unwrap();
+    storage.checkpoint_blocking().unwrap();
+    (disk, storage, all)
+}
+
+fn with_store(disk: &SimDisk) -> Result<Storage, OpenError> {
+    open(
+        Driver::Task,
+        disk.mount(),
+        Arc::new(clinch_storage::DiskStore::open(disk.mount()).unwrap()),
+    )
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_of_entries_that_the_store_has_loses_nothing() {
+    let (disk, storage, all) = stored(58).await;
+    assert_eq!(storage.log_segments(), [1, 2, 3, 4]);
+    for seq in 1..=4 {
+        let name = format!("log/{seq:016}.seg");
+        let whole = disk.read(&name).unwrap();
+        for frame in frames(&whole).iter().filter(|frame| frame.kind == KIND_ENTRY) {
+            for is_body in [false, true] {
+                let (harmed, mut bytes) = (disk.image(), whole.clone());
+                bytes[if is_body { frame.end - 1 } else { frame.start }] ^= 1;
+                harmed.overwrite(&name, bytes);
+                // A frame without its header may have been a vote, which only the head of a later segment repeats.
+                let is_harmless = frame.index < 58 && (is_body || seq < 4);
+                for _start in 0..2 {
+                    let opened = with_store(&harmed);
+                    assert_eq!(opened.is_ok(), is_harmless, "entry {}, {is_body}", frame.index);
+                    if let Ok(storage) = opened {
+                        assert_eq!(log_of(&storage, A).await, (all[58..].to_vec(), Some(vote(4))));
+                        assert_eq!(storage.needs_rebuild(), []);
+                        storage.sync_log().await.unwrap();
+                    }
+                    harmed.crash();
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_scrub_saves_the_votes_of_a_damaged_segment() {
+    let newest = "log/0000000000000004.seg";
+    for content in [None, Some(Vec::new()), Some(vec![7; 8 << 10])] {
+        let (disk, storage, _) = stored(60).await;
+        let scrub = async || {
+            for seq in storage.log_segments() {
+                std::iter::successors(Some(0), |offset| storage.scrub_log(seq, *offset)).for_each(drop);
+            }
+            storage.sync_log().await.unwrap();
+        };
+        scrub().await;
+        assert_eq!(storage.log_segments(), [1, 2, 3, 4]);
+        match content {
+            Some(bytes) => disk.overwrite(newest, bytes),
+            None => disk.mount().remove(newest).unwrap(),
+        }
+        assert!(with_store(&disk.image()).is_err());
+        scrub().await;
+        disk.crash();
+        assert_eq!(
+            with_store(&disk).unwrap().standing(A),
+            (Some(vote(4)), Some(log_id(1, 59)))
+        );
+    }
 }

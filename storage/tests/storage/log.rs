@@ -73,6 +73,8 @@ async fn a_new_vote_is_durable_at_once_and_the_mark_of_its_election_with_the_fir
         leader_id: LeaderId { term, voted_for },
         committed,
     };
+    // The first write also creates the files.
+    log.save_vote(&vote(2, 2, false)).await.unwrap();
     for (saved, syncs) in [
         (vote(3, 2, false), 1),
         (vote(3, 2, true), 0),
@@ -97,6 +99,8 @@ async fn appended_entries_are_readable_before_they_are_durable_and_acknowledged_
     let disk = SimDisk::new(1);
     let storage = on(&disk);
     let (mut log, ..) = storage.group(A).unwrap();
+    // The first write also creates the files.
+    log.save_vote(&Vote::new(1, 1)).await.unwrap();
     let before = disk.syncs();
     let mut answers = Vec::new();
     for index in 0..50 {
@@ -135,7 +139,7 @@ async fn the_log_reuses_its_segments_instead_of_growing() {
     assert!(
         disk.names()
             .iter()
-            .any(|name| name > &"log/0000000000000030.seg".to_string()),
+            .any(|name| name.ends_with(".seg") && name > &"log/0000000000000030.seg".to_string()),
         "segments were rolled"
     );
     let storage = reopen(storage, &disk).await;

@@ -8,7 +8,7 @@ use clinch_storage::{
     Driver, GroupId, GroupLog, MemStore, SimDisk, SimFaults, Storage, StorageOptions, TypeConfig,
 };
 use openraft::StorageHelper;
-use openraft::storage::RaftLogStorage as _;
+use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 
 use crate::machine::on;
 use crate::util::{append, apply, entries, get, put, queue, small_options};
@@ -133,4 +133,56 @@ async fn a_commit_of_new_entries_does_not_apply_those_that_they_replace() {
         assert_eq!(entries(&mut log).await.unwrap(), of_terms(terms));
         assert_eq!(term, None, "{terms:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_contradicts_committed_entries_stops_the_node_and_changes_nothing() {
+    for (term, index) in [(6, 2), (6, 3), (2, 1), (2, 3), (2, 9)] {
+        let disk = crashed(&[1, 1, 3, 3, 4], 1).await;
+        let storage = on(&disk);
+        let check = |term, ids: &[_]| storage.check_leader(A, Vote::new_committed(term, 3), ids.to_vec());
+        check(6, &[log_id(1, 1), log_id(3, 3), log_id(6, 4)])
+            .expect("it replaces only what is not committed");
+        check(4, &[log_id(term, index)]).expect("Raft refuses a deposed leader");
+        let error = check(6, &[log_id(term, index)]).unwrap_err().to_string();
+        assert!(storage.sync_log().await.is_err());
+        disk.crash();
+        let storage = on(&disk);
+        assert!(error.contains(&storage.diverged().unwrap().unwrap()), "{error}");
+        assert_eq!(
+            entries(&mut start(&storage).await.0).await.unwrap(),
+            of_terms(&[1, 1, 3, 3, 4])
+        );
+        storage.forget_diverged().unwrap();
+        assert_eq!(storage.diverged().unwrap(), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_opens_again_only_after_its_last_machine_has_ended() {
+    let storage = on(&SimDisk::new(1));
+    let (_, mut machine, _) = storage.open_group(A).await.unwrap();
+    tokio::spawn(async move {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        apply(&mut machine, of_terms(&COMMITTED)).await.unwrap();
+    });
+    let (.., reader) = storage.open_group(A).await.unwrap();
+    assert_eq!(reader.applied(), Some(log_id(3, 3)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_was_closed_between_a_snapshot_and_its_purge_continues_after_the_snapshot() {
+    let (_, mut leader, _) = on(&crashed(&COMMITTED, 3).await).group(A).unwrap();
+    let snapshot = leader.get_current_snapshot().await.unwrap().unwrap();
+    let storage = on(&SimDisk::new(2));
+    let (_, mut machine, _) = storage.open_group(A).await.unwrap();
+    log_with(&storage, &[1, 1, 4]).await;
+    machine
+        .install_snapshot(&snapshot.meta, snapshot.snapshot)
+        .await
+        .unwrap();
+    drop(machine);
+    storage.open_group(A).await.unwrap();
+    start(&storage).await;
+    assert_eq!(storage.standing(A).1, Some(log_id(3, 3)));
 }

@@ -83,7 +83,7 @@ impl Nemesis {
             .into_iter()
             .filter(|name| match fault {
                 Fault::StateRot | Fault::StateBack => name == STATE,
-                _ => name.starts_with("log/"),
+                _ => name.starts_with("log/") && !name.starts_with("log/end"),
             })
             .collect();
         if names.is_empty() {
@@ -134,7 +134,9 @@ impl Nemesis {
     }
 
     pub(super) fn judge_failure(&mut self, sim: &mut Simulation, node: usize, reason: &str) {
-        if let Some(rot) = self.rot.take_if(|rot| rot.node == node) {
+        // A node that has survived the damage of its log has written more since.
+        let is_cause = |rot: &Rot| rot.name == STATE || reason.contains("is damaged");
+        if let Some(rot) = self.rot.take_if(|rot| rot.node == node && is_cause(rot)) {
             // The node has detected the damage. Restore the original file, as an operator would do.
             self.fired.add("bit-rot-detected", 1);
             sim.disk(node).overwrite(&rot.name, rot.bytes);
