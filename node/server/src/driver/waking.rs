@@ -19,6 +19,8 @@ use tokio::time::Instant;
 /// How often calls look for memory, and for how long no actor must have woken or fallen asleep before they are refused.
 const MEMORY_LOOK: Duration = Duration::from_millis(5);
 const MEMORY_WAIT: Duration = Duration::from_secs(5);
+/// Above the budget, calls of actors wake others only while the shard has fewer awake actors than this.
+const NESTED_AWAKE_MAX: usize = 16;
 
 /// A request, its deadline, and where its answer goes.
 pub(super) type Call = (Box<CallRequest>, Instant, ReplyTo);
@@ -136,6 +138,11 @@ impl Waking {
                 .filter(|_| !has_shrunk)
                 .map_or(now, |(since, _)| since);
             self.shortage = (!owner.make_room()).then_some((since, now + MEMORY_LOOK));
+            if self.shortage.is_some()
+                && let Some(slot) = self.pop_nested(owner)
+            {
+                return Some((self.take(owner, slot), Prefetched::default()));
+            }
         }
         let found = match self.shortage.filter(|_| self.wakes(owner, slot)) {
             None => Prefetched::default(),
@@ -144,6 +151,17 @@ impl Waking {
         };
         self.without_memory.pop_front();
         Some((self.take(owner, slot), found))
+    }
+
+    /// The first line for which another actor waits. That one cannot sleep, and so makes no room, until it has its answer. One such line
+    /// passes at each look.
+    fn pop_nested(&mut self, owner: &Shard) -> Option<Slot> {
+        if self.shard.memory.pressure() == Pressure::Exceeded && owner.awake_count() >= NESTED_AWAKE_MAX {
+            return None;
+        }
+        let is_nested = |slot: &Slot| self.lines[slot].iter().any(|(_, call)| !call.0.chain.is_empty());
+        let at = self.without_memory.iter().position(is_nested)?;
+        self.without_memory.remove(at)
     }
 
     /// Whether the first call of a line needs memory.

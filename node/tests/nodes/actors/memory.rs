@@ -15,10 +15,26 @@ impl Resident {
     fn ping(&self) {}
 }
 
+#[derive(Default, Serialize, Deserialize)]
+struct Relay;
+
+#[clinch::actor(name = "relay")]
+impl Relay {
+    #[action]
+    async fn pass(&mut self, c: &Ctx<Self>, key: String) -> Result<i64> {
+        c.get::<Counter>(key).increment(1).await
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_memory_wakes_wait_and_are_then_refused() {
     let _ballast = std::hint::black_box(vec![1_u8; 128 << 20]);
-    let registry = || Registry::new().actor::<Counter>().actor::<Resident>();
+    let registry = || {
+        Registry::new()
+            .actor::<Counter>()
+            .actor::<Resident>()
+            .actor::<Relay>()
+    };
     let mut cluster = TestCluster::prepare(1, registry());
     (cluster.configs[0].cluster.shards, cluster.tuning.memory_mib) = (1, 128);
     cluster.start_all(registry()).await;
@@ -33,6 +49,15 @@ async fn without_memory_wakes_wait_and_are_then_refused() {
         );
     }
     assert_eq!(increment(0).idempotency_key("third").await.unwrap(), 3);
+
+    // The callers take all places, and their calls must still wake others.
+    let relayed = (0..8).map(|n| {
+        client
+            .get::<Relay>(n.to_string())
+            .pass(format!("far-{n}"))
+            .into_future()
+    });
+    assert_eq!(try_join_all(relayed).await.unwrap(), [1; 8]);
 
     let residents = ["a", "b"].map(|key| client.get::<Resident>(key));
     for resident in &residents {
