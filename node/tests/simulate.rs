@@ -230,6 +230,35 @@ fn g1_restored_disk_is_recognised_by_former_leaders() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[test]
+fn g1_the_last_node_with_a_write_stops_and_keeps_it() -> anyhow::Result<()> {
+    let mut sim = Registry::new().actor::<Tally>().simulate(201).nodes(3).start()?;
+    sim.run(add_to_all)??;
+    let images = [1, 2].map(|node| (node, sim.disk(node).image()));
+    for _ in 0..10 {
+        sim.run(add_to_all)??;
+    }
+    (0..3).for_each(|node| sim.kill(node));
+    for (node, image) in &images {
+        sim.put_back(*node, image);
+        sim.restart(*node)?;
+    }
+    assert_eq!(
+        sim.run(counts)??,
+        [1; 12],
+        "nothing tells them what they have lost"
+    );
+    let _may_end_at_once = sim.restart(0);
+    sim.advance(Duration::from_secs(5));
+    let note = sim
+        .disk(0)
+        .read("diverged")
+        .context("node 1 follows the others")?;
+    assert!(String::from_utf8(note)?.contains("may have the only copy"));
+    assert!(sim.node(0).is_none());
+    Ok(())
+}
+
 /// Sends the request of an operator to the gateway of a node, and returns the response.
 fn ask(sim: &mut Simulation, through: usize, path: &str) -> anyhow::Result<String> {
     let (machine, node) = (

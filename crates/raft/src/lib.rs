@@ -37,7 +37,7 @@ pub use group::{Founding, Group, GroupParts, Raft, found_closed, open_group};
 pub use heartbeats::beat as send_heartbeats;
 pub use lagging::GivenUp;
 pub use rebuild::rebuild;
-pub use rejoin::{Asked, Doubts, WeakDoubts, ask_all, recover};
+pub use rejoin::{Asked, Doubts, WeakDoubts, ask_all, has_twin, recover};
 pub(crate) use replica::Replica;
 pub use retire::retire;
 pub use stored::{STATE_KEY, keep_addresses, kept_addresses, known_addresses, read_state, stored_state};

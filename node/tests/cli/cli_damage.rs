@@ -250,3 +250,67 @@ fn g1_missing_record_is_found_by_the_digest_and_without_one_by_verify() {
     cluster.restart(3, "");
     cluster.check();
 }
+
+#[test]
+fn g2_a_clone_does_not_start_beside_its_original_and_ends_one_that_was_paused() {
+    let mut cluster = Cluster::start("redb");
+    let copy = |cluster: &Cluster| {
+        let mut cp = std::process::Command::new("cp");
+        assert!(
+            cp.arg("-a")
+                .args([cluster.data(3), cluster.data(4)])
+                .status()
+                .unwrap()
+                .success()
+        );
+    };
+    cluster.kill(3);
+    copy(&cluster);
+    cluster.restart(3, "");
+    let settings = format!("node = 3\n{}", cluster.settings);
+    let ends_with = |process: &mut Running, text: String| {
+        assert_eq!(process.wait(), Some(1), "{}", process.stderr());
+        assert!(process.stderr().contains(&text), "{}", process.stderr());
+    };
+    ends_with(
+        &mut cluster.nodes.start(4, &settings),
+        format!("already runs at {}", cluster.nodes.address(3)),
+    );
+
+    cluster.running[2].signal(libc::SIGSTOP);
+    let _clone = cluster.nodes.start(4, &settings);
+    cluster
+        .nodes
+        .wait_for(1, "/cluster", 200, &cluster.nodes.address(4));
+    cluster.running[2].signal(libc::SIGCONT);
+    ends_with(
+        &mut cluster.running[2],
+        format!("started again at {}", cluster.nodes.address(4)),
+    );
+    cluster.nodes.wait_for(4, "/ready?shards=all", 200, "");
+    cluster.write(PARTS);
+}
+
+#[test]
+fn g1_old_damage_in_all_logs_sets_nothing_aside() {
+    let mut cluster = Cluster::start("redb");
+    for round in [PARTS + 1, PARTS + 2] {
+        let live = cluster.write(round);
+        let is_stored = |node| DiskImage::read(&cluster.data(node), false).count(&live) >= ACTORS * ENTRIES;
+        wait_until("the values are stored", || (1..=3).all(is_stored).then_some(()));
+    }
+    for node in 1..=3 {
+        cluster.kill(node);
+        let (log, mut draws) = (DiskImage::read(&cluster.data(node), true), [1].into_iter());
+        let what = log
+            .damage(&log, &format!("live-{node}-"), |_| draws.next().unwrap_or(0))
+            .unwrap();
+        assert!(what.starts_with("a flipped bit"), "{what}");
+    }
+    cluster.running = (1..=3)
+        .map(|node| cluster.nodes.start(node, &cluster.settings))
+        .collect();
+    cluster.wait_for_owners();
+    cluster.check();
+    assert!(!(1..=3).any(|node| cluster.delete_damaged(node)));
+}

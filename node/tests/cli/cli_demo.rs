@@ -105,7 +105,13 @@ mod broken {
         let (code, said) = demo_with("no-sync");
         assert!(code.is_some_and(|code| code > 0), "{said}");
         // Replicas that have forgotten entries may also contradict each other, which ends their node.
-        let serves_no_more = said.contains("not ready after") || said.contains("the Raft group of");
+        let serves_no_more = [
+            "not ready after",
+            "the Raft group of",
+            "which contradicts the entries",
+        ]
+        .iter()
+        .any(|text| said.contains(text));
         assert!(serves_no_more || said.contains("verification failed"), "{said}");
     }
 

@@ -253,3 +253,16 @@ fn temporary_sql_file_moves_to_tmpdir_from_a_small_disk() {
     ]);
     assert!(said.lines().any(|line| line.trim() == "7000"), "{said}");
 }
+
+#[test]
+#[ignore = "needs permission to mount a tmpfs"]
+fn automatic_backup_stops_before_it_takes_the_reserve() {
+    let nodes = Nodes::new();
+    let (_node, data) = start_on_a_small_disk(&nodes, "redb");
+    // Less than two reserves of 12 MiB are left.
+    std::fs::write(data.join("other"), vec![1; 24 << 20]).unwrap();
+    let target = format!("{}/data-1/backups", nodes.dir.path().display());
+    let said = failure_of(&["set", "backup", &target, "--gateway", &nodes.gateway(1)], 1);
+    assert!(said.contains("where the node needs 24 MiB"), "{said}");
+    takes_data_again(&nodes, 0);
+}

@@ -130,6 +130,7 @@ impl Memory {
             patience: Duration::ZERO,
             random: 0,
             clock: &FarAhead,
+            checks_time: false,
         };
         let (mut keep, mut damage) = (Keep::new(Archive::new(self), &options, &|_| {}, &[]), None);
         for number in 1..=200 {

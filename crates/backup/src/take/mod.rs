@@ -64,6 +64,8 @@ pub struct BackupOptions<'a> {
     pub random: u64,
     /// The clock of the command. A cut is deleted only if it is old by this clock, too.
     pub clock: &'a dyn Clock,
+    /// Whether a cut is refused if that clock contradicts its time.
+    pub checks_time: bool,
 }
 
 /// Adds a cut of a cluster to the backup in a target, or one cut after the other.
@@ -138,6 +140,7 @@ async fn take(
         newest,
         making_room,
         storing,
+        clock: options.checks_time.then_some(options.clock),
     };
     let room = making_room.write().await;
     let deleting = async {

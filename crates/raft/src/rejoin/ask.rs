@@ -235,8 +235,26 @@ async fn ask_at(
     let (PeerId::Node(node), bytes) = answer.await.ok()? else {
         return None;
     };
-    transport.set_route(PeerId::Node(node), address.to_owned());
+    if node != dispatcher.doubts().inner.node {
+        transport.set_route(PeerId::Node(node), address.to_owned());
+    }
     Some((node, codec::decode(&bytes).ok()?))
+}
+
+/// Whether another process takes part in the cluster as this node, at this address. Call it before any replica is open: that tells this
+/// process from the other one.
+pub async fn has_twin(
+    dispatcher: &RaftDispatcher,
+    transport: &Transport,
+    address: &str,
+    patience: Duration,
+) -> bool {
+    ask_at(dispatcher, transport, address, patience)
+        .await
+        .is_some_and(|(node, testimony)| {
+            node == dispatcher.doubts().inner.node
+                && testimony.groups.values().any(|group| group.voters.is_some())
+        })
 }
 
 /// Asks all nodes at the start, before any replica is open. Always takes the whole time of `patience`, which a

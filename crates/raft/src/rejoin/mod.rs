@@ -33,7 +33,7 @@ use tokio::time::Instant;
 
 pub(crate) use ask::answer;
 use ask::ask_late;
-pub use ask::{Asked, ask_all};
+pub use ask::{Asked, ask_all, has_twin};
 use hearing::{At, Hearing, at};
 use keep::keep;
 use lost::Lost;

@@ -60,6 +60,7 @@ impl Command {
             patience: RECOVERY_MAX,
             random,
             clock: &*self.clock,
+            checks_time: false,
         };
         let report = |event: Event<'_>| {
             if let Event::Stored { cut, .. } = event {

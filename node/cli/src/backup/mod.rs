@@ -187,6 +187,7 @@ async fn take(args: &Args) -> Outcome {
         patience: args.common.remote.timeout(),
         random: u64::from_le_bytes(random.expose()),
         clock: &SystemClock,
+        checks_time: true,
     };
     let shown = Shown::new(args.common.json);
     let report = |event: clinch_backup::Event<'_>| shown.event(event);

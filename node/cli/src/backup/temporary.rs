@@ -49,6 +49,7 @@ pub(crate) async fn take(remote: &Remote, folder: &Path) -> Outcome<String> {
         patience: remote.timeout(),
         random: 0,
         clock: &SystemClock,
+        checks_time: false,
     };
     let report = |event: Event<'_>| match event {
         Event::Stored { .. } => {}

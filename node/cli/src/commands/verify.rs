@@ -59,7 +59,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     if all.iter().any(|found| found.result == Verdict::Different) {
         return Err(Failure::failed(
             "the replicas differ. A node that has found its own damage exits, and repairs it at its next start. Otherwise stop the node \
-             that differs from the majority, move `state` or `state.redb` out of its data directory, and start it again",
+             that differs from the majority, and copy its data directory: if other nodes were restored or have lost files, it may have \
+             the only copy of some writes. Then move `state` or `state.redb` out of the directory, and start the node again",
         ));
     }
     if all.iter().any(|found| found.result != Verdict::Equal) {

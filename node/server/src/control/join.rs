@@ -78,11 +78,13 @@ impl Control {
             let text = format!("{} may not speak for node {}", inbound.from, request.record.id);
             return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
         }
-        let is_known = self
+        let known = self
             .state()
-            .is_some_and(|state| state.nodes.contains_key(&request.record.id));
-        // A process with an empty data directory may have the id of a node that runs elsewhere.
-        if inbound.from == PeerId::Node(request.record.id) && (request.cluster.is_some() || !is_known) {
+            .and_then(|state| Some(state.nodes.get(&request.record.id)?.incarnation));
+        // A process with an empty data directory, or of an earlier start, may have the id of a node that runs elsewhere.
+        let is_latest =
+            known.is_none_or(|known| request.cluster.is_some() && request.record.incarnation >= known);
+        if inbound.from == PeerId::Node(request.record.id) && is_latest {
             // Also without a leader: when all nodes return with new addresses, they must find each other before they
             // can elect a leader, which then records the addresses.
             let address = request.record.address.clone();

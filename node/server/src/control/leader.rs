@@ -5,6 +5,7 @@
 //! Not here: swapping leaderships because of the load (`load`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -72,6 +73,7 @@ impl Memory {
         let present: Vec<NodeId> = state.placeable().map(|node| node.id).collect();
         if self.nodes.0 != present {
             self.nodes = (present, now);
+            self.settled = None;
         }
         let is_down = |node: &NodeId| {
             state
@@ -95,9 +97,22 @@ impl Memory {
     }
 }
 
+/// The state by which replicas and votes are placed: nodes that answer, but take no writes, count as down.
+fn with_down(state: &Arc<ClusterState>, unwritable: &[NodeId]) -> Arc<ClusterState> {
+    let mut state = state.clone();
+    for node in unwritable {
+        if let Some(record) = Arc::make_mut(&mut state).nodes.get_mut(node)
+            && record.state == NodeState::Up
+        {
+            record.state = NodeState::Down;
+        }
+    }
+    state
+}
+
 impl Control {
     /// Runs until the node stops. Does nothing while another node leads.
-    pub(super) async fn lead(&self, tuning: &ClusterTuning) {
+    pub(super) async fn lead(&self, tuning: &ClusterTuning, health: &crate::health::Health) {
         let replace_after = Duration::from_secs(tuning.replace_after_s);
         let mut memory = None;
         loop {
@@ -108,8 +123,9 @@ impl Control {
             }
             let Some(state) = self.state() else { continue };
             let memory = memory.get_or_insert_with(|| Memory::new(tuning));
-            memory.update(&state);
-            if let Err(error) = self.form_group(&state, &memory.gone_for(SEAT_AFTER)).await {
+            let working = with_down(&state, &health.unwritable());
+            memory.update(&working);
+            if let Err(error) = self.form_group(&working, &memory.gone_for(SEAT_AFTER)).await {
                 // Usually the leadership is just moving to another node; otherwise the next round tries again.
                 crate::debug!(%error, "the control group could not be changed");
             }
@@ -123,7 +139,7 @@ impl Control {
                 }
             }
             self.prefer_leaders(&state).await;
-            self.repair(&state, memory, replace_after).await;
+            self.repair(&working, memory, replace_after).await;
             self.follow_load(&state, &mut memory.load).await;
             self.watch_nodes(&state, &mut memory.detector).await;
         }
@@ -391,6 +407,18 @@ mod tests {
             shards: 2,
         };
         apply(&apply(&state, Command::PlaceInitial), add)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_takes_no_writes_is_given_up_unless_it_recovers() {
+        let (state, long) = (Arc::new(two_regions()), Duration::from_secs(300));
+        let mut memory = Memory::new(&ClusterTuning::default());
+        memory.update(&with_down(&state, &[NodeId(3)]));
+        assert_eq!(memory.gone_for(long), BTreeSet::new());
+        tokio::time::advance(long).await;
+        assert_eq!(memory.gone_for(long), BTreeSet::from([NodeId(3)]));
+        memory.update(&with_down(&state, &[]));
+        assert_eq!(memory.gone_for(long), BTreeSet::new());
     }
 
     #[tokio::test(start_paused = true)]

@@ -17,6 +17,7 @@ mod rivals;
 mod roll_call;
 mod span;
 mod split;
+mod twins;
 mod voters;
 mod votes;
 
@@ -42,6 +43,7 @@ pub(crate) use removed::Removed;
 pub(crate) use rivals::{Rivals, ensure_unclaimed};
 pub(crate) use roll_call::{majority_advice, nodes_that};
 pub(crate) use span::{follow_span, span_of};
+pub(crate) use twins::{end_if_twin_is_admitted, refuse_twin};
 
 use clinch_raft::{Doubts, Group, GroupParts, STATE_KEY, kinds, read_state, respond};
 use clinch_seams::Tasks;
@@ -49,6 +51,7 @@ use clinch_seams::Tasks;
 use crate::config::tuning::ClusterTuning;
 use crate::driver::load::Meters;
 use crate::driver::sizes::Sizes;
+use crate::health::Health;
 
 /// Timeout of one request to the control leader.
 const ATTEMPT: Duration = Duration::from_secs(2);
@@ -130,7 +133,7 @@ impl Control {
 
     /// Starts the tasks of the group, until the node stops: they publish each new state, and do the work of the leader
     /// while this node leads.
-    pub(crate) fn start(&self, tuning: ClusterTuning) {
+    pub(crate) fn start(&self, tuning: ClusterTuning, health: Arc<Health>) {
         let control = self.clone();
         self.inner.tasks.spawn_until_stop(async move {
             let mut groups = control.inner.group.subscribe();
@@ -152,7 +155,7 @@ impl Control {
         let control = self.clone();
         self.inner
             .tasks
-            .spawn_until_stop(async move { control.lead(&tuning).await });
+            .spawn_until_stop(async move { control.lead(&tuning, &health).await });
     }
 
     /// A receiver with the latest state and all later ones.

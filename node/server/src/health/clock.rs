@@ -4,7 +4,7 @@
 //! agreed time, which runs on with the monotonic clock.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use clinch_types::{Clock, WallMs, planted};
@@ -25,6 +25,7 @@ pub(crate) struct AgreedClock {
     /// The last known time for which the machine was suspended, in ms.
     suspended: AtomicI64,
     is_checked: watch::Sender<bool>,
+    has_gone_back: AtomicBool,
 }
 
 /// The clock of another node, as offsets of this one.
@@ -32,6 +33,7 @@ pub(crate) struct AgreedClock {
 pub(super) struct Sample {
     pub(super) system: i64,
     pub(super) agreed: Option<i64>,
+    pub(super) has_gone_back: bool,
 }
 
 impl AgreedClock {
@@ -43,7 +45,18 @@ impl AgreedClock {
             offset: NONE.into(),
             suspended: 0.into(),
             is_checked,
+            has_gone_back: false.into(),
         })
+    }
+
+    /// Notes whether the system clock is behind the last write of an earlier run.
+    pub(crate) fn compare_with_disk(&self, written: WallMs) {
+        self.has_gone_back
+            .store(self.system.wall().0 + TOLERANCE < written.0, Ordering::Relaxed);
+    }
+
+    pub(super) fn has_gone_back(&self) -> bool {
+        self.has_gone_back.load(Ordering::Relaxed)
     }
 
     /// Returns when the clock has been compared with the others, or there are none.
@@ -97,6 +110,15 @@ impl AgreedClock {
     pub(super) fn compare(&self, samples: &[Sample], nodes: usize, is_complete: bool) {
         let own = self.system_ms() - self.uptime();
         let so_far = self.offset().or(self.is_checked().then_some(own));
+        // Of two nodes that start, one whose clock has gone back does not decide.
+        let so_far = so_far.or(match samples {
+            [other]
+                if is_complete && other.agreed.is_none() && other.has_gone_back != self.has_gone_back() =>
+            {
+                Some(if other.has_gone_back { own } else { other.system })
+            }
+            _ => None,
+        });
         if let Some(offset) = agree(own, so_far, samples, nodes, is_complete) {
             self.set(if planted!("dedup-by-wall-clock") {
                 NONE
@@ -166,9 +188,36 @@ mod tests {
     fn of_three(own: i64, so_far: Option<i64>, others: &[i64]) -> Option<i64> {
         let samples: Vec<_> = others
             .iter()
-            .map(|&system| Sample { system, agreed: None })
+            .map(|&system| Sample {
+                system,
+                agreed: None,
+                has_gone_back: false,
+            })
             .collect();
         agree(own, so_far, &samples, 3, false)
+    }
+
+    #[test]
+    fn agreed_time_of_two_nodes_is_not_that_of_a_clock_behind_its_disk() {
+        // By how many days this clock is ahead of the agreed time, if the other one is `days` ahead of it.
+        let ahead = |days: i64, is_own_back: bool, has_gone_back: bool| {
+            let clock = AgreedClock::new(Arc::new(crate::SystemClock));
+            clock.compare_with_disk(clock.wall().after(Duration::from_hours(is_own_back.into())));
+            let system = clock.system_ms() + days * DAY;
+            clock.compare(
+                &[Sample {
+                    system,
+                    agreed: None,
+                    has_gone_back,
+                }],
+                3,
+                true,
+            );
+            (clock.ahead() + DAY / 2).div_euclid(DAY)
+        };
+        assert_eq!(ahead(-1, false, true), 0);
+        assert_eq!(ahead(1, true, false), -1);
+        assert_eq!(ahead(-1, false, false), 1, "without evidence, the earlier one");
     }
 
     #[test]
@@ -195,6 +244,7 @@ mod tests {
         let running = Sample {
             system: 0,
             agreed: Some(0),
+            has_gone_back: false,
         };
         assert_eq!(agree(-DAY, None, &[running], 3, false), Some(0));
         assert_eq!(

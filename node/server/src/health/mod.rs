@@ -26,6 +26,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::clock::AgreedClock;
 use self::clock::{Sample, TOLERANCE};
+pub(crate) use self::peers::Start;
 use self::peers::{Answer, Peers, Report};
 pub(crate) use self::problem::{Problem, ProblemKind};
 pub(crate) use self::room::ShardRoom;
@@ -50,6 +51,8 @@ pub(crate) struct Health {
     pub(crate) clock: Arc<AgreedClock>,
     pub(crate) disk: Arc<DiskCondition>,
     pub(crate) usage: Usage,
+    /// The latest start of this node that another one has reported.
+    pub(crate) reported_start: watch::Sender<Option<Start>>,
     peers: Mutex<Peers>,
     is_a_peer_full: AtomicBool,
     has_withdrawn: AtomicBool,
@@ -65,6 +68,7 @@ impl Health {
             clock,
             disk,
             usage,
+            reported_start: watch::Sender::default(),
             peers,
             is_a_peer_full,
             has_withdrawn,
@@ -92,6 +96,14 @@ impl Health {
     /// Whether a node of this region answers, and may own shards.
     pub(crate) fn is_healthy(&self, node: NodeId) -> bool {
         !self.steps_aside(node) && self.peers.lock().reached().any(|(reached, _)| reached == node)
+    }
+
+    /// The other nodes of this region that answer, but whose replicas cannot confirm a write.
+    pub(crate) fn unwritable(&self) -> Vec<NodeId> {
+        let peers = self.peers.lock();
+        let near = peers.near.iter().copied();
+        near.filter(|node| peers.report(*node).is_some_and(|report| report.takes_no_writes))
+            .collect()
     }
 
     pub(crate) fn reaches_a_peer(&self) -> bool {
@@ -123,12 +135,19 @@ impl Health {
     }
 
     /// Answers `kinds::HEALTH`.
-    pub(crate) fn answer(&self, inbound: Inbound) {
+    pub(crate) fn answer(&self, inbound: Inbound, state: Option<&ClusterState>) {
         let reaches = self.peers.lock().reached().map(|(node, _)| node).collect();
         let report = Report {
             system_ms: self.clock.system_ms(),
             agreed_ms: self.clock.is_checked().then(|| self.clock.wall().0.cast_signed()),
+            has_gone_back: self.clock.has_gone_back(),
             is_full: self.is_full(),
+            takes_no_writes: self.is_disk_stalled() || self.disk.space() == Space::Exhausted,
+            your_start: inbound
+                .from
+                .node()
+                .and_then(|node| state?.nodes.get(&node))
+                .map(Start::of),
             reaches,
             problems: self.problems(self.me),
             usage: self.usage.owned(),
@@ -198,7 +217,19 @@ impl Health {
         let clock = timely.map(|report| Sample {
             system: offset(report.system_ms),
             agreed: report.agreed_ms.map(offset),
+            has_gone_back: report.has_gone_back,
         });
+        if let Some(start) = report.as_mut().and_then(|report| report.your_start.take()) {
+            self.reported_start.send_if_modified(|known| {
+                let is_later = known
+                    .as_ref()
+                    .is_none_or(|known| known.incarnation < start.incarnation);
+                if is_later {
+                    *known = Some(start);
+                }
+                is_later
+            });
+        }
         let is_near = self.peers.lock().near.contains(&node);
         if let Some(report) = report.as_mut().filter(|_| is_near) {
             self.usage.learn(std::mem::take(&mut report.usage));

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use clinch_types::NodeId;
+use clinch_membership::NodeRecord;
+use clinch_types::{Incarnation, NodeId};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -23,10 +24,34 @@ pub(super) struct Report {
     pub(super) system_ms: i64,
     /// `None` before the node has compared its clock.
     pub(super) agreed_ms: Option<i64>,
+    /// Whether the clock was behind the data directory at the start.
+    pub(super) has_gone_back: bool,
     pub(super) is_full: bool,
+    /// Whether the disk has stalled, or is too full for the entries of leaders.
+    pub(super) takes_no_writes: bool,
+    /// The latest start of the node that asks.
+    pub(super) your_start: Option<Start>,
     pub(super) reaches: BTreeSet<NodeId>,
     pub(super) problems: Vec<Problem>,
     pub(super) usage: ShardUsage,
+}
+
+/// One start of a node, as the cluster state has it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Start {
+    pub(crate) storage_id: u128,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) address: String,
+}
+
+impl Start {
+    pub(crate) fn of(record: &NodeRecord) -> Self {
+        Self {
+            storage_id: record.storage_id,
+            incarnation: record.incarnation,
+            address: record.address.clone(),
+        }
+    }
 }
 
 /// The last answer of a node. One of an earlier release has neither a report nor a clock.

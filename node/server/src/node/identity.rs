@@ -20,7 +20,7 @@ impl Identity {
     /// Reads the identity from the data directory, and creates it in a new one. Each call begins a new incarnation.
     pub(crate) fn load(storage: &Storage, node: NodeId, rng: &NodeRng) -> anyhow::Result<Self> {
         check_owner(storage, node)?;
-        if let Some(reason) = storage.superseded()? {
+        if let Some(reason) = storage.superseded()?.or(storage.diverged()?) {
             return Err(Barred::Refused.because(reason));
         }
         let read = |key: &str| storage.node_meta_get(key);

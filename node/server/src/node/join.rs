@@ -30,6 +30,7 @@ use crate::control::{
     Barred, Control, EndsBy, JoinReply, JoinRequest, OTHERS_MAX, Rivals, ensure_unclaimed, follow_span,
     join_by_seeds, mark_layout, span_of,
 };
+use crate::health::Health;
 
 /// After this time, a restarted node that no seed has admitted also asks the leader of the control group.
 const SEEDS_MAX: Duration = Duration::from_secs(3);
@@ -56,6 +57,7 @@ pub(crate) async fn join_cluster(
     storage: &Storage,
     clock: &Arc<dyn Clock>,
     refused: &watch::Sender<Option<String>>,
+    health: &Arc<Health>,
 ) -> anyhow::Result<Control> {
     let mut record = NodeRecord {
         id: config.node,
@@ -112,7 +114,7 @@ pub(crate) async fn join_cluster(
             record.clone(),
         ));
     }
-    control.start(tuning.cluster.clone());
+    control.start(tuning.cluster.clone(), health.clone());
     let heartbeat = Duration::from_millis(config.raft.heartbeat_ms);
     let rivals = Rivals::new(control.clone(), parts.dispatcher.clone());
     let is_founder = config.cluster.bootstrap && identity.cluster.is_none();

@@ -50,10 +50,10 @@ use crate::api::status::{Advertised, Releases, Traffic};
 use crate::api::{NAMESPACES_MAX, NodeBackend};
 use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
-use crate::control::{Control, end_if_removed};
+use crate::control::{Control, end_if_removed, end_if_twin_is_admitted, refuse_twin};
 use crate::driver::CopyTimes;
 use crate::driver::{Owners, Suspensions};
-use crate::health::{AgreedClock, Health};
+use crate::health::{AgreedClock, Health, Start};
 use crate::memory::NodeMemory;
 use crate::platform::Platform;
 use crate::replicas::LocalReplicas;
@@ -145,6 +145,11 @@ impl Node {
         let (rng, clock) = (Arc::new(NodeRng::new(platform.seed)), platform.clock);
         let metrics = Metrics::of_process()?;
         note_stage("it reads its data directory");
+        if platform.store.is_none()
+            && let Some(written) = opening::last_written(&config)
+        {
+            agreed.compare_with_disk(written);
+        }
         let (storage, driver) = open_storage(&config, tuning, platform.store).await?;
         let mut identity = Identity::load(&storage, config.node, &rng)?;
         recover::remind(&storage);
@@ -217,7 +222,9 @@ impl Node {
             // Meanwhile the other nodes report what they know about this one.
             note_stage("it asks the other nodes what they know about it");
             let (seeds, lease) = (&config.cluster.join, config.raft.lease());
-            let asked = ask_all(&raft, &transport, seeds, identity.incarnation, lease).await?;
+            let asked = ask_all(&raft, &transport, seeds, identity.incarnation, lease);
+            let (asked, ()) =
+                futures_util::future::try_join(asked, Box::pin(refuse_twin(&config, &parts))).await?;
             if asked.is_outdated {
                 identity.outrun(&storage, &*clock)?;
                 dispatcher.put_incarnation(identity.incarnation);
@@ -248,6 +255,7 @@ impl Node {
             &storage,
             &clock,
             &refused,
+            &health,
         )
         .await?;
         dispatcher.put_incarnation(identity.incarnation);
@@ -255,6 +263,16 @@ impl Node {
         work.spawn_until_stop(health.clone().watch(control.watch(), transport.clone()));
         let (disk, start) = (identity.storage_id, identity.incarnation);
         work.spawn_until_stop(end_if_removed(control.clone(), disk, start, refused.clone()));
+        let own = Start {
+            storage_id: disk,
+            incarnation: start,
+            address: config.advertised(),
+        };
+        work.spawn_until_stop(end_if_twin_is_admitted(
+            control.clone(),
+            own,
+            health.reported_start.subscribe(),
+        ));
         work.spawn_until_stop(follower.follow(&control, config.node, disk));
 
         let local = Arc::new(LocalDispatcher::new(&dispatcher, raft.doubts()));
@@ -367,7 +385,7 @@ impl Node {
             traffic: Traffic::default(),
             health,
             backups,
-            automatic_backups: AutomaticBackups::new(&tuning.backup),
+            automatic_backups: AutomaticBackups::new(&tuning.backup, &config.data_dir),
             advertised: Advertised::new(config.advertised()),
         });
         if is_answered {

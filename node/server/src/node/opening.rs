@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use clinch_storage::{Driver, FileDisk, FileStore, OpenError, Storage, StorageOptions, Volume};
+use clinch_types::WallMs;
 use tokio::sync::oneshot;
 
 use crate::config::NodeConfig;
@@ -38,6 +39,12 @@ pub(super) async fn open_storage(
         .await
         .context("the thread that opens the data directory has panicked")?;
     Ok((storage?, Driver::Thread))
+}
+
+/// When the last run has changed `data-dir`, by the clock of that run. Writes of the log create files in it all the time.
+pub(super) fn last_written(config: &NodeConfig) -> Option<WallMs> {
+    let changed = std::fs::metadata(&config.data_dir).ok()?.modified().ok()?;
+    Some(WallMs(0).after(changed.duration_since(std::time::UNIX_EPOCH).ok()?))
 }
 
 /// As [`open_files`], for a node that starts: sets a damaged log aside where that is safe, and watches the disk.

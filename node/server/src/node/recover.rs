@@ -202,6 +202,7 @@ impl Survivor {
         };
         storage.node_meta_put(RECOVERED, &codec::encode(&record)?)?;
         Doubts::delete(storage)?;
+        storage.forget_diverged()?;
         identity::change_cluster(storage, cluster)?;
         storage.node_meta_put(RECOVERING, &codec::encode(&false)?)?;
         Ok(cluster)

@@ -1,4 +1,4 @@
-//! Reads the replicas of this node again and again, so that damage is found before the data are needed.
+//! Reads the replicas and the log of this node again and again, so that damage is found before the data are needed.
 //!
 //! Not here: the comparison with the digest, which each walk makes, and which stops the node if it fails (`clinch-storage`).
 
@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_storage::Walk;
+use clinch_storage::{Storage, Walk};
 use tokio::time::Instant;
 
 use super::LocalReplicas;
@@ -32,6 +32,7 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
         {
             return;
         }
+        read_log(&replicas.parts.storage, pass, replicas.scrub_rate).await;
         let shards = replicas.open_groups().into_iter().map(|(_, group)| group.reader);
         let readers: Vec<_> = shards.chain([replicas.control.group().reader]).collect();
         for reader in readers {
@@ -41,6 +42,25 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
         }
         metrics::counter!(SCRUB_PASSES).increment(1);
     }
+}
+
+/// Reads the newest segment, which alone has the latest votes, and one of the others in turn.
+async fn read_log(storage: &Storage, pass: u64, bytes_per_second: u64) {
+    let mut segments = storage.log_segments();
+    let newest = segments.pop();
+    let older = (pass as usize).checked_rem(segments.len()).map(|at| segments[at]);
+    for segment in newest.into_iter().chain(older) {
+        let (mut offset, mut begun) = (0, Instant::now());
+        while let Some(next) = storage.scrub_log(segment, offset) {
+            pause(begun, next - offset, bytes_per_second).await;
+            (offset, begun) = (next, Instant::now());
+        }
+    }
+}
+
+async fn pause(begun: Instant, bytes: u64, bytes_per_second: u64) {
+    let by_rate = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
+    tokio::time::sleep(by_rate.max(begun.elapsed() * PAUSE_PER_WORK)).await;
 }
 
 async fn read(mut walk: Walk, bytes_per_second: u64) -> io::Result<()> {
@@ -54,7 +74,6 @@ async fn read(mut walk: Walk, bytes_per_second: u64) -> io::Result<()> {
         if bytes == 0 {
             return Ok(());
         }
-        let by_rate = Duration::from_secs_f64(bytes as f64 / bytes_per_second as f64);
-        tokio::time::sleep(by_rate.max(begun.elapsed() * PAUSE_PER_WORK)).await;
+        pause(begun, bytes as u64, bytes_per_second).await;
     }
 }

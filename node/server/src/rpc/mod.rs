@@ -399,7 +399,10 @@ impl Handler for Dispatcher {
                 (Some(runners), PeerId::Node(from)) => runners.answer_peer(from, inbound),
                 _ => refuse_while_starting(inbound),
             },
-            kinds::HEALTH => self.health.answer(inbound),
+            kinds::HEALTH => {
+                let state = self.control().and_then(|control| control.state());
+                self.health.answer(inbound, state.as_deref());
+            }
             kinds::VERIFY => match (self.verifier(), codec::decode(&inbound.body)) {
                 (Some(verifier), Ok((group, question))) => self.tasks.spawn_until_stop(async move {
                     respond(inbound, &verifier.answer(GroupId(group), question).await);

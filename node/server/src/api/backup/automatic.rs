@@ -2,6 +2,7 @@
 //!
 //! Two leaders may overlap for a moment. That is safe, because a target takes each cut only once.
 
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,7 +30,10 @@ const CHECK: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_secs(10);
 
 /// See the module.
-pub(crate) struct AutomaticBackups(BackupTuning);
+pub(crate) struct AutomaticBackups {
+    tuning: BackupTuning,
+    data_dir: PathBuf,
+}
 
 /// Opens a target for nodes. Nothing is read or written yet.
 pub fn open(name: &str, keys: &str) -> Result<Box<dyn Target>, String> {
@@ -43,13 +47,16 @@ pub fn open(name: &str, keys: &str) -> Result<Box<dyn Target>, String> {
 }
 
 impl AutomaticBackups {
-    pub(crate) fn new(tuning: &BackupTuning) -> Self {
-        Self(tuning.clone())
+    pub(crate) fn new(tuning: &BackupTuning, data_dir: &Path) -> Self {
+        Self {
+            tuning: tuning.clone(),
+            data_dir: data_dir.to_owned(),
+        }
     }
 
     /// The setting of the cluster, or else that of this node's file.
     pub(super) fn setting(&self, state: &ClusterState) -> Option<BackupSetting> {
-        let target = text::setting(&self.0.target);
+        let target = text::setting(&self.tuning.target);
         let of_file = || {
             (!target.is_empty()).then(|| BackupSetting {
                 target: target.to_owned(),
@@ -62,7 +69,7 @@ impl AutomaticBackups {
 
     /// Opens a target with the keys of this node.
     pub(super) async fn open(&self, name: &str) -> Result<Box<dyn Target>, String> {
-        let Some(path) = &self.0.keys else {
+        let Some(path) = &self.tuning.keys else {
             return open(name, "");
         };
         let unusable = |error: &dyn std::fmt::Display| format!("backup.keys {}: {error}", path.display());
@@ -116,6 +123,8 @@ impl AutomaticBackups {
 
     async fn follow(&self, node: &NodeBackend, setting: &BackupSetting) -> Result<(), Error> {
         let target = self.open(&setting.target).await.map_err(Error::Target)?;
+        let target =
+            super::shared_disk::limited(target, &setting.target, &self.data_dir, &node.health.disk).await;
         crate::info!(%target, "this node takes the backups");
         let options = BackupOptions {
             follows: true,
@@ -128,6 +137,7 @@ impl AutomaticBackups {
             patience: RETRY,
             random: node.rng.u128() as u64,
             clock: &*node.clock,
+            checks_time: false,
         };
         let (gateway, stored) = (Own(node), Notify::new());
         let report = |event: Event<'_>| match event {

@@ -7,6 +7,7 @@ pub mod automatic;
 mod cut;
 mod restore;
 pub(super) mod setting;
+mod shared_disk;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
