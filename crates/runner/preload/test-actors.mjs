@@ -142,14 +142,23 @@ const probe = actor({
       const answer = callee(c).visit();
       return inTransaction(c, kind, () => answer);
     },
-    readBack(c, kind, changesInside) {
+    readBack(c, kind) {
       change(c);
       return inTransaction(c, kind, async (sql) => {
         await sql.execute("CREATE TABLE IF NOT EXISTS items (n)");
         c.broadcast("event");
-        if (changesInside) change(c);
         return callee(c).readCaller();
       });
+    },
+    async readBackSlowly(c, kind) {
+      let answer;
+      await inTransaction(c, kind, async (sql) => {
+        await sql.execute("CREATE TABLE IF NOT EXISTS items (n)");
+        change(c);
+        answer = callee(c).readCaller();
+        await delay(10_000);
+      });
+      return answer;
     },
     callInTransactionAndDie: (c) => c.db.transaction(() => callee(c).visit().then(() => awaitKill(c))),
     changeInTransaction(c) {

@@ -308,14 +308,15 @@ const behaviour = {
     const { handle } = await openWithCallee(key);
     for (const [index, kind] of ["managed", "with state", "manual"].entries()) {
       assert.equal(await handle.askEarly(kind), index + 1);
-      assert.equal(await handle.readBack(kind, false), index + 1);
+      assert.equal(await handle.readBack(kind), index + 1);
     }
   },
-  async "a transaction that awaits its own uncommitted state gets an error"(key) {
+  async "a reply that waits for a slow transaction is logged, and arrives"(key) {
     await Promise.all(["managed", "with state", "manual"].map(async (kind, index) => {
       const { handle } = await openWithCallee(key + index);
-      await assert.rejects(handle.readBack(kind, true), { code: "transaction_blocks_output" });
-      await handle.change();
+      const logged = line((text) => text.includes("may be waiting for it"));
+      assert.equal(await handle.readBackSlowly(kind), 1);
+      await logged;
     }));
   },
   async "an actor that cannot commit delays the requests of others once"(key) {

@@ -52,7 +52,7 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
       gate.handlers.delete(handler);
       if (handler.receipts.length > 0) await settle(gate, handler.receipts.splice(0));
       if (isOutput(payload, failed) && !gate.isOpen() && (handler.hasHeld || !gate.mayPassTransaction())) {
-        await gate.transactions.limit(gate.hold(() => {}), true);
+        await gate.transactions.watch(gate.hold(() => {}), true);
       }
     }
   };

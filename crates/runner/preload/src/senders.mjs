@@ -65,7 +65,7 @@ function ownWait(handler, { callsActor, hasEffect }, bytes) {
     call = callsActor && gate.phase === "running" ? ++marks.calls : Math.max(call, marks.lastRunning);
   }
   const wait = gate.confirm(call, bytes);
-  return wait && transactions.limit(wait, false);
+  return wait && transactions.watch(wait, false);
 }
 
 /**

@@ -3,12 +3,11 @@
 // Invariant: a transaction begins only when all earlier changes are committed, and its call cannot
 // run again. Nothing can be committed while it is open, so its requests wait for nothing else.
 
-import { errorForCaller } from "./errors.mjs";
 import { handlers } from "./handler.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
 
-/** How long an output waits for an idle transaction that may be waiting for that output. */
+/** The wait of an output for an idle transaction is logged after this time. */
 const STALL_S = 5;
 
 /** The time from the program's wish for a transaction to its end. */
@@ -115,32 +114,29 @@ export class Transactions {
   }
 
   /**
-   * Fails the wait of a reply or a request if the open transaction seems to need that output: it
+   * Logs the wait of a reply or a request if the open transaction seems to need that output: it
    * awaits another actor, which may have called back, or something in this process, such as a rate limiter.
+   * The wait goes on, because the transaction may only be slow.
    * @param {Promise<unknown>} wait
    * @param {boolean} isReply
    */
-  limit(wait, isReply) {
+  watch(wait, isReply) {
     // A call that begins later cannot have caused this reply.
     const causes = isReply ? this.current?.requests.filter(({ callsActor }) => callsActor) : undefined;
     if (isReply && !causes?.length) return wait;
-    return new Promise((resolve, reject) => {
-      let [span, steps, seconds] = [this.current, this.current?.steps, 0];
-      const timer = setInterval(() => {
-        const { current } = this;
-        const isIdle = current && current === span && current.steps === steps && current.runningStatements === 0;
-        const requests = current?.requests ?? [];
-        const mayNeedIt = causes?.some((call) => requests.includes(call)) ?? requests.every(({ callsActor }) => callsActor);
-        [span, steps, seconds] = [current, current?.steps, isIdle && mayNeedIt ? seconds + 1 : 0];
-        if (seconds < STALL_S) return;
-        clearInterval(timer);
-        const message =
-          `A ${isReply ? "reply" : "request"} needs a commit, but an SQL transaction of its actor has been idle for ${STALL_S} s, ` +
-          "and may be waiting for it. The call's changes may still be saved. Make requests before or after the transaction.";
-        this.gate.report(message);
-        reject(isReply ? errorForCaller("transaction_blocks_output", message) : new Error(message));
-      }, 1000);
-      wait.then(resolve, reject).finally(() => clearInterval(timer));
-    });
+    let [span, steps, seconds] = [this.current, this.current?.steps, 0];
+    const timer = setInterval(() => {
+      const { current } = this;
+      const isIdle = current && current === span && current.steps === steps && current.runningStatements === 0;
+      const requests = current?.requests ?? [];
+      const mayNeedIt = causes?.some((call) => requests.includes(call)) ?? requests.every(({ callsActor }) => callsActor);
+      [span, steps, seconds] = [current, current?.steps, isIdle && mayNeedIt ? seconds + 1 : 0];
+      if (seconds !== STALL_S) return;
+      this.gate.report(
+        `A ${isReply ? "reply" : "request"} needs a commit, but an SQL transaction of its actor has been idle for ${STALL_S} s, ` +
+          "and may be waiting for it. Make requests before or after the transaction.",
+      );
+    }, 1000);
+    return wait.finally(() => clearInterval(timer));
   }
 }
