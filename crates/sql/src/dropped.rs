@@ -40,8 +40,11 @@ impl Dropped {
     ) -> Result<T, Error> {
         let before = find(sqlite, table)?;
         let ran = unenforced(sqlite, run)?;
-        self.definitions
-            .extend(before.map(|(_, sql)| (table.to_ascii_lowercase(), sql)));
+        let table = table.to_ascii_lowercase();
+        // By the end of the transaction, its replacement may have another name.
+        if !self.was_moved_aside(sqlite, &table)? {
+            self.definitions.extend(before.map(|(_, sql)| (table, sql)));
+        }
         Ok(ran)
     }
 
@@ -70,6 +73,16 @@ impl Dropped {
     /// No action runs for this table.
     pub(crate) fn forget(&mut self, table: &str) {
         self.definitions.remove(&table.to_ascii_lowercase());
+    }
+
+    /// Forgets the tables that are back with rows. Without foreign keys, a `DELETE` could make them look dropped.
+    pub(crate) fn forget_restored(&mut self, sqlite: &Connection) -> rusqlite::Result<()> {
+        for (table, definition) in std::mem::take(&mut self.definitions) {
+            if find(sqlite, &table)?.is_none() || !has_rows(sqlite, &table, "1")? {
+                self.definitions.insert(table, definition);
+            }
+        }
+        Ok(())
     }
 
     /// Runs the actions, and then `check`, which must cover all foreign keys. After an error the transaction must not commit.
@@ -170,12 +183,14 @@ fn create_empty(
 ) -> Result<Vec<String>, Error> {
     let name = quoted(table);
     let mut undo = vec![format!("DROP TABLE {name}")];
-    // A view, with its triggers, may have taken the name.
-    let view = "SELECT sql FROM sqlite_schema WHERE tbl_name = ? COLLATE NOCASE ORDER BY rowid";
-    for sql in sqlite.prepare(view)?.query_map([table], |row| row.get(0))? {
+    // An index, or a view with its triggers, may have taken the name.
+    let others = "SELECT sql FROM sqlite_schema WHERE iif(type = 'index', name, tbl_name) = ? COLLATE NOCASE ORDER BY rowid";
+    for sql in sqlite.prepare(others)?.query_map([table], |row| row.get(0))? {
         undo.push(sql?);
     }
-    sqlite.execute_batch(&format!("DROP VIEW IF EXISTS {name}; {definition}"))?;
+    sqlite.execute_batch(&format!(
+        "DROP INDEX IF EXISTS {name}; DROP VIEW IF EXISTS {name}; {definition}"
+    ))?;
     for (number, columns) in keys
         .iter()
         .filter_map(|key| key.parent_columns.as_ref())

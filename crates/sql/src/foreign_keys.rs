@@ -64,6 +64,7 @@ impl ForeignKeys {
             Some(Request::AlterTable(table)) => self.dropped.borrow_mut().alter_table(sqlite, &table, run),
             Some(_) if sqlite.is_autocommit() => Err(Error::ReadOnly),
             Some(Request::Enforce(on)) => {
+                self.dropped.borrow_mut().forget_restored(sqlite)?;
                 self.enforce(sqlite, on)?;
                 self.are_off.set(!on);
                 self.is_pragma_last.set(!on);

@@ -69,6 +69,10 @@ async fn sql_turn_that_leaves_children_without_a_parent_is_rolled_back() {
         "SAVEPOINT s; DROP TABLE parent; ROLLBACK TO s; PRAGMA foreign_keys = OFF; DROP TABLE parent",
         "DROP TABLE parent; CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO parent VALUES (1)",
         "PRAGMA defer_foreign_keys = ON; DROP TABLE parent; CREATE TABLE parent (id INTEGER PRIMARY KEY); INSERT INTO child VALUES (7)",
+        "SAVEPOINT s; DROP TABLE parent; ROLLBACK TO s; PRAGMA foreign_keys = OFF; DELETE FROM parent",
+        &format!(
+            "{COPY}; ALTER TABLE parent RENAME TO old; ALTER TABLE next RENAME TO parent; DROP TABLE old; ALTER TABLE parent RENAME TO later"
+        ),
         &format!("{COPY} WHERE 0; {SWAP}"),
         &format!("{COPY} WHERE id = 1; {SWAP}"),
         &format!(
@@ -135,6 +139,7 @@ async fn sql_table_that_stays_dropped_leaves_the_rows_that_sqlite_leaves() {
         "DROP TABLE p",
         "ALTER TABLE p RENAME TO [Old p]; DROP TABLE [old P]",
         "DROP TABLE p; CREATE VIEW p AS SELECT 1",
+        "DROP TABLE p; CREATE INDEX P ON c (a)",
         "DROP TABLE p; AGAIN",
     ];
     for action in ["CASCADE", "SET NULL", "SET DEFAULT", "RESTRICT", "NO ACTION"] {
