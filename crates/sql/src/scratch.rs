@@ -66,11 +66,15 @@ fn check_room(file: &File, len: u64) -> io::Result<()> {
     )))
 }
 
-/// Counts a file on a tmpfs as memory of its statement.
-fn check_memory(file: &File, len: u64, share: &mut Share) -> Result<(), Error> {
+/// Counts a file on a tmpfs as memory of its statement. Any other must leave room, because an overlay or a subvolume may be on the
+/// disk of the node.
+fn check_moved(file: &File, len: u64, share: &mut Share) -> Result<(), Error> {
     const TMPFS: i128 = 0x0102_1994;
     let is_memory = rustix::fs::fstatfs(file).is_ok_and(|disk| i128::from(disk.f_type) == TMPFS);
-    if is_memory && !share.grow_to(len) {
+    if !is_memory {
+        return check_room(file, len).map_err(unusable);
+    }
+    if !share.grow_to(len) {
         return Err(Error::TooLarge(memory::exceeded()));
     }
     Ok(())
@@ -85,7 +89,7 @@ impl Scratch {
         };
         let mut file = file.map_err(unusable)?;
         if let Some(share) = &mut self.moved {
-            return check_memory(&file, len, share);
+            return check_moved(&file, len, share);
         }
         if let Err(no_room) = check_room(&file, len) {
             let device = |file: &File| file.metadata().ok().map(|found| found.dev());
@@ -93,7 +97,7 @@ impl Scratch {
                 .ok()
                 .filter(|other| device(other) != device(&file));
             let (mut other, mut share) = (other.ok_or_else(|| unusable(no_room))?, Share::default());
-            check_memory(&other, len, &mut share)?;
+            check_moved(&other, len, &mut share)?;
             file.rewind()
                 .and_then(|()| io::copy(&mut file, &mut other))
                 .map_err(unusable)?;

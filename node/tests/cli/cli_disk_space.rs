@@ -48,18 +48,18 @@ fn takes_data_again(nodes: &Nodes, key: usize) {
 
 /// Starts a node on a file system of 48 MiB. Returns its data directory, too.
 fn start_on_a_small_disk(nodes: &Nodes, engine: &str) -> (Running, PathBuf) {
-    start_on_a_disk(nodes, engine, 48, 0)
+    start_on_a_disk(nodes, engine, 48, "true")
 }
 
-/// The same with any size in MiB, of which another file takes a part.
-fn start_on_a_disk(nodes: &Nodes, engine: &str, size: u32, taken: u32) -> (Running, PathBuf) {
+/// The same with any size in MiB, after a shell command in which `$0` is the disk.
+fn start_on_a_disk(nodes: &Nodes, engine: &str, size: u32, prepare: &str) -> (Running, PathBuf) {
     let file = nodes.configure(
         1,
         &format!("cluster.replicas = 1\nstorage = {{ engine = '{engine}', checkpoint-ms = 200 }}"),
     );
     let (data, mut start) = (nodes.dir.path().join("data-1"), Command::new("unshare"));
     let script = format!(
-        r#"mkdir "$0" && mount -t tmpfs -o size={size}m tmpfs "$0" && head -c {taken}M /dev/zero > "$0/taken" && exec "$1" start --config "$2""#
+        r#"mkdir "$0" && mount -t tmpfs -o size={size}m tmpfs "$0" && {prepare} && exec "$1" start --config "$2""#
     );
     start
         .args(["-rm", "sh", "-c", &script])
@@ -229,7 +229,7 @@ fn namespace_limit_stops_one_tenant_and_outlasts_a_restart() {
 #[ignore = "needs permission to mount a tmpfs"]
 fn disk_with_little_room_at_the_start_takes_data() {
     let nodes = Nodes::new();
-    let _node = start_on_a_disk(&nodes, "sled", 512, 400);
+    let _node = start_on_a_disk(&nodes, "sled", 512, r#"head -c 400M /dev/zero > "$0/taken""#);
     assert_eq!(call(&nodes, 0, "put").0, 200);
 }
 
@@ -265,4 +265,30 @@ fn automatic_backup_stops_before_it_takes_the_reserve() {
     let said = failure_of(&["set", "backup", &target, "--gateway", &nodes.gateway(1)], 1);
     assert!(said.contains("where the node needs 24 MiB"), "{said}");
     takes_data_again(&nodes, 0);
+}
+
+#[cfg(feature = "sql")]
+#[test]
+#[ignore = "needs permission to mount a tmpfs"]
+fn temporary_sql_file_does_not_fill_the_disk_through_an_overlay() {
+    let nodes = Nodes::new();
+    let overlay = r#"cd "$0" && mkdir l u w tmp && mount -t overlay -o lowerdir=l,upperdir=u,workdir=w overlay tmp && export TMPDIR="$0/tmp""#;
+    let _node = start_on_a_disk(&nodes, "sled", 48, overlay);
+    let sort = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 7777) \
+                SELECT count(DISTINCT i || hex(zeroblob(4000))) FROM n";
+    let gateway = nodes.gateway(1);
+    let said = failure_of(
+        &[
+            "actors",
+            "sql",
+            "--gateway",
+            &gateway,
+            "tenant",
+            "a",
+            "--write",
+            sort,
+        ],
+        1,
+    );
+    assert!(said.contains("must leave"), "{said}");
 }
