@@ -45,13 +45,13 @@ fn owner_of_a_data_directory_stays_under_root_and_under_a_member_of_its_group() 
     counts(&nodes, nodes.start(1, ALONE), 1);
     shell(
         dir,
-        "chmod 700 . && chown 4321:4000 data-1 && touch a b data-1/own.key && ln -s ../a data-1/log.soft && ln b data-1/log.hard",
+        "chmod 700 . && chown 4321:4000 data-1 && touch a b data-1/own.key && ln -s ../a data-1/log.old && ln b data-1/log.new",
     );
     let node = nodes.start(1, ALONE);
     nodes.wait_for(1, "/ready", 200, "ready");
     stdout_of(&["reload", "--gateway", &nodes.gateway(1)]);
     counts(&nodes, node, 2);
-    assert_eq!(foreign(dir, "a data-1"), "a\ndata-1/log.hard\ndata-1/own.key\n");
+    assert_eq!(foreign(dir, "a data-1"), "a\ndata-1/log.new\ndata-1/own.key\n");
     shell(dir, "rm data-1/log.* data-1/own.key");
     stdout_of(&[
         "shard",
@@ -115,4 +115,21 @@ fn owner_of_the_folder_of_dev_and_up_stays_under_root() {
     parent.signal(9);
     wait_until("the node ends with its parent", || (!lives(node)).then_some(()));
     assert_eq!(foreign(dir, "d up"), "");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn files_of_root_that_no_node_has_written_keep_their_owner() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    drop(dev(dir, free_base(1), Some("dev.log")));
+    shell(
+        dir,
+        "chown 4321:4000 d && cd d && mkdir -p data/other node-2/data/log && touch certs/site.key data/state.json",
+    );
+    drop(dev(dir, free_base(1), Some("dev.log")));
+    assert_eq!(
+        foreign(dir, "d").replace('\n', " "),
+        "d/certs d/certs/site.key d/data d/data/other d/data/state.json d/node-2 d/node-2/data d/node-2/data/log "
+    );
 }

@@ -11,7 +11,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, statat};
 use rustix::process::geteuid;
 
-/// The files and folders of a node, each also with any extension. Its data directory may have others, such as root's certificates.
+/// The files and folders of a node, each also with [`EXTENSIONS`]. Its data directory may have others, such as root's certificates.
 const OF_NODE: [&str; 11] = [
     "disk-test",
     "layout",
@@ -25,6 +25,59 @@ const OF_NODE: [&str; 11] = [
     "state",
     "superseded",
 ];
+
+/// Those of the files of a node, without a number at their end.
+const EXTENSIONS: [&str; 9] = [
+    "a",
+    "b",
+    "damaged-",
+    "is-damaged",
+    "new",
+    "old",
+    "reading",
+    "redb",
+    "tmp",
+];
+
+/// What Clinch keeps in a folder.
+#[derive(Clone, Copy, PartialEq)]
+enum Content {
+    Local,
+    LocalNode,
+    Certificates,
+    Data,
+    /// All of it is Clinch's.
+    Own,
+}
+
+impl Content {
+    /// That of an entry, or `None` if Clinch writes none of this name.
+    fn of(self, name: &str) -> Option<Self> {
+        let is_own = match self {
+            Self::Local if name == "certs" => return Some(Self::Certificates),
+            Self::Local | Self::LocalNode if name == "data" => return Some(Self::Data),
+            Self::Local => return (without_number(name) == "node-").then_some(Self::LocalNode),
+            Self::LocalNode => matches!(name, "clinch.toml" | "node.log"),
+            Self::Certificates => name.split_once('.').is_some_and(|(stem, extension)| {
+                (matches!(stem, "ca" | "client-local") || without_number(stem) == "node-")
+                    && matches!(extension, "key" | "new" | "pem")
+            }),
+            Self::Data => OF_NODE
+                .iter()
+                .filter_map(|own| name.strip_prefix(own))
+                .any(|rest| {
+                    let mut parts = rest.split('.');
+                    parts.next() == Some("") && parts.all(|part| EXTENSIONS.contains(&without_number(part)))
+                }),
+            Self::Own => true,
+        };
+        is_own.then_some(Self::Own)
+    }
+}
+
+fn without_number(name: &str) -> &str {
+    name.trim_end_matches(|c: char| c.is_ascii_digit())
+}
 
 /// A kind of folder in which Clinch writes.
 #[derive(Debug, Clone, Copy)]
@@ -47,18 +100,10 @@ impl Folder {
         }
     }
 
-    fn has(self, name: &str) -> bool {
+    fn content(self) -> Content {
         match self {
-            Self::Data => OF_NODE
-                .iter()
-                .filter_map(|own| name.strip_prefix(own))
-                .any(|rest| rest.is_empty() || rest.starts_with('.')),
-            Self::Local => {
-                matches!(name, "certs" | "data")
-                    || name
-                        .strip_prefix("node-")
-                        .is_some_and(|id| id.parse::<u64>().is_ok())
-            }
+            Self::Data => Content::Data,
+            Self::Local => Content::Local,
         }
     }
 
@@ -94,7 +139,7 @@ impl Folder {
     pub fn give_back(self, dir: &Path) {
         if let Ok(folder) = open_folder(dir)
             && let Some(owner) = self.owner(&folder)
-            && let Err(error) = give(&folder, owner, &|name| self.has(name))
+            && let Err(error) = give(&folder, owner, self.content())
         {
             let user = owner.0;
             crate::warn!(%error, "root cannot give its files to user {user}: run `chown -R {user} {dir:?}` before that user starts a node");
@@ -127,8 +172,13 @@ fn open_folder(dir: &Path) -> io::Result<File> {
     Ok(rustix::fs::open(dir, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?.into())
 }
 
-/// Changes the owner of root's entries of a folder, and of all below them. It goes by descriptors, because the owner can change the paths.
-fn give(dir: &File, owner: Owner, is_wanted: &dyn Fn(&str) -> bool) -> io::Result<()> {
+/// Changes the owner of Clinch's entries of a folder, and returns whether it has no others. It goes by descriptors, because the owner can
+/// change the paths.
+fn give(dir: &File, owner: Owner, content: Content) -> io::Result<bool> {
+    // In a folder that no node has opened, `log` or `state` belongs to another program.
+    let has = |name: &str| statat(dir, name, AtFlags::SYMLINK_NOFOLLOW).is_ok();
+    let is_unused = content == Content::Data && !has("layout") && !has("node.meta");
+    let mut is_all_own = true;
     for entry in Dir::read_from(dir)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy();
@@ -136,23 +186,29 @@ fn give(dir: &File, owner: Owner, is_wanted: &dyn Fn(&str) -> bool) -> io::Resul
             entry.file_type(),
             FileType::RegularFile | FileType::Directory | FileType::Unknown
         );
-        if !is_plain || name == "." || name == ".." || !is_wanted(&name) {
+        if !is_plain || name == "." || name == ".." {
             continue;
         }
+        let Some(inner) = content.of(&name).filter(|_| !is_unused) else {
+            is_all_own = false;
+            continue;
+        };
         let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = match openat(dir, entry.file_name(), flags, Mode::empty()) {
             Err(rustix::io::Errno::NOENT | rustix::io::Errno::LOOP) => continue,
             file => File::from(file?),
         };
         let found = file.metadata()?;
-        if found.uid() == 0 && (found.is_dir() || found.is_file() && found.nlink() == 1) {
+        let is_own = match found.is_dir() {
+            true => give(&file, owner, inner)?,
+            false => inner == Content::Own,
+        };
+        if is_own && found.uid() == 0 && (found.is_dir() || found.is_file() && found.nlink() == 1) {
             std::os::unix::fs::fchown(&file, Some(owner.0), Some(owner.1))?;
         }
-        if found.is_dir() {
-            give(&file, owner, &|_| true)?;
-        }
+        is_all_own &= is_own;
     }
-    Ok(())
+    Ok(is_all_own)
 }
 
 /// Sets the file system ids of this thread. Does nothing if root would lose access to its own files by that.
