@@ -12,8 +12,9 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, openat, statat};
 use rustix::process::geteuid;
 
 /// The files and folders of a node, each also with [`EXTENSIONS`]. Its data directory may have others, such as root's certificates.
-const OF_NODE: [&str; 11] = [
+const OF_NODE: [&str; 12] = [
     "disk-test",
+    "diverged",
     "layout",
     "lock",
     "log",
