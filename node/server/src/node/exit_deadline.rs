@@ -8,7 +8,7 @@ use super::Node;
 
 const STOP_MAX: Duration = Duration::from_secs(7);
 
-/// Exits with status 1, unless it is dropped within [`STOP_MAX`].
+/// Exits with status 1, unless it is dropped within `STOP_MAX`.
 pub struct ExitDeadline {
     _running: Sender<()>,
 }
