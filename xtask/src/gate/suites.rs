@@ -160,18 +160,18 @@ pub(super) static SUITES: [Suite; 20] = [
         run: demo,
     },
     Suite {
-        name: "real",
-        about: "one minute of faults on real processes",
-        lane: Lane::Pages,
-        uses_build: true,
-        run: real_minute,
-    },
-    Suite {
         name: "packages",
         about: "the Debian package and the archives, and the projects of clinch new, outside the repository",
         lane: Lane::Clients,
         uses_build: true,
         run: packages,
+    },
+    Suite {
+        name: "real",
+        about: "one minute of faults on real processes",
+        lane: Lane::Clients,
+        uses_build: true,
+        run: real_minute,
     },
     Suite {
         name: "sim",
