@@ -23,6 +23,7 @@ use crate::http::error::HttpError;
 use crate::http::tls::Tls;
 use crate::limits::backlog::Backlogs;
 use crate::limits::connection_limit::{ConnectionLimit, ConnectionSlot};
+use crate::limits::open_files::{TOO_MANY_FILES, Use, make_room};
 use crate::limits::per_address::{Addresses, Client};
 use crate::limits::proxies::{self, Network};
 use crate::metric_names::ConnectionMetrics;
@@ -158,7 +159,7 @@ impl Server {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, from)) => self.admit(stream, from.ip()),
+                Ok((stream, from)) => self.admit(make_room(stream, &self.limit).await, from.ip()),
                 Err(error) => {
                     tracing::warn!(%error, "accept failed");
                     tokio::select! {
@@ -174,6 +175,9 @@ impl Server {
     fn admit(&self, stream: TcpStream, from: IpAddr) {
         // Responses are written whole, so waiting for more data would only delay them.
         let _ = stream.set_nodelay(true);
+        if Use::of(&stream) != Use::Anything {
+            return self.refuse(stream, from, TOO_MANY_FILES);
+        }
         let connection = match self.within_limits(from) {
             Ok(connection) => connection,
             Err(message) => return self.refuse(stream, from, message),
@@ -216,7 +220,10 @@ impl Server {
                 let _ = stream.write(&HttpError::guard(code::OVERLOADED, message).into_bytes());
             }
         };
-        let Some(slot) = self.spare.admit() else {
+        let Some(slot) = (Use::of(&stream) != Use::Files)
+            .then(|| self.spare.admit())
+            .flatten()
+        else {
             return refuse_unasked(stream);
         };
         let mut connection = self.connection(Peer::OverLimit(message), from, Client::unlimited(), slot);

@@ -41,7 +41,14 @@ const PREAMBLE_TIME: Duration = Duration::from_secs(10);
 struct Room {
     half_open: Arc<Semaphore>,
     proven: Proven,
-    connections: Arc<Semaphore>,
+    connections: Places,
+}
+
+/// The connections that may still be opened. Clients cannot take those of nodes.
+#[derive(Clone)]
+struct Places {
+    of_nodes: Arc<Semaphore>,
+    of_clients: Arc<Semaphore>,
 }
 
 /// Handshakes in progress beyond [`HALF_OPEN_MAX`], by address.
@@ -81,10 +88,14 @@ impl Drop for HalfOpen {
 
 /// Accepts connections until the transport stops. Then closes the connections to all peers.
 pub(crate) async fn run(shared: Arc<Shared>) {
+    let places = || Arc::new(Semaphore::new(shared.config.connections_max));
     let room = Room {
         half_open: Arc::new(Semaphore::new(HALF_OPEN_MAX)),
         proven: Proven::default(),
-        connections: Arc::new(Semaphore::new(shared.config.connections_max)),
+        connections: Places {
+            of_nodes: places(),
+            of_clients: places(),
+        },
     };
     loop {
         tokio::select! {
@@ -130,7 +141,7 @@ fn admit(shared: &Arc<Shared>, room: &Room, incoming: quinn::Incoming) {
     ));
 }
 
-async fn serve(shared: Arc<Shared>, places: Arc<Semaphore>, half_open: HalfOpen, incoming: quinn::Incoming) {
+async fn serve(shared: Arc<Shared>, places: Places, half_open: HalfOpen, incoming: quinn::Incoming) {
     let remote = incoming.remote_address();
     let verified = timeout(shared.config.idle_timeout, handshake(&shared, places, incoming)).await;
     let (connection, peer, _place) = match verified {
@@ -205,7 +216,7 @@ struct Refused {
 /// Verifies the dialler and confirms it with a welcome.
 async fn handshake(
     shared: &Shared,
-    places: Arc<Semaphore>,
+    places: Places,
     incoming: quinn::Incoming,
 ) -> Result<(quinn::Connection, PeerId, OwnedSemaphorePermit), Refused> {
     let from_error = |e: quinn::ConnectionError| Refused {
@@ -234,6 +245,11 @@ async fn handshake(
     if matches!(&peer, PeerId::Client(name) if shared.revoked_clients.borrow().contains(name)) {
         return Err(refuse(revoked(&peer)));
     }
+    let places = if peer.node().is_some() {
+        places.of_nodes
+    } else {
+        places.of_clients
+    };
     let Ok(place) = places.try_acquire_owned() else {
         metrics::counter!(ACCEPTS, "result" => "busy").increment(1);
         let reason = format!(

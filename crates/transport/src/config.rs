@@ -42,7 +42,7 @@ pub struct TransportConfig {
     /// server-sent events. The peer enforces the limit by its own setting, so use the same value on all nodes. Each
     /// exchange may use [`Self::stream_window`] bytes per direction. Default: 1024.
     pub exchanges_max: u32,
-    /// Maximum accepted connections. Default: 4096.
+    /// Maximum accepted connections of clients, and the same of nodes. Default: 4096.
     pub connections_max: usize,
     /// Segmentation offload (GSO). It saves CPU, but rate limiters may drop its bursts. Default: on.
     pub segmentation_offload: bool,

@@ -18,6 +18,9 @@ use crate::lane::{CallLane, Silence};
 use crate::profile::{self, Distance};
 use crate::{Class, PeerId};
 
+/// Clients send no kind from this one on.
+const FIRST_KIND_OF_NODES: u8 = 32;
+
 /// A connection dialled by this process, verified in both directions.
 #[derive(Debug)]
 pub(crate) struct Link {
@@ -35,6 +38,8 @@ pub(crate) struct Link {
     heard: Mutex<(u64, Instant)>,
     /// The exchanges that the peer still allows.
     exchanges: Arc<Semaphore>,
+    /// Further ones for the work of the nodes, such as backups. The peer allows twice as many streams as exchanges.
+    reserved: Arc<Semaphore>,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +66,7 @@ impl Link {
             lanes: [const { OnceLock::new() }; Class::ALL.len()],
             heard: Mutex::new((0, Instant::now())),
             exchanges: Arc::new(Semaphore::new(config.exchanges_max as usize)),
+            reserved: Arc::new(Semaphore::new(config.exchanges_max as usize / 4)),
         }
     }
 
@@ -78,8 +84,10 @@ impl Link {
     }
 
     /// A permit for one more exchange, if the limit allows it.
-    pub(crate) fn exchange(&self) -> Option<OwnedSemaphorePermit> {
-        self.exchanges.clone().try_acquire_owned().ok()
+    pub(crate) fn exchange(&self, kind: u8) -> Option<OwnedSemaphorePermit> {
+        let take = |permits: &Arc<Semaphore>| permits.clone().try_acquire_owned().ok();
+        let reserved = (kind >= FIRST_KIND_OF_NODES).then_some(&self.reserved);
+        reserved.and_then(take).or_else(|| take(&self.exchanges))
     }
 
     pub(crate) fn connection(&self) -> &quinn::Connection {

@@ -80,6 +80,10 @@ impl Peer {
         &self.dest
     }
 
+    pub(crate) fn address(&self) -> Option<String> {
+        self.state.lock().address.clone()
+    }
+
     /// Records that the peer is in use.
     pub(crate) fn touch(&self) {
         self.state.lock().used_at = Instant::now();

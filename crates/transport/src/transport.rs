@@ -2,7 +2,7 @@
 //!
 //! Not here: connecting (`peer`) and sending (`lane`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -46,7 +46,7 @@ pub struct Outgoing {
     pub body: Bytes,
     /// Timeout for the answer, connecting included.
     pub deadline: Duration,
-    /// Trace context, if the body does not carry one.
+    /// Reaches the handler beside the body: a trace context, or what else the kind defines.
     pub trace: Option<Trace>,
 }
 
@@ -213,6 +213,14 @@ impl Transport {
     /// Whether this process has an open connection to the node.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.node(node).is_some_and(|peer| peer.up().is_some())
+    }
+
+    /// The nodes to which this process has an open connection, with their addresses.
+    pub fn connected(&self) -> BTreeMap<NodeId, String> {
+        let nodes = self.shared.nodes.read().clone().into_iter();
+        nodes
+            .filter_map(|(id, peer)| Some((id, peer.up().and(peer.address())?)))
+            .collect()
     }
 
     /// How long ago the connection dialled to this node came up, if one is up.
@@ -387,7 +395,7 @@ impl Transport {
             reason,
         };
         // Fail at once: a caller that waited for a free exchange could not tell it from a lost peer.
-        let room = link.exchange().ok_or_else(|| TransportError::Overloaded {
+        let room = link.exchange(kind).ok_or_else(|| TransportError::Overloaded {
             peer: Dest::Node(to),
             what: "room for streamed requests and answers",
             limit: self.shared.config.exchanges_max as usize,

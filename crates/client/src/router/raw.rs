@@ -2,6 +2,8 @@
 //!
 //! Not here: the frames on the wire (`exchange`), the retries (`router`).
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use clinch_actor::{Answered, Body};
 use clinch_transport::TransportError;
@@ -13,6 +15,10 @@ use super::failure::Failure;
 use super::request::{Prepared, To, encode_for, is_aimed};
 use super::{RoutedCall, Router};
 use crate::exchange::{Offer, Wire};
+
+/// How long a request waits for a free stream, and how often it looks. The others may stay open for hours.
+const STREAM_WAIT: Duration = Duration::from_secs(5);
+const STREAM_AGAIN: Duration = Duration::from_millis(50);
 
 impl Router {
     /// Sends a raw HTTP request to its actor, with its body if that is streamed. Returns the response with its body.
@@ -117,14 +123,29 @@ impl Router {
         offer: Option<Offer>,
         deadline: Instant,
     ) -> Result<Answered, Failure> {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let transport = &self.inner.transport;
-        let exchange = transport.exchange(node, kind, request, left).await;
+        let until = deadline.min(Instant::now() + STREAM_WAIT);
+        let exchange = loop {
+            let left = deadline.saturating_duration_since(Instant::now());
+            match self
+                .inner
+                .transport
+                .exchange(node, kind, request.clone(), left)
+                .await
+            {
+                Err(TransportError::Overloaded { .. }) if Instant::now() + STREAM_AGAIN < until => {
+                    tokio::time::sleep(STREAM_AGAIN).await
+                }
+                other => break other,
+            }
+        };
         let exchange = exchange.map_err(|error| match error {
-            TransportError::Overloaded { what, limit, .. } => Failure::from(CallError::Overloaded {
-                what: format!("{what} towards node {node}"),
-                limit: limit as u64,
-            }),
+            TransportError::Overloaded { what, limit, .. } => {
+                let (what, limit) = (format!("{what} towards node {node}"), limit as u64);
+                // As the error of an actor, it is not retried.
+                Failure::from(CallError::from(
+                    CallError::Overloaded { what, limit }.into_actor_error(),
+                ))
+            }
             error => Failure::of_transport(&self.inner.known, node, error),
         })?;
         let silence = exchange.silence();
@@ -134,7 +155,11 @@ impl Router {
                 reason: format!("node {node}: {reason}"),
             })
         };
-        let far = transport.is_far(node).then(|| self.inner.far_uploads.clone());
+        let far = self
+            .inner
+            .transport
+            .is_far(node)
+            .then(|| self.inner.far_uploads.clone());
         let head = tokio::select! {
             biased;
             head = Wire::new(out, input, offer, far).head() => head,

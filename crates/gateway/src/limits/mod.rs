@@ -5,6 +5,7 @@
 pub(crate) mod backlog;
 pub(crate) mod connection_limit;
 pub(crate) mod in_transit;
+pub(crate) mod open_files;
 pub(crate) mod per_actor;
 pub(crate) mod per_address;
 pub(crate) mod proxies;
