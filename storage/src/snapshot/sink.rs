@@ -18,6 +18,8 @@ use crate::storage::{Core, Storage};
 
 /// Synced at once. One sync of a large file would hold up those of the log.
 const SYNC_EVERY: u64 = 8 << 20;
+/// Disk space that the state store takes for each byte of a snapshot.
+const INSTALL_COST: u64 = 2;
 
 /// Receives the chunks of one snapshot.
 #[derive(Debug)]
@@ -111,13 +113,8 @@ impl SnapshotSink {
                 ));
             }
         }
+        self.check_room()?;
         let core = &self.received.core;
-        if core.condition.space() >= crate::Space::Critical && self.received.group != GroupId::CONTROL {
-            return Err(io::Error::new(
-                io::ErrorKind::StorageFull,
-                "the disk is too full for a snapshot",
-            ));
-        }
         core.blocking(|| self.file.write_at(self.len, &chunk))?;
         fp!("snapshot.chunk_received");
         self.len += chunk.len() as u64;
@@ -126,6 +123,27 @@ impl SnapshotSink {
             self.synced = self.len;
         }
         Ok(())
+    }
+
+    /// Fails unless the disk also has room to install what has arrived. An install cannot be given up.
+    fn check_room(&self) -> io::Result<()> {
+        let ReceivedSnapshot { core, group, .. } = &self.received;
+        let growth = self.len.saturating_sub(core.cell(*group)?.digest.bytes());
+        let (volume, needed) = (
+            core.condition.volume(),
+            INSTALL_COST * growth + core.condition.reserve() / 4,
+        );
+        let is_full =
+            core.condition.space() >= crate::Space::Critical || volume.size > 0 && volume.free < needed;
+        if !is_full || *group == GroupId::CONTROL {
+            return Ok(());
+        }
+        let text = format!(
+            "the disk is too full for a snapshot: it has {} MiB free, and the install needs at least {}. Enlarge it",
+            volume.free >> 20,
+            needed.div_ceil(1 << 20)
+        );
+        Err(io::Error::new(io::ErrorKind::StorageFull, text))
     }
 
     /// Bytes received so far.

@@ -244,13 +244,22 @@ impl Folder {
         Ok(())
     }
 
-    /// Renames the current database, and returns its new path.
+    /// Moves the current database, and returns the folder that has its files.
     pub(super) fn set_aside(&self) -> io::Result<PathBuf> {
         let engine = Engine::found_in(self.dir()).ok_or(io::ErrorKind::NotFound)?;
         let mut names = (1u32..).map(|n| self.dir().join(format!("{SLED}.damaged-{n}")));
         let aside = names.find(|path| !path.exists());
         let aside = aside.expect("there are fewer than 2^32 damaged stores");
-        fs::rename(self.path(engine), &aside)?;
+        let path = self.path(engine);
+        match path.file_name().filter(|_| path.is_file()) {
+            // `mv` refuses to put a folder in the place of the new store, which may have the only copy of later writes.
+            Some(name) => {
+                fs::create_dir(&aside)?;
+                fs::rename(&path, aside.join(name))?;
+                sync_path(&aside)?;
+            }
+            None => fs::rename(&path, &aside)?,
+        }
         remove(&self.dir().join(DAMAGE))?;
         sync_path(self.dir())?;
         Ok(aside)
