@@ -85,9 +85,9 @@ impl ClusterState {
                     return Ok(());
                 }
                 let remedy = if self.has_regions() {
-                    "`clinch regions promote` for the copies of the region, and then `clinch regions remove`; or `clinch shard recover`"
+                    "`clinch regions promote` for the copies of the region, and then `clinch regions remove`; or `clinch shard recover-quorum`"
                 } else {
-                    "`clinch shard recover`"
+                    "`clinch shard recover-quorum`"
                 };
                 refuse(format!(
                     "the disk of node {node} cannot be given up: without it, these shards have no majority of replicas that are up \

@@ -157,10 +157,11 @@ impl ClusterState {
                 .filter(|_| self.living_regions().count() > 1)
             {
                 Some(record) => format!(
-                    "stop the rest of the region, let its copies take over, and run `clinch regions remove {}`",
+                    "run `clinch shard recover-quorum`, or stop the rest of the region, let its copies take over, and run \
+                     `clinch regions remove {}`",
                     self.name_of(record.region)
                 ),
-                None => "run `clinch shard recover`".to_owned(),
+                None => "run `clinch shard recover-quorum`".to_owned(),
             };
             Err(Refused(format!(
                 "node {node} cannot be removed: without it, these shards have no majority of their replicas: {}. Start the other \

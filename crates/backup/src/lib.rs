@@ -31,7 +31,7 @@ pub use files::manifest::Manifest;
 pub use files::verify::Verified;
 pub use gateway::{Event, Gateway, Report};
 pub use restore::{RestoreOptions, restore};
-pub use take::{BackupOptions, Thin, USUAL_RATES, back_up};
+pub use take::{BackupOptions, Thin, USUAL_RATES, back_up, prune_unused};
 
 /// Reads bytes as the inside of each kind of file, and as a message. Says how that has ended. It must neither panic nor take unbounded
 /// memory.

@@ -45,6 +45,8 @@ pub enum Request {
         /// Whether the cluster gets the tokens of the backup.
         with_tokens: bool,
     },
+    /// Whether the times of cuts are those of a majority of clocks → `bool`.
+    HasThreeClocks,
 }
 
 impl Request {
@@ -52,7 +54,11 @@ impl Request {
     pub fn path(&self) -> &'static str {
         match self {
             Self::Plan { is_first: true, .. } => "/cluster/backup",
-            Self::Plan { .. } | Self::Read(_) | Self::Cut { .. } | Self::Stored(..) => "/cluster/backup/feed",
+            Self::Plan { .. }
+            | Self::Read(_)
+            | Self::Cut { .. }
+            | Self::Stored(..)
+            | Self::HasThreeClocks => "/cluster/backup/feed",
             Self::BeginRestore { is_dry_run: true, .. } | Self::Fill(_) => "/cluster/restore/fill",
             Self::BeginRestore { .. } | Self::FinishRestore { .. } => "/cluster/restore",
         }

@@ -24,7 +24,7 @@ use crate::message::{SnapshotHeader, last_of, split};
 use crate::rebuild::{self, Pulls};
 use crate::rejoin::{self, Doubts, Gate};
 use crate::replica::Replica;
-use crate::{Belonging, Claim, Claimant, Pace, Raft, Span, any_leader, kinds, respond, retire};
+use crate::{Belonging, Claim, Claimant, Fence, Pace, Raft, Span, any_leader, kinds, respond, retire};
 use clinch_seams::Tasks;
 
 type Append = openraft::raft::AppendEntriesRequest<TypeConfig>;
@@ -68,6 +68,7 @@ struct Inner {
     claimed: watch::Sender<Option<Claimant>>,
     heard: Heard,
     doubts: Doubts,
+    fence: Arc<Fence>,
     pace: Pace,
 }
 
@@ -79,6 +80,7 @@ impl RaftDispatcher {
                 groups: RwLock::new(BTreeMap::new()),
                 snapshots: Mutex::new(HashMap::new()),
                 pulls: Pulls::default(),
+                fence: Arc::new(Fence::read(&storage)),
                 storage,
                 tasks,
                 cluster: OnceLock::new(),
@@ -147,6 +149,15 @@ impl RaftDispatcher {
         {
             replica.raft.runtime_config().elect(!planted!("clock-stopped"));
         }
+    }
+
+    /// Which processes of each node count.
+    pub fn fence(&self) -> &Arc<Fence> {
+        &self.inner.fence
+    }
+
+    pub(crate) fn replica(&self, group: GroupId) -> Option<Replica> {
+        self.inner.groups.read().get(&group.0).cloned()
     }
 
     pub(crate) fn pulls(&self) -> &Pulls {
@@ -239,7 +250,7 @@ impl RaftDispatcher {
     /// Whether the dispatcher handles this kind of request.
     pub fn handles(kind: u8) -> bool {
         (kinds::APPEND..=kinds::WRITE).contains(&kind)
-            || [kinds::PULL, kinds::MEMBER, kinds::CLAIM].contains(&kind)
+            || [kinds::PULL, kinds::MEMBER, kinds::CLAIM, kinds::ADDRESSES].contains(&kind)
     }
 
     /// Passes a message to its group.
@@ -250,6 +261,12 @@ impl RaftDispatcher {
         };
         if inbound.kind == kinds::SNAPSHOT_DONE {
             return self.snapshot_done(inbound);
+        }
+        if inbound.kind == kinds::ADDRESSES {
+            let known = self
+                .replica(GroupId::CONTROL)
+                .map(|replica| replica.transport.connected());
+            return respond(inbound, &known.unwrap_or_default());
         }
         if inbound.kind == kinds::CLAIM {
             return self.claim(node, inbound);
@@ -280,8 +297,11 @@ impl RaftDispatcher {
             let text = format!("{} belongs to another cluster", inbound.from);
             return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
         }
+        if let Err(refusal) = self.fence().check(node, inbound.trace) {
+            return inbound.refuse(refusal);
+        }
         self.inner.heard.note(node);
-        let Some(replica) = self.inner.groups.read().get(&group.0).cloned() else {
+        let Some(replica) = self.replica(group) else {
             let text = format!("this node has no replica of {group}");
             return inbound.refuse(Refusal::new(RefusalCode::Stopping, text));
         };
@@ -306,6 +326,10 @@ impl RaftDispatcher {
                 kinds::MEMBER => retire::answer(&replica, node).await,
                 _ => Err(IN_DOUBT.to_owned()),
             };
+            // A later process of the sender may have got a report meanwhile, which lacks this vote or these entries.
+            if let Err(refusal) = dispatcher.fence().check(node, inbound.trace) {
+                return inbound.refuse(refusal);
+            }
             match answer {
                 Ok(bytes) => inbound.respond(bytes.into()),
                 Err(text) => inbound.refuse(Refusal::new(RefusalCode::Invalid, text)),
@@ -466,6 +490,10 @@ async fn append(
     storage
         .check_leader(group, rpc.vote, named)
         .map_err(|e| e.to_string())?;
+    // A new leader may not know yet how much is committed.
+    let committed = rpc
+        .leader_commit
+        .filter(|id| id.leader_id.term == rpc.vote.leader_id.term);
     let last = last_of(&rpc);
     let appended = match raft.append_entries(rpc).await.map_err(|e| e.to_string())? {
         Ok(synced) if synced == last => Appended::All,
@@ -474,6 +502,9 @@ async fn append(
         Err(AppendError::HigherVote(vote)) => return Ok(Appended::HigherVote(vote)),
     };
     unheard.heard();
+    if let (Some(committed), Appended::All) = (committed, &appended) {
+        unheard.progress().note(committed.index, last.map(|id| id.index));
+    }
     Ok(appended)
 }
 

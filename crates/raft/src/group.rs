@@ -105,6 +105,7 @@ pub async fn open_group(parts: &GroupParts, id: GroupId, span: Span) -> anyhow::
         transport: parts.transport.clone(),
         rng: parts.rng.clone(),
         cluster: parts.dispatcher.cluster(),
+        fence: parts.dispatcher.fence().clone(),
         given_up: parts.given_up.clone(),
         ends: LogEnds::default(),
         pace: parts.dispatcher.pace().clone(),

@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::MissedTickBehavior;
 
 use crate::RaftDispatcher;
+use crate::progress::Progress;
 
 /// Heartbeat intervals without an append after which the group counts as having no leader. An election takes less time.
 pub(super) const SILENT_BEATS: u32 = 50;
@@ -24,6 +26,7 @@ struct Counter {
     beats: AtomicU32,
     /// Whether the replica has heard a leader, or was elected, since it was opened.
     had_leader: AtomicBool,
+    progress: Mutex<Progress>,
 }
 
 impl Unheard {
@@ -31,6 +34,10 @@ impl Unheard {
     pub(crate) fn heard(&self) {
         self.0.beats.store(0, Ordering::Relaxed);
         self.0.had_leader.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.0.progress.lock()
     }
 
     pub(super) fn had_leader(&self) -> bool {
@@ -65,6 +72,7 @@ pub async fn beat(dispatcher: RaftDispatcher, every: Duration) {
             replica.unheard.beat();
             if replica.raft.is_leader() {
                 replica.unheard.0.had_leader.store(true, Ordering::Relaxed);
+                replica.unheard.progress().note_complete();
                 // This fails only when the group has stopped, and then it needs no heartbeats.
                 let _stopped = replica.raft.trigger().heartbeat().await;
             }

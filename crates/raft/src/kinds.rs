@@ -5,7 +5,7 @@ pub const FIRST: u8 = 32;
 
 /// Whether a number lies among those that nodes use.
 pub fn is_used(kind: u8) -> bool {
-    (FIRST..=VERIFY).contains(&kind) && ![44, 46, 76].contains(&kind)
+    (FIRST..=RECOVER).contains(&kind) && ![44, 46, 76].contains(&kind)
 }
 
 /// Append entries to a log. Heartbeats are appends without entries.
@@ -84,3 +84,7 @@ pub const CAN_LAYOUT_7: u8 = 77;
 pub const HEALTH: u8 = 78;
 /// Ask the node to verify its replica of a group. Releases before 0.1.1 refuse this kind.
 pub const VERIFY: u8 = 79;
+/// Ask for the addresses at which the node reaches others. Releases before 0.1.2 refuse this kind, as the next one.
+pub const ADDRESSES: u8 = 81;
+/// Ask what the node has of each group, or make it the only member of one.
+pub const RECOVER: u8 = 82;

@@ -30,7 +30,7 @@ use crate::delayed_commits::commits_aboard;
 use crate::kinds;
 use crate::log_ends::LogEnds;
 use crate::message::{SnapshotHeader, frame, last_of};
-use crate::{GivenUp, Heard};
+use crate::{Fence, GivenUp, Heard};
 use clinch_seams::NodeRng;
 
 /// How long one request for the outcome of a snapshot waits. After that the sender asks again, because the receiver writes all of the
@@ -54,6 +54,7 @@ pub(crate) struct Network {
     pub(crate) rng: Arc<NodeRng>,
     /// Low half of the cluster id. It separates the groups of two clusters whose nodes have the same ids.
     pub(crate) cluster: u64,
+    pub(crate) fence: Arc<Fence>,
     pub(crate) given_up: GivenUp,
     pub(crate) ends: LogEnds,
     pub(crate) pace: Pace,
@@ -103,8 +104,8 @@ impl Peer {
         let body = frame(self.network.group, self.network.cluster, &message);
         let answer = self
             .network
-            .transport
-            .call(self.target, class, kind, body, ttl)
+            .fence
+            .call((&self.network.transport, self.target), class, kind, body, ttl)
             .await
             .map_err(failed)?;
         self.network.answered.note(self.target);

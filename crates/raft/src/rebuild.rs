@@ -82,7 +82,8 @@ pub async fn rebuild(
         return Ok(());
     };
     let (mut pause, mut said) = (PAUSE_MIN, None);
-    loop {
+    // An operator may give the data up.
+    while parts.storage.lost_upto(group).is_some() {
         let addresses = addresses();
         // For a shard, the cluster state says who has it. It may not be readable yet.
         if addresses.is_empty() && group == GroupId::CONTROL {
@@ -110,6 +111,7 @@ pub async fn rebuild(
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
     }
+    Ok(())
 }
 
 /// Gets a snapshot from the node at an address.

@@ -13,6 +13,7 @@ mod images;
 mod memory;
 mod node;
 mod platform;
+mod recovery;
 mod replicas;
 mod rpc;
 #[cfg(feature = "simulate")]

@@ -18,6 +18,7 @@ fn every_command_has_help_with_an_example() {
         &["remove"],
         &["replace-disk"],
         &["shard", "recover"],
+        &["shard", "recover-quorum"],
         &["actors", "ls"],
         &["actors", "get"],
         &["actors", "find"],

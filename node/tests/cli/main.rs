@@ -35,6 +35,7 @@ mod cli_new;
 mod cli_otlp;
 mod cli_outcomes;
 mod cli_probes;
+mod cli_quorum;
 mod cli_reference;
 mod cli_refusals;
 mod cli_released;
@@ -45,6 +46,7 @@ mod cli_s3;
 mod cli_s3_stores;
 mod cli_setup;
 #[cfg(feature = "sql")]
+mod cli_sick_machines;
 mod cli_sql;
 mod cli_storage;
 mod cli_test;

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
 use openraft::BasicNode;
 use openraft::storage::RaftLogStorage as _;
@@ -39,6 +40,54 @@ impl Storage {
         self.standing(group).1.max(self.core().applied(group))
     }
 
+    /// The last entry of a group, if its state and its log together give the data of one moment. They do not while the entries are
+    /// missing that were written during a snapshot or a checkpoint.
+    pub fn last_whole_entry(&self, group: GroupId) -> Option<LogId> {
+        let last = self.last_entry(group).filter(|_| self.has_state(group))?;
+        let fuzzy_end = self.core().cell(group).ok()?.state.read().applied.fuzzy_end;
+        (fuzzy_end <= Some(last.index)).then_some(last)
+    }
+
+    /// As [`Self::refound`], in a cluster that goes on. The group continues from the entry `id`, which must be above all that any replica
+    /// has. Without a whole state, it is empty. Durable on return.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub async fn refound_at(&self, group: GroupId, node: u64, id: LogId) -> io::Result<()> {
+        let _no_other_instance = self.open_group(group).await?;
+        match self.last_whole_entry(group) {
+            Some(_) => self.core().blocking(|| self.apply_log(group))?,
+            None => self.remove_group(group).await?,
+        }
+        self.vote_for(group, node, term_of(&id)).await?;
+        let cell = self.core().cell(group)?;
+        cell.apply_entry(&Entry {
+            log_id: id,
+            payload: only_member(node)?,
+        })?;
+        while cell.state.read().flushed.log_id < Some(id) {
+            // It passes over the group while another checkpoint is under way.
+            self.core().blocking(|| self.checkpoint_blocking())?;
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        self.core().log.purge(group, id)?;
+        self.sync_log().await
+    }
+
+    async fn vote_for(&self, group: GroupId, node: u64, term: u64) -> io::Result<()> {
+        let leader_id = LeaderId {
+            term,
+            voted_for: node,
+        };
+        self.group(group)?
+            .0
+            .save_vote(&Vote {
+                leader_id,
+                committed: false,
+            })
+            .await
+    }
+
     /// Makes this node the only member of a group, in a term of its own, and applies everything. `change` is committed with it.
     /// Durable after the next [`Storage::checkpoint_blocking`]. Doing it twice is harmless.
     ///
@@ -55,21 +104,11 @@ impl Storage {
             .map_or(0, |vote| vote.leader_id.term)
             .max(last.as_ref().map_or(0, term_of));
         let (mut log, _, _) = self.group(group)?;
-        let leader_id = LeaderId {
-            term,
-            voted_for: node,
-        };
-        log.save_vote(&Vote {
-            leader_id,
-            committed: false,
-        })
-        .await?;
-        let nodes = BTreeMap::from([(node, BasicNode::default())]);
-        let members = Membership::new(vec![BTreeSet::from([node])], nodes).map_err(io::Error::other)?;
+        self.vote_for(group, node, term).await?;
         let payloads = change
             .map(EntryPayload::Normal)
             .into_iter()
-            .chain([EntryPayload::Membership(members)]);
+            .chain([only_member(node)?]);
         let next = last.map_or(0, |last| last.index + 1);
         let entries: Vec<Entry> = payloads
             .zip(next..)
@@ -83,4 +122,10 @@ impl Storage {
         done.await.map_err(io::Error::other)??;
         self.apply_log(group)
     }
+}
+
+fn only_member(node: u64) -> io::Result<EntryPayload> {
+    let nodes = BTreeMap::from([(node, BasicNode::default())]);
+    let members = Membership::new(vec![BTreeSet::from([node])], nodes).map_err(io::Error::other)?;
+    Ok(EntryPayload::Membership(members))
 }

@@ -3,6 +3,7 @@
 //! Reading (`reader`) and storing (`store`) run side by side, with a bounded queue between them. Nodes keep their logs only for a
 //! moment, so a slow target delays the walks, and not the reading of the logs. Old cuts are deleted beside both (`keep`).
 
+mod cut_time;
 mod keep;
 #[cfg(test)]
 mod keep_tests;
@@ -16,10 +17,11 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use clinch_types::Clock;
+use clinch_types::{Clock, ClusterId, WallMs};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio::sync::{Mutex, RwLock, mpsc, watch};
 
+use self::cut_time::CutTimes;
 use self::keep::Keep;
 use self::reader::Reader;
 pub use self::retention::Thin;
@@ -64,7 +66,7 @@ pub struct BackupOptions<'a> {
     pub random: u64,
     /// The clock of the command. A cut is deleted only if it is old by this clock, too.
     pub clock: &'a dyn Clock,
-    /// Whether a cut is refused if that clock contradicts its time.
+    /// Whether that is not the clock of a node, so that the time of each cut is compared with it.
     pub checks_time: bool,
 }
 
@@ -90,6 +92,31 @@ pub async fn back_up(
             }
         }
     }
+}
+
+/// Deletes the old cuts in a target that has got none for a while, because the cluster has stored its cut of `latest` elsewhere.
+///
+/// # Errors
+/// When the target fails.
+pub async fn prune_unused(
+    target: &dyn Target,
+    options: &BackupOptions<'_>,
+    (cluster, latest): (ClusterId, WallMs),
+) -> Result<(), Error> {
+    let archive = Archive::new(target);
+    let numbers = archive.numbers().await?;
+    let Some(number) = numbers.last() else {
+        return Ok(());
+    };
+    let last = archive.manifest(*number).await?;
+    if last.at >= latest || last.cluster != cluster.to_string() {
+        return Ok(());
+    }
+    let last = Manifest { at: latest, ..last };
+    Keep::new(archive, options, &|_| {}, &numbers)
+        .make_room(&last)
+        .await
+        .map_or(Ok(()), Err)
 }
 
 /// Why [`take`] has ended early.
@@ -140,7 +167,13 @@ async fn take(
         newest,
         making_room,
         storing,
-        clock: options.checks_time.then_some(options.clock),
+    };
+    let times = CutTimes {
+        gateway,
+        archive,
+        options,
+        report,
+        before: None,
     };
     let room = making_room.write().await;
     let deleting = async {
@@ -163,7 +196,10 @@ async fn take(
             Some(last) if !options.is_full => complete_shards(archive, last, report).await?,
             _ => Vec::new(),
         };
-        Ok(tokio::try_join!(reader.run(plan, earlier), store.run(queue))?)
+        Ok(tokio::try_join!(
+            reader.run(plan, earlier),
+            store.run(queue, times)
+        )?)
     };
     futures_util::future::try_join(Box::pin(deleting), Box::pin(taking))
         .await

@@ -278,6 +278,7 @@ impl<'a> Reader<'a> {
     async fn cut(&self, shards: &mut Shards) -> Result<oneshot::Receiver<()>, Error> {
         let without = self.options.without.clone();
         let (cut, _): (Cut, _) = ask(self.gateway, &Request::Cut { without }, &[]).await?;
+        let found = Instant::now();
         let changed =
             || Error::Unavailable("the cluster has got other shards, which are read first".to_owned());
         if cut.cluster != self.cluster || !cut.shards.iter().map(|at| &at.shard).eq(shards.keys()) {
@@ -304,7 +305,8 @@ impl<'a> Reader<'a> {
         self.bytes.store(0, Ordering::Relaxed);
         let (stored, is_stored) = oneshot::channel();
         let files = files.into_iter().flatten().collect();
-        self.upload(Upload::Cut(Box::new(cut), files, stored)).await?;
+        self.upload(Upload::Cut(Box::new(cut), found, files, stored))
+            .await?;
         Ok(is_stored)
     }
 }

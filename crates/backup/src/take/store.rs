@@ -5,28 +5,28 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_types::{Clock, WallMs};
+use clinch_types::WallMs;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::{Mutex, RwLock, mpsc, oneshot, watch};
+use tokio::time::Instant;
 
+use super::cut_time::CutTimes;
 use crate::files::manifest::ShardFiles;
 use crate::gateway::Patience;
 use crate::protocol::{Cut, Request};
-use crate::{Archive, Error, Event, Gateway, Manifest, Report, time};
+use crate::{Archive, Error, Event, Gateway, Manifest, Report};
 
 /// Files that are written at the same time.
 const WRITES_MAX: usize = 4;
 /// How long the command tries to tell the cluster of a cut.
 const TELL_MAX: Duration = Duration::from_secs(2);
-/// By how much the time of a cut may contradict the clock of the command.
-const SKEW_MAX: Duration = Duration::from_mins(15);
 
 /// What waits for the target.
 pub(super) enum Upload {
     /// A name and its content.
     File(String, Bytes),
     /// A cut with its files. The sender is dropped when it is stored.
-    Cut(Box<Cut>, Vec<ShardFiles>, oneshot::Sender<()>),
+    Cut(Box<Cut>, Instant, Vec<ShardFiles>, oneshot::Sender<()>),
 }
 
 /// The side of a backup that talks to the target.
@@ -40,8 +40,6 @@ pub(super) struct Store<'a> {
     pub(super) making_room: &'a RwLock<()>,
     /// Locked while a manifest is written and reported.
     pub(super) storing: &'a Mutex<()>,
-    /// The clock with which the time of each cut is compared.
-    pub(super) clock: Option<&'a dyn Clock>,
 }
 
 impl Store<'_> {
@@ -68,7 +66,11 @@ impl Store<'_> {
     }
 
     /// Stores everything until the end of the queue.
-    pub(super) async fn run(self, mut queue: mpsc::Receiver<Upload>) -> Result<(), Error> {
+    pub(super) async fn run(
+        self,
+        mut queue: mpsc::Receiver<Upload>,
+        mut times: CutTimes<'_>,
+    ) -> Result<(), Error> {
         let (store, archive) = (&self, self.archive);
         if let Some(warning) = self.with_room(|| archive.check_creation()).await? {
             (self.report)(Event::Note(format!("warning: {warning}")));
@@ -88,7 +90,9 @@ impl Store<'_> {
         while let Some(upload) = uploads.next().await {
             match upload? {
                 Upload::File(_, bytes) => new_bytes += bytes.len() as u64,
-                Upload::Cut(cut, shards, _stored) => {
+                Upload::Cut(mut cut, found, shards, _stored) => {
+                    let last = self.newest.borrow().as_ref().map(|last| last.at);
+                    cut.at = times.of(cut.at, found, last).await;
                     self.store(*cut, shards, std::mem::take(&mut new_bytes)).await?
                 }
             }
@@ -104,9 +108,6 @@ impl Store<'_> {
             .as_ref()
             .map(|cut| (cut.number, cut.at))
             .unzip();
-        if let Some(clock) = self.clock {
-            check_time(cut.at, clock.wall(), last)?;
-        }
         let manifest = Manifest {
             format: Manifest::FORMAT,
             number: before.map_or(1, |number| number.saturating_add(1)),
@@ -148,35 +149,5 @@ impl Store<'_> {
         });
         self.newest.send_replace(Some(manifest));
         Ok(())
-    }
-}
-
-/// The times of cuts only grow, so one in the future would falsify all later ones. A cut may be long before `now`, because its files take
-/// time, but not long before the last one.
-fn check_time(cut: WallMs, now: WallMs, last: Option<WallMs>) -> Result<(), Error> {
-    let is_behind = last.is_some_and(|last| cut.after(SKEW_MAX) < last.min(now));
-    if cut <= now.after(SKEW_MAX) && !is_behind {
-        return Ok(());
-    }
-    Err(Error::Refused(format!(
-        "the cut is not stored: its time in the cluster is {}, but this machine has {}. They may differ by {} minutes: correct the wrong clock",
-        time::show(cut),
-        time::show(now),
-        SKEW_MAX.as_secs() / 60
-    )))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn time_of_a_cut_is_refused_if_it_would_falsify_the_backup() {
-        let at = |minutes: u64| WallMs(minutes * 60_000);
-        let passes = |cut, now, last: Option<u64>| check_time(at(cut), at(now), last.map(at)).is_ok();
-        assert!(passes(115, 100, None) && !passes(116, 100, None));
-        assert!(passes(75, 100, Some(90)) && !passes(74, 100, Some(90)));
-        assert!(passes(100, 900, Some(90)), "the upload was slow");
-        assert!(passes(100, 100, Some(900)), "only the last cut is wrong");
     }
 }

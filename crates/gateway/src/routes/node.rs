@@ -47,16 +47,28 @@ pub(super) fn fanout(gateway: &Gateway) -> Value {
     }]})
 }
 
-/// With `shards=all`, the question is whether every shard can be served, and not whether this node should get traffic.
+/// With `shards=all`, the question is whether every shard can be served, and not whether this node should get traffic. With
+/// `replicas=all`, it is whether a node may be stopped.
 pub(super) fn ready(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    let mut query = request.query().split('&');
-    let ready = match query.find_map(|part| part.strip_prefix("shards=")) {
-        None => gateway.backend.takes_traffic(),
-        Some("all") => gateway.backend.ready(),
-        Some(other) => {
-            let message = format!("shards is {}: write shards=all, or leave it out", shown(other));
-            return Err(HttpError::invalid_input(message));
+    let is_all = |name: &str| {
+        let mut query = request.query().split('&');
+        match query.find_map(|part| part.strip_prefix(name)?.strip_prefix('=')) {
+            None => Ok(false),
+            Some("all") => Ok(true),
+            Some(other) => {
+                let message = format!("{name} is {}: write {name}=all, or leave it out", shown(other));
+                Err(HttpError::invalid_input(message))
+            }
         }
+    };
+    let degraded = || gateway.backend.status()["degraded"].as_str().map(str::to_owned);
+    let ready = match (is_all("shards")?, is_all("replicas")?) {
+        (false, false) => gateway.backend.takes_traffic(),
+        (true, false) => gateway.backend.ready(),
+        (_, true) => gateway
+            .backend
+            .ready()
+            .and_then(|()| degraded().map_or(Ok(()), Err)),
     };
     Ok(match ready {
         Ok(()) => json_of(&json!({"status": "ready"})),

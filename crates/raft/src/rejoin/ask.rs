@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use super::hearing::{Ballot, Standing, Voters, at};
 use super::{Doubts, Gate};
 use crate::Replica;
+use crate::remains::INDEX_GAP;
 use crate::{RaftDispatcher, kinds, respond};
 use crate::{known_addresses, stored_state};
 
@@ -39,7 +40,7 @@ struct Question {
 /// The report of a node.
 #[derive(Debug, Clone, Encode, Decode)]
 pub(super) struct Testimony {
-    /// The latest incarnation of the asking node in the cluster state.
+    /// The latest incarnation of the asking node that is known here.
     incarnation: Incarnation,
     pub(super) groups: BTreeMap<u32, Standing>,
 }
@@ -50,6 +51,8 @@ pub struct Asked {
     /// Whether another node knows more about this node than its own data contain. If so, all replicas here are in
     /// doubt.
     pub is_outdated: bool,
+    /// The latest incarnation of this node that another one knows.
+    pub known: Incarnation,
     /// Addresses that have not answered.
     pub silent: BTreeSet<String>,
     /// Whether any other node has answered.
@@ -142,7 +145,7 @@ impl Doubts {
         let state = stored_state(storage).ok().flatten();
         let known = state.and_then(|state| Some(state.nodes.get(&asking)?.incarnation));
         Ok(Testimony {
-            incarnation: known.unwrap_or(Incarnation(0)),
+            incarnation: known.unwrap_or_default().max(dispatcher.fence().lowest(asking)),
             groups,
         })
     }
@@ -177,7 +180,13 @@ impl Doubts {
             || groups.any(|(group, theirs)| {
                 let (vote, last) = self.inner.storage.standing(GroupId(*group));
                 let (vote, last) = (vote.map(Ballot::of), last.map(at));
-                super::proof::is_proof(self.inner.node.0, vote, last, node.0, theirs)
+                // Two replicas that were given up would still be a majority of what they take for the group.
+                let is_refounded = theirs
+                    .last
+                    .zip(last)
+                    .is_some_and(|(theirs, own)| theirs.1 > own.1 + INDEX_GAP / 2);
+                is_refounded && self.inner.storage.has_state(GroupId(*group))
+                    || super::proof::is_proof(self.inner.node.0, vote, last, node.0, theirs)
             })
     }
 }
@@ -198,18 +207,30 @@ pub(crate) async fn answer(dispatcher: RaftDispatcher, inbound: Inbound) {
     }
     let doubts = dispatcher.doubts();
     doubts.note_other(node, question.doubts);
+    if let Err(refusal) = dispatcher
+        .fence()
+        .raise(&doubts.inner.storage, node, inbound.trace)
+    {
+        return inbound.refuse(refusal);
+    }
     match doubts.testify(&dispatcher, node).await {
         Ok(testimony) => respond(inbound, &testimony),
         Err(error) => inbound.refuse(Refusal::new(RefusalCode::Stopping, error.to_string())),
     }
 }
 
-/// Asks a node with a known address.
+/// Asks a node with a known address, for replicas in doubt. From then on, that node counts no earlier process of this one.
 pub(super) async fn ask(dispatcher: &RaftDispatcher, transport: &Transport, node: NodeId) -> Answer {
     let Ok(question) = dispatcher.doubts().question(dispatcher.cluster()) else {
         return Answer::None;
     };
-    let answer = transport.call(node, Class::Control, kinds::STANDINGS, question, ANSWER_MAX);
+    let answer = dispatcher.fence().call(
+        (transport, node),
+        Class::Control,
+        kinds::STANDINGS,
+        question,
+        ANSWER_MAX,
+    );
     match answer.await {
         Ok(bytes) => codec::decode(&bytes).map_or(Answer::None, Answer::Given),
         Err(TransportError::Refused {
@@ -224,7 +245,7 @@ pub(super) async fn ask(dispatcher: &RaftDispatcher, transport: &Transport, node
 }
 
 /// Asks the node at an address. Its id may be unknown.
-async fn ask_at(
+pub(super) async fn ask_at(
     dispatcher: &RaftDispatcher,
     transport: &Transport,
     address: &str,
@@ -291,11 +312,13 @@ pub async fn ask_all(
             is_outdated = true;
         }
     }
-    for (node, (_, testimony)) in &answers {
-        doubts.note(*node, testimony)?;
-    }
     Ok(Asked {
         is_outdated,
+        known: answers
+            .values()
+            .map(|(_, testimony)| testimony.incarnation)
+            .max()
+            .unwrap_or_default(),
         silent,
         is_answered: !answers.is_empty(),
     })

@@ -102,14 +102,15 @@ impl Doubts {
             self.put_gate(dispatcher, group, gate);
             return Ok(());
         }
-        if hearing == Hearing::default() {
+        let may_be_old = self.inner.kept.lock().reason != super::moved::REASON;
+        if may_be_old && hearing == Hearing::default() {
             tracing::warn!(
                 group = %GroupId(group),
                 "this node alone has the group, and its data directory is a copy: what was written after the copy was made is lost"
             );
         }
         let doubted: Vec<u64> = hearing.doubted().collect();
-        if !doubted.is_empty() {
+        if may_be_old && !doubted.is_empty() {
             tracing::warn!(
                 group = %GroupId(group), nodes = ?doubted,
                 "the data of these nodes may be older than what they have acknowledged as well: what only they and this node had is lost"

@@ -101,6 +101,10 @@ impl Doubts {
         self.change_lost(|lost| lost.is_returning = false)
     }
 
+    pub(super) fn end_loss(&self, group: u32) -> anyhow::Result<()> {
+        self.change_lost(|lost| lost.groups.retain(|other| *other != group))
+    }
+
     /// Changes the record on disk. The change is durable on return.
     fn change_lost(&self, change: impl FnOnce(&mut Lost)) -> anyhow::Result<()> {
         let mut next = self.inner.lost.borrow().clone();
@@ -137,7 +141,7 @@ impl Doubts {
             return Ok(());
         };
         if gate == Gate::Open {
-            self.change_lost(|lost| lost.groups.retain(|other| *other != group))?;
+            self.end_loss(group)?;
         }
         self.put_gate(dispatcher, group, gate);
         Ok(())

@@ -13,6 +13,7 @@ mod ask;
 mod hearing;
 mod keep;
 mod lost;
+mod moved;
 mod proof;
 #[cfg(test)]
 mod reopen_tests;
@@ -170,7 +171,9 @@ impl Doubts {
         let closed = groups.keys().map(|group| (*group, Gate::Closed));
         self.inner.gates.write().extend(closed);
         self.change(|kept| {
-            if kept.groups.is_empty() {
+            // The operator can waive the doubts of a move, so any other reason comes first.
+            let is_first = kept.groups.is_empty() && (reason != moved::REASON || !kept.has_unseen);
+            if is_first || kept.reason == moved::REASON {
                 reason.clone_into(&mut kept.reason);
             }
             kept.groups = groups;
@@ -226,6 +229,14 @@ impl Doubts {
         self.inner.gates.write().remove(&group);
         dispatcher.allow_elections(group);
         self.inner.opened.send_replace(());
+    }
+
+    /// Ends the doubt of a replica that has become its whole group.
+    pub(crate) fn end(&self, dispatcher: &RaftDispatcher, group: GroupId) -> anyhow::Result<()> {
+        self.change(|kept| drop(kept.groups.remove(&group.0)))?;
+        self.end_loss(group.0)?;
+        self.put_gate(dispatcher, group.0, Gate::Open);
+        Ok(())
     }
 
     /// Waits until the replica of a group is not in doubt.
@@ -352,7 +363,8 @@ pub async fn recover(
         anyhow::Ok(())
     };
     let lost = lost::keep(&dispatcher, &transport);
-    if let Err(error) = tokio::try_join!(keep(&dispatcher, &transport), lost, late) {
+    let search = moved::find_nodes(&dispatcher, &transport);
+    if let Err(error) = tokio::try_join!(keep(&dispatcher, &transport), lost, late, search) {
         // The store has failed, which ends the node.
         tracing::error!(%error, "the store has failed: replicas in doubt cannot rejoin their groups");
     }

@@ -14,6 +14,7 @@ pub(crate) mod namespaces;
 mod namespaces_limit;
 mod namespaces_rm;
 pub(crate) mod nodes;
+mod recover_quorum;
 pub(crate) mod regions;
 pub(crate) mod reload;
 pub(crate) mod runners;

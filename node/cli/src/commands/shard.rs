@@ -9,6 +9,7 @@ use clinch_storage::raft::{LogId, term_of};
 use clinch_types::{NodeId, ShardId};
 use serde_json::json;
 
+use super::recover_quorum;
 use super::split::{self, SplitArgs};
 use crate::exit::{Failure, Outcome, ResultExt as _};
 use crate::terminal::{grouped, print, say, table};
@@ -25,14 +26,15 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Command {
     Recover(RecoverArgs),
+    RecoverQuorum(recover_quorum::Args),
     Split(SplitArgs),
 }
 
 /// Make one node the whole cluster, because most replicas of its shards are lost for good
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The node must be stopped. Nothing changes before both questions are answered. If several disks are left, run the \
-                  command with --look for each, and recover the node with the highest entries.\n\n\
+    after_help = "The node must be stopped. Nothing changes before both questions are answered. It keeps only the data of this \
+                  node. If several disks are left, start their nodes, and run `clinch shard recover-quorum` instead.\n\n\
                   Examples:\n  clinch shard recover --config clinch.toml --look\n  clinch shard recover --config clinch.toml"
 )]
 struct RecoverArgs {
@@ -61,7 +63,7 @@ impl Args {
     pub(crate) fn config(&self) -> Option<&PathBuf> {
         match &self.command {
             Command::Recover(args) => Some(&args.config),
-            Command::Split(_) => None,
+            Command::RecoverQuorum(_) | Command::Split(_) => None,
         }
     }
 }
@@ -69,6 +71,7 @@ impl Args {
 pub(crate) async fn run(args: &Args) -> Outcome {
     match &args.command {
         Command::Recover(args) => recover(args).await,
+        Command::RecoverQuorum(args) => recover_quorum::run(args).await,
         Command::Split(args) => split::run(args).await,
     }
 }
@@ -121,14 +124,14 @@ async fn recover(args: &RecoverArgs) -> Outcome {
     let answering = survivor.others_that_answer(&config).await?;
     if let Some(other) = answering.first() {
         return Err(Failure::failed(format!(
-            "node {other} answers, so the cluster may not be lost: start node {node}. To recover the cluster from node {node} alone, stop \
-             all other nodes first"
+            "node {other} answers, so the cluster may not be lost: start node {node}. If shards still have no majority then, run \
+             `clinch shard recover-quorum`. To recover the cluster from node {node} alone, stop all other nodes first"
         )));
     }
     if !missing.is_empty() && !args.lose_shards {
         return Err(Failure::failed(format!(
-            "node {node} has no complete replica of these shards: {}. Recover a node that has them, or run the command with \
-             --lose-shards: the actors of these shards are then lost",
+            "node {node} has no complete replica of these shards: {}. If other disks are left, start their nodes and this one, and run \
+             `clinch shard recover-quorum`. Otherwise run the command with --lose-shards: the actors of these shards are then lost",
             missing.join(", ")
         )));
     }

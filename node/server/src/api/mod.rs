@@ -70,7 +70,7 @@ const OTHERS_MAX: Duration = Duration::from_secs(3);
 pub(crate) const NAMESPACES_MAX: usize = 10_000;
 
 /// The error for a request that cannot be carried out as it is.
-fn invalid(text: String) -> ActorError {
+pub(crate) fn invalid(text: String) -> ActorError {
     ActorError::new("validation", "invalid_input", text)
 }
 
@@ -131,7 +131,11 @@ impl NodeBackend {
     fn explained(&self, error: CallError) -> CallError {
         self.overview.dispatcher.calls.record_unserved(&error);
         let failed = self.store_failed.borrow().as_deref().map(gives_up);
-        let Some(why) = failed.or_else(|| self.raft.doubts().explanation()) else {
+        let clocks = || Some(self.health.clocks_undecided()?.to_string());
+        let Some(why) = failed
+            .or_else(clocks)
+            .or_else(|| self.raft.doubts().explanation())
+        else {
             return error;
         };
         match error {
@@ -447,8 +451,8 @@ impl Backend for NodeBackend {
     }
 
     fn ready(&self) -> Result<(), String> {
-        let checked = self.check_ready().and_then(|()| self.check_caught_up());
-        checked.map_err(|problem| self.with_causes(problem))
+        self.check_own_replicas()
+            .and_then(|()| self.check_running_peers())
     }
 
     fn takes_traffic(&self) -> Result<(), String> {
@@ -497,7 +501,13 @@ impl Backend for NodeBackend {
     }
 
     fn change_node(&self, node: NodeId, change: NodeChange) -> BoxFuture<'_, Result<(), ActorError>> {
-        Box::pin(async move { self.control.change_node(node, change).await.map_err(refused) })
+        let behind = self.health.not_confirming();
+        Box::pin(async move {
+            self.control
+                .change_node(node, change, &behind)
+                .await
+                .map_err(refused)
+        })
     }
 
     fn split_shard(&self, shard: ShardId) -> BoxFuture<'_, Result<(), ActorError>> {

@@ -31,6 +31,8 @@ pub(super) fn rows() -> Vec<Route> {
         row!("POST /cluster/sends/retry", sends::retry).parameters(sends::PARAMETERS),
         row!("POST /cluster/sends/drop", sends::delete).parameters(sends::PARAMETERS),
         row!("GET /cluster/shards/{shard}/verification", verify::step).parameters(&["cursor"]),
+        row!("GET /cluster/recovery", crate::recovery::look),
+        row!("POST /cluster/recovery", crate::recovery::recover),
         row!("GET /cluster/limits/{namespace}", limits::show),
         row!("PUT /cluster/limits/{namespace}", limits::set),
         row!("DELETE /cluster/limits/{namespace}", limits::remove),

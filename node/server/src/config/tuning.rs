@@ -102,6 +102,8 @@ pub struct ClusterTuning {
     pub split_above_mib: u64,
     /// Whether the cluster that this node creates places no shards, and waits for `clinch restore`. Default: false.
     pub await_restore: bool,
+    /// Whether this node votes at once after its address has changed. Unsafe if a clone of it can run. Default: false.
+    pub trust_new_address: bool,
     /// Time over which the loads of shards are averaged, before their leaderships follow them. Their sizes are asked for six times in this
     /// time. Not a setting: tests shorten it.
     #[doc(hidden)]
@@ -198,6 +200,7 @@ impl Default for ClusterTuning {
             replace_after_s: 300,
             split_above_mib: 4096,
             await_restore: false,
+            trust_new_address: false,
             load_average: Duration::from_secs(60),
         }
     }

@@ -3,7 +3,7 @@
 //! Invariant: a rejection travels between releases as text only. It is classified once, on receipt, and a test fixes those sentences.
 
 use clinch_membership::{NodeState, Rejected};
-use clinch_types::NodeId;
+use clinch_types::{Incarnation, NodeId};
 
 /// Whether the cluster bars a node. Among the answers of several nodes, the greatest counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,10 +48,14 @@ impl Barred {
     }
 }
 
+/// The incarnation that the cluster knows, if it has rejected a node for an earlier one.
+pub(crate) fn later_incarnation(text: &str) -> Option<Incarnation> {
+    let (number, _) = text.split_once(" is at incarnation ")?.1.split_once(',')?;
+    number.parse().ok().map(Incarnation)
+}
+
 #[cfg(test)]
 mod tests {
-    use clinch_types::Incarnation;
-
     use super::*;
 
     #[test]
@@ -60,6 +64,7 @@ mod tests {
         let old = "node 3 is at incarnation 9, got 2";
         assert_eq!(Rejected::OldIncarnation { node, current, given }.to_string(), old);
         assert_eq!(Barred::by_rejection(node, old), Barred::No);
+        assert_eq!(later_incarnation(old), Some(current));
         for state in ["left", "replaced"] {
             let text = format!("node 3 is {state}: its id is never used again, join under a new one");
             assert_eq!(Barred::by_rejection(node, &text), Barred::Removed);

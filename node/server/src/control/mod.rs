@@ -37,13 +37,14 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 pub use barred::Barred;
+pub(crate) use barred::later_incarnation;
 pub(crate) use join::{EndsBy, JoinReply, JoinRequest, OTHERS_MAX, end_if_removed, join_by_seeds};
 pub(crate) use layout::mark_layout;
 pub(crate) use removed::Removed;
 pub(crate) use rivals::{Rivals, ensure_unclaimed};
 pub(crate) use roll_call::{majority_advice, nodes_that};
-pub(crate) use span::{follow_span, span_of};
-pub(crate) use twins::{end_if_twin_is_admitted, refuse_twin};
+pub(crate) use span::{follow_span, refound_control, span_of};
+pub(crate) use twins::{end_if_fenced, end_if_twin_is_admitted, refuse_twin};
 
 use clinch_raft::{Doubts, Group, GroupParts, STATE_KEY, kinds, read_state, respond};
 use clinch_seams::Tasks;

@@ -18,8 +18,13 @@ use super::{CHANGE_MAX, Control, ControlError};
 const LOOK: Duration = Duration::from_millis(100);
 
 impl Control {
-    /// Changes a node. Returns within [`CHANGE_MAX`].
-    pub(crate) async fn change_node(&self, node: NodeId, change: NodeChange) -> Result<(), ControlError> {
+    /// Changes a node. `behind` are the nodes that confirm no writes. Returns within [`CHANGE_MAX`].
+    pub(crate) async fn change_node(
+        &self,
+        node: NodeId,
+        change: NodeChange,
+        behind: &BTreeSet<NodeId>,
+    ) -> Result<(), ControlError> {
         let deadline = Instant::now() + CHANGE_MAX;
         let left = || deadline.saturating_duration_since(Instant::now());
         let known = || {
@@ -31,7 +36,13 @@ impl Control {
             return Err(ControlError::NotSent(why));
         }
         let state = known()?;
-        let commands = decide(&state, node, change, &roll.silent, &self.inner.doubts.nodes());
+        let commands = decide(
+            &state,
+            node,
+            change,
+            &roll.silent,
+            &(&self.inner.doubts.nodes() | behind),
+        );
         let commands = commands.map_err(ControlError::Rejected)?;
         if commands.is_empty() {
             return Ok(());

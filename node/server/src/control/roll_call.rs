@@ -32,22 +32,22 @@ pub(crate) fn nodes_that(nodes: impl IntoIterator<Item = impl ToString>, one: &s
 /// What an operator can do about a group without a majority, as seen by node `me`.
 pub(crate) fn majority_advice(me: impl std::fmt::Display, has_regions: bool) -> String {
     let regions = if has_regions {
-        ". That keeps only the region of that node, with its copies of others"
+        ". For a whole region, see `clinch regions promote`"
     } else {
         ""
     };
     format!(
-        "Start the missing nodes. If they run, node {me} is cut off: ask another node. If their disks are lost for good, stop all \
-         nodes, and run `clinch shard recover --config FILE` on a node whose disk is left{regions}"
+        "Start the missing nodes. If they run, node {me} is cut off: ask another node. If their disks are lost for good, run \
+         `clinch shard recover-quorum`{regions}"
     )
 }
 
 /// The result of a roll call.
-pub(super) struct Roll {
+pub(crate) struct Roll {
     me: NodeId,
     has_regions: bool,
     /// The nodes that have not answered, or only a process without their data.
-    pub(super) silent: BTreeSet<NodeId>,
+    pub(crate) silent: BTreeSet<NodeId>,
 }
 
 impl Roll {
@@ -67,7 +67,7 @@ impl Roll {
 
 impl Control {
     /// Asks all nodes.
-    pub(super) async fn roll_call(&self, state: &ClusterState) -> Roll {
+    pub(crate) async fn roll_call(&self, state: &ClusterState) -> Roll {
         Roll {
             me: self.inner.node,
             has_regions: state.has_regions(),
@@ -95,7 +95,7 @@ impl Control {
     }
 
     /// The voters of the control group: one set, or two while they change.
-    pub(super) fn voters(&self) -> Vec<BTreeSet<NodeId>> {
+    pub(crate) fn voters(&self) -> Vec<BTreeSet<NodeId>> {
         let metrics = self.group().raft.metrics().borrow_watched().clone();
         let sets = metrics.membership_config.membership().get_joint_config().iter();
         sets.map(|set| set.iter().copied().map(NodeId).collect())

@@ -5,7 +5,7 @@
 //! Not here: the timings (`clinch-raft`).
 
 use clinch_membership::ClusterState;
-use clinch_raft::{GroupParts, Span, open_group};
+use clinch_raft::{GroupParts, Span, open_group, refound};
 use clinch_storage::GroupId;
 use tokio::sync::watch;
 
@@ -22,11 +22,12 @@ pub(crate) fn span_of(state: Option<&ClusterState>) -> Span {
 /// Opens the control group again when it needs other timings. With nodes in several regions, they stay long until the next start of this
 /// node. `refused` gets the reason if the node cannot go on.
 pub(crate) async fn follow_span(control: Control, parts: GroupParts, refused: watch::Sender<Option<String>>) {
-    let mut states = control.watch();
+    let (mut states, mut groups) = (control.watch(), control.inner.group.subscribe());
     while control.group().span != Span::Regions {
-        let group = control.group();
+        let group = groups.borrow_and_update().clone();
         let span = tokio::select! {
             biased;
+            _ = groups.changed() => continue,
             is_far = states.wait_for(|state| span_of(state.as_deref()) == Span::Regions) => {
                 if is_far.is_err() {
                     return;
@@ -49,4 +50,20 @@ pub(crate) async fn follow_span(control: Control, parts: GroupParts, refused: wa
             }
         }
     }
+}
+
+/// Opens the control group again with this node as its only member; see [`refound`].
+pub(crate) async fn refound_control(
+    control: &Control,
+    parts: &GroupParts,
+    highest: (u64, u64),
+) -> anyhow::Result<()> {
+    // This ends a command that waits for the lost majority.
+    parts.dispatcher.close(GroupId::CONTROL).await;
+    let _judging = control.inner.judging.lock().await;
+    parts.dispatcher.close(GroupId::CONTROL).await;
+    refound(parts, GroupId::CONTROL, highest).await?;
+    let group = open_group(parts, GroupId::CONTROL, control.group().span).await?;
+    control.inner.group.send_replace(group);
+    Ok(())
 }

@@ -1,12 +1,14 @@
 //! Two processes with the id and the data of one node, as after a virtual machine was cloned. Each would count as the same voter.
 //!
-//! A process that reaches its twin does not start. Otherwise it looks like a node that has moved, and is admitted. The earlier process then
-//! ends as soon as it hears of that. Neither depends on the files, so a copy of the block device is covered.
+//! A process that reaches its twin does not start. Otherwise it looks like a node that has moved, and the earlier process ends as soon
+//! as it hears of that.
+//! Not here: why they never vote at the same time (`clinch-raft`, `fence`).
 
 use std::time::Duration;
 
-use clinch_raft::{GroupParts, has_twin, stored_state};
+use clinch_raft::{GroupParts, RaftDispatcher, has_twin, stored_state};
 use clinch_storage::SUPERSEDED;
+use clinch_types::NodeId;
 use tokio::sync::watch;
 
 use super::{Barred, Control};
@@ -15,6 +17,9 @@ use crate::health::Start;
 
 /// How long a node with a new address waits for an answer from its former one.
 const MOVED_WAIT: Duration = Duration::from_secs(2);
+
+/// The time in which the cluster admits a twin, and this node learns of that.
+const ADMISSION_WAIT: Duration = Duration::from_secs(5);
 
 const REMEDY: &str = "One data directory is a copy of the other, and only one of them may run. To add a node, give it a new id and an empty \
                       data directory";
@@ -92,4 +97,14 @@ pub(crate) async fn end_if_twin_is_admitted(
     if let Err(error) = control.inner.storage.supersede(&reason) {
         crate::error!(%error, "the data directory cannot be marked as superseded");
     }
+}
+
+/// Ends this node when another one counts only a later process of it. Unless that one is admitted, a restart takes over again.
+pub(crate) async fn end_if_fenced(raft: RaftDispatcher, me: NodeId, refused: watch::Sender<Option<String>>) {
+    let node = raft.fence().refused_by().await;
+    tokio::time::sleep(ADMISSION_WAIT).await;
+    refused.send_replace(Some(format!(
+        "node {node} knows of a later start of this node. Stop any clone of it, and start node {me} again, it then asks the others \
+         before it goes on"
+    )));
 }

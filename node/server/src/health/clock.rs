@@ -12,6 +12,8 @@ use tokio::sync::watch;
 
 /// By how much the system clock may differ from the agreed time, in ms.
 pub(super) const TOLERANCE: u64 = 2000;
+/// Starting nodes whose clocks differ by more than this wait for a further one, in ms.
+pub(super) const GUESS_MAX: u64 = 5000;
 /// The largest error of a comparison, in ms: half of the time that an answer may take.
 const ERROR_MAX: i64 = 500;
 /// In place of an offset: there is no agreed time.
@@ -143,7 +145,8 @@ fn agree(own: i64, so_far: Option<i64>, samples: &[Sample], nodes: usize, is_com
     let (earliest, latest) = (all[all.len().checked_sub(majority)?], all[majority - 1]);
     let known = so_far.or_else(|| samples.iter().find_map(|sample| sample.agreed));
     // If nothing says which of two clocks is right, late timers do less harm than early ones.
-    let known = known.or((is_complete || latest.abs_diff(earliest) <= TOLERANCE).then_some(earliest))?;
+    let may_guess = is_complete && (all.len() >= nodes || latest.abs_diff(earliest) <= GUESS_MAX);
+    let known = known.or((may_guess || latest.abs_diff(earliest) <= TOLERANCE).then_some(earliest))?;
     let wanted = if own.abs_diff(known) <= TOLERANCE {
         own
     } else {
@@ -210,7 +213,7 @@ mod tests {
                     agreed: None,
                     has_gone_back,
                 }],
-                3,
+                2,
                 true,
             );
             (clock.ahead() + DAY / 2).div_euclid(DAY)
@@ -247,18 +250,22 @@ mod tests {
             has_gone_back: false,
         };
         assert_eq!(agree(-DAY, None, &[running], 3, false), Some(0));
-        assert_eq!(
-            agree(
-                DAY,
+        let starting = [Sample {
+            agreed: None,
+            ..running
+        }];
+        for wrong in [DAY, -DAY] {
+            assert_eq!(
+                agree(wrong, None, &starting, 3, true),
                 None,
-                &[Sample {
-                    agreed: None,
-                    ..running
-                }],
-                3,
-                true
-            ),
-            Some(0)
+                "either may be right"
+            );
+        }
+        assert_eq!(agree(4000, None, &starting, 3, true), Some(0));
+        assert_eq!(
+            agree(DAY, None, &starting, 2, true),
+            Some(0),
+            "there is no third clock"
         );
     }
 }

@@ -6,6 +6,7 @@
 mod clock;
 mod peers;
 mod problem;
+mod replicas;
 mod room;
 mod usage;
 
@@ -15,8 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_membership::ClusterState;
-use clinch_raft::kinds;
-use clinch_storage::{DiskCondition, Space};
+use clinch_raft::{GroupParts, RaftDispatcher, kinds};
+use clinch_storage::{DiskCondition, GroupId, Space};
 use clinch_transport::{Class, Inbound, RefusalCode, Transport, TransportError};
 use clinch_types::{Clock as _, NodeId};
 use futures_util::future::join_all;
@@ -25,12 +26,14 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(crate) use self::clock::AgreedClock;
-use self::clock::{Sample, TOLERANCE};
+use self::clock::{GUESS_MAX, Sample, TOLERANCE};
 pub(crate) use self::peers::Start;
 use self::peers::{Answer, Peers, Report};
 pub(crate) use self::problem::{Problem, ProblemKind};
+use self::replicas::Lasting;
 pub(crate) use self::room::ShardRoom;
 use self::usage::Usage;
+use crate::control::Control;
 
 /// Interval between two rounds of questions, and their timeout.
 const ROUND: Duration = Duration::from_secs(1);
@@ -56,6 +59,8 @@ pub(crate) struct Health {
     peers: Mutex<Peers>,
     is_a_peer_full: AtomicBool,
     has_withdrawn: AtomicBool,
+    full_log: Mutex<Lasting>,
+    stays_behind: Mutex<Lasting>,
     /// The problems of this node in the last round.
     problems: Mutex<Vec<Problem>>,
 }
@@ -72,6 +77,8 @@ impl Health {
             peers,
             is_a_peer_full,
             has_withdrawn,
+            full_log: Mutex::default(),
+            stays_behind: Mutex::default(),
             problems,
         })
     }
@@ -98,12 +105,18 @@ impl Health {
         !self.steps_aside(node) && self.peers.lock().reached().any(|(reached, _)| reached == node)
     }
 
-    /// The other nodes of this region that answer, but whose replicas cannot confirm a write.
+    /// The other nodes that answer, but whose replicas cannot confirm a write.
     pub(crate) fn unwritable(&self) -> Vec<NodeId> {
         let peers = self.peers.lock();
-        let near = peers.near.iter().copied();
-        near.filter(|node| peers.report(*node).is_some_and(|report| report.takes_no_writes))
+        let asked = peers.answers.keys().copied();
+        asked
+            .filter(|node| peers.report(*node).is_some_and(|report| report.takes_no_writes))
             .collect()
+    }
+
+    /// Whether the region has enough nodes to outvote one wrong clock.
+    pub(crate) fn has_three_clocks(&self) -> bool {
+        self.peers.lock().near.len() >= 2
     }
 
     pub(crate) fn reaches_a_peer(&self) -> bool {
@@ -116,9 +129,7 @@ impl Health {
         let worst = problems
             .iter()
             .find(|problem| problem.steps_aside && problem.kind != ProblemKind::DiskFull);
-        worst.map_or(Ok(()), |problem| {
-            Err(format!("{}: {}", problem.found, problem.advice))
-        })
+        worst.map_or(Ok(()), |problem| Err(problem.to_string()))
     }
 
     pub(crate) fn is_disk_stalled(&self) -> bool {
@@ -135,18 +146,23 @@ impl Health {
     }
 
     /// Answers `kinds::HEALTH`.
-    pub(crate) fn answer(&self, inbound: Inbound, state: Option<&ClusterState>) {
+    pub(crate) fn answer(&self, inbound: Inbound, groups: Option<(&Control, &RaftDispatcher)>) {
+        let state = groups.and_then(|(control, _)| control.state());
+        let behind = groups.map_or(vec![GroupId::CONTROL], |(control, raft)| {
+            self.behind(control, raft)
+        });
         let reaches = self.peers.lock().reached().map(|(node, _)| node).collect();
         let report = Report {
             system_ms: self.clock.system_ms(),
             agreed_ms: self.clock.is_checked().then(|| self.clock.wall().0.cast_signed()),
             has_gone_back: self.clock.has_gone_back(),
             is_full: self.is_full(),
-            takes_no_writes: self.is_disk_stalled() || self.disk.space() == Space::Exhausted,
+            takes_no_writes: self.takes_no_writes(),
+            behind: behind.first().map(|group| group.0),
             your_start: inbound
                 .from
                 .node()
-                .and_then(|node| state?.nodes.get(&node))
+                .and_then(|node| state.as_ref()?.nodes.get(&node))
                 .map(Start::of),
             reaches,
             problems: self.problems(self.me),
@@ -158,9 +174,10 @@ impl Health {
     }
 
     /// Asks the nodes of this region, for as long as the node runs.
-    pub(crate) async fn watch(self: Arc<Self>, states: States, transport: Transport) {
+    pub(crate) async fn watch(self: Arc<Self>, control: Control, parts: GroupParts) {
+        let transport = &parts.transport;
         loop {
-            let (begun, state) = (Instant::now(), states.borrow().clone());
+            let (begun, state) = (Instant::now(), control.state());
             if let Some((state, me)) = state
                 .as_ref()
                 .and_then(|state| Some((state, state.nodes.get(&self.me)?)))
@@ -170,9 +187,15 @@ impl Health {
                     .filter(|node| node.region == me.region && node.id != me.id && !node.state.is_gone());
                 let near: Vec<NodeId> = near.map(|node| node.id).collect();
                 self.peers.lock().near = near.iter().copied().collect();
-                join_all(near.into_iter().map(|node| self.ask(&transport, node, ROUND))).await;
+                // The control leader replaces the replicas of all regions.
+                let leads = control.leader() == Some(self.me) && self.clock.is_checked();
+                let far = state
+                    .outside(me.region)
+                    .filter(|node| leads && node.state.is_reachable());
+                let asked = Vec::from_iter(far.map(|node| node.id).chain(near));
+                join_all(asked.into_iter().map(|node| self.ask(transport, node, ROUND))).await;
                 self.compare_clocks(true);
-                self.find_problems();
+                self.find_problems(self.replica_problem(&control, &parts));
             }
             tokio::time::sleep_until(
                 begun
@@ -248,6 +271,19 @@ impl Health {
         }
     }
 
+    /// The problem of a starting node that cannot know which clock is right.
+    pub(crate) fn clocks_undecided(&self) -> Option<Problem> {
+        if self.clock.is_checked() {
+            return None;
+        }
+        let (own, peers) = (self.clock.system_ms() - self.clock.uptime(), self.peers.lock());
+        let difference = peers
+            .reached()
+            .filter_map(|(_, answer)| Some(answer.clock?.system.abs_diff(own)))
+            .max()?;
+        (difference > GUESS_MAX).then(|| Problem::clocks_undecided(self.me, difference))
+    }
+
     fn compare_clocks(&self, is_complete: bool) {
         let peers = self.peers.lock();
         let samples: Vec<Sample> = peers.reached().filter_map(|(_, answer)| answer.clock).collect();
@@ -258,7 +294,7 @@ impl Health {
         self.clock.compare(&samples, peers.near.len() + 1, is_complete);
     }
 
-    fn find_problems(&self) {
+    fn find_problems(&self, of_replicas: Option<Problem>) {
         let (me, mut found) = (self.me, Vec::new());
         let near = self.peers.lock().near.clone();
         let withdraws =
@@ -303,10 +339,11 @@ impl Health {
             });
         }
         drop(peers);
+        found.extend(self.clocks_undecided().into_iter().chain(of_replicas));
         let before = std::mem::replace(&mut *self.problems.lock(), found.clone());
         let lacks = |all: &[Problem], one: &Problem| all.iter().all(|other| other.kind != one.kind);
         for new in found.iter().filter(|problem| lacks(&before, problem)) {
-            crate::warn!("{}: {}", new.found, new.advice);
+            crate::warn!("{new}");
         }
         for old in before.iter().filter(|problem| lacks(&found, problem)) {
             crate::info!("this problem has ended: {}", old.found);

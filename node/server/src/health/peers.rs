@@ -29,6 +29,8 @@ pub(super) struct Report {
     pub(super) is_full: bool,
     /// Whether the disk has stalled, or is too full for the entries of leaders.
     pub(super) takes_no_writes: bool,
+    /// A group in which the node has a vote, and could not confirm a write.
+    pub(super) behind: Option<u32>,
     /// The latest start of the node that asks.
     pub(super) your_start: Option<Start>,
     pub(super) reaches: BTreeSet<NodeId>,

@@ -1,6 +1,7 @@
 //! The problems of a node that still runs, as sentences for operators.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use clinch_types::NodeId;
@@ -14,6 +15,7 @@ pub(crate) enum ProblemKind {
     DiskFull,
     ClockSkew,
     BrokenLink,
+    ReplicaBehind,
     /// A kind of a later release.
     #[default]
     #[serde(other)]
@@ -22,11 +24,12 @@ pub(crate) enum ProblemKind {
 
 impl ProblemKind {
     /// The kinds, with their labels in the metrics.
-    pub(crate) const ALL: [(Self, &str); 4] = [
+    pub(crate) const ALL: [(Self, &str); 5] = [
         (Self::DiskStalled, "disk_stalled"),
         (Self::DiskFull, "disk_full"),
         (Self::ClockSkew, "clock_skew"),
         (Self::BrokenLink, "broken_link"),
+        (Self::ReplicaBehind, "replica_behind"),
     ];
 }
 
@@ -39,6 +42,12 @@ pub struct Problem {
     pub(crate) advice: String,
     /// Whether the node hands its shards to healthy nodes.
     pub(crate) steps_aside: bool,
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.found, self.advice)
+    }
 }
 
 impl Problem {
@@ -84,6 +93,32 @@ impl Problem {
             ),
             "synchronize the clocks with NTP. Until then the node uses the time of the others",
         )
+    }
+
+    pub(super) fn clocks_undecided(node: NodeId, difference_ms: u64) -> Self {
+        Self::new(
+            ProblemKind::ClockSkew,
+            format!(
+                "node {node} serves no actors, because its clock and that of another node differ by {} s",
+                difference_ms / 1000
+            ),
+            "correct the wrong clock, or start another node of the region, whose clock then decides",
+        )
+    }
+
+    pub(super) fn replica_behind(node: NodeId, group: &str, further: usize) -> Self {
+        let further = if further == 0 {
+            String::new()
+        } else {
+            format!(" and {further} more")
+        };
+        let found = format!("node {node} cannot confirm writes of {group}{further}");
+        let advice =
+            "stop no other node until it has caught up. If that does not happen, check its log and its disk";
+        Self {
+            steps_aside: false,
+            ..Self::new(ProblemKind::ReplicaBehind, found, advice)
+        }
     }
 
     pub(super) fn broken_link(node: NodeId, to: &BTreeSet<NodeId>) -> Self {

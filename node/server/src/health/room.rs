@@ -34,7 +34,7 @@ impl ShardRoom {
     }
 
     /// A node with a full disk that the shard cannot do without.
-    fn full_node(&self, growth: Growth) -> Option<NodeId> {
+    fn full_node(&self, may_be_bookkeeping: bool) -> Option<NodeId> {
         let (health, state) = (&self.health, self.states.borrow().clone()?);
         if health.disk.space() >= Space::Critical {
             return Some(health.me);
@@ -66,8 +66,24 @@ impl ShardRoom {
             .find(|node| is_full(*node) == Some(true));
         // The rest of the reserve is needed to delete data.
         let (free, reserve) = (health.disk.volume().free, health.disk.reserve());
-        let is_excused = growth.may_be_bookkeeping && free > reserve - reserve / EXCESS_PART;
+        let is_excused = may_be_bookkeeping && free > reserve - reserve / EXCESS_PART;
         full.filter(|_| with_room * 2 <= replicas.len() && !is_excused)
+    }
+
+    /// Fails unless the shard has room for this node's own work, which will take about so many bytes here.
+    pub(crate) fn check_disks(&self, bytes: u64) -> anyhow::Result<()> {
+        if self.is_any_disk_full()
+            && let Some(node) = self.full_node(false)
+        {
+            anyhow::bail!("the disk of node {node} is full");
+        }
+        let (me, disk) = (self.health.me, &self.health.disk);
+        anyhow::ensure!(
+            bytes == 0 || disk.volume().size == 0 || disk.volume().free >= bytes + disk.reserve(),
+            "node {me} needs {} MiB of free disk space beyond its reserve",
+            bytes.div_ceil(1 << 20)
+        );
+        Ok(())
     }
 
     fn disk_error(&self, node: NodeId) -> Error {
@@ -94,7 +110,7 @@ impl Room for ShardRoom {
     fn admit(&self, namespace: &str, growth: Growth) -> Result<(), Error> {
         if growth.adds
             && self.is_any_disk_full()
-            && let Some(node) = self.full_node(growth)
+            && let Some(node) = self.full_node(growth.may_be_bookkeeping)
         {
             return Err(self.disk_error(node));
         }

@@ -9,6 +9,9 @@ use crate::control::Barred;
 /// The key that marks a recovery under way (`recovery`).
 pub(crate) const RECOVERING: &str = "recovering";
 
+/// The starts that another copy of the directory may have had, if the clock is behind an earlier incarnation.
+const FORGOTTEN_MAX: u64 = 1000;
+
 /// The identity of a node, as stored in its data directory.
 pub(crate) struct Identity {
     pub(crate) storage_id: u128,
@@ -55,7 +58,7 @@ impl Identity {
     /// starts.
     pub(crate) fn outrun(&mut self, storage: &Storage, clock: &dyn Clock) -> anyhow::Result<()> {
         // A node starts less than once per millisecond, so the time is always higher than the number of its starts.
-        self.incarnation = Incarnation(clock.wall().0.max(self.incarnation.0 + 1));
+        self.incarnation = Incarnation(clock.wall().0.max(self.incarnation.0 + FORGOTTEN_MAX));
         storage.node_meta_put("incarnation", &codec::encode(&self.incarnation)?)?;
         Ok(())
     }

@@ -28,7 +28,7 @@ use crate::config::tuning::Tuning;
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::control::{
     Barred, Control, EndsBy, JoinReply, JoinRequest, OTHERS_MAX, Rivals, ensure_unclaimed, follow_span,
-    join_by_seeds, mark_layout, span_of,
+    join_by_seeds, later_incarnation, mark_layout, span_of,
 };
 use crate::health::Health;
 
@@ -99,6 +99,8 @@ pub(crate) async fn join_cluster(
         }
     };
     parts.dispatcher.set_cluster(cluster);
+    let fence = parts.dispatcher.fence();
+    fence.begin(identity.incarnation, identity.storage_id, config.raft.lease());
     let others = || known_addresses(storage, config.node, &config.cluster.join);
     rebuild(parts, GroupId::CONTROL, others).await?;
     let doubts = parts.dispatcher.doubts();
@@ -235,10 +237,16 @@ async fn join_empty(
     }
     // On disk before the request, because the node may end before it has received the answer.
     doubts.begin_return()?;
-    identity.outrun(&parts.storage, clock)?;
-    record.incarnation = identity.incarnation;
     record.state = NodeState::Joining;
-    let reply = join_by_seeds(transport, seeds, &request(record), OTHERS_MAX, EndsBy::AnyRefusal).await?;
+    let reply = loop {
+        identity.outrun(&parts.storage, clock)?;
+        record.incarnation = identity.incarnation;
+        match join_by_seeds(transport, seeds, &request(record), OTHERS_MAX, EndsBy::AnyRefusal).await {
+            Ok(reply) => break reply,
+            // This clock is slow, or that of an earlier start was fast.
+            Err(error) => identity.incarnation = later_incarnation(&error.to_string()).ok_or(error)?,
+        }
+    };
     doubts.forget_all(&reply.state)?;
     Ok(reply)
 }

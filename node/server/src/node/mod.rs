@@ -50,7 +50,7 @@ use crate::api::status::{Advertised, Releases, Traffic};
 use crate::api::{NAMESPACES_MAX, NodeBackend};
 use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
-use crate::control::{Control, end_if_removed, end_if_twin_is_admitted, refuse_twin};
+use crate::control::{Control, end_if_fenced, end_if_removed, end_if_twin_is_admitted, refuse_twin};
 use crate::driver::CopyTimes;
 use crate::driver::{Owners, Suspensions};
 use crate::health::{AgreedClock, Health, Start};
@@ -165,6 +165,10 @@ impl Node {
         }
         let health = Health::new(config.node, agreed, storage.condition().clone());
         let doubts = Doubts::open(&storage, config.node, is_copy)?;
+        let addresses = format!("{} {}", config.advertised(), config.listen);
+        if doubts.note_address(&addresses, tuning.cluster.trust_new_address)? {
+            identity.outrun(&storage, &*clock)?;
+        }
         let (certificate, from_files) = match platform.identity {
             Some(identity) => (identity, None),
             None => {
@@ -226,6 +230,7 @@ impl Node {
             let (asked, ()) =
                 futures_util::future::try_join(asked, Box::pin(refuse_twin(&config, &parts))).await?;
             if asked.is_outdated {
+                identity.incarnation = identity.incarnation.max(asked.known);
                 identity.outrun(&storage, &*clock)?;
                 dispatcher.put_incarnation(identity.incarnation);
             }
@@ -240,6 +245,7 @@ impl Node {
             refused.clone(),
         );
         work.spawn_until_stop(recovery);
+        work.spawn_until_stop(end_if_fenced(raft.clone(), config.node, refused.clone()));
         work.spawn_until_stop(elect_fast(raft.clone(), config.node, config.raft.lease()));
         let heartbeat = Duration::from_millis(config.raft.heartbeat_ms);
         work.spawn_until_stop(send_heartbeats(raft.clone(), heartbeat));
@@ -260,7 +266,7 @@ impl Node {
         .await?;
         dispatcher.put_incarnation(identity.incarnation);
         dispatcher.put_control(control.clone());
-        work.spawn_until_stop(health.clone().watch(control.watch(), transport.clone()));
+        work.spawn_until_stop(health.clone().watch(control.clone(), parts.clone()));
         let (disk, start) = (identity.storage_id, identity.incarnation);
         work.spawn_until_stop(end_if_removed(control.clone(), disk, start, refused.clone()));
         let own = Start {
@@ -324,6 +330,7 @@ impl Node {
             control: control.clone(),
             owners: owners.clone(),
             groups: groups.clone(),
+            opening: tokio::sync::Mutex::default(),
             fatal: refused.clone(),
             map_version: Arc::new(AtomicU64::new(0)),
             threads: threads.clone(),
@@ -514,12 +521,11 @@ impl Node {
     /// # Errors
     /// When the timeout expires. The error says what is missing.
     pub async fn ready(&self, timeout: Duration) -> anyhow::Result<()> {
-        use clinch_gateway::Backend;
         let deadline = tokio::time::Instant::now() + timeout;
         let mut states = self.parts.control.watch();
         let mut owners = self.parts.backend.owners.changes();
         loop {
-            let problem = match self.parts.backend.ready() {
+            let problem = match self.parts.backend.check_own_replicas() {
                 Ok(()) => return Ok(()),
                 Err(problem) => problem,
             };

@@ -152,9 +152,8 @@ impl Survivor {
         shards
             .filter(|(shard, _)| !self.state.is_shard_given_up(**shard))
             .map(|(shard, placement)| {
-                let group = group_of(*shard);
-                let is_whole = placement.votes_on(self.node) && self.storage.has_state(group);
-                (*shard, self.storage.last_entry(group).filter(|_| is_whole))
+                let last = self.storage.last_whole_entry(group_of(*shard));
+                (*shard, last.filter(|_| placement.votes_on(self.node)))
             })
             .collect()
     }

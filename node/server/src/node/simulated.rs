@@ -147,6 +147,6 @@ impl Node {
 
     /// The reason why this node cannot serve every shard, if there is one.
     pub(crate) fn lacks(&self) -> Option<String> {
-        self.parts.backend.ready().err()
+        self.parts.backend.check_own_replicas().err()
     }
 }

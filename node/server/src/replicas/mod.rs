@@ -67,6 +67,8 @@ pub(crate) struct LocalReplicas {
     pub(crate) control: Control,
     pub(crate) owners: Owners,
     pub(crate) groups: Arc<Mutex<BTreeMap<ShardId, Group>>>,
+    /// Held while a replica is opened, and while none may be.
+    pub(crate) opening: tokio::sync::Mutex<()>,
     pub(crate) fatal: watch::Sender<Option<String>>,
     pub(crate) map_version: Arc<AtomicU64>,
     pub(crate) threads: Watchdog,
@@ -90,6 +92,8 @@ impl LocalReplicas {
         replicas.spawn(step_aside::run);
         replicas.spawn(scrub::run);
         replicas.spawn(usage::run);
+        let requests = replicas.dispatcher.recovery_requests();
+        replicas.spawn(|this| async move { crate::recovery::replica::serve(&this, requests).await });
     }
 
     fn spawn<F: Future<Output = ()> + Send + 'static>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F) {
@@ -132,6 +136,7 @@ impl LocalReplicas {
                     crate::error!(%error, "the layout of the data directory cannot be written");
                 }
                 for id in mine {
+                    let _opening = self.opening.lock().await;
                     if self.groups.lock().contains_key(&id) {
                         continue;
                     }
@@ -180,6 +185,19 @@ impl LocalReplicas {
             // The task of the shard ends with its last handle.
             self.dispatcher.remove_shard(id);
         }
+    }
+
+    /// Closes a replica if it is open, and opens none until this work has ended.
+    pub(crate) async fn while_closed<T>(&self, id: ShardId, work: impl Future<Output = T>) -> T {
+        let _opening = self.opening.lock().await;
+        if self.groups.lock().remove(&id).is_some() {
+            self.unopened.begin(id);
+            self.dispatcher.remove_shard(id);
+        }
+        while self.parts.dispatcher.is_open(group_of(id)) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        work.await
     }
 
     async fn open(&self, id: ShardId, state: &Arc<ClusterState>) -> anyhow::Result<()> {

@@ -26,9 +26,12 @@ use tokio::sync::oneshot;
 
 use super::LocalReplicas;
 use crate::driver::{GiveAway, ShardHandle, ShardMsg};
+use crate::health::ShardRoom;
 
 /// Pause before a split is continued that could not go on.
 const AGAIN: Duration = Duration::from_millis(500);
+/// The same if it lacks disk space.
+const ROOM_AGAIN: Duration = Duration::from_secs(3);
 /// Bytes after which an entry of the new shard is full.
 const ENTRY_BYTES: usize = 256 << 10;
 /// Records that are read at a time, and about how many bytes.
@@ -83,6 +86,7 @@ impl LocalReplicas {
         from.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
         if !given_slots(&from.reader)?.includes(&slots) {
             let mut copy = Copy {
+                room: ShardRoom::new(split.to, &self.dispatcher.health, self.control.watch()),
                 from: &from.reader,
                 to: &to.raft,
                 leader: leader?,
@@ -92,6 +96,12 @@ impl LocalReplicas {
                 entry: BatchBuilder::default(),
             };
             copy.empty(&to.reader).await?;
+            // Half of the data, in the log and in the store.
+            if let Err(error) = copy.room.check_disks(from.reader.stored_bytes()) {
+                crate::warn!(shard = %split.from, %error, "a split waits: delete data, or enlarge the disk");
+                tokio::time::sleep(ROOM_AGAIN).await;
+                return Err(error);
+            }
             crate::info!(shard = %split.from, new = %split.to, "a shard is being split");
             copy.all(&old).await?;
             copy.rest(&old).await?;
@@ -106,6 +116,7 @@ impl LocalReplicas {
 
 /// A copy of some slots to the new shard, in one term of that shard.
 struct Copy<'a> {
+    room: Arc<ShardRoom>,
     from: &'a GroupReader,
     to: &'a Raft,
     leader: CommittedLeaderId,
@@ -140,6 +151,7 @@ impl Copy<'_> {
         self.changes = Some(changes.await.context("the owner has changed")?);
         let mut after = Bytes::new();
         loop {
+            self.room.check_disks(0)?;
             let rows = self.from.page(&after, limit!("split.page", PAGE), PAGE_BYTES)?;
             let Some((last, _)) = rows.last() else { break };
             after = last.clone();

@@ -29,6 +29,7 @@ use clinch_types::{
     ActorError, CallError, CallOp, CallRequest, Epoch, Homing, HomingSlot, Incarnation, ListRequest, NodeId,
     ShardId, Target, code, codec, group, kind,
 };
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::control::{Control, Removed};
@@ -82,6 +83,7 @@ struct Parts {
     verifier: Option<Arc<Verifier>>,
     copies: Option<Weak<dyn Service>>,
     backups: Option<Weak<dyn Service>>,
+    recovery: Option<mpsc::Sender<Inbound>>,
     /// Whether the node has stopped.
     is_closed: bool,
 }
@@ -159,6 +161,13 @@ impl Dispatcher {
 
     pub(crate) fn put_backups(&self, backups: Weak<dyn Service>) {
         self.change(|parts| parts.backups = Some(backups.clone()));
+    }
+
+    /// The requests of the kind `RECOVER` from now on.
+    pub(crate) fn recovery_requests(&self) -> mpsc::Receiver<Inbound> {
+        let (sender, requests) = mpsc::channel(8);
+        self.change(|parts| parts.recovery = Some(sender.clone()));
+        requests
     }
 
     pub(crate) fn put_raft(&self, raft: RaftDispatcher) {
@@ -400,9 +409,15 @@ impl Handler for Dispatcher {
                 _ => refuse_while_starting(inbound),
             },
             kinds::HEALTH => {
-                let state = self.control().and_then(|control| control.state());
-                self.health.answer(inbound, state.as_deref());
+                let parts = self.parts.load();
+                self.health
+                    .answer(inbound, parts.control.as_ref().zip(parts.raft.as_ref()));
             }
+            kinds::RECOVER => match &self.parts.load().recovery {
+                // A request that is dropped is refused.
+                Some(requests) => drop(requests.try_send(inbound)),
+                None => refuse_while_starting(inbound),
+            },
             kinds::VERIFY => match (self.verifier(), codec::decode(&inbound.body)) {
                 (Some(verifier), Ok((group, question))) => self.tasks.spawn_until_stop(async move {
                     respond(inbound, &verifier.answer(GroupId(group), question).await);

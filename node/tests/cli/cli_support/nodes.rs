@@ -33,7 +33,7 @@ impl<D: AsRef<Path>> Nodes<D> {
         Self { dir, base }
     }
 
-    pub(super) fn issue(&self, node: u16) {
+    pub(crate) fn issue(&self, node: u16) {
         let certs = self.dir.as_ref().join("certs").display().to_string();
         stdout_of(&["cert", "issue", "--dir", &certs, "--node", &node.to_string()]);
     }

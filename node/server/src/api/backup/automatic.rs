@@ -26,6 +26,8 @@ const THIN: Thin = Thin {
 };
 /// Time between two checks of the leader and the setting.
 const CHECK: Duration = Duration::from_secs(1);
+/// How often the other nodes look for old cuts of their own.
+const PRUNE_EVERY: Duration = Duration::from_secs(30);
 /// Pause after a failure.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -99,7 +101,11 @@ impl AutomaticBackups {
                 }
             };
             let Some(setting) = &task else {
-                changed.await;
+                if tokio::time::timeout(PRUNE_EVERY, changed).await.is_err()
+                    && let Err(error) = Box::pin(self.prune(node)).await
+                {
+                    crate::debug!(%error, "old cuts in the folder of this node are not deleted");
+                }
                 continue;
             };
             let attempt = async {
@@ -121,24 +127,24 @@ impl AutomaticBackups {
         }
     }
 
+    /// Deletes the old cuts that this node has stored on its own disk while it was the leader.
+    async fn prune(&self, node: &NodeBackend) -> Result<(), Error> {
+        if let Some(state) = node.control.state()
+            && let Some((setting, latest)) = self.setting(&state).zip(state.last_backup())
+            && super::shared_disk::is_shared(&setting.target, &self.data_dir).await
+        {
+            let target = self.open(&setting.target).await.map_err(Error::Target)?;
+            clinch_backup::prune_unused(&*target, &options(node, &setting), (state.cluster, latest)).await?;
+        }
+        Ok(())
+    }
+
     async fn follow(&self, node: &NodeBackend, setting: &BackupSetting) -> Result<(), Error> {
         let target = self.open(&setting.target).await.map_err(Error::Target)?;
         let target =
             super::shared_disk::limited(target, &setting.target, &self.data_dir, &node.health.disk).await;
         crate::info!(%target, "this node takes the backups");
-        let options = BackupOptions {
-            follows: true,
-            every: setting.every_s.map(Duration::from_secs),
-            keep: Some(Duration::from_secs(setting.keep_s)),
-            thin: vec![THIN],
-            is_full: false,
-            without: Vec::new(),
-            bytes_per_second: USUAL_RATES,
-            patience: RETRY,
-            random: node.rng.u128() as u64,
-            clock: &*node.clock,
-            checks_time: false,
-        };
+        let options = options(node, setting);
         let (gateway, stored) = (Own(node), Notify::new());
         let report = |event: Event<'_>| match event {
             Event::Stored { .. } => stored.notify_one(),
@@ -156,6 +162,22 @@ impl AutomaticBackups {
             ended = clinch_backup::back_up(&gateway, &*target, &options, &report) => ended,
             never = clearing => never,
         }
+    }
+}
+
+fn options<'a>(node: &'a NodeBackend, setting: &BackupSetting) -> BackupOptions<'a> {
+    BackupOptions {
+        follows: true,
+        every: setting.every_s.map(Duration::from_secs),
+        keep: Some(Duration::from_secs(setting.keep_s)),
+        thin: vec![THIN],
+        is_full: false,
+        without: Vec::new(),
+        bytes_per_second: USUAL_RATES,
+        patience: RETRY,
+        random: node.rng.u128() as u64,
+        clock: &*node.clock,
+        checks_time: false,
     }
 }
 

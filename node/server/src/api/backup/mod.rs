@@ -63,6 +63,7 @@ pub(super) async fn answer(node: &NodeBackend, path: String, message: Bytes) -> 
             Err(problem) => reply(Err::<(), _>(problem), &[]),
         },
         Request::Cut { without } => reply(cut::find(node, &without).await, &[]),
+        Request::HasThreeClocks => reply(Ok(node.health.has_three_clocks()), &[]),
         Request::Stored(cluster, at) => reply(note_stored(node, cluster, at).await, &[]),
         Request::BeginRestore { cut, is_dry_run } => audited(restore::begin(node, cut, is_dry_run).await),
         Request::Fill(fill) => reply(restore::fill(node, fill, &rows).await, &[]),

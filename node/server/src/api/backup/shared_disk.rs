@@ -23,10 +23,15 @@ pub(super) async fn limited(
     data_dir: &Path,
     disk: &Arc<DiskCondition>,
 ) -> Box<dyn Target> {
-    if name.starts_with('/') && device(name.as_ref()).await == device(data_dir).await {
+    if is_shared(name, data_dir).await {
         return Box::new(SharedDisk(target, disk.clone()));
     }
     target
+}
+
+/// Whether the target with this name is on the file system of the data directory.
+pub(super) async fn is_shared(name: &str, data_dir: &Path) -> bool {
+    name.starts_with('/') && device(name.as_ref()).await == device(data_dir).await
 }
 
 /// The file system of a folder that may not exist yet.

@@ -43,6 +43,9 @@ pub struct ClusterStatus {
     pub cannot_wake: clinch_shard::overview::CannotWake,
     /// Why replicas of this node do not take part yet.
     pub problem: Option<String>,
+    /// Names a replica of this region that cannot confirm a write now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub degraded: Option<String>,
 }
 
 impl ClusterStatus {

@@ -1,6 +1,8 @@
-//! The answers about stored data: the comparison of replicas, and the limit of a namespace.
+//! The answers about stored data: the comparison of replicas, their recovery, and the limit of a namespace.
 
-use clinch_types::NodeId;
+use std::collections::BTreeSet;
+
+use clinch_types::{NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
 /// The answer of `GET /cluster/shards/{shard}/verification`.
@@ -41,6 +43,41 @@ pub struct VerifiedReplica {
     pub records: Option<u64>,
     pub digest: Option<String>,
     pub error: Option<String>,
+}
+
+/// The answer of the routes at `/cluster/recovery`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Recovery {
+    pub groups: Vec<RecoveredGroup>,
+    /// The voters of these groups that do not answer.
+    pub lost: BTreeSet<NodeId>,
+}
+
+/// A group without a majority.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RecoveredGroup {
+    /// `None` for the control group.
+    pub shard: Option<ShardId>,
+    /// The node that becomes its only member.
+    pub node: NodeId,
+    /// The last entry of that node. `None` if the shard begins empty.
+    pub entry: Option<u64>,
+    /// Whether that replica had no vote, so that it may lack much.
+    pub may_be_old: bool,
+}
+
+impl Recovery {
+    /// Names the shards that would begin empty, if there are any.
+    pub fn without_replica(&self) -> Option<String> {
+        let empty = self.groups.iter().filter(|group| group.entry.is_none());
+        let shards = Vec::from_iter(empty.filter_map(|group| Some(group.shard?.to_string()))).join(", ");
+        (!shards.is_empty()).then(|| {
+            format!("no running node has a complete replica of these shards: {shards}. Start one that has, restore a backup, or give up their \
+                 actors with --lose-shards (`loseShards`)")
+        })
+    }
 }
 
 /// The answer of the routes at `/cluster/limits/{namespace}`.

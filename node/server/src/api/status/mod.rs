@@ -291,16 +291,64 @@ impl NodeBackend {
         Err(CallError::Unavailable { shard, reason })
     }
 
-    /// Fails while a replica of this node cannot vote after a repair. Stopping another node would then stop its shard.
-    pub(crate) fn check_caught_up(&self) -> Result<(), String> {
+    /// Fails unless this node can serve every shard, and its replicas of shards can confirm writes.
+    pub(crate) fn check_own_replicas(&self) -> Result<(), String> {
+        self.check_ready()
+            .and_then(|()| self.check_caught_up())
+            .map_err(|problem| self.with_causes(problem))
+    }
+
+    /// Fails while a replica of this node cannot confirm a write. Stopping another node would then stop its shard.
+    fn check_caught_up(&self) -> Result<(), String> {
         let state = self.check_running()?;
-        let mut shards = state.shards.iter().filter(|(_, at)| at.votes_on(self.node));
-        let behind = shards.find(|(shard, _)| self.raft.doubts().has(group_of(**shard)));
-        behind.map_or(Ok(()), |(shard, _)| {
-            Err(format!(
-                "this node's replica of shard {shard} has not caught up yet"
-            ))
+        // If all disks are full, reads must go on.
+        let is_needed = self.health.unwritable().is_empty() && self.health.reaches_a_peer();
+        for (shard, _) in state.shards.iter().filter(|(_, at)| at.votes_on(self.node)) {
+            if is_needed && self.health.takes_no_writes() {
+                return Err(format!(
+                    "this node cannot confirm writes of shard {shard}: its disk or its log is full"
+                ));
+            }
+            if !self.raft.keeps_up(group_of(*shard)) {
+                return Err(format!(
+                    "this node's replica of shard {shard} has not caught up yet"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The nodes of this region that vote in some group.
+    fn voters_nearby<'a>(&self, state: &'a ClusterState) -> impl Iterator<Item = &'a NodeRecord> {
+        let (region, control) = (
+            state.nodes.get(&self.node).map(|me| me.region),
+            self.control.voters(),
+        );
+        state.real_nodes().filter(move |node| {
+            let votes = state.shards.values().any(|at| at.votes_on(node.id))
+                || control.iter().any(|set| set.contains(&node.id));
+            votes && Some(node.region) == region
         })
+    }
+
+    /// Fails if another one of them runs, but has confirmed no writes for some seconds.
+    pub(crate) fn check_running_peers(&self) -> Result<(), String> {
+        let state = self.check_running()?;
+        let mut peers = self.voters_nearby(&state).filter(|node| node.id != self.node);
+        let problem = peers.find_map(|node| self.health.lasting_problem(node.id));
+        problem.map_or(Ok(()), |problem| Err(problem.to_string()))
+    }
+
+    /// Why no further node of this region should be stopped now.
+    fn degraded(&self, state: &ClusterState) -> Option<String> {
+        self.voters_nearby(state)
+            .find_map(|node| match self.leaving.has(node) {
+                true => Some(format!("node {} is stopping or has stopped", node.id)),
+                false => self
+                    .health
+                    .check_confirms(node.id, &self.control, &self.raft)
+                    .err(),
+            })
     }
 
     /// The reason why this node cannot serve every shard, as the error.

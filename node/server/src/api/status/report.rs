@@ -46,6 +46,7 @@ impl NodeBackend {
             removing: state.removing().map(|(name, _)| name.clone()).collect(),
             importing: state.imports().map(|(name, _)| name.to_owned()).collect(),
             cannot_wake,
+            degraded: self.degraded(state),
             problem: self.raft.doubts().explanation(),
         })
     }

@@ -1,7 +1,7 @@
 //! Whether a load balancer should send requests to this node: the answer of `GET /ready`.
 //!
-//! Invariant: after its start a node says yes only once it has been able to serve every shard, so that the next node may be restarted.
-//! From then on it says no only if another gateway may do better. A lost shard is lost for all gateways alike.
+//! Invariant: after its start a node says yes only once it has been able to serve every shard and has caught up, so that the next node
+//! may be restarted. From then on it says no only if another gateway may do better. A lost shard is lost for all gateways alike.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -34,6 +34,9 @@ impl Traffic {
         }
         if !self.has_begun() || node.ownerless(&state).len() == state.shards.len() {
             node.check_ready()?;
+        }
+        if !self.has_begun() {
+            node.check_caught_up()?;
         }
         *self.taken.lock() = Some(Instant::now());
         self.has_begun.store(true, Ordering::Relaxed);

@@ -68,6 +68,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("cluster.replace-after-s", Kind::Number),
     ("cluster.split-above-mib", Kind::Number),
     ("cluster.await-restore", Kind::Flag),
+    ("cluster.trust-new-address", Kind::Flag),
     ("moves.bandwidth-mib", Kind::Number),
     ("backup.target", Kind::Word),
     ("backup.keys", Kind::Path),

@@ -98,7 +98,11 @@ impl ShardTask {
         if !membership.voter_ids().any(|voter| voter == to.0) {
             return;
         }
-        if self.is_empty && matches!(self.role, Role::Recovering { .. }) {
+        if self.is_empty
+            && let Role::Recovering { epoch, .. } = self.role
+        {
+            // The shard may get its slots before the transfer has ended.
+            self.lease_void = Some(epoch);
             // Nothing is served, so nothing has to end before.
             let raft = self.raft.clone();
             self.context.shard.tasks.spawn_until_stop(async move {

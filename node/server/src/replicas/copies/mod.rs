@@ -28,6 +28,7 @@ use self::ages::AgeGauges;
 use self::source::{Answer, Ask, Source};
 use super::LocalReplicas;
 use crate::driver::{Pair, ShardMsg};
+use crate::health::ShardRoom;
 use crate::rpc::Service;
 
 /// Interval at which a node looks for copies that it has to keep.
@@ -132,6 +133,7 @@ impl LocalReplicas {
         let group = self.groups.lock().get(&to).cloned().context("no replica here")?;
         let mut mark = CopyMark::all(&group.reader)?.remove(&from);
         let mut stored_at = Instant::now();
+        let room = ShardRoom::new(to, &self.dispatcher.health, self.control.watch());
         loop {
             ensure!(
                 self.owners.of(to) == Some(self.config.node),
@@ -148,6 +150,9 @@ impl LocalReplicas {
             if wanted.slots.is_empty() {
                 let has_slots = !slots_of(&routes, &homes, to).is_empty();
                 return self.forget((to, from), mark.filter(|_| has_slots)).await;
+            }
+            if !wanted.namespaces.is_empty() {
+                room.check_disks(0)?;
             }
             let known = mark.take().filter(|mark| mark.namespaces == wanted.namespaces);
             let ask = Ask {

@@ -1,0 +1,125 @@
+//! Whether the replicas of a node could confirm a write now. Only then may another node be stopped or given up.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clinch_raft::{GroupParts, RaftDispatcher};
+use clinch_storage::{GroupId, Space};
+use clinch_types::NodeId;
+use tokio::time::Instant;
+
+use super::{Health, Problem, ProblemKind, ROUND};
+use crate::control::Control;
+
+/// Each election and each start leaves replicas behind for a moment. After this time, it is a problem.
+const BEHIND_AFTER: Duration = Duration::from_secs(5);
+
+/// Since when a condition has held at each look.
+#[derive(Default)]
+pub(super) struct Lasting(Option<Instant>);
+
+impl Lasting {
+    fn note(&mut self, holds: bool) {
+        self.0 = holds.then(|| self.0.unwrap_or_else(Instant::now));
+    }
+
+    fn is_problem(&self) -> bool {
+        self.0.is_some_and(|since| since.elapsed() >= BEHIND_AFTER)
+    }
+}
+
+fn name(group: GroupId) -> String {
+    group
+        .0
+        .checked_sub(1)
+        .map_or("the cluster state".to_owned(), |shard| format!("shard {shard}"))
+}
+
+impl Health {
+    /// Whether the disk has stalled or is too full for the entries of leaders, or the log stays full.
+    pub(crate) fn takes_no_writes(&self) -> bool {
+        self.is_disk_stalled() || self.disk.space() == Space::Exhausted || self.full_log.lock().is_problem()
+    }
+
+    /// The groups in which this node has a vote, and could not confirm a write.
+    pub(crate) fn behind(&self, control: &Control, raft: &RaftDispatcher) -> Vec<GroupId> {
+        let (state, takes_no_writes) = (control.state(), self.takes_no_writes());
+        let shards = state
+            .iter()
+            .flat_map(|state| &state.shards)
+            .filter(|(_, at)| at.votes_on(self.me));
+        let votes = state.is_none() || control.voters().iter().any(|set| set.contains(&self.me));
+        let groups = shards
+            .map(|(shard, _)| GroupId::shard(*shard))
+            .chain(votes.then_some(GroupId::CONTROL));
+        groups
+            .filter(|group| takes_no_writes || !raft.keeps_up(*group))
+            .collect()
+    }
+
+    /// The problem of replicas that stay behind. A group without a leader is no problem of this node.
+    pub(super) fn replica_problem(&self, control: &Control, parts: &GroupParts) -> Option<Problem> {
+        self.full_log.lock().note(parts.storage.log_is_full());
+        let raft = &parts.dispatcher;
+        let silent = raft.silent(self.me, Duration::from_millis(parts.config.heartbeat_ms));
+        let mut groups = self.behind(control, raft);
+        groups.retain(|group| !silent.contains(&group.0) || raft.doubts().has(*group));
+        let mut lasting = self.stays_behind.lock();
+        lasting.note(!groups.is_empty());
+        let is_reported = (lasting.is_problem() || self.takes_no_writes()) && !self.is_disk_stalled();
+        let first = groups.first().filter(|_| is_reported)?;
+        Some(Problem::replica_behind(self.me, &name(*first), groups.len() - 1))
+    }
+
+    /// The problem for which a node that answers has confirmed no writes for some seconds.
+    pub(crate) fn lasting_problem(&self, node: NodeId) -> Option<Problem> {
+        let mut problems = self.problems(node).into_iter();
+        problems.find(|problem| {
+            matches!(
+                problem.kind,
+                ProblemKind::DiskStalled | ProblemKind::ReplicaBehind
+            )
+        })
+    }
+
+    /// The nodes with such a problem.
+    pub(crate) fn not_confirming(&self) -> BTreeSet<NodeId> {
+        let nodes = Vec::from_iter(self.peers.lock().answers.keys().copied().chain([self.me]));
+        nodes
+            .into_iter()
+            .filter(|node| self.lasting_problem(*node).is_some())
+            .collect()
+    }
+
+    /// Fails unless a node of this region has said in the last round that all its replicas could confirm a write.
+    pub(crate) fn check_confirms(
+        &self,
+        node: NodeId,
+        control: &Control,
+        raft: &RaftDispatcher,
+    ) -> Result<(), String> {
+        if let Some(problem) = self.lasting_problem(node) {
+            return Err(problem.found);
+        }
+        let behind = if node == self.me {
+            self.behind(control, raft).first().copied()
+        } else {
+            let peers = self.peers.lock();
+            let answer = peers
+                .answer(node)
+                .filter(|answer| answer.at.elapsed() < ROUND * 3 / 2);
+            let answer = answer.ok_or_else(|| format!("node {node} does not answer"))?;
+            answer
+                .report
+                .as_ref()
+                .and_then(|report| report.behind)
+                .map(GroupId)
+        };
+        behind.map_or(Ok(()), |group| {
+            Err(format!(
+                "node {node} cannot confirm writes of {} yet",
+                name(group)
+            ))
+        })
+    }
+}

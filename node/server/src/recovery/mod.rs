@@ -1,0 +1,217 @@
+//! Recovers the groups that have lost their majority, each from its latest replica, while the other groups serve.
+//!
+//! Invariant: it needs no majority of the control group, and changes nothing unless the operator has named every lost node.
+//! Not here: the recovery of a whole cluster from one stopped node (`node::recover`).
+
+mod plan;
+pub(crate) mod replica;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clinch_gateway::RouteRequest;
+use clinch_membership::{ClusterState, Command, Desired};
+use clinch_raft::kinds;
+use clinch_storage::GroupId;
+use clinch_transport::{Class, Handler as _, Inbound, PeerId};
+use clinch_types::{ActorError, NodeId, ShardId, code, codec, group};
+use futures_util::future::try_join_all;
+use serde::Deserialize;
+
+use self::plan::{Stuck, judge};
+use self::replica::{Report, Request};
+use crate::api::model::{RecoveredGroup, Recovery};
+use crate::api::{NodeBackend, invalid};
+use crate::control::{CHANGE_MAX, nodes_that};
+
+/// Timeouts of a report, and of the recovery of one group, which includes a checkpoint.
+const LOOK_MAX: Duration = Duration::from_secs(5);
+const REFOUND_MAX: Duration = Duration::from_secs(60);
+
+/// The body of `POST /cluster/recovery`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct Consent {
+    lost: BTreeSet<NodeId>,
+    #[serde(default)]
+    lose_shards: bool,
+}
+
+fn unavailable(reason: String) -> ActorError {
+    ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, reason)
+}
+
+/// Says what a recovery would do.
+pub(crate) async fn look(node: &NodeBackend, _: &RouteRequest) -> Result<Recovery, ActorError> {
+    Ok(shown(&find(node).await?))
+}
+
+/// Recovers the groups. It can be repeated after a failure.
+pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Result<Recovery, ActorError> {
+    let consent: Consent = request.json()?;
+    let groups = find(node).await?;
+    let recovery = shown(&groups);
+    if recovery.lost != consent.lost {
+        let lost = Vec::from_iter(recovery.lost.iter().map(|node| node.0));
+        return Err(invalid(format!(
+            "the lost nodes are {lost:?}, and `lost` must name exactly these: nothing was changed"
+        )));
+    }
+    if let Some(refusal) = recovery.without_replica().filter(|_| !consent.lose_shards) {
+        return Err(invalid(refusal));
+    }
+    request.audit(serde_json::json!(recovery).to_string());
+    for (planned, stuck) in groups {
+        if let Some(shard) = planned.shard {
+            place(node, shard, planned.node).await?;
+        }
+        let refound = Request::Refound {
+            group: planned.shard.map_or(GroupId::CONTROL, GroupId::shard).0,
+            whole: stuck.best.map(|(_, last)| last),
+            highest: stuck.highest,
+        };
+        ask(node, planned.node, &refound, REFOUND_MAX).await?;
+    }
+    Ok(recovery)
+}
+
+fn shown(groups: &[(RecoveredGroup, Stuck)]) -> Recovery {
+    Recovery {
+        lost: groups
+            .iter()
+            .flat_map(|(_, stuck)| &stuck.lost)
+            .copied()
+            .collect(),
+        groups: groups.iter().map(|(planned, _)| planned.clone()).collect(),
+    }
+}
+
+/// The groups without a majority, the control group first. It leaves out the shards of regions in which no node answers.
+async fn find(node: &NodeBackend) -> Result<Vec<(RecoveredGroup, Stuck)>, ActorError> {
+    let state = node
+        .control
+        .state()
+        .ok_or_else(|| unavailable(node.lacks_state()))?;
+    let reports = reports(node, &state).await?;
+    let shards = state
+        .shards
+        .iter()
+        .filter(|(shard, _)| !state.is_shard_given_up(**shard));
+    let shards = shards.map(|(shard, at)| {
+        (
+            Some(*shard),
+            if at.actual.is_empty() {
+                &at.desired
+            } else {
+                &at.actual
+            }
+            .clone(),
+        )
+    });
+    let groups = [(None, Vec::new())].into_iter().chain(shards);
+    let planned = groups.filter_map(|(shard, voters)| {
+        let group = shard.map_or(GroupId::CONTROL, GroupId::shard).0;
+        let remains = reports
+            .iter()
+            .map(|(id, report)| (*id, report.groups.get(&group).cloned().unwrap_or_default()));
+        let remains: BTreeMap<_, _> = remains.collect();
+        let stuck = judge(&voters, &remains)?;
+        let may_begin = |id: &&NodeId| {
+            let record = &state.nodes[id];
+            record.capacity > 0
+                && record.state.gains_replicas()
+                && shard.is_some_and(|shard| state.region_of(shard) == record.region)
+        };
+        let chosen = stuck
+            .best
+            .map(|(id, _)| id)
+            .or_else(|| reports.keys().find(may_begin).copied())?;
+        let planned = RecoveredGroup {
+            shard,
+            node: chosen,
+            entry: stuck.best.map(|(_, (_, index))| index),
+            may_be_old: remains[&chosen].is_doubted || shard.is_some() && !voters.contains(&chosen),
+        };
+        Some((planned, stuck))
+    });
+    Ok(planned.collect())
+}
+
+/// The reports of all nodes that answer.
+async fn reports(node: &NodeBackend, state: &ClusterState) -> Result<BTreeMap<NodeId, Report>, ActorError> {
+    let silent = node.control.roll_call(state).await.silent;
+    let answering = Vec::from_iter(state.nodes.keys().copied().filter(|id| !silent.contains(id)));
+    let reports = try_join_all(
+        answering
+            .iter()
+            .map(|id| ask(node, *id, &Request::Look, LOOK_MAX)),
+    )
+    .await?;
+    let heard: BTreeSet<NodeId> = reports
+        .iter()
+        .flat_map(|report| &report.heard & &silent)
+        .collect();
+    if !heard.is_empty() {
+        let nodes = nodes_that(heard, "is", "are");
+        return Err(unavailable(format!(
+            "{nodes} not lost, but cannot be reached from node {}: repair the network",
+            node.node
+        )));
+    }
+    Ok(answering.into_iter().zip(reports).collect())
+}
+
+/// Lets a node keep its replica of a shard, unless it does already.
+async fn place(node: &NodeBackend, shard: ShardId, on: NodeId) -> Result<(), ActorError> {
+    let lacks = |state: &ClusterState| state.shards.get(&shard).is_some_and(|at| !at.holds(on));
+    let Some(state) = node.control.state().filter(|state| lacks(state)) else {
+        return Ok(());
+    };
+    let desired = Desired {
+        replicas: vec![on],
+        leader: on,
+    };
+    let command = Command::SetDesired {
+        base: state.version,
+        shards: [(shard, desired)].into(),
+    };
+    let placed = node.control.propose(command, CHANGE_MAX).await;
+    placed.map_err(|error| {
+        unavailable(format!(
+            "shard {shard} is not recovered ({error}): run the command again"
+        ))
+    })?;
+    // The next command must be based on this change.
+    let mut states = node.control.watch();
+    let known = states.wait_for(|state| !state.as_deref().is_some_and(lacks));
+    drop(tokio::time::timeout(LOOK_MAX, known).await);
+    Ok(())
+}
+
+async fn ask(
+    node: &NodeBackend,
+    to: NodeId,
+    request: &Request,
+    timeout: Duration,
+) -> Result<Report, ActorError> {
+    let asked = async {
+        let body = Bytes::from(codec::encode(request)?);
+        let answer = if to == node.node {
+            let (inbound, answer) =
+                Inbound::local(PeerId::Node(to), Class::Control, kinds::RECOVER, body, None);
+            node.overview.dispatcher.request(inbound);
+            tokio::time::timeout(timeout, answer.wait())
+                .await?
+                .map_err(|refusal| anyhow::anyhow!(refusal.message))?
+        } else {
+            node.transport
+                .call(to, Class::Control, kinds::RECOVER, body, timeout)
+                .await?
+        };
+        anyhow::Ok(codec::decode(&answer)?)
+    };
+    asked.await.map_err(|error| {
+        unavailable(format!("node {to} cannot take part in the recovery ({error}): run the command again when it runs, with release 0.1.2 or later"))
+    })
+}

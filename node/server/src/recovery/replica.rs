@@ -1,0 +1,78 @@
+//! The part of each node in a recovery: it reports what it has, and the chosen one becomes the only member of a group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::ensure;
+use clinch_raft::{Remains, refound, respond};
+use clinch_storage::GroupId;
+use clinch_transport::{Inbound, Refusal, RefusalCode};
+use clinch_types::codec::{self, Decode, Encode};
+use clinch_types::{NodeId, ShardId};
+
+use crate::control::refound_control;
+use crate::replicas::LocalReplicas;
+
+/// A node that has sent a message within this time is not lost.
+const HEARD_WITHIN: Duration = Duration::from_secs(1);
+
+/// The body of `kinds::RECOVER`. The answer is always a [`Report`].
+#[derive(Debug, Encode, Decode)]
+pub(super) enum Request {
+    Look,
+    /// `whole` is what the node has reported of this group, and `highest` what all nodes have.
+    Refound {
+        group: u32,
+        whole: Option<(u64, u64)>,
+        highest: (u64, u64),
+    },
+}
+
+/// What a node has, and which nodes it hears.
+#[derive(Debug, Encode, Decode)]
+pub(super) struct Report {
+    pub(super) groups: BTreeMap<u32, Remains>,
+    pub(super) heard: BTreeSet<NodeId>,
+}
+
+/// Answers the requests, one at a time.
+pub(crate) async fn serve(replicas: &LocalReplicas, mut requests: tokio::sync::mpsc::Receiver<Inbound>) {
+    while let Some(inbound) = requests.recv().await {
+        match answer(replicas, &inbound.body).await {
+            Ok(report) => respond(inbound, &report),
+            Err(error) => inbound.refuse(Refusal::new(RefusalCode::Invalid, format!("{error:#}"))),
+        }
+    }
+}
+
+async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Report> {
+    let parts = &replicas.parts;
+    if let Request::Refound {
+        group,
+        whole,
+        highest,
+    } = codec::decode(body)?
+    {
+        let now = Remains::of(parts, GroupId(group));
+        ensure!(
+            !now.leads && now.whole == whole,
+            "its replica has changed meanwhile"
+        );
+        match group.checked_sub(1).map(ShardId) {
+            Some(shard) => {
+                replicas
+                    .while_closed(shard, refound(parts, GroupId(group), highest))
+                    .await?
+            }
+            None => refound_control(&replicas.control, parts, highest).await?,
+        }
+    }
+    let state = replicas.control.state();
+    let nodes = state.iter().flat_map(|state| state.nodes.keys().copied());
+    Ok(Report {
+        groups: Remains::of_node(parts),
+        heard: nodes
+            .filter(|node| parts.dispatcher.heard().within(*node, HEARD_WITHIN))
+            .collect(),
+    })
+}
