@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use jepsen_like_tests::actors::{Account, Crasher, Subject};
+use jepsen_like_tests::actors::{Account, Crasher, Heavy, Subject};
 use jepsen_like_tests::bank::{self, Release};
 use jepsen_like_tests::power::PowerArgs;
 use jepsen_like_tests::real::{RealArgs, SERVE};
@@ -49,7 +49,9 @@ fn main() -> ExitCode {
         return clinch::cli::main_with(release.registry());
     }
     if std::env::var_os(SERVE).is_some() {
-        let registry = clinch::cli::actors::registry().actor::<Crasher>();
+        let registry = clinch::cli::actors::registry()
+            .actor::<Crasher>()
+            .actor::<Heavy>();
         return clinch::cli::main_with(registry.actor::<Subject>().actor::<Account>());
     }
     let result = match Cli::parse().command {

@@ -98,6 +98,8 @@ pub(super) struct Site {
     pub(super) cluster: LocalCluster,
     pub(super) network: Network,
     pub(super) members: Members,
+    /// The budget of nodes that start from now on. 0 is the default.
+    pub(super) memory_mib: Mutex<u64>,
     program: Program,
     library: Option<PathBuf>,
     last: Mutex<u64>,
@@ -146,6 +148,7 @@ impl Site {
             cluster,
             network: Network::new(wiring),
             members: Members::default(),
+            memory_mib: Mutex::new(0),
             program: program.clone(),
             library,
             last: Mutex::new(0),
@@ -172,6 +175,11 @@ impl Site {
         let place = self.network.add(node, listen.parse()?, gateway.parse()?).await?;
         self.members.lock().insert(node, Member { is_far, place });
         Ok(node)
+    }
+
+    /// Whether all nodes run this program, with its actors and its commands.
+    pub(super) fn has_own_program(&self) -> bool {
+        self.program.has_test_actors
     }
 
     /// All members.
@@ -236,6 +244,8 @@ impl Site {
                 .iter()
                 .map(|library| format!("LD_PRELOAD={}", quoted(library))),
         );
+        let budget = Some(*self.memory_mib.lock()).filter(|mib| *mib > 0);
+        words.extend(budget.map(|mib| format!("CLINCH_MEMORY_MIB={mib}")));
         let program = quoted(&self.program.path);
         words.push(match self.program.has_test_actors {
             true => format!("{SERVE}=1 {program} \"$@\""),

@@ -1,5 +1,7 @@
 //! The operator's commands that change nodes and shards. The first region has three to five nodes.
 
+use std::time::Duration;
+
 use clinch_types::NodeId;
 use serde_json::Value;
 
@@ -113,6 +115,41 @@ pub(super) async fn remove(nemesis: &Nemesis<'_>) -> anyhow::Result<()> {
     };
     nemesis
         .during(Fault::Remove, format!("node {node} dies for good"), dies)
+        .await
+}
+
+/// The second node dies only when the third has all that the first has acknowledged. So nothing may be lost.
+pub(super) async fn lose_quorum(nemesis: &Nemesis<'_>) -> anyhow::Result<()> {
+    let (site, voters) = (nemesis.site, nemesis.shuffled(of_a_shard(nemesis).await?));
+    let (first, second) = (voters[0], voters[1]);
+    let lost = async {
+        site.kill(&[first]).await?;
+        site.members.lock().remove(&first);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        for node in site.nodes() {
+            until(FORWARD, async || site.get(node, "/ready?shards=all").await).await?;
+        }
+        site.kill(&[second]).await?;
+        site.members.lock().remove(&second);
+        let recover = format!("shard recover-quorum --lost {first},{second}");
+        nemesis
+            .disturbed(site.nodes(), 6000, site.command(&recover))
+            .await?;
+        // The command may have been cut off before the removals.
+        for node in [first, second] {
+            site.command(&format!("remove {node} --dead")).await?;
+        }
+        while site.region(false).len() < 3 {
+            site.run(site.add(false).await?, Start::Join)?;
+        }
+        settled(nemesis).await.map(drop)
+    };
+    nemesis
+        .during(
+            Fault::LostQuorum,
+            format!("nodes {first} and {second} die for good"),
+            lost,
+        )
         .await
 }
 

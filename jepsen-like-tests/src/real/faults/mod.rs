@@ -6,6 +6,7 @@
 mod disks;
 mod machines;
 mod members;
+mod memory;
 mod regions;
 
 use std::cell::RefCell;
@@ -76,6 +77,10 @@ pub(super) enum Fault {
     Drain,
     /// A node dies for good, and is removed with `--dead`
     Remove,
+    /// Two replicas of a shard die for good, and `shard recover-quorum` goes on with the third
+    LostQuorum,
+    /// Large and slow actors exceed the memory budget of all nodes
+    LowMemory,
     /// A shard is split
     Split,
     /// Actors move to the other region
@@ -166,6 +171,9 @@ impl<'a> Nemesis<'a> {
             Fault::Join => members::join(self).await?,
             Fault::Drain => members::drain(self).await?,
             Fault::Remove => members::remove(self).await?,
+            Fault::LostQuorum | Fault::LowMemory if !self.site.has_own_program() => {}
+            Fault::LostQuorum => members::lose_quorum(self).await?,
+            Fault::LowMemory => memory::low(self).await?,
             Fault::Split => members::split(self, None).await?,
             Fault::Move => regions::move_actors(self).await?,
             Fault::Copy => regions::copy(self).await.map(drop)?,
