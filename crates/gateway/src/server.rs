@@ -159,7 +159,10 @@ impl Server {
                 accepted = listener.accept() => accepted,
             };
             match accepted {
-                Ok((stream, from)) => self.admit(make_room(stream, &self.limit).await, from.ip()),
+                Ok((stream, from)) => {
+                    let stream = make_room(stream, Use::Anything, &self.limit).await;
+                    self.admit(make_room(stream, Use::Probe, &self.spare).await, from.ip());
+                }
                 Err(error) => {
                     tracing::warn!(%error, "accept failed");
                     tokio::select! {

@@ -23,6 +23,8 @@ use crate::stored_state;
 const KEY: &str = "fence";
 /// The first byte of a stamp.
 const FORMAT: u8 = 1;
+/// The starts that a lost node may have had without the cluster knowing.
+const UNKNOWN_STARTS: u64 = 1000;
 const EARLIER_SENDER: &str = "a later process has the id of the sender";
 
 /// What a message says about its two processes.
@@ -65,9 +67,14 @@ pub struct Fence {
     raised: Mutex<BTreeMap<NodeId, Instant>>,
     /// A node that knows a later process of this one.
     refused_by: watch::Sender<Option<NodeId>>,
+    /// The address of the last node that has called this one removed. It may belong to another cluster.
+    removed_by: watch::Sender<Option<String>>,
 }
 
 impl Fence {
+    /// The end of the refusal that a removed node gets, from all releases.
+    pub const REMOVED: &str = "was removed from the cluster";
+
     pub(crate) fn read(storage: &Storage) -> Self {
         let lowest = storage
             .node_meta_get(KEY)
@@ -124,7 +131,27 @@ impl Fence {
         if matches!(&answer, Err(TransportError::Refused { message, .. }) if message == EARLIER_SENDER) {
             self.refused_by.send_replace(Some(to));
         }
+        if let Err(error) = &answer {
+            self.note_removal(error, || transport.connected().remove(&to));
+        }
         answer
+    }
+
+    /// Notes it if the node at this address has refused a request because this one was removed.
+    pub(crate) fn note_removal(&self, error: &TransportError, address: impl FnOnce() -> Option<String>) {
+        if matches!(error, TransportError::Refused { message, .. } if message.ends_with(Self::REMOVED)) {
+            self.removed_by.send_replace(address());
+        }
+    }
+
+    /// The addresses of the nodes that call this one removed.
+    pub fn removed_by(&self) -> watch::Receiver<Option<String>> {
+        self.removed_by.subscribe()
+    }
+
+    /// Refuses all messages from now on.
+    pub fn close(&self) {
+        self.own.write().0.sender = 0;
     }
 
     /// Refuses a message from an earlier process, or for a later one.
@@ -133,10 +160,10 @@ impl Fence {
             return Ok(());
         };
         let own = self.own.read().0.sender;
-        let text = if stamp.sender < self.lowest(from).0 {
+        let text = if own == 0 || stamp.sender == 0 || self.refused_by.borrow().is_some() {
+            "this node or the sender is starting or stopping"
+        } else if stamp.sender < self.lowest(from).0 {
             EARLIER_SENDER
-        } else if own == 0 {
-            "this node is starting"
         } else if own < stamp.receiver_min {
             self.refused_by.send_replace(Some(from));
             "a later process has the id of this node"
@@ -159,10 +186,8 @@ impl Fence {
         if stamp.sender > self.lowest(from).0
             && record.is_none_or(|record| record.storage_id as u64 == stamp.disk)
         {
-            self.lowest.write().insert(from, stamp.sender);
+            let stored = self.store(storage, from, stamp.sender);
             raised.insert(from, Instant::now());
-            let bytes = codec::encode(&*self.lowest.read()).expect("the number of nodes is limited");
-            let stored = storage.node_meta_put(KEY, &bytes);
             stored.map_err(|error| Refusal::new(RefusalCode::Stopping, error.to_string()))?;
         }
         if raised
@@ -175,6 +200,21 @@ impl Fence {
             ));
         }
         Ok(())
+    }
+
+    /// Keeps out a node that an operator has declared lost. If it starts again, it learns that its data are outdated.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn give_up(&self, storage: &Storage, node: NodeId, known: Incarnation) -> std::io::Result<()> {
+        let _one_at_a_time = self.raised.lock();
+        self.store(storage, node, known.max(self.lowest(node)).0 + UNKNOWN_STARTS)
+    }
+
+    fn store(&self, storage: &Storage, node: NodeId, lowest: u64) -> std::io::Result<()> {
+        self.lowest.write().insert(node, lowest);
+        let bytes = codec::encode(&*self.lowest.read()).expect("the number of nodes is limited");
+        storage.node_meta_put(KEY, &bytes)
     }
 
     /// Waits until another node says that it knows a later process of this one, and returns that node.

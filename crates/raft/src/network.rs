@@ -113,6 +113,10 @@ impl Peer {
     }
 
     async fn stream_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<Vote, String> {
+        // A stream has no stamp, and must not replace the data of a process that is fenced.
+        if !self.network.answered.within(self.target, Duration::MAX) {
+            return Err("the replica has not answered a heartbeat yet".into());
+        }
         let token = self.network.rng.u128();
         let header = SnapshotHeader {
             group: self.network.group.0,

@@ -399,6 +399,7 @@ pub struct CallRequest {
     /// How fresh a read must be.
     pub consistency: Consistency,
     /// The actors that wait for this call, outermost first.
+    /// The default id alone stands for an actor that awaits the call without being blocked by it.
     pub chain: Vec<ActorId>,
     /// CBOR of the connection parameters, for the connection hooks.
     pub params: Option<Vec<u8>>,

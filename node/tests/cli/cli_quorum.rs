@@ -93,6 +93,10 @@ fn recovery_needs_no_control_group_and_empties_a_shard_only_on_request() {
     let kept = reaching(&nodes, 3, 2);
     assert!((1..24).contains(&kept), "{kept}");
     assert_eq!(reaching(&nodes, 3, 2), 24 - kept);
+    // Together they are a majority of the former control group.
+    for mut returned in [1, 2].map(|node| nodes.start(node, "")) {
+        assert_eq!(returned.wait(), Some(4), "{}", returned.stderr());
+    }
 }
 
 /// The files are the same ones, as on a copy of the block device. The original could be running with node 1.
@@ -111,4 +115,34 @@ fn g2_node_with_a_new_address_makes_no_majority_unless_it_is_trusted() {
     running[2] = nodes.start(4, &format!("{settings}\ncluster.trust-new-address = true"));
     nodes.wait_for(4, "/ready", 200, "");
     assert_eq!(reaching(&nodes, 4, 2), 24);
+}
+
+#[test]
+fn recovery_ends_the_wait_of_a_survivor_for_a_lost_node() {
+    let (nodes, mut running, _) = start(3, 3);
+    kill(&mut running, 3);
+    kill(&mut running, 2);
+    let data = |node| nodes.dir.path().join(format!("data-{node}"));
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-a")
+            .args([data(2), data(4)])
+            .status()
+            .unwrap()
+            .success()
+    );
+    running[1] = nodes.start(2, "data-dir = 'data-4'");
+    nodes.wait_for(2, "/ready", 503, "start node 3,");
+    stdout_of(&[
+        "shard",
+        "recover-quorum",
+        "--gateway",
+        &nodes.gateway(1),
+        "--lost",
+        "3",
+    ]);
+    wait_until("node 2 waits no more", || {
+        (!nodes.get(2, "/cluster").1.contains("start node 3")).then_some(())
+    });
+    assert_eq!(reaching(&nodes, 2, 2), 24);
 }

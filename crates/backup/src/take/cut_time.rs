@@ -39,7 +39,9 @@ impl CutTimes<'_> {
         };
         let mut at = of_cluster;
         if let Some(second) = second.filter(|second| !agree(*second, of_cluster)) {
-            if last <= Some(second) && self.is_confirmed(second, found).await {
+            // A local folder has the clock of the command. A later time could make all cuts too old to keep, so it needs more evidence.
+            let is_possible = last <= Some(second) && (second < of_cluster || Some(of_cluster) < last);
+            if is_possible && self.is_confirmed(second, found).await {
                 at = second;
             }
             let [cluster, second, chosen] = [of_cluster, second, at].map(time::show);

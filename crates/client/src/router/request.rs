@@ -36,9 +36,10 @@ impl From<RoutedCall> for Prepared {
             .or_else(|| Some((keyed::request_id(&call.target, key?), 0)));
         let (request, acked_below) = own.unwrap_or_default();
         // An actor that waits for another region would keep its own callers waiting.
+        let blocks_an_actor = call.chain.iter().any(|id| *id != Default::default());
         let patience = match Patience::of(call.is_patient) {
             Patience::Full if matches!(call.op, CallOp::Poll { .. }) => Patience::Full,
-            Patience::Full if call.timeout.is_none() || !call.chain.is_empty() => Patience::InRegion,
+            Patience::Full if call.timeout.is_none() || blocks_an_actor => Patience::InRegion,
             patience => patience,
         };
         Self {

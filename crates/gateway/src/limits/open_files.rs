@@ -17,7 +17,7 @@ pub(crate) const TOO_MANY_FILES: &str =
 const CLOSE_MS: u32 = 20;
 
 /// What a descriptor may be used for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Use {
     Anything,
     /// One short request, which is refused unless it is a probe.
@@ -38,9 +38,9 @@ impl Use {
     }
 }
 
-/// Gives a socket with a reserved descriptor that of an idle connection, if there is one.
-pub(crate) async fn make_room(stream: TcpStream, limit: &ConnectionLimit) -> TcpStream {
-    if Use::of(&stream) == Use::Anything || limit.evict_idlest().is_none() {
+/// Gives a socket whose descriptor is not for this use that of an idle connection, if there is one.
+pub(crate) async fn make_room(stream: TcpStream, wanted: Use, limit: &ConnectionLimit) -> TcpStream {
+    if Use::of(&stream) <= wanted || limit.evict_idlest().is_none() {
         return stream;
     }
     for _ in 0..CLOSE_MS {
@@ -49,7 +49,7 @@ pub(crate) async fn make_room(stream: TcpStream, limit: &ConnectionLimit) -> Tcp
             .as_fd()
             .try_clone_to_owned()
             .and_then(|copy| TcpStream::from_std(copy.into()));
-        if let Some(copy) = copy.ok().filter(|copy| Use::of(copy) == Use::Anything) {
+        if let Some(copy) = copy.ok().filter(|copy| Use::of(copy) <= wanted) {
             return copy;
         }
     }

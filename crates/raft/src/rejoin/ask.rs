@@ -24,7 +24,7 @@ use crate::{RaftDispatcher, kinds, respond};
 use crate::{known_addresses, stored_state};
 
 /// Timeout of one request.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// Shortest and longest pause between requests to a node that did not answer at the start.
 const LATE_MIN: Duration = Duration::from_secs(1);
 const LATE_MAX: Duration = Duration::from_secs(30);
@@ -150,12 +150,21 @@ impl Doubts {
         })
     }
 
-    fn question(&self, cluster: u64) -> anyhow::Result<Bytes> {
+    pub(super) fn question(&self, cluster: u64) -> anyhow::Result<Bytes> {
         let question = Question {
             cluster,
             doubts: self.inner.said.borrow().clone(),
         };
         Ok(codec::encode(&question)?.into())
+    }
+
+    /// Whether a node knows later voters of a group in doubt than in its last report. The earlier ones may be gone for good.
+    pub(super) fn has_later_voters(&self, node: NodeId, testimony: &Testimony) -> bool {
+        let since = |standing: Option<&Standing>| standing?.voters.as_ref()?.since;
+        let kept = self.inner.kept.lock();
+        kept.groups
+            .iter()
+            .any(|(group, hearing)| since(testimony.groups.get(group)) > since(hearing.of(node.0)))
     }
 
     /// Stores the report of a node about the groups in doubt.
@@ -253,7 +262,12 @@ pub(super) async fn ask_at(
 ) -> Option<(NodeId, Testimony)> {
     let question = dispatcher.doubts().question(dispatcher.cluster()).ok()?;
     let answer = transport.call_addr(address, Class::Control, kinds::STANDINGS, question, patience);
-    let (PeerId::Node(node), bytes) = answer.await.ok()? else {
+    let note = |error: &TransportError| {
+        dispatcher
+            .fence()
+            .note_removal(error, || Some(address.to_owned()))
+    };
+    let (PeerId::Node(node), bytes) = answer.await.inspect_err(note).ok()? else {
         return None;
     };
     if node != dispatcher.doubts().inner.node {

@@ -42,6 +42,11 @@ pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
             }
         }
         let missing = doubts.missing(&open);
+        if let Some(silent) = super::moved::too_few_answer(dispatcher, transport, &open).await {
+            doubts.say(open.len(), &silent, &outdated);
+            tokio::time::sleep(ROUND).await;
+            continue;
+        }
         // Each request contains the explanation of this node, so that the other nodes can show it to their clients.
         let others = open.iter().flat_map(|(.., voters)| voters.sets.iter().flatten());
         let told = others.filter(|node| round % TOLD_EVERY == 0 && **node != doubts.inner.node.0);
@@ -55,7 +60,11 @@ pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
             match answer {
                 // Only the first report counts. The node continues to work, so later reports would name ever later
                 // entries.
-                Answer::Given(testimony) if missing.contains(&node.0) => doubts.note(node, &testimony)?,
+                Answer::Given(testimony)
+                    if missing.contains(&node.0) || doubts.has_later_voters(node, &testimony) =>
+                {
+                    doubts.note(node, &testimony)?
+                }
                 Answer::Given(_) => {}
                 Answer::Unknown => drop(outdated.insert(node.0)),
                 Answer::None => drop(outdated.remove(&node.0)),

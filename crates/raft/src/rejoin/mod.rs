@@ -118,6 +118,8 @@ struct Inner {
     /// Whether all replicas are open that the cluster state places on this node. Set only when the control group is not
     /// in doubt, because the cluster state may be old otherwise.
     are_opened: AtomicBool,
+    /// Whether the node has a new address, and has not reached enough voters yet.
+    may_be_clone: AtomicBool,
     /// Changes whenever a replica stops being in doubt.
     opened: watch::Sender<()>,
     /// The explanation for operators. `None` when no replica is in doubt.
@@ -147,6 +149,7 @@ impl Doubts {
                 opened: watch::channel(()).0,
                 said: watch::channel(None).0,
                 others: Mutex::default(),
+                may_be_clone: AtomicBool::new(false),
             }),
         };
         if is_copy {

@@ -2,17 +2,20 @@
 //!
 //! Not here: how the other nodes keep the original out (`fence`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use clinch_storage::GroupId;
 use clinch_transport::{Class, Transport};
 use clinch_types::{NodeId, codec};
 use futures_util::future::join_all;
 
-use super::ask::ask_at;
+use super::ask::{ANSWER_MAX, Testimony, ask_at};
+use super::hearing::{Hearing, Stage, Voters};
 use super::{Doubts, Kept};
-use crate::{RaftDispatcher, kept_addresses, kinds};
+use crate::{RaftDispatcher, Replica, kept_addresses, kinds};
 
 /// The key of the address in the metadata of the node.
 const KEY: &str = "own-address";
@@ -46,8 +49,48 @@ impl Doubts {
                 .write()
                 .retain(|group, _| !kept.groups.contains_key(group));
         }
-        Ok(has_moved || !is_trusted && kept.reason == REASON)
+        let may_be_clone = has_moved || !is_trusted && kept.reason == REASON;
+        self.inner.may_be_clone.store(may_be_clone, Ordering::Relaxed);
+        Ok(may_be_clone)
     }
+}
+
+/// The silent voters of the control group, if this node has moved and could not follow that group without them. It then fences nobody:
+/// the others may need its original for their majority.
+pub(super) async fn too_few_answer(
+    dispatcher: &RaftDispatcher,
+    transport: &Transport,
+    open: &[(u32, Replica, Voters)],
+) -> Option<BTreeSet<u64>> {
+    let (doubts, control) = (dispatcher.doubts(), GroupId::CONTROL.0);
+    let (me, may_be_clone) = (doubts.inner.node.0, &doubts.inner.may_be_clone);
+    let (.., voters) = open
+        .iter()
+        .find(|(group, ..)| *group == control && may_be_clone.load(Ordering::Relaxed))?;
+    let (question, mut hearing) = (doubts.question(dispatcher.cluster()).ok()?, Hearing::default());
+    let mut asked = BTreeSet::new();
+    while let next = &hearing.missing(me, voters) - &asked
+        && !next.is_empty()
+    {
+        let ask = |node: &u64| {
+            transport.call(
+                NodeId(*node),
+                Class::Control,
+                kinds::STANDINGS,
+                question.clone(),
+                ANSWER_MAX,
+            )
+        };
+        for (node, answer) in next.iter().zip(join_all(next.iter().map(ask)).await) {
+            if let Ok(Ok(Testimony { mut groups, .. })) = answer.map(|bytes| codec::decode(&bytes)) {
+                hearing.note(*node, groups.remove(&control).unwrap_or_default());
+            }
+        }
+        asked.extend(next);
+    }
+    let waits = hearing.stage(me, voters) == Stage::Silent;
+    may_be_clone.store(waits, Ordering::Relaxed);
+    waits.then(|| hearing.missing(me, voters))
 }
 
 /// Asks the nodes that answer for the addresses of the others, while replicas are in doubt. If several nodes have moved, no leader can

@@ -208,7 +208,13 @@ impl StaleRead {
             what: actor_type.actions()[self.found.action].name,
             began,
             request: self.request.request,
-            chain: self.request.chain.clone(),
+            chain: self
+                .request
+                .chain
+                .iter()
+                .copied()
+                .filter(|id| *id != Default::default())
+                .collect(),
             origin: Origin::Call,
             kind: ActionKind::Shared,
             deadline: Some(began + actor_type.options().action_timeout),

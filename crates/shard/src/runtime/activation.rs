@@ -447,7 +447,11 @@ impl PendingCall {
             request: request.request,
             long_dedup: request.long_dedup,
             send: id_of_send(request),
-            chain: std::mem::take(&mut request.chain),
+            chain: request
+                .chain
+                .drain(..)
+                .filter(|id| *id != Default::default())
+                .collect(),
             deadline,
             arrived,
             trace: (request.trace != [0; 25]).then(|| Box::new(request.trace)),

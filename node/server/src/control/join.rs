@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{Barred, Control, ControlError};
 use crate::telemetry::start_stage::note_stage;
-use clinch_raft::kinds;
+use clinch_raft::{Fence, kinds};
 
 /// The request of a node to join the cluster, or to return after a restart.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -191,6 +191,35 @@ pub(crate) async fn end_if_removed(
             return;
         }
     }
+}
+
+/// Ends this node if the node at this address is of its cluster, and has removed it. Nodes that were removed together may still be a
+/// majority of what they take for the cluster, and would never learn of it otherwise.
+pub(crate) async fn confirm_removal(
+    (control, fence): (&Control, &Fence),
+    address: &str,
+    request: &JoinRequest,
+    refused: &watch::Sender<Option<String>>,
+) -> anyhow::Result<()> {
+    let body = codec::encode(request)?.into();
+    let (_, answer) = control
+        .inner
+        .transport
+        .call_addr(address, Class::Control, kinds::JOIN, body, ATTEMPT)
+        .await?;
+    if let Err(ControlError::Rejected(reason)) = decode_reply(&answer)?
+        && Barred::by_rejection(request.record.id, &reason) == Barred::Removed
+    {
+        fence.close();
+        control.bar(Barred::Removed);
+        let text = format!(
+            "node {} {}, so {address} does not admit this node: {reason}",
+            request.record.id,
+            Fence::REMOVED
+        );
+        refused.send_modify(|known| *known = known.take().or(Some(text)));
+    }
+    Ok(())
 }
 
 /// Which refusals end a search for a seed that admits the node.

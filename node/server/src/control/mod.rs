@@ -38,7 +38,9 @@ use tokio::time::Instant;
 
 pub use barred::Barred;
 pub(crate) use barred::later_incarnation;
-pub(crate) use join::{EndsBy, JoinReply, JoinRequest, OTHERS_MAX, end_if_removed, join_by_seeds};
+pub(crate) use join::{
+    EndsBy, JoinReply, JoinRequest, OTHERS_MAX, confirm_removal, end_if_removed, join_by_seeds,
+};
 pub(crate) use layout::mark_layout;
 pub(crate) use removed::Removed;
 pub(crate) use rivals::{Rivals, ensure_unclaimed};

@@ -4,6 +4,7 @@
 //! program. A simulation measures nothing.
 //! Not here: which actors sleep (`clinch_shard::memory`), the calls that wait (`driver::waking`).
 
+mod awaited;
 mod budget;
 mod system;
 
@@ -17,6 +18,7 @@ use clinch_shard::memory::{Memory, Pressure};
 use clinch_storage::Driver;
 use tokio::time::Instant;
 
+pub(crate) use self::awaited::ActorCaller;
 pub(crate) use self::budget::Budget;
 use self::system::Resident;
 use crate::Tuning;

@@ -27,8 +27,8 @@ use crate::config::addresses;
 use crate::config::tuning::Tuning;
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::control::{
-    Barred, Control, EndsBy, JoinReply, JoinRequest, OTHERS_MAX, Rivals, ensure_unclaimed, follow_span,
-    join_by_seeds, later_incarnation, mark_layout, span_of,
+    Barred, Control, EndsBy, JoinReply, JoinRequest, OTHERS_MAX, Rivals, confirm_removal, ensure_unclaimed,
+    follow_span, join_by_seeds, later_incarnation, mark_layout, span_of,
 };
 use crate::health::Health;
 
@@ -143,7 +143,8 @@ pub(crate) async fn join_cluster(
     let (is_new, refused) = (identity.cluster.is_none(), refused.clone());
     // In the background, because the other nodes may be starting as well.
     work.spawn_until_stop(async move {
-        let Err(error) = presence.report(is_new).await;
+        let Err(error) =
+            futures_util::future::try_join(presence.watch_removal(&refused), presence.report(is_new)).await;
         presence.control.bar(Barred::of(&error));
         refused.send_replace(Some(format!("{error:#}")));
     });
@@ -371,6 +372,25 @@ impl Presence {
         loop {
             self.silence().await;
             self.announce(EndsBy::OwnCluster).await?;
+        }
+    }
+
+    /// Asks each node that calls this one removed whether that is true. Never returns.
+    async fn watch_removal(&self, refused: &watch::Sender<Option<String>>) -> anyhow::Result<Infallible> {
+        let (fence, mut removed_by) = (self.raft.fence(), self.raft.fence().removed_by());
+        let request = JoinRequest {
+            cluster: Some(self.cluster),
+            record: self.record.clone(),
+        };
+        loop {
+            let address = removed_by.borrow_and_update().clone();
+            if let Some(address) = address
+                && let Err(error) = confirm_removal((&self.control, fence), &address, &request, refused).await
+            {
+                crate::debug!(address, %error, "a node has not confirmed the removal of this one");
+                tokio::time::sleep(LOOK).await;
+            }
+            removed_by.changed().await?;
         }
     }
 

@@ -54,7 +54,7 @@ use crate::control::{Control, end_if_fenced, end_if_removed, end_if_twin_is_admi
 use crate::driver::CopyTimes;
 use crate::driver::{Owners, Suspensions};
 use crate::health::{AgreedClock, Health, Start};
-use crate::memory::NodeMemory;
+use crate::memory::{ActorCaller, NodeMemory};
 use crate::platform::Platform;
 use crate::replicas::LocalReplicas;
 use crate::replicas::backup::Backups;
@@ -311,7 +311,7 @@ impl Node {
         let (runners, registry) = Runners::start_with(for_runners, &registry, seed);
         dispatcher.put_runners(&runners);
         let cluster = Cluster::new(router.clone(), "default");
-        let caller: Arc<dyn Caller> = Arc::new(cluster.clone());
+        let caller: Arc<dyn Caller> = Arc::new(ActorCaller(cluster.clone()));
         let (events, owners) = (Arc::new(EventHub::default()), Owners::default());
         let (groups, threads) = (Arc::new(Mutex::new(BTreeMap::new())), Watchdog::default());
         let shards = LocalReplicas {

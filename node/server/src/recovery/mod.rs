@@ -44,13 +44,13 @@ fn unavailable(reason: String) -> ActorError {
 
 /// Says what a recovery would do.
 pub(crate) async fn look(node: &NodeBackend, _: &RouteRequest) -> Result<Recovery, ActorError> {
-    Ok(shown(&find(node).await?))
+    Ok(shown(&find(node).await?.0))
 }
 
 /// Recovers the groups. It can be repeated after a failure.
 pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Result<Recovery, ActorError> {
     let consent: Consent = request.json()?;
-    let groups = find(node).await?;
+    let (groups, answering) = find(node).await?;
     let recovery = shown(&groups);
     if recovery.lost != consent.lost {
         let lost = Vec::from_iter(recovery.lost.iter().map(|node| node.0));
@@ -62,6 +62,8 @@ pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Resul
         return Err(invalid(refusal));
     }
     request.audit(serde_json::json!(recovery).to_string());
+    let give_up = Request::GiveUp(consent.lost);
+    try_join_all(answering.iter().map(|id| ask(node, *id, &give_up, LOOK_MAX))).await?;
     for (planned, stuck) in groups {
         if let Some(shard) = planned.shard {
             place(node, shard, planned.node).await?;
@@ -87,8 +89,8 @@ fn shown(groups: &[(RecoveredGroup, Stuck)]) -> Recovery {
     }
 }
 
-/// The groups without a majority, the control group first. It leaves out the shards of regions in which no node answers.
-async fn find(node: &NodeBackend) -> Result<Vec<(RecoveredGroup, Stuck)>, ActorError> {
+/// The groups without a majority, the control group first, and the nodes that answer. It leaves out regions in which none does.
+async fn find(node: &NodeBackend) -> Result<(Vec<(RecoveredGroup, Stuck)>, Vec<NodeId>), ActorError> {
     let state = node
         .control
         .state()
@@ -135,7 +137,7 @@ async fn find(node: &NodeBackend) -> Result<Vec<(RecoveredGroup, Stuck)>, ActorE
         };
         Some((planned, stuck))
     });
-    Ok(planned.collect())
+    Ok((planned.collect(), reports.keys().copied().collect()))
 }
 
 /// The reports of all nodes that answer.

@@ -20,6 +20,8 @@ const HEARD_WITHIN: Duration = Duration::from_secs(1);
 #[derive(Debug, Encode, Decode)]
 pub(super) enum Request {
     Look,
+    /// No process that these nodes have had so far counts any more.
+    GiveUp(BTreeSet<NodeId>),
     /// `whole` is what the node has reported of this group, and `highest` what all nodes have.
     Refound {
         group: u32,
@@ -68,6 +70,14 @@ async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Report>
         }
     }
     let state = replicas.control.state();
+    if let Request::GiveUp(lost) = codec::decode(body)? {
+        for record in lost.iter().filter_map(|node| state.as_ref()?.nodes.get(node)) {
+            parts
+                .dispatcher
+                .fence()
+                .give_up(&parts.storage, record.id, record.incarnation)?;
+        }
+    }
     let nodes = state.iter().flat_map(|state| state.nodes.keys().copied());
     Ok(Report {
         groups: Remains::of_node(parts),

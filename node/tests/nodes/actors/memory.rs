@@ -24,6 +24,11 @@ impl Relay {
     async fn pass(&mut self, c: &Ctx<Self>, key: String) -> Result<i64> {
         c.get::<Counter>(key).increment(1).await
     }
+
+    #[action]
+    async fn pass_without_self(c: Ctx<Self>, key: String) -> Result<i64> {
+        c.get::<Counter>(key).increment(1).await
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -55,6 +60,13 @@ async fn without_memory_wakes_wait_and_are_then_refused() {
         client
             .get::<Relay>(n.to_string())
             .pass(format!("far-{n}"))
+            .into_future()
+    });
+    assert_eq!(try_join_all(relayed).await.unwrap(), [1; 8]);
+    let relayed = (8..16).map(|n| {
+        client
+            .get::<Relay>(n.to_string())
+            .pass_without_self(format!("far-{n}"))
             .into_future()
     });
     assert_eq!(try_join_all(relayed).await.unwrap(), [1; 8]);

@@ -341,14 +341,23 @@ impl NodeBackend {
 
     /// Why no further node of this region should be stopped now.
     fn degraded(&self, state: &ClusterState) -> Option<String> {
-        self.voters_nearby(state)
+        let near = self
+            .voters_nearby(state)
             .find_map(|node| match self.leaving.has(node) {
                 true => Some(format!("node {} is stopping or has stopped", node.id)),
                 false => self
                     .health
                     .check_confirms(node.id, &self.control, &self.raft)
                     .err(),
-            })
+            });
+        let mut voters = self
+            .control
+            .voters()
+            .into_iter()
+            .flatten()
+            .filter_map(|id| state.nodes.get(&id));
+        let far = voters.find(|node| self.transport.is_far(node.id) && !self.lives(node));
+        near.or(far.map(|node| format!("node {} of another region has a vote, and is down", node.id)))
     }
 
     /// The reason why this node cannot serve every shard, as the error.
