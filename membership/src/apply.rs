@@ -11,7 +11,7 @@ use clinch_types::{Incarnation, NodeId, ShardId, WallMs};
 
 use crate::command::{Command, Desired, Rejected, Setting};
 use crate::disk;
-use crate::layout::{LAYOUT_6_NOTE, LAYOUT_7_NOTE};
+use crate::layout::LAYOUT_NOTES;
 use crate::limits;
 use crate::node::{NodeRecord, NodeState};
 use crate::placement;
@@ -44,8 +44,7 @@ impl ClusterState {
             Command::CreateNamespace { name, created } => next.create_namespace(name, created)?,
             Command::PutToken { id, token } => next.put_token(id, token)?,
             // There is no token with this id.
-            Command::RemoveToken { id }
-                if [SPLIT_NOTE, LAYOUT_6_NOTE, LAYOUT_7_NOTE].contains(&id.as_str()) => {}
+            Command::RemoveToken { id } if id == SPLIT_NOTE || LAYOUT_NOTES.contains(&id.as_str()) => {}
             Command::RemoveToken { id } => drop(next.tokens.remove(&id)),
             Command::SetSetting { setting } => next.set_setting(setting)?,
             Command::MakeInspectorSecret { secret, created } => {

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bincode::{Decode, Encode};
 use clinch_types::{RegionId, ShardId, WallMs, codec};
 
-use crate::layout::LAYOUT_7_NOTE;
+use crate::layout::LAYOUT_NOTES;
 use crate::state::{RUNNERS_NOTE, ShardPlacement};
 use crate::{ClusterState, Command, Rejected, TokenKind, TokenRecord};
 
@@ -131,7 +131,7 @@ impl ClusterState {
         saved.remove_scoped_secret();
         saved
             .tokens
-            .retain(|id, _| id == RUNNERS_NOTE || id == LAYOUT_7_NOTE);
+            .retain(|id, _| id == RUNNERS_NOTE || LAYOUT_NOTES[1..].contains(&id.as_str()));
         (saved.cluster, saved.version, saved.restore) = (self.origin(), 0, None);
         saved
     }

@@ -26,6 +26,8 @@ const ALL: u8 = 5;
 const SAVED_WITH_LAYOUT_7: u8 = 6;
 /// The format of a state with notes. They follow the fields of [`ALL`].
 const NOTES: u8 = 7;
+/// The format of the state in a backup with layout 8. It has the fields of [`NOTES`].
+const SAVED_WITH_LAYOUT_8: u8 = 8;
 
 /// The fields of format 1, in their order.
 type Fields = (
@@ -65,8 +67,13 @@ impl ClusterState {
             let mut bytes = vec![if is_saved { SAVED_WITH_LAYOUT_7 } else { ALL }];
             let all = (fields, &self.regions, &self.copies, &self.access, &self.restore);
             codec::encode_into(&all, &mut bytes)?;
-            if !self.notes.is_empty() {
-                bytes[0] = NOTES;
+            let is_saved_with_8 = is_saved && self.has_layout_8();
+            if is_saved_with_8 || !self.notes.is_empty() {
+                bytes[0] = if is_saved_with_8 {
+                    SAVED_WITH_LAYOUT_8
+                } else {
+                    NOTES
+                };
                 codec::encode_into(&self.notes, &mut bytes)?;
             }
             return Ok(bytes);
@@ -97,7 +104,7 @@ impl ClusterState {
                 (fields, regions, copies, access, restore) = codec::decode_body(body)?;
                 (fields, regions, copies)
             }
-            Some((&NOTES, body)) => {
+            Some((&(NOTES | SAVED_WITH_LAYOUT_8), body)) => {
                 let (fields, regions, copies);
                 (fields, regions, copies, access, restore, notes) = codec::decode_body(body)?;
                 (fields, regions, copies)

@@ -44,7 +44,7 @@ pub use copies::Copies;
 pub use detector::{Detector, DetectorConfig};
 pub use given_up::Losses;
 pub use imports::{BeginImport, Import};
-pub use layout::{KNOWS_LAYOUT_6, KNOWS_LAYOUT_7, LAYOUT_NEWEST};
+pub use layout::{KNOWS_LAYOUTS, LAYOUT_NEWEST};
 pub use node::{NodeRecord, NodeState};
 pub use placement::{Placement, PlacementInput, PlacementNode, place};
 pub use regions::{RegionRecord, RegionView, Regions};

@@ -12,7 +12,7 @@ const DAY: u64 = 24 * 3600 * 1000;
 
 fn cluster() -> ClusterState {
     let state = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
-    let state = state.apply(Command::set_layout_6(WallMs(2))).unwrap();
+    let state = state.apply(Command::set_layout(6, WallMs(2))).unwrap();
     state.apply(create("shop")).unwrap()
 }
 
@@ -211,7 +211,7 @@ fn namespace_limit_needs_layout_7_keeps_its_bytes_and_ends_with_its_namespace() 
     let (name, created) = ("shop".to_owned(), WallMs(3));
     let old = after(empty, [Command::CreateNamespace { name, created }]);
     assert_eq!(old.apply(limit("shop")), Err(Rejected::NeedsLayout7));
-    let state = after(old, [Command::set_layout_7(WallMs(2)), limit("shop")]);
+    let state = after(old, [Command::set_layout(7, WallMs(2)), limit("shop")]);
     assert!(state.apply(limit("other")).is_err());
     let bytes = state.encode().unwrap();
     assert!(bytes[0] == 7 && bytes.ends_with(b"\x01\x0alimit/shop\x08\0\0\0\0\0\0\x01\x02"));
@@ -234,7 +234,7 @@ fn scoped_secret_needs_layout_7_is_made_once_keeps_its_bytes_and_is_in_no_backup
     )
     .unwrap();
     assert_eq!(old.apply(make(1)), Err(Rejected::NeedsLayout7));
-    let state = after(old, [Command::set_layout_7(WallMs(2)), make(1), make(2)]);
+    let state = after(old, [Command::set_layout(7, WallMs(2)), make(1), make(2)]);
     let bytes = state.encode().unwrap();
     assert!(bytes[0] == 7 && bytes.ends_with(&[&b"\x01\x0dscoped-secret\x20"[..], &[1; 32]].concat()));
     assert_eq!(
@@ -273,7 +273,7 @@ fn import_of_a_namespace_keeps_its_bytes_and_is_not_changed_by_late_commands() {
     }));
     let open = |version| Command::Access(AccessCommand::EndImport("shop".into(), Version(version)));
     assert_eq!(old.apply(close.clone()), Err(Rejected::NeedsLayout7));
-    let closed = after(old, [Command::set_layout_7(WallMs(2)), close.clone(), open(8)]);
+    let closed = after(old, [Command::set_layout(7, WallMs(2)), close.clone(), open(8)]);
     let bytes = closed.encode().unwrap();
     assert!(bytes.ends_with(&[&b"\x01\x0bimport/shop\x18\x07"[..], &[0; 15], &[9], &[0; 7]].concat()));
     assert_eq!(

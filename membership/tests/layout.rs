@@ -1,8 +1,6 @@
 //! A cluster has a layout only while all of its nodes can read it.
 
-use clinch_membership::{
-    ClusterState, Command, KNOWS_LAYOUT_6, KNOWS_LAYOUT_7, NodeRecord, NodeState, Rejected, Settings,
-};
+use clinch_membership::{ClusterState, Command, KNOWS_LAYOUTS, NodeRecord, NodeState, Rejected, Settings};
 use clinch_types::{ClusterId, Incarnation, NodeId, RegionId, WallMs};
 
 fn join(id: u64, incarnation: u64, is_new_release: bool) -> Command {
@@ -18,7 +16,7 @@ fn join(id: u64, incarnation: u64, is_new_release: bool) -> Command {
         capacity: 1,
         state: NodeState::Up,
         actor_types: is_new_release
-            .then(|| KNOWS_LAYOUT_6.to_owned())
+            .then(|| KNOWS_LAYOUTS[0].to_owned())
             .into_iter()
             .collect(),
     };
@@ -33,7 +31,7 @@ fn layout_6_waits_for_the_last_node_and_then_keeps_earlier_releases_out() {
             layout: 6,
         })
     };
-    let raise = || Command::set_layout_6(WallMs(2));
+    let raise = || Command::set_layout(6, WallMs(2));
     let state = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
     let state = state
         .apply(join(1, 1, true))
@@ -50,21 +48,28 @@ fn layout_6_waits_for_the_last_node_and_then_keeps_earlier_releases_out() {
 }
 
 #[test]
-fn layout_7_includes_6_and_keeps_the_third_release_from_the_cluster_and_its_backups() {
+fn layout_includes_6_and_keeps_earlier_releases_from_the_cluster_and_its_backups() {
+    keeps_earlier_releases_away(7, 6);
+    keeps_earlier_releases_away(8, 8);
+}
+
+fn keeps_earlier_releases_away(layout: u8, format: u8) {
     let earlier = |id| {
         Err(Rejected::EarlierRelease {
             node: NodeId(id),
-            layout: 7,
+            layout,
         })
     };
-    let raise = || Command::set_layout_7(WallMs(2));
+    let raise = || Command::set_layout(layout, WallMs(2));
     let state = ClusterState::new(ClusterId(1), "t", RegionId(0), Settings::default(), WallMs(1)).unwrap();
     let state = state.apply(join(1, 1, true)).unwrap();
     assert_eq!(state.apply(raise()), earlier(1));
 
     let mut record = state.nodes[&NodeId(1)].clone();
     record.incarnation = Incarnation(2);
-    record.actor_types.push(KNOWS_LAYOUT_7.to_owned());
+    record
+        .actor_types
+        .push(KNOWS_LAYOUTS[usize::from(layout - 6)].to_owned());
     let state = state
         .apply(Command::Join { record })
         .unwrap()
@@ -72,10 +77,10 @@ fn layout_7_includes_6_and_keeps_the_third_release_from_the_cluster_and_its_back
         .unwrap();
     assert!(state.has_layout_6());
     assert_eq!(state.apply(join(2, 1, true)), earlier(2));
-    let id = "layout-7".to_owned();
-    assert_eq!(state.apply(Command::RemoveToken { id }).unwrap().layout(), 7);
+    let id = format!("layout-{layout}");
+    assert_eq!(state.apply(Command::RemoveToken { id }).unwrap().layout(), layout);
 
     let saved = state.for_backup(&Default::default()).encode().unwrap();
-    assert_eq!(saved[0], 6, "the third release reads the formats up to 5");
-    assert_eq!(ClusterState::decode(&saved).unwrap().layout(), 7);
+    assert_eq!(saved[0], format, "no earlier release reads this format");
+    assert_eq!(ClusterState::decode(&saved).unwrap().layout(), layout);
 }

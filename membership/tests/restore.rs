@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clinch_membership::{
-    AccessCommand, AccessKind, AccessToken, ClusterState, Command, KNOWS_LAYOUT_6, NodeRecord, NodeState,
+    AccessCommand, AccessKind, AccessToken, ClusterState, Command, KNOWS_LAYOUTS, NodeRecord, NodeState,
     Rejected, RestoreCommand, Settings,
 };
 use clinch_types::{ClusterId, Incarnation, NodeId, RegionId, ShardId, WallMs, codec};
@@ -37,10 +37,10 @@ fn cluster(id: u128, regions: &[u16]) -> ClusterState {
             code_version: 0,
             capacity: 1,
             state: NodeState::Up,
-            actor_types: vec![KNOWS_LAYOUT_6.to_owned()],
+            actor_types: vec![KNOWS_LAYOUTS[0].to_owned()],
         },
     });
-    after(state, joins.chain([Command::set_layout_6(WallMs(2))]))
+    after(state, joins.chain([Command::set_layout(6, WallMs(2))]))
 }
 
 /// Two regions, a namespace that is pinned to the second one, a token, a finished split and one under way.

@@ -20,6 +20,8 @@ pub(crate) const FILE: &str = "layout";
 const SIX: &str = "6";
 /// The layout with further kinds of records, such as the answers to calls with idempotency keys. It has the words of [`SIX`].
 const SEVEN: &str = "7";
+/// The layout in which pending work has its cause. It has the words of [`SIX`].
+const EIGHT: &str = "8";
 
 /// Held while the file is changed: the storage changes the number, and the state store adds words.
 static CHANGING: Mutex<()> = Mutex::new(());
@@ -52,14 +54,14 @@ pub(crate) fn is_known(text: &str) -> bool {
     let mut words = text.split_whitespace();
     let is_format = |word: &str| StoreFormat::ALL.iter().any(|format| format.word() == word);
     match words.next() {
-        Some(SIX | SEVEN) => words.all(|word| is_format(word) || Layout::named(word).is_some()),
+        Some(SIX | SEVEN | EIGHT) => words.all(|word| is_format(word) || Layout::named(word).is_some()),
         number => number.and_then(Layout::numbered).is_some() && words.all(is_format),
     }
 }
 
-/// Whether a directory has layout 7.
+/// Whether a directory has layout 7, or a later one.
 pub(crate) fn is_7(disk: &dyn Disk) -> io::Result<bool> {
-    Ok(words(disk)?[0] == SEVEN)
+    Ok(matches!(&*words(disk)?[0], SEVEN | EIGHT))
 }
 
 /// Adds the word of a format to the file. Durable on return.
@@ -115,7 +117,7 @@ impl Layout {
     const ALL: [Self; 4] = [Self::Ordinary, Self::Split, Self::Regions, Self::Copies];
 
     /// The numbers of all layouts, for people.
-    pub(crate) const KNOWN: &str = "2, 3, 4, 5, 6 and 7, also with `redb`, `large-values` or `runners`";
+    pub(crate) const KNOWN: &str = "2, 3, 4, 5, 6, 7 and 8, also with `redb`, `large-values` or `runners`";
 
     /// The number in the file.
     pub(crate) fn number(self) -> &'static str {
@@ -127,7 +129,7 @@ impl Layout {
         }
     }
 
-    /// The word in a file that has the number [`SIX`] or [`SEVEN`].
+    /// The word in a file that has the number [`SIX`] or a higher one.
     fn word(self) -> Option<&'static str> {
         match self {
             Self::Ordinary => None,
@@ -159,7 +161,7 @@ impl Layout {
 
     /// Puts this layout into the words of the file.
     fn put(self, words: &mut Vec<String>) {
-        if !matches!(words[0].as_str(), SIX | SEVEN) {
+        if !matches!(words[0].as_str(), SIX | SEVEN | EIGHT) {
             return self.number().clone_into(&mut words[0]);
         }
         words.retain(|word| Self::named(word).is_none());
@@ -217,30 +219,18 @@ impl Storage {
         add_format(&*self.core.disk, StoreFormat::Runners)
     }
 
-    /// Keeps releases away that do not know patches of states and pages of SQL databases. Durable on return. Blocks.
+    /// Keeps releases away that do not know the records of this layout, which is 6 or a later one. Durable on return. Blocks.
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn mark_layout_6(&self) -> io::Result<()> {
-        self.raise_number(SIX)
-    }
-
-    /// Keeps releases away that do not know the records of layout 7. Durable on return. Blocks.
-    ///
-    /// # Errors
-    /// When the disk fails.
-    pub fn mark_layout_7(&self) -> io::Result<()> {
-        self.raise_number(SEVEN)?;
-        self.core.has_layout_7.store(true, Ordering::Release);
-        Ok(())
-    }
-
-    fn raise_number(&self, number: &str) -> io::Result<()> {
+    pub fn mark_layout(&self, number: u8) -> io::Result<()> {
         change(&*self.core.disk, |words| {
             let layout = Layout::of(words);
-            words[0] = number.max(&words[0]).to_owned();
+            words[0] = number.max(words[0].parse().unwrap_or(0)).to_string();
             layout.put(words);
-        })
+        })?;
+        self.core.has_layout_7.fetch_or(number >= 7, Ordering::Release);
+        Ok(())
     }
 
     /// Whether the cluster may have copies of namespaces, because this node was asked whether it knows them.

@@ -80,6 +80,8 @@ pub const OVERVIEW: u8 = 74;
 pub const RELEASE: u8 = 75;
 /// The same as [`CAN_LAYOUT_6`], for layout 7. Releases before 0.1.1 refuse this kind.
 pub const CAN_LAYOUT_7: u8 = 77;
+/// The same for layout 8. Releases before 0.1.2 refuse this kind.
+pub const CAN_LAYOUT_8: u8 = 88;
 /// Ask for the clock, the disk and the links of the node. Releases before 0.1.1 refuse this kind.
 pub const HEALTH: u8 = 78;
 /// Ask the node to verify its replica of a group. Releases before 0.1.1 refuse this kind.

@@ -63,6 +63,8 @@ pub struct Context {
     pub has_layout_6: Box<dyn Fn() -> bool + Send + Sync>,
     /// Returns whether the cluster has layout 7, so that its records may be written. A new owner may learn it later than the one before.
     pub has_layout_7: Box<dyn Fn() -> bool + Send + Sync>,
+    /// The same for layout 8.
+    pub has_layout_8: Box<dyn Fn() -> bool + Send + Sync>,
     /// Returns since when the cluster runs what is due: 0 unless it was restored. `None` while it is quiet after a restore.
     pub resumed: Box<dyn Fn() -> Option<WallMs> + Send + Sync>,
     /// Decides whether the shard may store more.

@@ -218,9 +218,9 @@ fn a_cluster_of_an_earlier_release_gets_a_layout_only_by_the_command() {
         1,
     );
     assert!(refusal.contains("clinch set layout 7"), "{refusal}");
-    for number in ["7", "6"] {
+    for (number, reached) in [("7", 7), ("6", 7), ("8", 8), ("7", 8)] {
         stdout_of(&["set", "layout", number, "--gateway", &gateway]);
-        assert_eq!(layout(), "7 splits");
+        assert_eq!(layout(), format!("{reached} splits"));
     }
     (8..10).for_each(say);
     let history = call(&gateway, &["chatRoom", "long", "history"]);

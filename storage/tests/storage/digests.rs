@@ -68,7 +68,7 @@ impl Subject {
         );
         let storage = open(Driver::Task, disk.mount(), store.clone()).unwrap();
         if has_layout_7 {
-            storage.mark_layout_7().unwrap();
+            storage.mark_layout(7).unwrap();
         }
         let subject = Self { disk, store, storage };
         for group in [A, B] {
@@ -151,7 +151,7 @@ async fn digest_is_stored_from_layout_7_on_and_keeps_its_bytes() {
     let mut subject = Subject::new(false).await;
     let applied = || subject.store.get(b"\0\0\0\x01\0").unwrap().unwrap();
     let before = applied();
-    subject.storage.mark_layout_7().unwrap();
+    subject.storage.mark_layout(7).unwrap();
     subject.storage.checkpoint_blocking().unwrap();
     assert_eq!(
         applied().strip_prefix(&before[..]).unwrap(),

@@ -58,7 +58,7 @@ async fn layout_6_keeps_the_mark_for_splits_and_implies_no_regions() {
     let storage = open();
     storage.mark_split().unwrap();
     storage.mark_runners().unwrap();
-    storage.mark_layout_6().unwrap();
+    storage.mark_layout(6).unwrap();
     let closed = storage.closed();
     drop(storage);
     closed.await;
@@ -68,12 +68,12 @@ async fn layout_6_keeps_the_mark_for_splits_and_implies_no_regions() {
         ("6 splits runners", false)
     );
     again.mark_copies().unwrap();
-    again.mark_layout_6().unwrap();
+    again.mark_layout(6).unwrap();
     assert_eq!(
         (layout().as_str(), again.may_have_regions()),
         ("6 copies runners", true)
     );
-    again.mark_layout_7().unwrap();
-    again.mark_layout_6().unwrap();
+    again.mark_layout(7).unwrap();
+    again.mark_layout(6).unwrap();
     assert_eq!(layout(), "7 copies runners", "the number never falls");
 }

@@ -63,6 +63,7 @@ struct Inner {
     homes: Mutex<Arc<Homes>>,
     has_layout_6: AtomicBool,
     has_layout_7: AtomicBool,
+    has_layout_8: AtomicBool,
     is_full: AtomicBool,
     pressure: Mutex<Pressure>,
     /// As [`Context::resumed`].
@@ -183,6 +184,7 @@ impl Engine {
             homes: Mutex::default(),
             has_layout_6: AtomicBool::new(true),
             has_layout_7: AtomicBool::new(true),
+            has_layout_8: AtomicBool::new(true),
             is_full: AtomicBool::new(false),
             pressure: Mutex::new(Pressure::Low),
             resumed: Mutex::new(Some(WallMs(0))),
@@ -257,6 +259,10 @@ impl Engine {
                 Box::new(move || *engine.0.resumed.lock())
             },
             has_layout_6: Box::new(move || layout.0.has_layout_6.load(Ordering::Relaxed)),
+            has_layout_8: {
+                let engine = self.clone();
+                Box::new(move || engine.0.has_layout_8.load(Ordering::Relaxed))
+            },
             has_layout_7: {
                 let engine = self.clone();
                 Box::new(move || engine.0.has_layout_7.load(Ordering::Relaxed))
@@ -329,6 +335,12 @@ impl Engine {
     /// Says whether the cluster has layout 7. It has, unless this is called.
     pub fn set_layout_7(&self, has: bool) {
         self.0.has_layout_7.store(has, Ordering::Relaxed);
+        self.set_layout_8(has);
+    }
+
+    /// The same for layout 8.
+    pub fn set_layout_8(&self, has: bool) {
+        self.0.has_layout_8.store(has, Ordering::Relaxed);
     }
 
     /// Says whether the cluster has layout 6. It has, unless this is called.

@@ -13,7 +13,7 @@ use clinch_types::WallMs;
 use super::{CHANGE_MAX, Control, ControlError};
 
 impl Control {
-    /// Gives the cluster layout 6 or 7, unless it has that or a later one. Returns when the cluster has recorded it.
+    /// Gives the cluster a layout from 6 on, unless it has that or a later one. Returns when the cluster has recorded it.
     pub(crate) async fn set_layout(&self, layout: u8, now: WallMs) -> Result<(), ControlError> {
         let what = format!("the cluster cannot get layout {layout}");
         let state = self.state();
@@ -22,9 +22,11 @@ impl Control {
         if state.layout() >= layout {
             return Ok(());
         }
-        let (command, can) = match layout {
-            6 => (Command::set_layout_6(now), kinds::CAN_LAYOUT_6),
-            _ => (Command::set_layout_7(now), kinds::CAN_LAYOUT_7),
+        let command = Command::set_layout(layout, now);
+        let can = match layout {
+            6 => kinds::CAN_LAYOUT_6,
+            7 => kinds::CAN_LAYOUT_7,
+            _ => kinds::CAN_LAYOUT_8,
         };
         let checked = state.apply(command.clone());
         let raised = checked.map_err(|why| ControlError::Rejected(format!("{what}: {why}")))?;
@@ -41,10 +43,8 @@ impl Control {
 /// Marks a data directory for what a cluster state has, before the node uses that state. A node that has lost its disk, or has an older
 /// one from a backup, is not asked again. Without the mark, it would create actors of pinned namespaces in the first region.
 pub(crate) fn mark_layout(storage: &Storage, state: &ClusterState) -> io::Result<()> {
-    if state.has_layout_7() {
-        storage.mark_layout_7()?;
-    } else if state.has_layout_6() {
-        storage.mark_layout_6()?;
+    if state.has_layout_6() {
+        storage.mark_layout(state.layout())?;
     }
     if state.has_runners() {
         storage.mark_runners()?;

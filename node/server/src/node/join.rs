@@ -73,11 +73,8 @@ pub(crate) async fn join_cluster(
         actor_types: registry
             .types()
             .map(|t| t.name())
-            .chain([
-                clinch_types::hosted::PREFIX,
-                clinch_membership::KNOWS_LAYOUT_6,
-                clinch_membership::KNOWS_LAYOUT_7,
-            ])
+            .chain([clinch_types::hosted::PREFIX])
+            .chain(clinch_membership::KNOWS_LAYOUTS)
             .map(str::to_owned)
             .collect(),
     };
@@ -163,7 +160,7 @@ fn first_state(
     let state = ClusterState::new(cluster, &config.cluster.name, config.region, settings, now)?;
     Ok(state
         .apply(Command::Join { record })?
-        .apply(Command::set_layout_7(now))?)
+        .apply(Command::set_layout(clinch_membership::LAYOUT_NEWEST, now))?)
 }
 
 /// Gives the first node of a new cluster the id of that cluster.

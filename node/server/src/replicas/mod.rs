@@ -193,7 +193,16 @@ impl LocalReplicas {
             Box::pin(async move { group.write_through_any_leader(batch, timeout).await })
         });
         let (router, transport) = (self.router.clone(), self.parts.transport.clone());
-        let (regions, states) = (self.router.clone(), self.control.watch());
+        let regions = self.router.clone();
+        let has_layout = |layout| {
+            let states = self.control.watch();
+            Box::new(move || {
+                states
+                    .borrow()
+                    .as_deref()
+                    .is_some_and(|state| state.layout() >= layout)
+            })
+        };
         let (node, restore) = (self.config.node, self.control.watch());
         let shard = Context {
             id,
@@ -219,13 +228,9 @@ impl LocalReplicas {
             crash_notes,
             regions: Box::new(move || regions.maps().1),
             removed_namespaces: removed_namespaces(&self.control),
-            has_layout_6: Box::new(move || {
-                states.borrow().as_deref().is_some_and(ClusterState::has_layout_6)
-            }),
-            has_layout_7: {
-                let states = self.control.watch();
-                Box::new(move || states.borrow().as_deref().is_some_and(ClusterState::has_layout_7))
-            },
+            has_layout_6: has_layout(6),
+            has_layout_7: has_layout(7),
+            has_layout_8: has_layout(8),
             resumed: Box::new(move || restore.borrow().as_deref().and_then(ClusterState::resumed)),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             room: ShardRoom::new(id, &self.dispatcher.health, self.control.watch()),

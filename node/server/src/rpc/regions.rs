@@ -104,8 +104,9 @@ pub(crate) async fn confirm_support(storage: Storage, inbound: Inbound) {
     };
     let marked = match inbound.kind {
         kinds::CAN_REGIONS => storage.mark_regions(),
-        kinds::CAN_LAYOUT_6 => storage.mark_layout_6(),
-        kinds::CAN_LAYOUT_7 => storage.mark_layout_7(),
+        kinds::CAN_LAYOUT_6 => storage.mark_layout(6),
+        kinds::CAN_LAYOUT_7 => storage.mark_layout(7),
+        kinds::CAN_LAYOUT_8 => storage.mark_layout(8),
         _ => storage.mark_copies(),
     };
     match marked {

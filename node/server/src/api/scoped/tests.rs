@@ -11,7 +11,7 @@ const NOW: WallMs = WallMs(5_500);
 
 fn cluster(id: u128) -> ClusterState {
     let state = ClusterState::new(ClusterId(id), "c", RegionId(0), Default::default(), WallMs(1));
-    state.unwrap().apply(Command::set_layout_7(WallMs(1))).unwrap()
+    state.unwrap().apply(Command::set_layout(7, WallMs(1))).unwrap()
 }
 
 fn with_secret(state: &ClusterState, byte: u8) -> ClusterState {
