@@ -21,7 +21,7 @@ impl Account {
         c.get::<Account>(to).deposit(amount).send()
     }
 
-    #[action]
+    #[action(internal)]
     fn deposit(&mut self, c: &Ctx<Self>, amount: u32) {
         self.balance += i64::from(amount);
         c.broadcast(Deposited(amount));

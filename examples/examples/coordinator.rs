@@ -49,7 +49,7 @@ struct Room {
 
 #[clinch::actor(name = "room")]
 impl Room {
-    #[action]
+    #[action(internal)]
     fn rename(&mut self, title: String) {
         self.title = title;
     }
@@ -75,7 +75,7 @@ struct Tally(u64);
 
 #[clinch::actor(name = "tally")]
 impl Tally {
-    #[action]
+    #[action(internal)]
     fn add(&mut self) {
         self.0 += 1;
     }

@@ -17,7 +17,7 @@ struct Counter {
 
 #[clinch::actor(name = "wordCounter")]
 impl Counter {
-    #[action]
+    #[action(internal)]
     fn count(&mut self, part: String) -> Counts {
         self.seen += 1;
         let mut counts = Counts::new();

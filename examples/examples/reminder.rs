@@ -34,8 +34,8 @@ impl Reminders {
         c.schedules().cancel(id)
     }
 
-    /// The action that the schedules run, exactly once each. Clients can call it, too.
-    #[action]
+    /// The action that the schedules run, exactly once each. Browsers cannot call it.
+    #[action(internal)]
     fn deliver(&mut self, c: &Ctx<Self>, text: String) {
         println!("{}: {text}", c.key());
         self.delivered.push(text);

@@ -20,7 +20,7 @@ pub struct Import {
     pub version: Version,
 }
 
-/// Creates a namespace unless it exists, and closes it for an import.
+/// Creates a namespace unless it exists, and closes it for an import. With layout 8, that takes the place of an import under way.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct BeginImport {
     /// The namespace.
@@ -65,7 +65,7 @@ impl ClusterState {
         if !self.has_layout_7() {
             return Err(Rejected::NeedsLayout7);
         }
-        if base != self.version || self.import_of(&name).is_some() {
+        if base != self.version || self.import_of(&name).is_some() && !self.has_layout_8() {
             return Ok(());
         }
         let refuse = |reason| {

@@ -22,13 +22,14 @@ pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to
 #[cfg(feature = "sql")]
 pub use clinch_sql::{limit_statement_memory, use_scratch_folder};
 pub use collections::{AsMapKey, Items, List, Map, MapKey, MapPrefix};
+pub use context::causes::cause_in;
 pub use context::conn::{Access, CLOSE_REASON_MAX, Conn, ConnHooks, ConnSeat, Frame, Visit};
 pub use context::ctx::Ctx;
 pub use context::effects::{
     Audience, ConnOp, EFFECTS_MAX, Effects, EventOut, FireInfo, RunOutcome, RunRecord, ScheduleEntry,
     ScheduleId, ScheduleIdError, ScheduleOp, SendOut,
 };
-pub use context::failed_send::{FailedSend, SEND_FAILED, action_of_send, is_internal_action};
+pub use context::failed_send::{FailedSend, SEND_FAILED, action_of_send, is_built_in_action};
 pub use context::kv::{KV_LIST_MAX, Kv, KvEntry};
 pub use context::kv_iter::KvIter;
 pub use context::leases::Leases;
@@ -67,6 +68,7 @@ pub use raw_http::{HttpAnswer, HttpAsked, serve_request};
 /// The crate whose derive macro gives a type its TypeScript definition.
 #[cfg(feature = "typescript")]
 pub use ts_rs;
+pub use workflow::control::is_workflow_repair;
 pub use workflow::flow::{Flow, Receive, Step, StepCall, Winner};
 pub use workflow::handle::{FlowCall, FlowHandle};
 pub use workflow::runs::{refuse_workflow, resume_workflows, workflow_heads};

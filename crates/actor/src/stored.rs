@@ -5,10 +5,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ciborium::Value;
 use clinch_types::find::Run;
 
 use crate::{Error, KvEntry};
 
+pub use crate::workflow::entries::{discarded_run, has_cause, unfinished_run};
 pub use crate::workflow::view::stored_runs;
 
 /// The committed KV entries of one actor. Reads may block, and turns may be committed between them.
@@ -66,4 +68,37 @@ pub trait StoredDatabase: Send {
 pub fn date_text(seconds: f64) -> Option<String> {
     let time = jiff::Timestamp::from_millisecond((seconds * 1000.0).round() as i64).ok()?;
     seconds.is_finite().then(|| format!("{time:.3}"))
+}
+
+/// The arguments of pending work for people: like JSON, and cut after 100 bytes.
+pub fn arguments_text(cbor: &[u8]) -> String {
+    fn write(value: &Value) -> String {
+        match value {
+            Value::Text(text) => format!("{text:?}"),
+            Value::Integer(number) => i128::from(*number).to_string(),
+            Value::Float(number) => number.to_string(),
+            Value::Bool(flag) => flag.to_string(),
+            Value::Bytes(bytes) => format!("({} bytes)", bytes.len()),
+            Value::Tag(_, value) => write(value),
+            Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(write)).join(",")),
+            Value::Map(pairs) => {
+                let pairs = pairs
+                    .iter()
+                    .map(|(name, value)| write(name) + ":" + &write(value));
+                format!("{{{}}}", Vec::from_iter(pairs).join(","))
+            }
+            _ => "null".to_owned(),
+        }
+    }
+    let text =
+        crate::cbor::value(cbor).map_or_else(|_| format!("({} bytes)", cbor.len()), |value| write(&value));
+    match text.split_at(text.floor_char_boundary(100)) {
+        (_, "") => text,
+        (start, _) => format!("{start}…"),
+    }
+}
+
+/// Whether the actor of a turn has its variables. A paused actor that is only inspected has none.
+pub fn has_vars<A>(c: &crate::Ctx<A>) -> bool {
+    c.turn().life.vars().is_some()
 }

@@ -99,6 +99,9 @@ impl Cart {
     #[action]
     fn clear(&mut self) {}
 
+    #[action(internal)]
+    fn expire(&mut self) {}
+
     #[action(name = "prices-of")]
     fn prices(&self, names: Rest<String>) -> BTreeMap<String, (f64, i128)> {
         let _ = names;

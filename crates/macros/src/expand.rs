@@ -219,6 +219,7 @@ fn action(method: &Method, actor: &Type, krate: &Path) -> TokenStream {
         }))
     });
     let aliases = &method.aliases;
+    let internal = method.is_internal.then(|| quote!(.internal()));
     let returns = Returns::of(&method.output, actor, krate);
     let value = returns.unwrap(invoke(method, actor), krate);
     let reply = quote_spanned!(returns.span=> #krate::__private::reply(&__value));
@@ -238,7 +239,7 @@ fn action(method: &Method, actor: &Type, krate: &Path) -> TokenStream {
     };
     quote! {
         #(#cfgs)*
-        let __spec = __spec.#run #arguments #(.alias(#aliases))*;
+        let __spec = __spec.#run #arguments #internal #(.alias(#aliases))*;
     }
 }
 

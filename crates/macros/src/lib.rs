@@ -26,6 +26,7 @@ use syn::parse_macro_input;
 /// reads. One without `self` runs concurrently with all others. A parameter of type `&Ctx<Self>` or `Ctx<Self>` gets
 /// the context; all others are positional arguments. Names on the wire are camelCase; `#[action(name = "..")]` sets
 /// another name. `#[action(alias = "..")]` keeps an earlier name on the wire working, for callers and stored schedules.
+/// `#[action(internal)]` refuses publishable and scoped tokens, and is left out of generated clients.
 ///
 /// `#[workflow]` marks an `async fn fulfil(w: Flow<Self>, ..)` whose runs survive all failures. `#[workflow(version = 2)]`
 /// sets its version, and `name = ".."` its name on the wire. The handle gets `fulfil(..)` for a new run, and

@@ -64,6 +64,7 @@ pub(crate) struct Method {
     pub(crate) role: Role,
     /// Further names of an action.
     pub(crate) aliases: Vec<String>,
+    pub(crate) is_internal: bool,
     pub(crate) ident: Ident,
     pub(crate) receiver: Receiver,
     pub(crate) ctx: CtxParam,
@@ -97,9 +98,9 @@ impl Method {
         let sig = &function.sig;
         check_plain(sig)?;
         let (receiver, ctx, conn, params) = inputs(sig)?;
-        let mut aliases = Vec::new();
+        let (mut aliases, mut is_internal) = (Vec::new(), false);
         let role = if mark.path().is_ident("action") {
-            Role::Action(action_name(&mark, &sig.ident, &mut aliases)?)
+            Role::Action(action_name(&mark, &sig.ident, &mut aliases, &mut is_internal)?)
         } else {
             Role::Hook(hook_name(&mark, &sig.ident)?)
         };
@@ -111,6 +112,7 @@ impl Method {
         let method = Self {
             role,
             aliases,
+            is_internal,
             ident: sig.ident.clone(),
             receiver,
             ctx,
@@ -338,14 +340,23 @@ impl Method {
     }
 }
 
-fn action_name(mark: &Attribute, ident: &Ident, aliases: &mut Vec<String>) -> syn::Result<String> {
+fn action_name(
+    mark: &Attribute,
+    ident: &Ident,
+    aliases: &mut Vec<String>,
+    is_internal: &mut bool,
+) -> syn::Result<String> {
     let mut name = camel_case(ident);
     let mut span = ident.span();
     if !matches!(mark.meta, syn::Meta::Path(_)) {
         mark.parse_nested_meta(|meta| {
+            if meta.path.is_ident("internal") {
+                *is_internal = true;
+                return Ok(());
+            }
             let is_alias = meta.path.is_ident("alias");
             if !is_alias && !meta.path.is_ident("name") {
-                return Err(meta.error("unknown argument; `#[action]` knows: name, alias"));
+                return Err(meta.error("unknown argument; `#[action]` knows: name, alias, internal"));
             }
             let literal: LitStr = meta.value()?.parse()?;
             if is_alias {

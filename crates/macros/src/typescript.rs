@@ -11,7 +11,10 @@ use crate::returns::Returns;
 
 /// The statement is wrapped in a macro of the crate, which reports an error if the crate was built without the feature.
 pub(crate) fn tell(actions: &[Method], events: &[Type], actor: &Type, krate: &Path) -> TokenStream {
-    let actions = actions.iter().map(|method| action(method, actor, krate));
+    let actions = actions
+        .iter()
+        .filter(|method| !method.is_internal)
+        .map(|method| action(method, actor, krate));
     let events = events
         .iter()
         .map(|event| quote_spanned!(event.span()=> __types.event::<#event>();));

@@ -39,6 +39,7 @@ mod tunnel;
 pub use callers::{ActorSocket, HostedActor, NO_RUNNER, Request, Response, SocketEvent, Upload};
 pub use directory::{RunnerInfo, RunnerStatus};
 pub use inspect::StoredActor;
+pub use inspect::file::DatabaseFile;
 pub use pools::{Pool, Pools, Serverless, check_pool_name};
 pub use protocol::{Close, Frame, Headers, bare};
 pub use runners::{ActionCodec, ClusterView, Parts, Runners};

@@ -114,7 +114,7 @@ fn schedule(key: &[u8], value: &[u8]) -> String {
     };
     let entry = records::read_schedule(due, id, value);
     if let Ok(entry) = &entry {
-        let written = records::write_schedule(entry).expect("what was read can be written");
+        let written = records::write_schedule(entry, None).expect("what was read can be written");
         assert_eq!(records::read_schedule(due, id, &written).as_ref(), Ok(entry));
     }
     ended(entry)
@@ -163,7 +163,7 @@ fn sound_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         expression: "0 9 * * *".into(),
         zone: "UTC".into(),
     };
-    let fires = |timing| records::write_schedule(&entry(timing)).expect("it is small");
+    let fires = |timing| records::write_schedule(&entry(timing), None).expect("it is small");
     let due_at = || keys::schedule(due, id, schedule);
     let ran = RunRecord {
         run: 2,
@@ -172,6 +172,7 @@ fn sound_rows() -> Vec<(Vec<u8>, Vec<u8>)> {
         outcome: RunOutcome::Failed("user.no".into()),
     };
     let message = MessageRecord {
+        cause: Default::default(),
         pushed: due,
         not_before: due,
         retries: 1,

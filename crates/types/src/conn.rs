@@ -74,6 +74,19 @@ pub struct Door {
 }
 
 impl Door {
+    /// The name of a header that no HTTP request can have. The released format of a door has no other place for the mark.
+    const TRUSTED: &str = ":trusted";
+
+    /// Marks a caller that may call internal actions.
+    pub fn trust(&mut self) {
+        self.headers.push((Self::TRUSTED.to_owned(), String::new()));
+    }
+
+    /// Removes that mark, and returns whether it was there.
+    pub fn take_trust(&mut self) -> bool {
+        self.headers.pop_if(|(name, _)| name == Self::TRUSTED).is_some()
+    }
+
     /// Checks the limits of data from outside.
     ///
     /// # Errors
@@ -82,6 +95,7 @@ impl Door {
         let bytes: usize = self
             .headers
             .iter()
+            .filter(|(name, _)| name != Self::TRUSTED)
             .map(|(name, value)| name.len() + value.len())
             .sum();
         if bytes > limits::HEADERS_MAX {

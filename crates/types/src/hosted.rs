@@ -59,3 +59,6 @@ pub fn add_key(arguments: &mut Vec<u8>, key: &str) {
         arguments.extend_from_slice(key.as_bytes());
     }
 }
+
+/// The action of a storage actor that only shows its data. A paused actor takes it.
+pub const INSPECT: &str = "@inspect";

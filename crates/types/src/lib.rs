@@ -26,6 +26,7 @@ mod route;
 pub mod sends;
 mod step_aside;
 pub mod text;
+mod trailing;
 mod turns;
 
 pub use call::{CallMeta, CallOp, CallReply, CallRequest, Consistency, CreateSpec, Target, Wait};
@@ -47,4 +48,5 @@ pub use key::{Key, KeyError, hash_128, slot_of};
 pub use plain::{EncodedTarget, PlainCall};
 pub use route::{NodeRoute, RouteMap, ShardRoute};
 pub use step_aside::step_aside;
+pub use trailing::Trailing;
 pub use turns::{TurnCause, TurnOutcome, TurnTrace, TurnsReply};

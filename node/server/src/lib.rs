@@ -51,6 +51,8 @@ pub mod internal {
     pub use crate::telemetry::{events, log, log_filter};
 
     pub mod images {
-        pub use crate::images::{Owners, Request, export, import, malformed, namespace, scratch, session};
+        pub use crate::images::{
+            Owners, Request, export, file, import, malformed, namespace, replace, scratch, session,
+        };
     }
 }

@@ -223,6 +223,8 @@ fn repair(runtime: &tokio::runtime::Runtime, dir: &std::path::Path, gone: clinch
         "state",
         "counter",
         "a",
+        "--undo-to",
+        file.with_extension("undo-0").to_str().unwrap(),
         "--replace",
         file.to_str().unwrap(),
     ]);
@@ -299,7 +301,15 @@ fn state_of_megabytes_is_replaced_from_a_file_with_a_byte_order_mark_and_shown()
         format!("\u{feff}{}", json!({ "log": [], "messages": messages })),
     )
     .unwrap();
-    room("state", &["--replace", file.to_str().unwrap()]);
+    room(
+        "state",
+        &[
+            "--undo-to",
+            file.with_extension("undo-1").to_str().unwrap(),
+            "--replace",
+            file.to_str().unwrap(),
+        ],
+    );
     let shown: Value = serde_json::from_str(&room("state", &[])).unwrap();
     assert!(shown["messages"] == messages);
 }
@@ -323,7 +333,18 @@ fn state_replace_keeps_every_digit_of_an_integer() {
     let (file, digits) = (dir.path().join("state.json"), "123456789012345678901234567891");
     std::fs::write(&file, digits).unwrap();
     let state = ["actors", "state", "wide", "a", "--gateway", &gateway];
-    stdout_of(&[&state[..], &["--replace", file.to_str().unwrap()]].concat());
+    stdout_of(
+        &[
+            &state[..],
+            &[
+                "--undo-to",
+                file.with_extension("undo-2").to_str().unwrap(),
+                "--replace",
+                file.to_str().unwrap(),
+            ],
+        ]
+        .concat(),
+    );
     assert!(stdout_of(&state).contains(digits));
     runtime.block_on(node.stop());
 }

@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 
 use crate::cli_check::start;
 use crate::cli_support::nodes::{Nodes, curl};
-use crate::cli_support::{PATIENCE, run, stdout_of, wait_until};
+use crate::cli_support::{PATIENCE, clinch, run, run_command, stdout_of, text, wait_until};
 
 const TABLE: &str = "CREATE TABLE invoices (id INTEGER PRIMARY KEY, city TEXT, status TEXT)";
 const INDEX: &str = "CREATE INDEX by_city ON invoices (city, status)";
@@ -47,6 +47,50 @@ release!(
     ]
 );
 release!(Edited, sql = [TABLE, "CREATE INDEX by_city ON invoices (city)"]);
+
+release!(
+    Shouting,
+    sql = [TABLE, INDEX, "UPDATE invoices SET city = upper(city)"]
+);
+
+#[test]
+fn import_migrates_older_data_and_refuses_newer_ones() {
+    let (runtime, dirs) = (
+        Runtime::new().unwrap(),
+        [(); 2].map(|()| tempfile::tempdir().unwrap()),
+    );
+    let (older, old) = runtime.block_on(start(Registry::new().actor::<Older>(), dirs[0].path()));
+    let (newer, new) = runtime.block_on(start(Registry::new().actor::<Shouting>(), dirs[1].path()));
+    let ask = |gateway: &str, line: &str, code| {
+        let mut command = clinch(&["actors"]);
+        command
+            .args(line.split('|'))
+            .args(["--gateway", gateway])
+            .current_dir(&dirs[0]);
+        let output = run_command(command, PATIENCE);
+        let said = text(&output.stdout) + &text(&output.stderr);
+        assert_eq!(output.status.code(), Some(code), "{line}: {said}");
+        said
+    };
+    for (gateway, name) in [(&old, "old"), (&new, "new")] {
+        ask(
+            gateway,
+            "sql|tenant|a|--write|INSERT INTO invoices (city) VALUES ('Oslo')",
+            0,
+        );
+        ask(gateway, &format!("sql|tenant|a|--export|{name}.db"), 0);
+        ask(gateway, &format!("export|tenant|a|--to|{name}.image"), 0);
+    }
+    for import in [
+        "sql|tenant|a|--replace|--import|old.db",
+        "import|--replace|old.image",
+    ] {
+        ask(&new, import, 0);
+        assert!(ask(&new, "sql|tenant|a|SELECT city FROM invoices", 0).contains("OSLO"));
+        assert!(ask(&old, &import.replace("old", "new"), 1).contains("migration"));
+    }
+    runtime.block_on(async { tokio::join!(older.stop(), newer.stop()) });
+}
 
 #[test]
 fn check_names_the_tenants_that_a_build_would_lock_out() {

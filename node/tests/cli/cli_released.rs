@@ -10,6 +10,7 @@
 //! all values in sled. `large-values.tar.gz` and `redb.tar.gz` have the formats of these names.
 //!
 //! `runners.tar.gz` has the TypeScript actors of `examples/orders`. `.ci/runners` reads their states with RivetKit. It also opens
+//! `layout-8.tar.gz` has causes: of a paused purchase with a queued approval, and of a schedule.
 //! `patches.tar.gz`: layout 7, with a large state whose pages are patches.
 //!
 //! `layout-6.tar.gz` has a state that is a base and patches, an SQL database, and a workflow that waits. `tokens.tar.gz` is the same
@@ -104,6 +105,27 @@ pub(crate) fn has_the_actors_of_layout_6(gateway: &str) {
     call(&["purchase", "p", "approve"]);
     wait_until("the purchase is shipped", || {
         (call(&["purchase", "p", "steps"]) == r#"["reserve","charge","ship"]"#).then_some(())
+    });
+}
+
+#[test]
+fn a_data_directory_with_layout_8_opens_with_its_pending_work() {
+    let (_dir, _node, gateway) = start("layout-8.tar.gz", None);
+    for (name, work) in [
+        ("purchase", "queue approval: true"),
+        ("reminder", "schedule fire"),
+    ] {
+        let refusal = failure_of(
+            &["actors", "fork", name, "a", "--as", "b", "--gateway", &gateway],
+            1,
+        );
+        assert!(refusal.contains(work), "{refusal}");
+    }
+    stdout_of(&["namespaces", "resume", "default", "--gateway", &gateway]);
+    wait_until("the purchase is shipped", || {
+        call(&gateway, &["purchase", "a", "steps"])
+            .contains("ship")
+            .then_some(())
     });
 }
 

@@ -9,7 +9,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use clinch_types::{CallOp, ConnId, RegionId, Target, WallMs};
+use clinch_types::{CallOp, ConnId, RegionId, RequestId, Target, WallMs};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::database::PagesOut;
@@ -216,6 +216,8 @@ pub struct SendOut {
     pub target: Target,
     /// An action, or a message for a queue.
     pub op: CallOp,
+    /// The key of its turn for side effects.
+    pub cause: Option<RequestId>,
 }
 
 /// All effects of one turn, except the new state.
@@ -225,6 +227,8 @@ pub struct Effects {
     pub kv: BTreeMap<Vec<u8>, Option<Bytes>>,
     /// Changes of schedules, in order.
     pub schedules: Vec<ScheduleOp>,
+    /// The causes of those that fire once.
+    pub schedule_causes: BTreeMap<ScheduleId, u128>,
     /// Events, in order.
     pub events: Vec<EventOut>,
     /// One-way calls, in order.

@@ -141,7 +141,7 @@ impl FailedSend {
 }
 
 /// Whether only the engine calls this action. Clients of a gateway neither see it nor can call it.
-pub fn is_internal_action(name: &str) -> bool {
+pub fn is_built_in_action(name: &str) -> bool {
     name == SEND_FAILED || crate::is_workflow_action(name)
 }
 

@@ -1,5 +1,6 @@
 //! What a turn can use beside its state: KV, queues, schedules and connections, and the effects that it records.
 
+pub(crate) mod causes;
 pub(crate) mod conn;
 pub(crate) mod ctx;
 pub(crate) mod effects;

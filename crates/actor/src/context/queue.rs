@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_types::{ActorError, CallOp, Wait, WallMs, code, group, hash_128, limits};
+use clinch_types::{ActorError, CallOp, Wait, WallMs, code, group, limits};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -59,6 +59,8 @@ pub struct Stored {
     pub retries: u32,
     /// The content, as CBOR.
     pub body: Bytes,
+    /// What has pushed it. `None` before layout 8.
+    pub cause: Option<u128>,
 }
 
 /// How a message is settled.
@@ -81,6 +83,8 @@ pub enum QueueOp {
         queue: String,
         /// CBOR of the content.
         body: Bytes,
+        /// As [`Stored::cause`].
+        cause: Option<u128>,
     },
     /// Settles a message.
     Settle {
@@ -96,7 +100,7 @@ pub enum QueueOp {
 impl QueueOp {
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Push { queue, body } => queue.len() + body.len() + 40,
+            Self::Push { queue, body, .. } => queue.len() + body.len() + 40,
             Self::Settle { queue, how, .. } => {
                 queue.len()
                     + 16
@@ -326,8 +330,10 @@ impl<M: Serialize> Queue<M> {
     pub fn push(&self, message: &M) -> Result<(), Error> {
         let queue = self.names[0].clone();
         check_name(&queue)?;
-        let body = encode_body(message)?.into();
-        self.turn.record(Effect::Queue(QueueOp::Push { queue, body }))
+        let body: Bytes = encode_body(message)?.into();
+        let cause = self.turn.stored_cause_of(&[b"message", queue.as_bytes(), &body]);
+        self.turn
+            .record(Effect::Queue(QueueOp::Push { queue, body, cause }))
     }
 }
 
@@ -350,6 +356,7 @@ impl<M: DeserializeOwned> Queue<M> {
             return Ok(None);
         };
         let message = cbor::decode("the queue message", &stored.body)?;
+        self.turn.note_popped(&stored);
         self.turn.record(Effect::Queue(QueueOp::Settle {
             queue: stored.queue,
             id: stored.id,
@@ -448,6 +455,7 @@ impl<M: DeserializeOwned> Queue<M> {
                     {
                         // The work on this message does not share its request id with the work before.
                         self.turn.pass_on_request();
+                        self.turn.note_received(&message.queue, message.id, message.key);
                         return Ok(Some(message));
                     }
                     continue;
@@ -474,13 +482,14 @@ impl<M: DeserializeOwned> Queue<M> {
 
     async fn deliver(&self, stored: Stored, token: u64) -> Result<Option<Message<M>>, Error> {
         let message = Message {
+            key: stored.key(&self.turn.actor),
             turn: self.turn.clone(),
             queue: stored.queue,
             id: stored.id,
             pushed: stored.pushed,
             retries: stored.retries,
             token,
-            encoded: stored.body.clone(),
+
             body: Arc::new(()),
         };
         match cbor::decode::<M>("the queue message", &stored.body) {
@@ -516,7 +525,7 @@ pub struct Message<M> {
     pushed: WallMs,
     retries: u32,
     token: u64,
-    encoded: Bytes,
+    key: u128,
     body: Arc<M>,
 }
 
@@ -525,7 +534,7 @@ impl<M> Clone for Message<M> {
         Self {
             turn: self.turn.clone(),
             queue: self.queue.clone(),
-            encoded: self.encoded.clone(),
+
             body: self.body.clone(),
             ..*self
         }
@@ -549,7 +558,7 @@ impl<M> Message<M> {
             pushed: self.pushed,
             retries: self.retries,
             token: self.token,
-            encoded: self.encoded,
+            key: self.key,
             body: Arc::new(body),
         }
     }
@@ -557,16 +566,7 @@ impl<M> Message<M> {
     /// The idempotency key for effects outside of the actor: 32 hexadecimal digits. It is the same at each delivery, and differs between
     /// the messages of all queues and actors.
     pub fn key(&self) -> String {
-        let (actor, id) = (self.turn.actor.id, self.id.0.to_be_bytes());
-        // The id comes from the clock, so after a change of owner an empty queue may give one out again. Hence the content.
-        let parts: [&[u8]; 5] = [
-            b"message",
-            actor.as_bytes(),
-            self.queue.as_bytes(),
-            &id,
-            &self.encoded,
-        ];
-        format!("{:032x}", hash_128(&parts))
+        format!("{:032x}", self.key)
     }
 
     /// The message id, the same at each delivery. It is unique only in its queue: outside of the actor, use [`Message::key`].

@@ -15,6 +15,7 @@ use clinch_types::{ActorId, CallOp, Epoch, NodeId, RegionId, RequestId, SessionI
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::causes::Causes;
 use super::effects::EFFECTS_MAX;
 use crate::database::{PageStore, PagesOut};
 use crate::{
@@ -131,6 +132,17 @@ pub trait Host: Send + Sync + 'static {
     fn conns(&self, actor: ActorId) -> Vec<Arc<ConnSeat>> {
         let _unused = actor;
         Vec::new()
+    }
+    /// Whether the cluster has layout 8, so that pending work is stored with its cause.
+    fn stores_causes(&self) -> bool {
+        false
+    }
+    /// About when an image has last replaced the actor.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    fn restored_at(&self, _actor: ActorId) -> Result<Option<WallMs>, Error> {
+        Ok(None)
     }
     /// The pages of SQL databases, if the node stores any.
     fn pages(&self) -> Option<&dyn PageStore> {
@@ -261,12 +273,14 @@ struct Ledger {
     attempt: Option<u64>,
     /// How often the turn has made a call whose key is derived, by the hash of actor, name and arguments.
     starts: BTreeMap<u128, u64>,
+    causes: Option<Box<Causes>>,
 }
 
 /// One recorded effect.
 pub(crate) enum Effect {
     Kv(Vec<u8>, Option<Bytes>),
     Schedule(ScheduleOp),
+    ScheduleCause(ScheduleId, u128),
     Event(EventOut),
     Send(SendOut),
     Queue(QueueOp),
@@ -299,7 +313,7 @@ impl Effect {
                 ConnOp::State { state: bytes, .. } | ConnOp::Message { data: bytes, .. } => bytes.len() + 16,
                 ConnOp::Close { reason, .. } => reason.len() + 16,
             },
-            Self::Destroy | Self::Sleep | Self::Save | Self::Move(_) => 0,
+            Self::ScheduleCause(..) | Self::Destroy | Self::Sleep | Self::Save | Self::Move(_) => 0,
         }
     }
 }
@@ -346,8 +360,19 @@ impl Turn {
         })
     }
 
+    pub(super) fn causes<T>(&self, work: impl FnOnce(&mut Causes) -> T) -> T {
+        work(self.ledger.lock().causes.get_or_insert_default())
+    }
+
+    fn own_cause(&self) -> Option<RequestId> {
+        self.ledger.lock().causes.as_ref()?.own
+    }
+
     /// The key of this turn for effects outside; see [`Ctx::request_id`](crate::Ctx::request_id).
     pub(crate) fn request_id(&self) -> RequestId {
+        if let Some(cause) = self.own_cause() {
+            return cause;
+        }
         if self.request != RequestId::default() {
             return self.request;
         }
@@ -374,7 +399,7 @@ impl Turn {
 
     /// Counts one more call with this hash, and returns its number.
     pub(crate) fn count_start(&self, start: u128) -> u64 {
-        if self.request == RequestId::default() && self.fire.is_none() {
+        if self.request == RequestId::default() && self.fire.is_none() && self.own_cause().is_none() {
             // Such work is never repeated under its request id, and it may run for months.
             return self.host.random_u128() as u64;
         }
@@ -651,6 +676,7 @@ impl Turn {
             match effect {
                 Effect::Kv(key, value) => drop(ledger.effects.kv.insert(key, value)),
                 Effect::Schedule(op) => ledger.effects.schedules.push(op),
+                Effect::ScheduleCause(id, cause) => drop(ledger.effects.schedule_causes.insert(id, cause)),
                 Effect::Event(event) => ledger.effects.events.push(event),
                 Effect::Send(send) => ledger.effects.sends.push(send),
                 Effect::Queue(op) => ledger.effects.queue.push(op),

@@ -33,6 +33,8 @@ pub use clinch_sql::files;
 pub trait Schema: Send + Sync + 'static {
     /// The hash of all migrations, or 0 without any. A database with this hash in its [`PageHead`] needs none.
     fn hash(&self) -> u64;
+    /// The text and the hash of each migration.
+    fn migrations(&self) -> &[(&'static str, i64)];
     /// Runs the migrations in an empty database.
     ///
     /// # Errors

@@ -268,6 +268,15 @@ impl<A: Actor> Spec<A> {
         self
     }
 
+    /// Closes the action that was added last to publishable and scoped tokens.
+    #[must_use]
+    pub fn internal(mut self) -> Self {
+        if let Some(last) = self.infos.last_mut() {
+            last.is_internal = true;
+        }
+        self
+    }
+
     /// Says how the action that was added last decodes its arguments. A schedule whose arguments do not fit then waits for other code.
     #[must_use]
     pub fn arguments(mut self, decode: ArgumentsFn) -> Self {
@@ -402,7 +411,11 @@ impl<A: Actor> Spec<A> {
     }
 
     fn action(mut self, name: &'static str, kind: ActionKind, run: Run<A>) -> Self {
-        self.infos.push(ActionInfo { name, kind });
+        self.infos.push(ActionInfo {
+            name,
+            kind,
+            is_internal: false,
+        });
         self.runs.push(run);
         self
     }

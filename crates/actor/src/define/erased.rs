@@ -32,6 +32,8 @@ pub struct ActionInfo {
     pub name: &'static str,
     /// How the action runs.
     pub kind: ActionKind,
+    /// Whether publishable and scoped tokens are refused.
+    pub is_internal: bool,
 }
 
 /// A lifecycle hook of an actor.

@@ -205,7 +205,7 @@ fn pass<A: Actor>(
     result: Result<Vec<u8>, Error>,
 ) -> Result<Vec<u8>, Error> {
     match (before, result) {
-        (Some(before), Ok(output)) if !crate::is_internal_action(name) => {
+        (Some(before), Ok(output)) if !crate::is_built_in_action(name) => {
             let value = Any(cbor::value(&output).map_err(|e| Error::internal(e.to_string()))?);
             cbor::to_vec(&before(state, &Ctx::new(turn.clone()), name, value)?)
         }

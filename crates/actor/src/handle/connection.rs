@@ -443,6 +443,7 @@ impl Caller for Over {
             conn: Some(shared.conn),
             headers: Vec::new(),
         }));
+        call.door.iter_mut().for_each(|door| door.trust());
         Box::pin(async move {
             let mut reply = shared.caller.call(call).await?;
             let ConnReply { after, output } = codec::decode(&reply.output).map_err(Error::internal)?;

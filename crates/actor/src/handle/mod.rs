@@ -496,7 +496,8 @@ impl<R> Call<R> {
             }
         }
         let op = keyed::wrap(op, idempotency_key.as_deref());
-        turn.record(Effect::Send(SendOut { target, op }))
+        let cause = turn.cause_of_send(&target, &op)?;
+        turn.record(Effect::Send(SendOut { target, op, cause }))
     }
 
     /// Runs the action on this same actor after `delay`, exactly once, also after a restart or a move. With an idempotency
@@ -506,7 +507,7 @@ impl<R> Call<R> {
     /// When the handle is not the turn's own (`c.me()`), the action does not take `&mut self`, or the turn's effects
     /// exceed their limit.
     pub fn after(self, delay: Duration) -> Result<ScheduleId, Error> {
-        self.once("after", |now| now.after(delay))
+        self.once("after", None, delay)
     }
 
     /// Runs the action on this same actor at `time`; see [`Call::after`]. A time in the past means now.
@@ -514,7 +515,7 @@ impl<R> Call<R> {
     /// # Errors
     /// As [`Call::after`].
     pub fn at(self, time: impl IntoWallMs) -> Result<ScheduleId, Error> {
-        self.once("at", |_| time.into_wall_ms())
+        self.once("at", Some(time.into_wall_ms()), Duration::ZERO)
     }
 
     /// Sets what a repeated schedule does about missed ticks. Default: one late firing for all of them.
@@ -557,7 +558,7 @@ impl<R> Call<R> {
         self.repeat("cron", name, Timing::Cron { expression, zone })
     }
 
-    fn once(self, how: &str, due: impl FnOnce(WallMs) -> WallMs) -> Result<ScheduleId, Error> {
+    fn once(self, how: &str, at: Option<WallMs>, delay: Duration) -> Result<ScheduleId, Error> {
         let keyed = match &self.call {
             Ok(Form::Full(call)) => call.idempotency_key.clone(),
             _ => None,
@@ -571,7 +572,16 @@ impl<R> Call<R> {
         if keyed.is_some() && !is_firing && Schedules::new(&turn).get(id)?.is_some() {
             return Ok(id);
         }
-        let entry = ScheduleEntry::once(id, due(turn.host.now()), action, args);
+        let time = at.unwrap_or_default().0.to_be_bytes();
+        if let Some(cause) = turn.stored_cause_of(&[b"schedule", action.as_bytes(), &args, &time]) {
+            turn.record(Effect::ScheduleCause(id, cause))?;
+        }
+        let entry = ScheduleEntry::once(
+            id,
+            at.unwrap_or_else(|| turn.host.now().after(delay)),
+            action,
+            args,
+        );
         turn.record(Effect::Schedule(ScheduleOp::Put(entry)))?;
         Ok(id)
     }
@@ -669,11 +679,27 @@ impl<R> Call<R> {
             Route::Outside(_) => None,
         };
         match (self.outgoing(), turn) {
-            (Ok((caller, call)), Some(turn))
-                if call.idempotency_key.is_none() && call.op != CallOp::Resolve =>
-            {
+            (Ok((caller, call)), Some(turn)) => {
+                let is_lasting = call.idempotency_key.is_none() && call.op != CallOp::Resolve;
                 let answer = carry(&*caller, call);
-                Box::pin(async move { turn.lasting(answer).await })
+                Box::pin(async move {
+                    // Otherwise its retries could reach an actor of a namespace that was set back meanwhile.
+                    let answer = async {
+                        turn.life
+                            .lost()
+                            .run_until_cancelled(answer)
+                            .await
+                            .unwrap_or_else(|| {
+                                let reason = "the calling actor has changed its owner".into();
+                                Err(clinch_types::CallError::Perhaps { reason }.into())
+                            })
+                    };
+                    if is_lasting {
+                        turn.lasting(answer).await
+                    } else {
+                        answer.await
+                    }
+                })
             }
             (Ok((caller, call)), _) => carry(&*caller, call),
             (Err(error), _) => Box::pin(ready(Err(error))),

@@ -1,14 +1,14 @@
-//! The operations around other operations: `race` and `repeat`.
+//! The operations around other operations: `join`, `race` and `repeat`.
 //!
 //! Invariant: the commit that ends a round or decides a race deletes the records that no replay will ask for.
-//! Not here: `join`, which records nothing (`flow`).
+//! A `join` records nothing.
 
 use std::future::poll_fn;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use clinch_types::{WallMs, hash_128, planted};
+use clinch_types::{WallMs, planted};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -30,6 +30,19 @@ pub(super) fn poll_in<T>(
     polled
 }
 
+/// The branches of a join. Begin it where it is polled.
+pub(super) fn join(run: &Run) -> impl Fn(usize) -> Scope + use<> {
+    let mut state = run.state();
+    let outer = state.scope.clone();
+    state.branches_of(outer)
+}
+
+/// Runs one of them.
+pub(super) async fn within<T>(run: &Run, scope: Scope, mut branch: BoxFuture<'_, T>) -> T {
+    let scope = Arc::new(scope);
+    poll_fn(|context| poll_in(run, &scope, &mut branch, context)).await
+}
+
 /// What the paths in a branch of a race begin with. People count the branches from 1.
 fn branch_prefix(race: &str, branch: u64) -> String {
     format!("{race}{INSIDE}{}{INSIDE}", branch + 1)
@@ -48,8 +61,9 @@ pub(super) fn win(change: &mut Change, race: &str, mut record: Record, now: Wall
 /// Polls both branches until one has won, and returns its output.
 pub(super) async fn race<T>(run: &Arc<Run>, name: &str, branches: [BoxFuture<'_, T>; 2]) -> T {
     let mut race = run.ask(Kind::Race, name).await;
+    let scope_of = run.state().branches_of(race.scope.clone());
     let scopes = [0, 1].map(|branch| {
-        let mut scope = Scope::clone(&race.scope);
+        let mut scope = scope_of(branch as usize);
         scope.prefix = branch_prefix(&race.path, branch);
         let record = Record {
             count: branch,
@@ -148,7 +162,12 @@ impl Operation {
         }
         Arc::new(Scope {
             prefix: self.inside(),
-            salt: hash_128(&[&self.scope.salt.to_be_bytes(), &self.record.count.to_be_bytes()]),
+            salt: self
+                .run
+                .state()
+                .salt_at(&self.scope, &self.path)
+                .of_round(&self.record),
+            branches: self.scope.branches.clone(),
             version,
             races: self.scope.races.clone(),
         })
@@ -159,6 +178,9 @@ impl Operation {
         let value = bounded(|| format!("the value of {:?}", shown(&self.path)), value)?;
         let turn = self.live().await;
         self.is_new = false;
+        if turn.host.stores_causes() || self.record.cause.0.is_some() {
+            self.record.cause = self.run.state().carried(&self.inside(), &self.record);
+        }
         (self.record.value, self.record.version) = (Some(value), self.run.version);
         if progress == Progress::Done {
             self.finish(progress, &turn);

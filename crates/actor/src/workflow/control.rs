@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::WallMs;
+use clinch_types::{Trailing, WallMs};
 use serde::{Deserialize, Serialize};
 
 use super::operations::bounded;
@@ -15,7 +15,7 @@ use super::runs::nudge;
 use super::{GROUP, Workflow, ids, view};
 use crate::context::turn::Effect;
 use crate::define::args;
-use crate::{Any, Args, Error, Kv, ScheduleEntry, ScheduleId, ScheduleOp, Turn, cbor};
+use crate::{Any, Args, Error, Kv, Origin, ScheduleEntry, ScheduleId, ScheduleOp, Turn, cbor};
 
 /// The `&mut self` action that takes the name of a workflow and a [`Command`].
 pub(crate) const COMMAND: &str = "$workflow";
@@ -30,6 +30,11 @@ pub(super) const BUSY_AHEAD: Duration = Duration::from_secs(60);
 pub(super) const PARKED_AHEAD: Duration = Duration::from_secs(3600);
 /// How long one call waits for a result. A shard is handed over only when its calls end within half a second.
 const RESULT_WAIT: Duration = Duration::from_millis(400);
+
+/// The numbers after a cause that count as its later runs.
+const RUNS_OF_CAUSE: u64 = 1 << 20;
+/// A little less than the time for which an idempotency key is remembered.
+const KEY_KEPT: Duration = Duration::from_secs(23 * 3600);
 
 /// What is asked of a workflow.
 #[derive(Serialize, Deserialize)]
@@ -85,6 +90,20 @@ fn find(turn: &Turn, name: &str) -> Result<Workflow, Error> {
     })
 }
 
+/// The number of a new run. The same cause repeats the run before with its keys, unless that was undone, or the caller uses an
+/// idempotency key again after it has expired.
+fn number_of_run(turn: &Turn, cause: u64, before: Option<&Head>) -> u64 {
+    let Some(before) = before.filter(|before| before.run.wrapping_sub(cause) < RUNS_OF_CAUSE) else {
+        return cause;
+    };
+    let has_expired = turn.origin == Origin::Call
+        && turn.request_id() == turn.request
+        && before.began.after(KEY_KEPT) <= turn.now;
+    before
+        .run
+        .wrapping_add((has_expired || matches!(before.phase, Phase::Failed(_))).into())
+}
+
 /// Begins a run with the commit of this exclusive turn, and deletes the records of the run before. Returns the number of the run.
 pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<u64, Error> {
     let workflow = find(turn, name)?;
@@ -96,6 +115,15 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
         );
         return Err(Error::new(GROUP, "already_running", message));
     }
+    let run = number_of_run(
+        turn,
+        turn.cause_of(&[b"run", name.as_bytes(), &arguments]) as u64,
+        before.as_ref(),
+    );
+    let generation = before
+        .as_ref()
+        .filter(|before| before.run == run)
+        .map_or(0, |before| before.generation.wrapping_add(1));
     let mut effects = vec![Effect::Kv(records::arguments_key(name), Some(arguments.into()))];
     let replaced = match before {
         Some(_) => Some(name.to_owned()),
@@ -110,15 +138,16 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
         effects.extend(old.into_iter().map(|row| Effect::Kv(row.key, None)));
     }
     turn.record_all(effects)?;
-    let run = turn.host.random_u128() as u64;
+
     let head = Head {
         run,
-        generation: 0,
+        generation,
         version: workflow.version,
         began: turn.now,
         ended: None,
         phase: Phase::Running,
         parked: None,
+        is_cause: Trailing(turn.host.stores_causes().then_some(())),
     };
     store(turn, name, head)?;
     turn.spawn(nudge(&turn.life, workflow));
@@ -164,14 +193,7 @@ fn change(turn: &Arc<Turn>, name: &str, command: &Command) -> Result<bool, Error
         (Command::Retry, _) if end_pauses(turn, name)? || head.parked.is_some() => {}
         (Command::Retry, _) => return Ok(false),
         (Command::Cancel, Phase::Running) => head.phase = Phase::Undoing(Failure::cancelled(name)),
-        (Command::Discard, _) => {
-            let error = Error::new(
-                GROUP,
-                "discarded",
-                format!("{name} was ended without undoing its steps"),
-            );
-            (head.phase, head.parked) = (Phase::Failed(Failure::of(&error)), None);
-        }
+        (Command::Discard, _) => head.discard(name),
     }
     if matches!(command, Command::Wake) {
         plan_for(turn, name, &head)?;
@@ -241,4 +263,15 @@ pub(crate) async fn result(turn: Arc<Turn>, mut args: Args) -> Result<Vec<u8>, E
 pub(crate) fn runs(turn: &Arc<Turn>, mut args: Args) -> Result<Vec<u8>, Error> {
     let only: Option<String> = args.take("workflow")?;
     cbor::encode_around(&view::latest(turn, only.as_deref())?)
+}
+
+/// Whether this call only shows, cancels, retries or discards runs. It runs no code of the application, so a paused actor takes it.
+pub fn is_workflow_repair(action: &str, args: &[u8]) -> bool {
+    let command = || cbor::from_slice::<(String, Command)>(args);
+    action == RUNS
+        || action == COMMAND
+            && matches!(
+                command(),
+                Ok((_, Command::Cancel | Command::Retry | Command::Discard))
+            )
 }

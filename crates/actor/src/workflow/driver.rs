@@ -317,6 +317,8 @@ impl Driver {
                 .cloned()
                 .collect()
         };
+        let exposed = run.state().exposed_steps(&puts, &clears);
+        let unused = run.state().next_position;
         let has_update = update.is_some();
         let work = move |state: Option<&mut StateArc>, turn: &Arc<Turn>| {
             let name = &*name;
@@ -325,6 +327,22 @@ impl Driver {
             }
             if let (Some(update), Some(state), Some((_, record))) = (update, state, puts.first_mut()) {
                 record.value = Some(update(state, turn)?);
+                record.cause.0 = turn.popped().map(|cause| (cause, 0));
+            }
+            let mut has_cause = false;
+            for (_, record) in &mut puts {
+                has_cause |= record.place_cause(unused);
+            }
+            if has_cause {
+                puts.extend(exposed.into_iter().map(|(path, record)| {
+                    (
+                        path,
+                        Record {
+                            began: turn.now,
+                            ..record
+                        },
+                    )
+                }));
             }
             let mut effects: Vec<Effect> = messages.into_iter().map(Effect::Queue).collect();
             effects.extend(
@@ -363,6 +381,10 @@ impl Driver {
         let mut state = run.state();
         deletes.iter().for_each(|path| state.history.remove(path));
         for (path, record, len) in written {
+            if record.brought().is_some() {
+                state.next_position = unused + 1;
+            }
+            state.unrecorded.remove(&path);
             state.history.insert(path, record, len);
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::ops::{ControlFlow, Deref};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::{RequestId, SessionId, hash_128};
+use clinch_types::{RequestId, SessionId};
 use futures_util::future;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -138,9 +138,19 @@ impl<A> Flow<A> {
         T: Send + 'a,
         U: Send + 'a,
     {
-        let both = future::join(first.into_future(), second.into_future());
+        let (run, first, second) = (
+            self.run.clone(),
+            Box::pin(first.into_future()),
+            Box::pin(second.into_future()),
+        );
+        let (first, second): (BoxFuture<'a, _>, BoxFuture<'a, _>) = (first, second);
         Box::pin(async move {
-            let (first, second) = both.await;
+            let scope_of = branches::join(&run);
+            let (first, second) = future::join(
+                branches::within(&run, scope_of(0), first),
+                branches::within(&run, scope_of(1), second),
+            )
+            .await;
             Ok((first?, second?))
         })
     }
@@ -150,8 +160,19 @@ impl<A> Flow<A> {
         &self,
         branches: impl IntoIterator<Item: IntoFuture<Output = Result<T, Error>, IntoFuture: Send + 'a>>,
     ) -> BoxFuture<'a, Result<Vec<T>, Error>> {
-        let all = future::join_all(branches.into_iter().map(IntoFuture::into_future));
-        Box::pin(async move { all.await.into_iter().collect() })
+        let boxed = Vec::from_iter(
+            branches
+                .into_iter()
+                .map(|branch| Box::pin(branch.into_future()) as BoxFuture<'a, _>),
+        );
+        let run = self.run.clone();
+        Box::pin(async move {
+            let (scope_of, mut all) = (branches::join(&run), Vec::new());
+            for branch in boxed {
+                all.push(branches::within(&run, scope_of(all.len()), branch));
+            }
+            future::join_all(all).await.into_iter().collect()
+        })
     }
 
     /// Gives a branch this much time. If it has not ended by then, it is dropped, the steps of `on_failure` that it has declared
@@ -191,14 +212,14 @@ impl<A: Actor> Flow<A> {
     where
         T: Serialize + DeserializeOwned + Send + 'static,
         F: FnMut(Step<A>) -> W + Send + 'a,
-        W: Future<Output = Result<T, Error>> + Send + 'a,
+        W: IntoFuture<Output = Result<T, Error>, IntoFuture: Send + 'a>,
     {
         StepCall {
             run: self.run.clone(),
             name: name.into(),
             policy: Policy::default(),
             work: Box::new(move |attempt| {
-                let work = work(Step::new(attempt));
+                let work = work(Step::new(attempt)).into_future();
                 Box::pin(async move { work.await.map(|value| cbor::to_vec(&value)) })
             }),
             result: PhantomData,
@@ -210,14 +231,14 @@ impl<A: Actor> Flow<A> {
     pub fn on_failure<T, F, W>(&self, name: impl Into<String>, mut work: F)
     where
         F: FnMut(Step<A>) -> W + Send + 'static,
-        W: Future<Output = Result<T, Error>> + Send + 'static,
+        W: IntoFuture<Output = Result<T, Error>, IntoFuture: Send + 'static>,
     {
         let (name, scope) = (name.into(), self.run.state().scope.clone());
         if let Err(why) = self.run.claim(&scope, Kind::Undo, &name) {
             return self.run.park(&why);
         }
         let work: StepFn<'static> = Box::new(move |attempt| {
-            let work = work(Step::new(attempt));
+            let work = work(Step::new(attempt)).into_future();
             Box::pin(async move { work.await.map(|_| cbor::to_vec(&())) })
         });
         let work = Arc::new(work.into());
@@ -276,8 +297,11 @@ pub struct Step<A> {
 
 /// The key of the step with this path, in the scope of an attempt.
 fn key_at(attempt: &Attempt, path: &str) -> u128 {
-    let (actor, salt) = (attempt.turn.actor.id, attempt.scope.salt.to_be_bytes());
-    hash_128(&[actor.as_bytes(), &salt, path.as_bytes()])
+    attempt
+        .run
+        .state()
+        .salt_at(&attempt.scope, path)
+        .key(&attempt.turn.actor, path)
 }
 
 impl<A: Actor> Step<A> {
@@ -292,9 +316,9 @@ impl<A: Actor> Step<A> {
     }
 
     /// The idempotency key of this step: 32 hexadecimal digits. It is the same in each attempt, and differs between actors, runs,
-    /// rounds and names.
+    /// rounds and names. After a restore, it is the same if the run and its messages have the same causes.
     pub fn key(&self) -> String {
-        format!("{:032x}", key_at(&self.attempt, &self.attempt.path))
+        format!("{:032x}", self.context.request_id().session.0)
     }
 
     /// The key of another step in the same round or branch. A step of `on_failure` tells a service with it what to undo.
@@ -302,10 +326,10 @@ impl<A: Actor> Step<A> {
         let path = [&self.attempt.scope.prefix, name].concat();
         let turn = &self.attempt.turn;
         if matches!(
-            crate::Kv::new(turn).get_bytes(super::records::record_key(&self.attempt.workflow, &path)),
+            crate::Kv::new(turn).get_bytes(super::records::record_key(&self.attempt.run.workflow, &path)),
             Ok(None)
         ) {
-            let (actor, workflow) = (turn.actor.id, &*self.attempt.workflow);
+            let (actor, workflow) = (turn.actor.id, &*self.attempt.run.workflow);
             tracing::warn!(%actor, workflow, name, "`key_of` names a step without a record: it was not reached or was cancelled, or the name is wrong");
         }
         format!("{:032x}", key_at(&self.attempt, &path))

@@ -16,7 +16,7 @@ use super::GROUP;
 use super::branches::win;
 use super::records::{Failure, Kind, Progress, shown};
 use super::replay::panic_text;
-use super::run::{Change, Operation, Scope, UpdateFn, Wait};
+use super::run::{Change, Operation, Run, Scope, UpdateFn, Wait};
 use crate::{BoxFuture, Error, QueueOp, Settle, Stored, Turn, cbor};
 
 /// Bytes of the result of a step, an update, a round or a run, and of the arguments of a run.
@@ -47,7 +47,7 @@ impl Default for Policy {
 
 /// One attempt of a step.
 pub(super) struct Attempt {
-    pub(super) workflow: Arc<str>,
+    pub(super) run: Arc<Run>,
     pub(super) turn: Arc<Turn>,
     pub(super) scope: Arc<Scope>,
     pub(super) path: String,
@@ -153,7 +153,7 @@ impl Operation {
         work: &mut StepFn<'_>,
     ) -> Result<Result<Vec<u8>, Error>, Error> {
         let attempt = Attempt {
-            workflow: self.run.workflow.clone(),
+            run: self.run.clone(),
             turn: turn.clone(),
             scope: self.scope.clone(),
             path: self.path.clone(),
@@ -196,8 +196,14 @@ impl Operation {
         self.record.count = 1;
         self.finish(Progress::Done, &turn);
         let path = self.path.clone();
+        let key = self
+            .run
+            .state()
+            .salt_at(&self.scope, &path)
+            .key(&turn.actor, &path);
         let change = Change {
             update: Some(Box::new(move |state, turn| {
+                turn.set_cause(crate::derived_request(&[&key.to_be_bytes()]));
                 bounded(result_of(&path), work(state, turn)?)
             })),
             ..self.change()
@@ -284,6 +290,13 @@ impl Operation {
         let mut record = self.record.clone();
         (record.progress, record.ended) = (Progress::Done, Some(turn.host.now()));
         record.value = found.message.as_ref().map(|stored| stored.body.to_vec());
+        if let Some(message) = found
+            .message
+            .as_ref()
+            .filter(|message| !self.run.state().is_signal(&self.path, &message.body))
+        {
+            record.take_cause(turn, message)?;
+        }
         let mut change = Change::default();
         change.puts.push((self.path.clone(), record.clone()));
         if let Some(stored) = found.message {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use clinch_types::{ActorError, WallMs, codec};
+use clinch_types::{ActorError, Trailing, WallMs, codec};
 
 use super::{GROUP, WORKFLOW_KEYS};
 use crate::context::kv::after_prefix;
@@ -35,7 +35,7 @@ const METADATA_MAX: usize = 16 << 10;
 /// The latest run of one workflow.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Head {
-    /// Random, so that the keys of steps differ from those of all earlier runs.
+    /// Comes from what has started the run. The keys of its steps come from this.
     pub(super) run: u64,
     /// Grows with each command that changes the run. A function that has replayed another generation commits nothing.
     pub(super) generation: u32,
@@ -45,6 +45,8 @@ pub(super) struct Head {
     pub(super) phase: Phase,
     /// Why the code that ran last could not continue.
     pub(super) parked: Option<String>,
+    /// Layout 8: the keys of its steps do not depend on the id of the actor.
+    pub(super) is_cause: Trailing<()>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -59,6 +61,15 @@ pub(super) enum Phase {
 impl Head {
     pub(super) fn is_finished(&self) -> bool {
         matches!(self.phase, Phase::Done(_) | Phase::Failed(_))
+    }
+
+    pub(super) fn discard(&mut self, name: &str) {
+        let error = Error::new(
+            GROUP,
+            "discarded",
+            format!("{name} was ended without undoing its steps"),
+        );
+        (self.phase, self.parked) = (Phase::Failed(Failure::of(&error)), None);
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
@@ -167,6 +178,7 @@ pub(super) struct Record {
     /// The end of the wait or pause.
     pub(super) until: Option<WallMs>,
     /// The attempts of a step, the finished rounds of a loop, the winning branch of a race, or 1 for the sleep of a deadline.
+    /// Before layout 8, the id of a message that a restored actor has received.
     pub(super) count: u64,
     /// The version of the code with which the current round of a loop began, or the attempts of a step that the engine has delayed.
     pub(super) version: u32,
@@ -174,6 +186,8 @@ pub(super) struct Record {
     pub(super) value: Option<Vec<u8>>,
     /// The error of the last attempt that failed.
     pub(super) error: Option<Failure>,
+    /// Layout 8: the cause of the message that it has taken, or that its last round has passed on, and the first position that sees it.
+    pub(super) cause: Trailing<(u128, u64)>,
 }
 
 /// The records of one run by their paths, and their size.
@@ -181,6 +195,8 @@ pub(super) struct Record {
 pub(super) struct History {
     records: BTreeMap<String, (Record, usize)>,
     bytes: usize,
+    /// [`Record::brought`] of each record that has it.
+    pub(super) causes: BTreeMap<String, (u128, u64)>,
 }
 
 impl History {
@@ -223,6 +239,8 @@ impl History {
     pub(super) fn insert(&mut self, path: String, record: Record, encoded_len: usize) {
         let size = path.len() + encoded_len;
         self.bytes += size;
+        self.causes
+            .extend(record.brought().map(|cause| (path.clone(), cause)));
         if let Some((_, before)) = self.records.insert(path, (record, size)) {
             self.bytes -= before;
         }
@@ -231,6 +249,7 @@ impl History {
     pub(super) fn remove(&mut self, path: &str) {
         if let Some((_, size)) = self.records.remove(path) {
             self.bytes -= size;
+            self.causes.remove(path);
         }
     }
 
@@ -287,7 +306,7 @@ pub(super) fn encode<T: Encode>(value: &T) -> Result<Bytes, Error> {
     codec::encode(value).map(Bytes::from).map_err(Error::internal)
 }
 
-fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, Error> {
+pub(super) fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, Error> {
     codec::decode(bytes)
         .map_err(|error| Error::internal(format!("a record of a workflow cannot be read: {error}")))
 }

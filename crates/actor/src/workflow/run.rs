@@ -10,11 +10,12 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 
-use clinch_types::WallMs;
+use clinch_types::{Trailing, WallMs};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 
 use super::Workflow;
+use super::keys::{Branches, Salt};
 use super::operations::{Inbox, Policy, StepFn};
 use super::records::{Head, History, INSIDE, Kind, Progress, Record, UNDO, shortened, shown};
 use crate::{Error, QueueOp, StateArc, Turn};
@@ -33,8 +34,9 @@ const HISTORY_MAX: usize = 2 << 20;
 pub(super) struct Scope {
     /// What the paths of its operations begin with.
     pub(super) prefix: String,
-    /// Tells the keys of its steps from those of other runs and rounds.
-    pub(super) salt: u128,
+    /// That of its run or round, before any message.
+    pub(super) salt: Salt,
+    pub(super) branches: Branches,
     pub(super) version: u32,
     /// The races around it, each with the record that would make this branch the winner.
     pub(super) races: Vec<(String, Record)>,
@@ -100,7 +102,12 @@ pub(super) struct State {
     pub(super) parked: Option<String>,
     /// Operations that are dropped now are dropped on purpose.
     is_dropping: bool,
-    next_position: u64,
+    pub(super) next_position: u64,
+    /// The number of joins and races so far, and the branches of each operation inside one.
+    pub(super) joins: u64,
+    pub(super) branches: BTreeMap<String, Branches>,
+    /// Steps that have begun, and have no record yet.
+    pub(super) unrecorded: BTreeMap<String, Record>,
 }
 
 impl State {
@@ -126,6 +133,7 @@ impl State {
                 .collect();
             for path in &paths {
                 self.asked.remove(path);
+                self.branches.remove(path);
             }
         }
         self.take_undos(prefix)
@@ -151,7 +159,9 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn new(workflow: &Workflow, head: &Head, history: History) -> Arc<Self> {
-        let positions = history.iter().map(|(_, record)| record.position + 1);
+        let positions = history
+            .iter()
+            .map(|(_, record)| record.brought().map_or(record.position + 1, |(_, from)| from));
         let state = State {
             next_position: positions.max().unwrap_or(0),
             history,
@@ -159,7 +169,8 @@ impl Run {
             first_new: None,
             scope: Arc::new(Scope {
                 prefix: String::new(),
-                salt: head.run.into(),
+                salt: Salt::of_run(head),
+                branches: Vec::new(),
                 version: head.version,
                 races: Vec::new(),
             }),
@@ -171,6 +182,9 @@ impl Run {
             undos: Vec::new(),
             parked: None,
             is_dropping: false,
+            joins: 0,
+            branches: BTreeMap::new(),
+            unrecorded: BTreeMap::new(),
         };
         Arc::new(Self {
             workflow: workflow.run.clone(),
@@ -255,6 +269,9 @@ impl Run {
                 shown(&path)
             ));
         }
+        if !scope.branches.is_empty() {
+            self.state().branches.insert(path.clone(), scope.branches.clone());
+        }
         Ok(path)
     }
 
@@ -278,7 +295,11 @@ impl Run {
                         state.first_new = Some(path.clone());
                     }
                     state.next_position += 1;
-                    (Record::new(state.next_position - 1, kind), true)
+                    let record = Record::new(state.next_position - 1, kind);
+                    if matches!(kind, Kind::Step | Kind::Undo) {
+                        state.unrecorded.insert(path.clone(), record.clone());
+                    }
+                    (record, true)
                 }
             }
         };
@@ -311,6 +332,7 @@ impl Record {
             version: 0,
             value: None,
             error: None,
+            cause: Trailing(None),
         }
     }
 }

@@ -162,10 +162,11 @@ impl Node {
         }
         for op in effects.queue.clone() {
             match op {
-                QueueOp::Push { queue, body } => {
+                QueueOp::Push { queue, body, cause } => {
                     let id = MessageId(self.random.fetch_add(1, Ordering::Relaxed));
                     let now = WallMs(self.now.load(Ordering::Relaxed));
                     store.messages.push(Stored {
+                        cause,
                         queue,
                         id,
                         pushed: now,

@@ -88,7 +88,6 @@ fn of_actors() -> Vec<Route> {
         row!("POST /actors/{actor_id}/sleep", manager::sleep).open_to(SecretForActor).or_grant(OnActor(Actor, Update)).parameters(&["namespace"]),
         row!("POST /actors/{actor_id}/reschedule", manager::reschedule).open_to(SecretForActor).or_grant(OnActor(Actor, Update)).parameters(&["namespace"]),
         row!("POST /actors/{actor_id}/move", manager::move_to).open_to(SecretForActor).lenient(),
-        row!("POST /actors/{actor_id}/pause", manager::pause).open_to(SecretForActor).parameters(&["namespace"]),
         row!("POST /actors/{actor_id}/resume", manager::resume).open_to(SecretForActor).parameters(&["namespace"]),
         row!("GET /actors/{actor_id}/kv/keys/{key?}", kv::answer).open_to(SecretForActor).or_grant(OnActor(ActorKv, Read)).lenient(),
     ];

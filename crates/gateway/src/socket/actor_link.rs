@@ -57,6 +57,8 @@ pub(super) struct ActorLink {
     epoch: Epoch,
     /// When the last poll was answered.
     polled: Instant,
+    /// Whether its token may call internal actions.
+    is_trusted: bool,
 }
 
 /// The outcome of a call over a connection.
@@ -85,6 +87,7 @@ impl ActorLink {
             "" => path,
             query => format!("{path}?{query}"),
         };
+        let is_trusted = call::is_trusted(gateway, headers, token.as_deref());
         let admitted = call::admit(gateway, headers, who, token);
         let (target, token) = admitted.map_err(|error| CallError::Failed(error.error().clone()))?;
         let conn = ConnId(gateway.backend.draw());
@@ -107,6 +110,7 @@ impl ActorLink {
             actor: reply.meta.actor,
             conn,
             received: 0,
+            is_trusted,
             sent: 0,
             epoch: reply.meta.epoch,
             polled: Instant::now(),
@@ -174,10 +178,13 @@ impl ActorLink {
 
     /// Calls an action over the connection. Actions run in the order in which this is called.
     pub(super) fn run_action(&self, name: String, args: Vec<u8>) -> BoxFuture<'static, Called> {
-        let door = Door {
+        let mut door = Door {
             conn: Some(self.conn),
             headers: Vec::new(),
         };
+        if self.is_trusted {
+            door.trust();
+        }
         self.send(GatewayCall {
             door: Some(Box::new(door)),
             ..self.call(CallOp::Action { name, args }, self.gateway.config.call_timeout())

@@ -3,10 +3,12 @@
 //! Invariant: nothing is written. A tenant's runner wrote these data, so each list and value that is shown has a limit.
 //!
 //! - `client`: the side of the gateway;
+//! - `file`: a copy of the database that a command has, and may change;
 //! - `search`: the state and the workflow, outside of a turn;
 //! - `schedules`, `workflow`: RivetKit's records, in the form that the inspector has for Rust actors.
 
 mod client;
+pub(crate) mod file;
 mod schedules;
 mod search;
 mod workflow;
@@ -25,7 +27,7 @@ use crate::storage::{self, PIECE_BYTES, Snapshot};
 use crate::{protocol, sql};
 
 /// The action of a storage actor that answers a [`Question`].
-pub(crate) const ACTION: &str = "@inspect";
+pub(crate) const ACTION: &str = clinch_types::hosted::INSPECT;
 
 /// Items of a list that are shown, and bytes of a value or text in one.
 const SHOWN_MAX: usize = 100;

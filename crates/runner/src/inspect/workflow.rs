@@ -17,7 +17,7 @@ use crate::storage::Snapshot;
 pub(super) const QUERY: &str = "SELECT key, value FROM _rivet_wf_kv ORDER BY key";
 
 /// The range of the keys.
-const PREFIX: [u8; 2] = [6, 1];
+pub(super) const PREFIX: [u8; 2] = [6, 1];
 const END: [u8; 2] = [6, 2];
 /// In a tuple: a number of one byte follows.
 const BYTE: u8 = 0x15;

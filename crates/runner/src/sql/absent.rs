@@ -1,5 +1,6 @@
 //! What a program without the feature `sql` answers in place of running SQLite.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use ciborium::Value;
@@ -47,5 +48,13 @@ pub(crate) fn fold_stored<T>(
     _: &str,
     _: fn(&mut T, Vec<Value>),
 ) -> Result<T, Error> {
+    Err(Error::new("sql", "unavailable", MISSING))
+}
+
+pub(crate) fn answer_in_file(_: &Path, _: &SqlStatement) -> Result<Vec<u8>, Error> {
+    Err(Error::new("sql", "unavailable", MISSING))
+}
+
+pub(crate) fn rows_in_file(_: &Path, _: &str, _: Vec<Value>) -> Result<Vec<Vec<Value>>, Error> {
     Err(Error::new("sql", "unavailable", MISSING))
 }

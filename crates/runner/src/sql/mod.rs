@@ -12,4 +12,4 @@ mod reader;
 
 pub(crate) use self::engine::Engine;
 pub(crate) use self::job::Threads;
-pub(crate) use self::reader::{answer, fold, fold_stored};
+pub(crate) use self::reader::{answer, answer_in_file, fold, fold_stored, rows_in_file};

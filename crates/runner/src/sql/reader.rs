@@ -1,5 +1,6 @@
 //! Queries on the stored pages of an actor. In a read turn of its storage actor, its commits wait meanwhile. In a search they do not.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,4 +135,23 @@ fn failure(error: SqlError) -> Error {
         "sql"
     };
     Error::new(group, error.code(), explain(&error, TIME_MAX))
+}
+
+/// Runs statements in a copy of a database. Returns the answer of an operator's request.
+pub(crate) fn answer_in_file(file: &Path, statement: &SqlStatement) -> Result<Vec<u8>, Error> {
+    statement.answer(|parameters, each| {
+        clinch_sql::files::run(file, &statement.sql, parameters, each).map_err(failure)
+    })
+}
+
+/// As [`answer_in_file`], for the rows. A table that this version of RivetKit lacks has none.
+pub(crate) fn rows_in_file(file: &Path, sql: &str, parameters: Vec<Value>) -> Result<Vec<Vec<Value>>, Error> {
+    let mut rows = Vec::new();
+    match clinch_sql::files::run(file, sql, &parameters.into(), &mut |_, row, _| {
+        rows.push(row);
+        Ok(())
+    }) {
+        Err(SqlError::Failed(text)) if text.starts_with("no such table") => Ok(rows),
+        ran => ran.map(|_| rows).map_err(failure),
+    }
 }

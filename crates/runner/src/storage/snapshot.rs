@@ -65,6 +65,13 @@ impl Snapshot<'_> {
 
     /// Answers a step of an export.
     pub(crate) fn export(&self, step: &ExportStep) -> Result<Vec<u8>, Error> {
+        if !clinch_actor::stored::has_vars(self.c) {
+            return Err(Error::new(
+                "actor",
+                "paused",
+                "the actor is paused: `clinch actors sql --export` reads its database",
+            ));
+        }
         let Exports { watch, generation } = &self.c.vars().exports;
         let now = Exported {
             watch,

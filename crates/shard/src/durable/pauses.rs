@@ -32,7 +32,7 @@ impl Pauses {
         Ok(())
     }
 
-    /// An actor has come from another region, perhaps with a mark.
+    /// An actor has come from another region or from an image, perhaps with a mark.
     pub(crate) fn arrived(&mut self, commit: &Commit, id: ActorId) -> io::Result<()> {
         self.0.remove(&id);
         self.0.extend(commit.get(&mark(id))?.map(|_| id));
@@ -66,14 +66,27 @@ impl Pauses {
         if !on {
             self.end(commit, id);
         } else if hosted::is_hosted(&record.name) {
-            return refuse("a TypeScript actor cannot be paused: stop or drain its runners");
+            return refuse("this gateway cannot pause a TypeScript actor: upgrade its node");
         } else if !(context.has_layout_7)() {
             return refuse("pausing an actor needs layout 7: run `clinch set layout 7`");
         } else {
-            self.0.insert(id);
-            commit.put(mark(id), Bytes::from_static(&[codec::FORMAT]));
+            self.begin(commit, id);
         }
         Ok(Ok(()))
+    }
+
+    /// Marks an actor that exists, and is not on a runner.
+    pub(crate) fn begin(&mut self, commit: &mut Commit, id: ActorId) {
+        self.0.insert(id);
+        commit.put(mark(id), Bytes::from_static(&[codec::FORMAT]));
+    }
+
+    pub(crate) fn has(&self, id: ActorId) -> bool {
+        self.0.contains(&id)
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = ActorId> {
+        self.0.iter().copied()
     }
 
     /// Deletes the mark of an actor, if it has one.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use clinch_actor::{Error, MessageId, QueueOp, Settle};
-use clinch_types::{ActorError, ActorId, RequestId, WallMs, code, codec, group, limits, planted};
+use clinch_types::{ActorError, ActorId, RequestId, Trailing, WallMs, code, codec, group, limits, planted};
 
 use crate::store::commit::Commit;
 use crate::store::kinds::RecordKind;
@@ -33,6 +33,7 @@ pub(crate) struct QueueCounts {
 pub(crate) struct NewMessage<'a> {
     pub(crate) queue: &'a str,
     pub(crate) body: Vec<u8>,
+    pub(crate) cause: Option<u128>,
     /// The request of a sender that waits for the completion, and whether its answer is kept for the long window.
     pub(crate) waiter: Option<(RequestId, bool)>,
 }
@@ -94,7 +95,12 @@ impl QueueCounts {
         message: NewMessage<'_>,
         now: WallMs,
     ) -> MessageId {
-        let NewMessage { queue, body, waiter } = message;
+        let NewMessage {
+            queue,
+            body,
+            waiter,
+            cause,
+        } = message;
         let (tail, len) = self.queues.entry(queue.to_owned()).or_default();
         *len += 1;
         *tail = (*tail + 1).max(now.0 << COUNT_BITS);
@@ -107,6 +113,7 @@ impl QueueCounts {
             pushed: now,
             not_before: now,
             retries: 0,
+            cause: Trailing(cause),
             waiter,
             body,
         };

@@ -4,6 +4,7 @@
 //! Not here: firing them (`shard::firing`), the order of those in memory (`timers`), computing the next time of a schedule
 //! ([`clinch_actor::Timing`]).
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -109,7 +110,7 @@ impl Schedules {
                     runs: run,
                     ..entry.clone()
                 };
-                self.put(commit, id, &next);
+                self.put(commit, id, &next, None);
             }
             Ok(None) => {}
             Err(error) => {
@@ -133,7 +134,13 @@ impl Schedules {
     }
 
     /// Writes a change of the actor's schedules that a turn asked for.
-    pub(crate) fn write(&mut self, commit: &mut Commit, id: ActorId, op: ScheduleOp) {
+    pub(crate) fn write(
+        &mut self,
+        commit: &mut Commit,
+        id: ActorId,
+        op: ScheduleOp,
+        causes: &BTreeMap<ScheduleId, u128>,
+    ) {
         let (schedule, cancelled) = match &op {
             ScheduleOp::Put(entry) => (entry.id, false),
             ScheduleOp::Cancel(schedule) => (*schedule, true),
@@ -152,12 +159,12 @@ impl Schedules {
             commit.delete_all(records::history_of(id, schedule));
         }
         if let ScheduleOp::Put(entry) = op {
-            self.put(commit, id, &entry);
+            self.put(commit, id, &entry, causes.get(&schedule).copied());
         }
     }
 
-    fn put(&mut self, commit: &mut Commit, id: ActorId, entry: &ScheduleEntry) {
-        match records::write_schedule(entry) {
+    fn put(&mut self, commit: &mut Commit, id: ActorId, entry: &ScheduleEntry, cause: Option<u128>) {
+        match records::write_schedule(entry, cause) {
             Ok(bytes) => {
                 commit.put(keys::schedule(entry.due, id, entry.id), bytes.into());
                 let due = Bytes::copy_from_slice(&entry.due.0.to_be_bytes());

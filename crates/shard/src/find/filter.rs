@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 
 use ciborium::Value;
 use clinch_types::ActorError;
-use clinch_types::find::{Condition, Found, Operator, Path, Query, Segment};
+use clinch_types::find::{Condition, Fit, Found, Operator, Path, Query, Segment};
 
 use super::item::{Item, Malformed, Shape};
 
@@ -50,6 +50,39 @@ impl Filter {
             }
         }
         Ok(true)
+    }
+
+    /// Raises the fit of each term that no earlier state could be compared with.
+    pub(super) fn note_fits(&self, state: Item<'_>, fits: &mut Vec<Fit>) -> Result<(), Malformed> {
+        fits.resize(self.conditions.len() + self.fields.len(), Fit::NoPath);
+        let conditions = self
+            .conditions
+            .iter()
+            .map(|condition| (&condition.path, Some(condition)));
+        let terms = conditions.chain(self.fields.iter().map(|(_, path)| (path, None)));
+        for ((path, condition), fit) in terms.zip(fits).filter(|(_, fit)| **fit != Fit::Comparable) {
+            any(state, &path.0, &mut |item| {
+                let Some(stored) = item.map(|item| item.shape()).transpose()? else {
+                    return Ok(false);
+                };
+                let is_comparable = condition.is_none_or(|condition| match condition.operator {
+                    Operator::Contains => matches!(stored, Shape::Text(_)),
+                    Operator::Equal | Operator::NotEqual
+                        if condition.value == "null" && !condition.is_text =>
+                    {
+                        true
+                    }
+                    _ => compare(&stored, condition).is_some(),
+                });
+                *fit = if is_comparable {
+                    Fit::Comparable
+                } else {
+                    Fit::OtherType
+                };
+                Ok(is_comparable)
+            })?;
+        }
+        Ok(())
     }
 
     /// Adds the fields. A path with `*` gives a list.

@@ -196,7 +196,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Adds what the query asks for. Returns the number of matches.
-    fn fill(&self, found: &mut Found<Value>, stored_name: &str) -> Result<usize, Unread> {
+    fn fill(&mut self, found: &mut Found<Value>, stored_name: &str) -> Result<usize, Unread> {
         let reader = Reader {
             context: self.context,
             id: found.actor_id,
@@ -210,6 +210,7 @@ impl<'a> Walk<'a> {
             runs,
         } = reader.read()?;
         let state = Item::of_state(&state, has_markers)?;
+        self.filter.note_fits(state, &mut self.page.fits)?;
         if !self.filter.matches(state)? {
             return Ok(0);
         }

@@ -13,7 +13,8 @@ use super::imports::has_room;
 use super::records::{self, Last};
 use super::sends::{self, SendRow};
 use super::stage::{Answer, check_room, check_type, key_taken};
-use super::{Fill, Identity, Name, Part, Reply, refused, rows, versions};
+use super::{Code, Fill, Identity, Name, Part, Reply, refused, rows, versions};
+use crate::Context;
 use crate::regions::copies::Copies;
 use crate::regions::homes::GrantRecord;
 use crate::sends::admin::actor_record;
@@ -27,7 +28,20 @@ pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Resu
     let (version, parts) = match step {
         Fill::Check(name, code) => return Ok(check_type(shard.context, &name, code).map(|()| Reply::Ready)),
         Fill::Highest => return Ok(Ok(Reply::Version(versions::highest_deleted(shard.commit)?))),
+        Fill::Code(name) => {
+            return Ok(Ok(
+                code_of(shard.context, &name).map_or(Reply::Missing, Reply::Code)
+            ));
+        }
+        Fill::Decode(name, row) => return Ok(decode(shard.context, &name, &row)),
         _ if !has_room(shard.commit) => return Ok(Ok(Reply::Wait)),
+        Fill::Stop(namespace, version) => return Ok(stop(shard, &namespace, version)),
+        Fill::Clear(mut step, version) => {
+            return match stop(shard, &step.namespace, version) {
+                Ok(Reply::Ready) => shard.clear(&mut step).map(|()| Ok(Reply::Cleared(step))),
+                other => Ok(other),
+            };
+        }
         Fill::Forward((namespace, version), region, ids) => {
             return Ok(admit(shard, &namespace, version)
                 .map(|()| forward(shard, region, ids.into_iter().filter(|id| id.slot() == slot))));
@@ -44,6 +58,45 @@ pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Resu
         }
     }
     Ok(Ok(Reply::Ready))
+}
+
+fn code_of(context: &Context, name: &str) -> Option<Code> {
+    let actor_type = context.registry.get(name)?;
+    let migrations = actor_type.schema().map_or(&[][..], |schema| schema.migrations());
+    Some(Code {
+        version: actor_type.version(),
+        schema: actor_type.schema().map(|schema| schema.hash()),
+        migrations: migrations
+            .iter()
+            .map(|&(text, hash)| (text.to_owned(), hash))
+            .collect(),
+    })
+}
+
+fn decode(context: &Context, name: &Name, row: &[u8]) -> Answer {
+    let Some((actor_type, (head, state))) = context.registry.get(&name.actor_type).zip(rows::state_in(row))
+    else {
+        return Ok(Reply::Missing);
+    };
+    let decode = std::panic::AssertUnwindSafe(|| actor_type.decode(head.code, &state));
+    let why = match std::panic::catch_unwind(decode) {
+        Ok(Ok(_)) => return Ok(Reply::Ready),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "its code has panicked".to_owned(),
+    };
+    Err(refused(format!(
+        "{name} would not wake, because the migration of its state fails: {why}. Deploy a `migrate` hook for version {}",
+        head.code
+    )))
+}
+
+fn stop(shard: &mut Copies<'_>, namespace: &str, version: Version) -> Answer {
+    admit(shard, namespace, version)?;
+    Ok(if shard.stop_namespace(namespace, version) {
+        Reply::Ready
+    } else {
+        Reply::Wait
+    })
 }
 
 fn admit(shard: &mut Copies<'_>, namespace: &str, version: Version) -> Result<(), CallError> {
@@ -86,6 +139,7 @@ fn check(shard: &mut Copies<'_>, slot: Slot, version: Version, part: &Part) -> R
     }
     for (key, value) in &part.rows {
         rows::check(name, &[], key, value).map_err(refused)?;
+        super::stage::check_layout(context, name, key, value)?;
         if SendRow::read(key, value)
             .is_some_and(|send| send.number >= sends::first_number(Version(sends::VERSIONS)))
         {
@@ -145,7 +199,7 @@ fn write(shard: &mut Copies<'_>, part: Part, version: Version) -> io::Result<()>
     for (mut row, mut value) in rows {
         if let Some(send) = SendRow::read(&row, &value) {
             row[1..].copy_from_slice(&(sends::first_number(version) + send.number).to_be_bytes());
-            value = send.imported(now)?;
+            value = send.imported(now, (shard.context.has_layout_8)())?;
         }
         if rows::is_state(&row) {
             let version = Version(version.0 + sends::VERSIONS);

@@ -88,6 +88,14 @@ impl State {
         self.0.push((field.into(), value));
     }
 
+    /// The state of an actor that starts by itself, or of one that only a caller starts.
+    pub(super) fn starting(mut self, starts: bool) -> Vec<u8> {
+        self.set("restart", starts.into());
+        self.0
+            .retain(|(name, _)| starts || !matches!(name.as_text(), Some("place" | "alarm" | "schedule")));
+        to_cbor(&Value::Map(self.0))
+    }
+
     /// The state after an import. `replaced` is the last generation under its id, if that is known.
     pub(super) fn imported(mut self, replaced: Option<u32>) -> Vec<u8> {
         let generation = match replaced {

@@ -7,7 +7,8 @@
 //! | `protocol` | what a command asks the owner of a key |
 //! | `rows` | records as rows, and their check |
 //! | `fold` | from the writes of a shard to the rows of some actors |
-//! | `summary` | what an image has, for people |
+//! | `copy` | the rows of an actor while a command changes them |
+//! | `summary`, `work` | what an image has, for people |
 //! | `export` | reading an actor while it runs |
 //! | `imports`, `stage`, `stop`, `replace` | the import of an actor: its state, receiving rows, stopping the present actor, the exchange |
 //! | `fill`, `sends` | the import of a namespace, and its sends |
@@ -17,6 +18,7 @@
 //!
 //! Not here: the life of actors (`shard::importing`), the file (`clinch-backup`), the commands (`clinch`).
 
+mod copy;
 mod database;
 pub(crate) mod export;
 pub(crate) mod fill;
@@ -32,14 +34,17 @@ pub(crate) mod stage;
 pub(crate) mod stop;
 mod summary;
 pub(crate) mod versions;
+mod work;
 
+pub use self::copy::ActorCopy;
 pub use self::database::{DatabaseRow, DatabaseRows};
 pub use self::fold::{Fold, Folded, Rows};
-pub use self::protocol::{Fill, Identity, Name, Part, Plan, Present, Reply, Row, Step};
-pub use self::rows::is_state;
+pub use self::protocol::{Code, Fill, Identity, Name, Part, Plan, Present, Reply, Row, Step};
+pub use self::rows::{has_cause, is_state};
 pub use self::stop::HOLD_MAX;
 pub use self::summary::Summary;
 pub use self::versions::unused_version;
+pub use self::work::ListedSend;
 
 /// The error of a request that cannot succeed as it is.
 pub(crate) fn refused(why: impl Into<String>) -> clinch_types::CallError {

@@ -8,6 +8,7 @@ use std::fmt;
 use bincode::{Decode, Encode};
 use clinch_types::{ActorId, Key, RegionId, Slot, Version, WallMs, hosted, slot_of};
 
+use crate::DiscardStep;
 use crate::store::keys::{ActorRecord, KeyHash};
 
 /// The key and the value of a record, without the id of its actor.
@@ -130,6 +131,10 @@ pub enum Step {
     Hold,
     /// As [`Step::Finish`], if the hold with this number still lasts. Otherwise → [`Reply::Missing`].
     FinishHeld(u64, u128),
+    /// Lets the imported actor arrive paused → [`Reply::Ready`].
+    ArrivePaused,
+    /// Pauses the present actor, if the hold with this number still lasts → [`Reply::Ready`] or [`Reply::Missing`].
+    PauseHeld(u128),
 }
 
 /// The answer to a [`Step`].
@@ -156,6 +161,25 @@ pub enum Reply {
     Held(u128),
     /// The version that was asked for.
     Version(Version),
+    /// What the program knows of a type.
+    Code(Code),
+    /// How far a deletion is.
+    Cleared(DiscardStep),
+    /// A slot of each shard.
+    Slots(Vec<Slot>),
+    /// An earlier import with this version has closed the namespace, and may have changed it.
+    Interrupted(Version),
+}
+
+/// The versions of an actor type's data.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Code {
+    /// That of the state.
+    pub version: u32,
+    /// The hash of all SQL migrations. `None` for a type without SQL.
+    pub schema: Option<u64>,
+    /// The text and the hash of each.
+    pub migrations: Vec<(String, i64)>,
 }
 
 /// A step of the import of a namespace, for the owner of a slot → [`Reply::Ready`] or [`Reply::Wait`].
@@ -169,6 +193,14 @@ pub enum Fill {
     Highest,
     /// For another region than that of the namespace with this import: calls to these ids go to that region.
     Forward((String, Version), RegionId, Vec<ActorId>),
+    /// → the [`Reply::Code`] of this type, or [`Reply::Missing`].
+    Code(String),
+    /// Whether the program can read or migrate this row of an actor's state.
+    Decode(Name, Vec<u8>),
+    /// Waits until nothing runs or leaves that the namespace had begun before the import with this version.
+    Stop(String, Version),
+    /// Deletes the next records of a namespace after that → [`Reply::Cleared`].
+    Clear(DiscardStep, Version),
 }
 
 /// Some rows of an actor. Its state is the last row of its last part.

@@ -61,8 +61,7 @@ impl SendRow {
     }
 
     pub(super) fn target(&self) -> &Target {
-        let (Record::Waiting(send) | Record::Failed(FailedRecord { send, .. })) = &self.record;
-        &send.record.target
+        &self.send().record.target
     }
 
     /// The session in which its target would have answered it. `None` if it has failed.
@@ -73,14 +72,36 @@ impl SendRow {
         }
     }
 
+    pub(super) fn send(&self) -> &StoredSend {
+        let (Record::Waiting(send) | Record::Failed(FailedRecord { send, .. })) = &self.record;
+        send
+    }
+
+    /// Its value in the image of a namespace. A send without a cause keeps the request id of its old number as that.
+    pub(super) fn exported(mut self, source: ActorId) -> io::Result<Vec<u8>> {
+        if let (Some(session), Record::Waiting(send)) = (self.session(source), &mut self.record) {
+            send.cause.0.get_or_insert(RequestId {
+                session,
+                seq: self.number,
+            });
+        }
+        self.value()
+    }
+
     /// Its value after an import. The time after which it expires begins anew.
-    pub(super) fn imported(self, now: WallMs) -> io::Result<Vec<u8>> {
-        let value = match self.record {
-            Record::Waiting(mut send) => {
-                send.record.at = now;
-                send.to_bytes()
-            }
-            Record::Failed(failed) => codec::encode(&FailedRecord { at: now, ..failed }),
+    pub(super) fn imported(mut self, now: WallMs, keeps_cause: bool) -> io::Result<Vec<u8>> {
+        let (at, cause) = match &mut self.record {
+            Record::Waiting(send) => (&mut send.record.at, &mut send.cause),
+            Record::Failed(failed) => (&mut failed.at, &mut failed.send.cause),
+        };
+        (*at, cause.0) = (now, cause.0.filter(|_| keeps_cause));
+        self.value()
+    }
+
+    fn value(&self) -> io::Result<Vec<u8>> {
+        let value = match &self.record {
+            Record::Waiting(send) => send.to_bytes(),
+            Record::Failed(failed) => codec::encode(failed),
         };
         value.map_err(io::Error::other)
     }

@@ -55,6 +55,24 @@ pub(super) fn check_type(context: &Context, name: &Name, found: u32) -> Result<(
     }
 }
 
+/// Checks that all nodes can read a row. A send can do without its cause.
+pub(super) fn check_layout(
+    context: &Context,
+    name: &Name,
+    row: &[u8],
+    value: &[u8],
+) -> Result<(), CallError> {
+    if (context.has_layout_8)()
+        || super::sends::KINDS.iter().any(|kind| kind.has(row))
+        || !rows::has_cause(row, value)
+    {
+        return Ok(());
+    }
+    Err(refused(format!(
+        "the work of {name} is from a cluster with layout 8: run `clinch set layout 8`"
+    )))
+}
+
 /// Checks that the disks and the limit of the namespace allow these records.
 pub(super) fn check_room(context: &Context, namespace: &str, rows: &[Row]) -> Result<(), CallError> {
     if !context.room.is_limited(namespace) {
@@ -195,6 +213,7 @@ impl Stage<'_> {
         let (mut staged, mut pages) = (Vec::new(), 0);
         for (key, value) in new {
             let kind = rows::check(self.name, &mark.last, &key, &value).map_err(refused)?;
+            check_layout(self.context, self.name, &key, &value)?;
             mark.rows += 1;
             mark.last.clone_from(&key);
             match kind {
@@ -336,6 +355,25 @@ impl Stage<'_> {
             }
         }
         Ok(self.progress(Stop::new(None)))
+    }
+
+    pub(crate) fn arrive_paused(&mut self) -> Answer {
+        let mark = self.mark()?;
+        if self.is_open(&mark) {
+            self.commit.put(
+                mark.staged(RecordKind::PauseMark.prefix()),
+                vec![codec::FORMAT].into(),
+            );
+            self.commit.end(ActorId::default());
+        }
+        Ok(Reply::Ready)
+    }
+
+    /// The actor that the hold with this number has stopped.
+    pub(crate) fn held(&mut self, number: u128) -> Option<ActorId> {
+        self.stop()
+            .filter(|stop| stop.has_stopped && stop.hold.is_some_and(|hold| hold.number == number))?
+            .present
     }
 
     /// Returns the actor that was held.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use clinch_types::hash_128;
+use clinch_types::{Version, codec, hash_128};
 
+use super::work::{ListedSend, work_in};
 use super::{Identity, hosted, rows};
+use crate::durable::pages;
 use crate::store::kinds::RecordKind;
 
 const SCHEDULES: &str = "schedules";
@@ -25,6 +27,14 @@ pub struct Summary {
     pub kv_bytes: u64,
     /// Its sends that had not arrived. Only the import of a namespace keeps them.
     pub sends: u64,
+    /// These, and its failed sends.
+    pub listed_sends: Vec<ListedSend>,
+    /// Its schedules, queue messages and unfinished runs. Those of a TypeScript actor are in its database, which is not read here.
+    pub work: Vec<String>,
+    /// The version of its state.
+    pub version: Version,
+    /// The hash of the migrations that its database has run. `None` without one.
+    pub schema: Option<u64>,
     /// The number of rows of each part, and a hash of them.
     parts: BTreeMap<&'static str, (u64, u128)>,
     is_awake: bool,
@@ -42,6 +52,10 @@ impl Summary {
             bytes: 0,
             kv_bytes: 0,
             sends: 0,
+            listed_sends: Vec::new(),
+            work: Vec::new(),
+            version: Version(0),
+            schema: None,
             parts: BTreeMap::new(),
             is_awake: false,
             has_alarm: false,
@@ -61,6 +75,10 @@ impl Summary {
         if kind == RecordKind::Kv {
             self.kv_bytes += (key.len() - 1 + value.len()) as u64;
         }
+        self.listed_sends.extend(ListedSend::read(key, value));
+        if !self.identity.name.is_hosted() {
+            self.work.extend(work_in(key, value));
+        }
         match (kind, self.identity.name.is_hosted()) {
             (RecordKind::State, _) => self.add_state(value),
             (RecordKind::Kv, true) => self.count("pages and entries", key, value),
@@ -69,6 +87,11 @@ impl Summary {
             (RecordKind::Schedule, false) => self.count(SCHEDULES, key, value),
             (RecordKind::QueueMessage, _) => self.count(MESSAGES, key, value),
             (RecordKind::AwakeMark, false) => self.is_awake = true,
+            (RecordKind::PageHead, _) => {
+                self.schema = codec::decode::<pages::Head>(value)
+                    .ok()
+                    .map(|head| head.shown().schema)
+            }
             (RecordKind::Send, _) => self.sends += 1,
             _ => {}
         }
@@ -79,7 +102,7 @@ impl Summary {
         let Some((head, state)) = rows::state_in(value) else {
             return;
         };
-        self.code = Some(head.code);
+        (self.code, self.version) = (Some(head.code), head.version);
         if !self.identity.name.is_hosted() {
             self.count("state", &[], &state);
         } else if let Some(state) = hosted::State::read(&state) {

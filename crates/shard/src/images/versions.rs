@@ -40,3 +40,8 @@ pub(crate) fn note_deleted(commit: &mut Commit, version: Version) -> io::Result<
     }
     Ok(())
 }
+
+/// About when an actor with this version was imported. Each of its turns since then adds a microsecond.
+pub(crate) fn imported_at(version: Version) -> Option<WallMs> {
+    (version > IMPORTED_MIN).then(|| WallMs(TIME_BEGINS.0 + version.0 / 1000))
+}

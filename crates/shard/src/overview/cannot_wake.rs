@@ -3,7 +3,7 @@
 //! Invariant: the size of a report does not grow with the number of actors.
 
 use bincode::{Decode, Encode};
-use clinch_types::{ActorId, Crash, hosted};
+use clinch_types::{ActorId, hosted};
 use serde::{Deserialize, Serialize};
 
 use crate::store::keys::ActorRecord;
@@ -25,7 +25,8 @@ pub struct CannotWake {
 #[derive(Debug, Clone, Default, Encode, Decode, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Named {
-    id: ActorId,
+    /// Its id.
+    pub id: ActorId,
     /// Its namespace.
     pub namespace: String,
     /// Its type.
@@ -38,14 +39,30 @@ pub struct Named {
 }
 
 impl CannotWake {
-    pub(crate) fn add(&mut self, id: ActorId, record: ActorRecord, crash: &Crash) {
+    /// The report of paused actors. Only the records of those that it names are read.
+    pub(crate) fn paused(
+        ids: impl Iterator<Item = ActorId>,
+        served: impl Fn(ActorId) -> Option<ActorRecord>,
+    ) -> Self {
+        let mut all = Self::default();
+        for id in ids {
+            if all.actors.len() == NAMED_MAX {
+                all.count += 1;
+            } else if let Some(record) = served(id) {
+                all.add(id, record, "actor.paused".to_owned(), 0);
+            }
+        }
+        all
+    }
+
+    pub(crate) fn add(&mut self, id: ActorId, record: ActorRecord, error: String, since: u64) {
         let actors = vec![Named {
             id,
             namespace: record.namespace,
             name: hosted::shown_name(&record.name).to_owned(),
             key: record.key.to_string(),
-            error: format!("{}.{}", crash.group, crash.code),
-            since: crash.since.0,
+            error,
+            since,
         }];
         self.merge(Self { count: 1, actors });
     }

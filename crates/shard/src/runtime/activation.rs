@@ -30,6 +30,8 @@ pub(crate) struct PendingCall {
     pub(crate) long_dedup: bool,
     /// If it comes from an outbox: the request id from there. With an idempotency key, `request` is another one.
     pub(crate) send: Option<Box<RequestId>>,
+    /// The cause of such a send.
+    pub(crate) cause: Option<Box<RequestId>>,
     pub(crate) chain: Vec<clinch_types::ActorId>,
     pub(crate) deadline: Instant,
     /// When the call reached the shard.
@@ -49,6 +51,8 @@ pub(crate) struct PendingCall {
 #[derive(Default)]
 pub(crate) struct Caller {
     pub(crate) door: Door,
+    /// Whether it has a secret token, or is Rust code in the cluster.
+    pub(crate) is_trusted: bool,
     /// CBOR of the connection parameters.
     pub(crate) params: Option<Bytes>,
     /// The connection of the client, once it is admitted.
@@ -414,6 +418,11 @@ impl Activation {
 }
 
 impl PendingCall {
+    /// Its key for side effects.
+    pub(crate) fn cause(&self) -> RequestId {
+        self.cause.as_deref().copied().unwrap_or(self.request)
+    }
+
     /// Whether the call comes from outside the cluster, and not over an admitted connection.
     pub(crate) fn is_outside(&self) -> bool {
         self.caller
@@ -433,10 +442,12 @@ impl PendingCall {
 
     /// Takes the call to keep out of a request. Its target and operation stay there.
     pub(crate) fn of(request: &mut CallRequest, arrived: Instant, deadline: Instant, reply: ReplyTo) -> Self {
-        let (door, params) = (request.door.take(), request.params.take());
+        let cause = crate::sends::outbox::take_cause(request);
+        let (mut door, params) = (request.door.take(), request.params.take());
         // Calls of other actors, and of programs with a certificate of the cluster, have neither.
         let caller = (door.is_some() || params.is_some()).then(|| {
             Box::new(Caller {
+                is_trusted: door.as_mut().is_none_or(|door| door.take_trust()),
                 door: door.map(|door| *door).unwrap_or_default(),
                 params: params.map(Bytes::from),
                 seat: None,
@@ -447,6 +458,7 @@ impl PendingCall {
             request: request.request,
             long_dedup: request.long_dedup,
             send: id_of_send(request),
+            cause,
             chain: std::mem::take(&mut request.chain),
             deadline,
             arrived,

@@ -153,6 +153,15 @@ impl Host for ShardHost {
         self.context.clock.wall()
     }
 
+    fn stores_causes(&self) -> bool {
+        (self.context.has_layout_8)()
+    }
+
+    fn restored_at(&self, actor: ActorId) -> Result<Option<WallMs>, Error> {
+        let head = crate::store::states::read_head(&self.provisional, actor).map_err(Error::internal)?;
+        Ok(head.and_then(|head| crate::images::versions::imported_at(head.version)))
+    }
+
     fn random_u128(&self) -> u128 {
         self.context.rng.u128()
     }

@@ -72,6 +72,10 @@ impl FailedSends {
         error: ActorError,
     ) -> io::Result<Option<StoredSend>> {
         let (at, retries, error) = (context.clock.wall(), send.retries, bounded(error));
+        let of_notice = |cause: clinch_types::RequestId| {
+            clinch_actor::derived_request(&[cause.to_string().as_bytes(), &retries.to_be_bytes()])
+        };
+        let hook_cause = clinch_types::Trailing(send.cause.0.map(of_notice));
         let source = actor_record(commit, id.source)?;
         let source = source.and_then(|source| context.registry.get(&source.name));
         let hook = source.and_then(|source| source.action(SEND_FAILED));
@@ -92,6 +96,7 @@ impl FailedSends {
         let target = Target::Id(id.source);
         Ok(op.map(|op| StoredSend {
             record: SendRecord { at, target, op },
+            cause: hook_cause,
             retries,
         }))
     }

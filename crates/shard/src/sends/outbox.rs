@@ -14,10 +14,11 @@ use std::time::Duration;
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::sends::{SendId, SendStatus};
 use clinch_types::{
-    ActorError, ActorId, CallRequest, Reaction, RequestId, Version, WallMs, code, group, keyed, limit,
-    planted,
+    ActorError, ActorId, CallOp, CallRequest, Reaction, RequestId, Trailing, Version, WallMs, code, codec,
+    group, keyed, limit, planted,
 };
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use super::backlog::Backlogs;
 use super::failed::{FailedSends, bounded};
@@ -79,6 +80,8 @@ pub(crate) struct Outbox {
     resumed: Option<WallMs>,
     /// The sends that wait after an error, and when they were counted.
     waiting: (Gauges, Instant),
+    /// Ends the attempts with the ownership. They could otherwise reach a namespace that was set back meanwhile.
+    lost: CancellationToken,
 }
 
 /// The end of an attempt to deliver a send.
@@ -96,6 +99,23 @@ pub(crate) fn id_of_send(request: &CallRequest) -> Option<Box<RequestId>> {
     is_send.then(|| Box::new(request.request))
 }
 
+/// Begins the cause of a send, which travels in place of connection parameters. No CBOR begins so.
+const CAUSE: u8 = 0xff;
+
+/// Takes the cause out of a send.
+pub(crate) fn take_cause(request: &mut CallRequest) -> Option<Box<RequestId>> {
+    let cause = request
+        .params
+        .take_if(|params| request.door.is_none() && params.first() == Some(&CAUSE))?;
+    codec::decode(&cause[1..]).ok()
+}
+
+impl Drop for Outbox {
+    fn drop(&mut self) {
+        self.lost.cancel();
+    }
+}
+
 impl Outbox {
     pub(crate) fn new(context: Arc<Context>, ownership: Ownership, resumed: Option<WallMs>) -> Self {
         Self {
@@ -106,6 +126,7 @@ impl Outbox {
             failed: FailedSends::new(),
             ready: Ready::default(),
             paused: BTreeSet::new(),
+            lost: CancellationToken::new(),
             resumed,
             waiting: (Gauges::new(SendStatus::Waiting), Instant::now()),
         }
@@ -155,7 +176,7 @@ impl Outbox {
         }
         let at = self.context.clock.wall();
         let mut numbers = Vec::with_capacity(sends.len());
-        for (index, SendOut { target, op }) in sends.into_iter().enumerate() {
+        for (index, SendOut { target, op, cause }) in sends.into_iter().enumerate() {
             // The version grows with every turn that writes, across all owners. `OUTBOX_MAX` keeps the index below 2^12.
             let number = (version.0 << TURN_BITS) | index as u64;
             let op = match (self.context.has_layout_7)() {
@@ -164,7 +185,12 @@ impl Outbox {
                 false => keyed::unwrap(op),
             };
             let record = SendRecord { at, target, op };
-            StoredSend { record, retries: 0 }.write(commit, SendId { source, number });
+            StoredSend {
+                record,
+                retries: 0,
+                cause: Trailing(cause),
+            }
+            .write(commit, SendId { source, number });
             numbers.push(number);
         }
         self.leave_after(commit, source, numbers);
@@ -289,7 +315,12 @@ impl Outbox {
             queue.1
         };
         let (session, seq, is_notice) = (session_of(id.source, name), id.number, send.is_notice());
+        let cause = send
+            .cause
+            .0
+            .filter(|_| !matches!(send.record.op, CallOp::Keyed(_)));
         let sent = self.context.caller.call(OutgoingCall {
+            params: cause.and_then(|cause| Some([vec![CAUSE], codec::encode(&cause).ok()?].concat().into())),
             timeout: Some(TRY_MAX),
             // All earlier sends have arrived, or will not be sent again. By this, the target also recognises a send.
             request: Some(OwnRequest {
@@ -298,11 +329,13 @@ impl Outbox {
             }),
             ..OutgoingCall::new(send.record.target, send.record.op)
         });
+        let sent = self.lost.clone().run_until_cancelled_owned(sent);
         let (ended, ownership) = (self.context.ended.clone(), self.ownership);
         self.context.tasks.spawn_until_stop(async move {
             let is_dismissed =
                 |output: &[u8]| is_notice && clinch_actor::decode("the reply", output).unwrap_or(false);
-            let result = sent.await.map(|reply| is_dismissed(&reply.output));
+            let Some(result) = sent.await else { return };
+            let result = result.map(|reply| is_dismissed(&reply.output));
             let attempt = Attempt {
                 queue,
                 id,

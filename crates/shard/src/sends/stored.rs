@@ -8,7 +8,9 @@ use bincode::{Decode, Encode};
 use clinch_actor::SEND_FAILED;
 use clinch_types::codec::{self, CodecError};
 use clinch_types::sends::SendId;
-use clinch_types::{ActorError, ActorId, CallOp, Key, SessionId, Target, WallMs, hash_128, hosted, keyed};
+use clinch_types::{
+    ActorError, ActorId, CallOp, Key, RequestId, SessionId, Target, Trailing, WallMs, hash_128, hosted, keyed,
+};
 
 use crate::store::commit::Commit;
 use crate::store::keys;
@@ -21,6 +23,8 @@ pub(crate) struct StoredSend {
     pub(crate) record: SendRecord,
     /// How often an operator has retried it.
     pub(super) retries: u32,
+    /// Layout 8: the request id that its target shows. Unlike the number of the send, no restore changes it or gives it out again.
+    pub(crate) cause: Trailing<RequestId>,
 }
 
 /// The value of a record [`RecordKind::FailedSend`].
@@ -33,13 +37,17 @@ pub(crate) struct FailedRecord {
 
 impl StoredSend {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, CodecError> {
-        let ordinary = codec::decode(bytes).map(|record| Self { record, retries: 0 });
+        let ordinary = codec::decode(bytes).map(|record| Self {
+            record,
+            retries: 0,
+            cause: Trailing(None),
+        });
         ordinary.or_else(|_| codec::decode(bytes))
     }
 
     pub(crate) fn to_bytes(&self) -> Result<Vec<u8>, CodecError> {
-        match self.retries {
-            0 => codec::encode(&self.record),
+        match (self.retries, self.cause.0) {
+            (0, None) => codec::encode(&self.record),
             _ => codec::encode(self),
         }
     }
@@ -136,7 +144,11 @@ mod tests {
             op: CallOp::Resolve,
         };
         let released = codec::encode(&record).unwrap();
-        let mut send = StoredSend { record, retries: 0 };
+        let mut send = StoredSend {
+            record,
+            retries: 0,
+            cause: Trailing(None),
+        };
         for (retries, rest) in [(0, &[][..]), (2, &[2])] {
             send.retries = retries;
             let bytes = [&released, rest].concat();

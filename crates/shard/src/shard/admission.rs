@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use clinch_actor::{ActorMeta, Error};
+use clinch_actor::{ActorMeta, ActorType, Error};
 use clinch_types::{
     ActorError, ActorId, CallError, CallOp, CallRequest, CreateSpec, Homing, HomingSlot, Key, Slot, Target,
     code, codec, fp, group,
@@ -26,6 +26,30 @@ const NO_ARGS: &[u8] = &[0x80];
 fn no_action(actor_type: &str, action: &str) -> ActorError {
     let message = format!("actor type {actor_type} has no action {action:?}");
     ActorError::new(group::ACTOR, code::ACTION_NOT_FOUND, message)
+}
+
+/// The index of an action, if this call may run it.
+fn action_for(
+    call: &PendingCall,
+    actor_type: &dyn ActorType,
+    type_name: &str,
+    action: &str,
+) -> Result<usize, ActorError> {
+    // Clients reach a workflow only through the actions that its actor offers for that.
+    let is_hidden = call.caller.is_some() && clinch_actor::is_built_in_action(action);
+    let index = actor_type
+        .action(action)
+        .filter(|_| !is_hidden)
+        .ok_or_else(|| no_action(type_name, action))?;
+    if actor_type.actions()[index].is_internal
+        && call.caller.as_ref().is_some_and(|caller| !caller.is_trusted)
+    {
+        let message = format!(
+            "the action {action:?} of {type_name} is internal: call it from an actor, or with a secret token"
+        );
+        return Err(ActorError::new(group::AUTH, code::FORBIDDEN, message));
+    }
+    Ok(index)
 }
 
 /// How an operation creates its actor if that does not exist. `asked` is what its target says.
@@ -297,15 +321,15 @@ impl Shard {
         // Also if the creation fails, and leaves no actor.
         call.mark = mark(&mut self.counts, ActorId::default(), &name, &op);
         if let CallOp::Action { name: action, .. } = &op
-            && actor_type.action(action).is_none()
+            && let Err(error) = action_for(&call, &*actor_type, &name, action)
         {
-            return self.answer(call, Err(no_action(&name, action).into()));
+            return self.answer(call, Err(error.into()));
         }
         let id = ActorId::new(self.context.region, slot, self.context.rng.u128());
         let meta = self.meta(id, &namespace, &name, key, self.context.clock.wall());
         call.created = true;
         let input = spec.input.map(Bytes::from);
-        self.create_actor(meta, actor_type, input, call.request);
+        self.create_actor(meta, actor_type, input, call.cause());
         self.enqueue_call(id, op, call);
     }
 
@@ -339,7 +363,7 @@ impl Shard {
     }
 
     /// Queues a call for an actor in memory, and starts it if the actor is free.
-    fn enqueue_call(&mut self, id: ActorId, op: CallOp, mut call: PendingCall) {
+    pub(super) fn enqueue_call(&mut self, id: ActorId, op: CallOp, mut call: PendingCall) {
         let is_new = matches!(op, CallOp::Connect { .. });
         let refusal = self
             .refusal_while_held(id, &call.chain)
@@ -367,29 +391,21 @@ impl Shard {
             );
         }
         let work = match op {
-            // Clients reach a workflow only through the actions that its actor offers for that.
-            CallOp::Action { name, .. }
-                if call.caller.is_some() && clinch_actor::is_internal_action(&name) =>
-            {
-                let error = no_action(&activation.meta.name, &name);
-                return self.answer(call, Err(error.into()));
-            }
-            CallOp::Action { name, args } => match activation.actor_type.action(&name) {
-                Some(index) => Work::Action {
-                    call: call.of_action(activation.actor_type.actions()[index].name),
-                    index,
-                    // The turn clones the arguments. Cloning `Bytes` allocates once, unless they are static.
-                    args: if args == NO_ARGS {
-                        Bytes::from_static(NO_ARGS)
-                    } else {
-                        args.into()
+            CallOp::Action { name, args } => {
+                match action_for(&call, &*activation.actor_type, &activation.meta.name, &name) {
+                    Ok(index) => Work::Action {
+                        call: call.of_action(activation.actor_type.actions()[index].name),
+                        index,
+                        // The turn clones the arguments. Cloning `Bytes` allocates once, unless they are static.
+                        args: if args == NO_ARGS {
+                            Bytes::from_static(NO_ARGS)
+                        } else {
+                            args.into()
+                        },
                     },
-                },
-                None => {
-                    let error = no_action(&activation.meta.name, &name);
-                    return self.answer(call, Err(error.into()));
+                    Err(error) => return self.answer(call, Err(error.into())),
                 }
-            },
+            }
             CallOp::Resolve | CallOp::Create => Work::Resolve { call },
             CallOp::Destroy => Work::Destroy { call },
             other => match self.work_of_op(id, other, call) {

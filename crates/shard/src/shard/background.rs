@@ -41,6 +41,8 @@ const WAKE_MAX: usize = 64;
 pub(super) struct Background {
     /// Marked actors that are not woken yet after the take-over.
     to_wake: VecDeque<ActorId>,
+    /// Resumed actors that must wake again when they have left memory.
+    resumed: BTreeSet<ActorId>,
     /// When to start failed `run` hooks again, and when to try marked actors again.
     restarts: BTreeSet<(Instant, ActorId)>,
     /// Actors with an unsaved state, by the time when it is due to be written; see `write_back`.
@@ -59,6 +61,10 @@ impl Background {
             self.to_wake.push_back(keys::parse_actor(&key)?);
         }
         Ok(())
+    }
+
+    pub(super) fn wake_later(&mut self, id: ActorId) {
+        self.resumed.insert(id);
     }
 
     /// The state of the actor must be written at this time.
@@ -166,7 +172,7 @@ impl Shard {
 
     /// Starts spawned work, unless it is a workflow whose code has ended other nodes.
     pub(super) fn spawn(&self, parent: &Turn, mut spawn: Spawn) {
-        if spawn.workflow.is_some() && self.quiet.is_on() {
+        if spawn.workflow.is_some() && (self.quiet.is_on() || self.pauses.has(parent.actor.id)) {
             // Its actor is marked, so the run continues after the resume.
             return;
         }
@@ -367,6 +373,9 @@ impl Shard {
     /// node stops, the mark stays, and the next owner wakes the actor. It also stays with a parked run: the next owner may have
     /// code that continues it. And it stays in a quiet cluster, where nothing has run.
     pub(super) fn asleep(&mut self, id: ActorId) {
+        if self.background.resumed.remove(&id) {
+            return self.background.to_wake.push_back(id);
+        }
         let runs = self
             .actors
             .get(&id)

@@ -341,6 +341,8 @@ impl Shard {
                 let seat = turn.visit().and_then(Visit::seat);
                 let door = Door::default();
                 call.caller = Some(Box::new(Caller {
+                    // Its action was checked when it was queued.
+                    is_trusted: false,
                     door,
                     params: None,
                     seat,

@@ -301,12 +301,13 @@ impl Shard {
             {
                 self.mark_with_turn(id);
             }
-            self.schedules.write(&mut self.commit, id, op);
+            self.schedules
+                .write(&mut self.commit, id, op, &effects.schedule_causes);
         }
         for op in effects.queue {
             match op {
-                QueueOp::Push { queue, body } => {
-                    self.push_own(id, &queue, body.into());
+                QueueOp::Push { queue, body, cause } => {
+                    self.push_own(id, &queue, body.into(), cause);
                 }
                 QueueOp::Settle {
                     queue,
@@ -423,6 +424,7 @@ impl Shard {
             payload: Bytes::new(),
         };
         let Some(turn) = self.turn(id, init) else { return };
+        turn.set_parent(parent);
         if parent.is_sent() {
             turn.set_sent();
         }
@@ -507,8 +509,8 @@ impl Shard {
         };
         let effects = turn.take_effects();
         for op in effects.queue {
-            if let QueueOp::Push { queue, body } = op {
-                self.push_own(id, &queue, body.into());
+            if let QueueOp::Push { queue, body, cause } = op {
+                self.push_own(id, &queue, body.into(), cause);
             }
         }
         self.outbox

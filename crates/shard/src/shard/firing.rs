@@ -113,8 +113,11 @@ impl Shard {
             return self.schedules.put_back(due, id, schedule);
         }
         // An earlier turn may have cancelled the schedule while it waited.
-        let entry = match self.commit.get(&keys::schedule(due, id, schedule)) {
-            Ok(Some(bytes)) => records::read_schedule(due, schedule, &bytes),
+        let (entry, cause) = match self.commit.get(&keys::schedule(due, id, schedule)) {
+            Ok(Some(bytes)) => (
+                records::read_schedule(due, schedule, &bytes),
+                records::cause_of_schedule(&bytes),
+            ),
             Ok(None) => return,
             Err(error) => return self.commit.unreadable(&error),
         };
@@ -185,15 +188,14 @@ impl Shard {
             payload: entry.args.clone(),
         };
         let Some(turn) = self.turn(id, init) else { return };
+        if let Some(cause) = cause {
+            turn.set_cause(clinch_actor::derived_request(&[&turn
+                .actor
+                .key_for(cause)
+                .to_be_bytes()]));
+        }
         let future = actor_type.exclusive(index, state, turn.clone(), entry.args.clone());
-        self.launch(
-            id,
-            future,
-            Running::Fire {
-                entry: Box::new(entry),
-            },
-            turn,
-            deadline,
-        );
+        let entry = Box::new(entry);
+        self.launch(id, future, Running::Fire { entry }, turn, deadline);
     }
 }

@@ -89,6 +89,12 @@ impl Shard {
             Step::Finish(rows) => stage.finish(rows, None),
             Step::Hold => Ok(stage.hold()),
             Step::FinishHeld(rows, hold) => stage.finish(rows, Some(hold)),
+            Step::ArrivePaused => Ok(stage.arrive_paused()),
+            Step::PauseHeld(hold) => Ok(Ok(stage.held(hold).map_or(Reply::Missing, |id| {
+                self.pauses.begin(&mut self.commit, id);
+                self.commit.end(ActorId::default());
+                Reply::Ready
+            }))),
             Step::Cancel => {
                 stage.cancel().into_iter().for_each(|id| self.wake_again(id));
                 self.exports.cancel(ticket);
@@ -134,6 +140,7 @@ impl Shard {
         }
         if has_room(&self.commit) && self.replacer().step(hash)? {
             tracing::info!(actor = %id, "an actor was imported");
+            self.pauses.arrived(&self.commit, id)?;
             self.repaired_seq = self.commit.filling();
             if !self.quiet.is_on() && self.commit.get(&records::awake_mark(id))?.is_some() {
                 self.wake_for(id, Cause::Mark);

@@ -224,7 +224,7 @@ impl Shard {
         for work in activation.busy.into_iter().flat_map(|b| b.queue) {
             match work {
                 Work::Fire { id: schedule, due } => self.put_off(id, schedule, due),
-                other => self.refuse_work(id, other, error.clone()),
+                other => self.refuse_work(id, other, &*activation.actor_type, error.clone()),
             }
         }
         self.actors.start_failed(id, error);
@@ -234,8 +234,8 @@ impl Shard {
     }
 
     /// Answers work whose actor did not wake.
-    fn refuse_work(&mut self, id: ActorId, work: Work, error: CallError) {
-        let repair = Repair::of_work(&work);
+    fn refuse_work(&mut self, id: ActorId, work: Work, actor_type: &dyn ActorType, error: CallError) {
+        let repair = Repair::of_work(&work, actor_type);
         if let Some(call) = work.into_call() {
             self.repair_or_refuse(id, repair, call, error);
         }
@@ -403,6 +403,7 @@ impl Shard {
                 .id_of(KeyHash::of(namespace, name, key))?
                 .unwrap_or_default(),
         };
+        let was_paused = self.pauses.has(id);
         let changed = match self
             .refusal_while_held(id, &[])
             .or(self.serving().refusal_of(id)?)
@@ -424,6 +425,8 @@ impl Shard {
                 activation.busy().queue.push_front(Work::Sleep)
             }
             None if !on => drop(self.wake_by_id(id, false)?),
+            // It may be in memory only for a repair, or still be falling asleep.
+            Some(_) if was_paused && !on => self.background.wake_later(id),
             Some(_) | None => {}
         }
         self.pump(id);
@@ -504,8 +507,11 @@ impl Shard {
             return;
         }
         self.asleep(id);
-        let queue = match self.remove_activation(id) {
-            Some(activation) => activation.busy.map(|b| b.queue).unwrap_or_default(),
+        let (queue, actor_type) = match self.remove_activation(id) {
+            Some(activation) => (
+                activation.busy.map(|b| b.queue).unwrap_or_default(),
+                activation.actor_type,
+            ),
             None => return,
         };
         if queue.is_empty() {
@@ -515,20 +521,20 @@ impl Shard {
         match self.wake_by_id(id, false) {
             Ok(_) => queue
                 .into_iter()
-                .for_each(|work| self.enqueue_or_refuse(id, work)),
+                .for_each(|work| self.enqueue_or_refuse(id, work, &*actor_type)),
             Err(error) => self.commit.unreadable(&error),
         }
     }
 
     /// As [`Shard::enqueue`], for an actor that may not have woken.
-    fn enqueue_or_refuse(&mut self, id: ActorId, work: Work) {
+    fn enqueue_or_refuse(&mut self, id: ActorId, work: Work, actor_type: &dyn ActorType) {
         if self.actors.contains(&id) {
             return self.enqueue(id, work);
         }
         let error = self.actors.why_not_awake(self.context.id, id);
         match work {
             Work::Fire { id: schedule, due } => self.fire_later(id, schedule, due),
-            other => self.refuse_work(id, other, error),
+            other => self.refuse_work(id, other, actor_type, error),
         }
     }
 

@@ -62,7 +62,11 @@ impl Shard {
             let error = self.explain(id, request, &error);
             return self.answer(call, Err(error));
         }
+        let cause = (self.context.has_layout_8)()
+            .then(|| clinch_actor::cause_in(call.cause()).unwrap_or_else(|| self.context.rng.u128()));
         let message = NewMessage {
+            cause: cause
+                .map(|cause| clinch_types::hash_128(&[&cause.to_be_bytes(), queue.as_bytes(), &body])),
             queue,
             body,
             waiter: waits.then_some((request, call.long_dedup)),
@@ -102,11 +106,21 @@ impl Shard {
     }
 
     /// Writes a message that a turn adds to a queue of its own actor.
-    pub(super) fn push_own(&mut self, id: ActorId, queue: &str, body: Vec<u8>) {
+    pub(super) fn push_own(&mut self, id: ActorId, queue: &str, body: Vec<u8>, cause: Option<u128>) {
         let now = self.context.clock.wall();
         if let Some(queue_counts) = self.actors.queue_counts(&mut self.commit, id) {
             let waiter = None;
-            queue_counts.push(&mut self.commit, id, NewMessage { queue, body, waiter }, now);
+            queue_counts.push(
+                &mut self.commit,
+                id,
+                NewMessage {
+                    queue,
+                    body,
+                    waiter,
+                    cause,
+                },
+                now,
+            );
         }
     }
 

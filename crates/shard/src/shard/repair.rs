@@ -1,5 +1,5 @@
 //! Shows, replaces and destroys an actor that cannot be woken: its state does not decode or is damaged, its type has no code, or its
-//! `on_wake` or a migration of its database fails. Also runs an operator's SQL there.
+//! `on_wake` or a migration of its database fails. Also runs an operator's SQL there, and an operator's commands in a paused actor.
 //!
 //! Invariant: a repair runs no hook. It is committed before it is answered, and before any answer of the repaired actor.
 //! Not here: the same operations on an awake actor (`inspect`, `life`).
@@ -9,8 +9,8 @@ use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 use clinch_actor::database::SqlRequest;
-use clinch_actor::{Any, Durability, Error};
-use clinch_types::{ActorId, CallError, CallOp, CallReply, Version, code, codec, group, limits};
+use clinch_actor::{ActorType, Any, Durability, Error};
+use clinch_types::{ActorId, CallError, CallOp, CallReply, Version, code, codec, group, hosted, limits};
 
 use super::Shard;
 use crate::diagnostics::misreads::Misread;
@@ -27,6 +27,10 @@ pub(super) enum Repair {
     Destroy,
     /// A request for the database, as CBOR.
     Sql(Vec<u8>),
+    /// Only for a paused actor, as is the next one.
+    ClearQueues,
+    /// A built-in action that runs no code of the application.
+    Action(String, Bytes),
 }
 
 impl Repair {
@@ -36,18 +40,29 @@ impl Repair {
             CallOp::ReplaceState { state } => Some(Self::Replace(state.into())),
             CallOp::Destroy => Some(Self::Destroy),
             CallOp::Sql { request } => Self::of_sql(request),
+            CallOp::ClearQueues => Some(Self::ClearQueues),
+            CallOp::Action { name, args } => Self::of_action(&name, args.into()),
             _ => None,
         }
     }
 
-    pub(super) fn of_work(work: &Work) -> Option<Self> {
+    pub(super) fn of_work(work: &Work, actor_type: &dyn ActorType) -> Option<Self> {
         match work {
             Work::Inspect { .. } => Some(Self::Inspect),
             Work::ReplaceState { state, .. } => Some(Self::Replace(state.clone())),
             Work::Destroy { .. } => Some(Self::Destroy),
             Work::Sql { payload, .. } => Self::of_sql(payload.to_vec()),
+            Work::ClearQueues { .. } => Some(Self::ClearQueues),
+            Work::Action { index, args, .. } => {
+                Self::of_action(actor_type.actions()[*index].name, args.clone())
+            }
             _ => None,
         }
+    }
+
+    fn of_action(name: &str, args: Bytes) -> Option<Self> {
+        (name == hosted::INSPECT || clinch_actor::is_workflow_repair(name, &args))
+            .then(|| Self::Action(name.to_owned(), args))
     }
 
     /// An export needs one activation for all of its steps, so it is no repair.
@@ -70,7 +85,10 @@ impl Shard {
             let exists = !matches!(self.commit.get(&keys::record(id)), Ok(None));
             return self.answer_after(0, call, Err(crate::sends::refusals::of_start(error, exists)));
         }
-        let Some(repair) = repair else {
+        let takes_commands = self.pauses.has(id) && call.caller.is_none();
+        let Some(repair) = repair
+            .filter(|repair| takes_commands || !matches!(repair, Repair::ClearQueues | Repair::Action(..)))
+        else {
             return self.answer(call, Err(error));
         };
         let (record, head) = match self.repairable(id) {
@@ -83,7 +101,17 @@ impl Shard {
         };
         match repair {
             Repair::Inspect => self.inspect_stored(id, &record, call, error),
-            Repair::Sql(request) => self.run_sql_alone((id, record), request, call, error),
+            Repair::Sql(request) => self.run_alone((id, record), CallOp::Sql { request }, call, error),
+            Repair::ClearQueues => self.run_alone((id, record), CallOp::ClearQueues, call, error),
+            Repair::Action(name, args) => self.run_alone(
+                (id, record),
+                CallOp::Action {
+                    name,
+                    args: args.into(),
+                },
+                call,
+                error,
+            ),
             _ if self.commit.full() => {
                 let (shard, reason) = (self.context.id, "the batch being filled is full".into());
                 self.answer(call, Err(CallError::Unavailable { shard, reason }));
@@ -114,11 +142,11 @@ impl Shard {
         Ok(states::read_head(self.commit.store(), id)?.map(|head| (record, head)))
     }
 
-    /// Loads the actor for one request to its database, without its migrations. Other calls wait until it has left memory again.
-    fn run_sql_alone(
+    /// Loads the actor for one request, without its hooks and migrations. Other calls wait until it has left memory again.
+    fn run_alone(
         &mut self,
         (id, record): (ActorId, ActorRecord),
-        request: Vec<u8>,
+        op: CallOp,
         call: PendingCall,
         why: CallError,
     ) {
@@ -128,9 +156,7 @@ impl Shard {
         if !self.actors.contains(&id) {
             return self.answer(call, Err(why));
         }
-        if let Some(work) = self.work_of_sql(id, request, call) {
-            self.enqueue(id, work);
-        }
+        self.enqueue_call(id, op, call);
         self.enqueue(id, Work::Leave);
     }
 

@@ -39,9 +39,16 @@ impl Shard {
         }
     }
 
-    /// The actors whose last attempt to wake has failed.
-    pub fn cannot_wake(&self) -> CannotWake {
+    /// The actors whose last attempt to wake has failed, or else the paused ones.
+    pub fn cannot_wake(&self, paused: bool) -> CannotWake {
         let mut all = CannotWake::default();
+        if paused {
+            let own = self.pauses.all().filter(|id| !self.given().contains(id.slot()));
+            let record = |id| crate::sends::admin::actor_record(&self.commit, id).ok().flatten();
+            return CannotWake::paused(own, |id| {
+                record(id).filter(|record| self.serving().not_served(&record.namespace).is_none())
+            });
+        }
         for (id, crash) in self.diagnostics.wake_failures.all() {
             if matches!(self.status(id), ActorStatus::Crashed(_) | ActorStatus::Starting)
                 && !self.given().contains(id.slot())
@@ -49,7 +56,12 @@ impl Shard {
                 && let Ok(record) = codec::decode::<ActorRecord>(&record)
                 && self.serving().not_served(&record.namespace).is_none()
             {
-                all.add(id, record, crash);
+                all.add(
+                    id,
+                    record,
+                    format!("{}.{}", crash.group, crash.code),
+                    crash.since.0,
+                );
             }
         }
         all

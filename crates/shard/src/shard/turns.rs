@@ -251,6 +251,7 @@ impl Shard {
         }
         if call.send.is_some() {
             turn.set_sent();
+            turn.set_cause(call.cause());
         }
         if let Some(visit) = visit {
             turn.set_visit(visit);

@@ -36,6 +36,7 @@ impl Shard {
             events: _,
             sleep: _,
             move_to: _,
+            schedule_causes: _,
         } = effects;
         // While an earlier turn of the actor is uncommitted, the events of this turn would leave before those of the earlier
         // one.

@@ -9,7 +9,7 @@ use std::ops::Bound;
 use bincode::{Decode, Encode};
 use clinch_actor::{MessageId, MissedTick, RunOutcome, RunRecord, ScheduleEntry, ScheduleId, Stored, Timing};
 use clinch_types::codec::CodecError;
-use clinch_types::{ActorId, CallOp, RequestId, Target, WallMs, codec};
+use clinch_types::{ActorId, CallOp, RequestId, Target, Trailing, WallMs, codec};
 
 use crate::store::keys::{end_of, with_id};
 use crate::store::kinds::RecordKind;
@@ -62,6 +62,8 @@ struct ScheduleRecord {
     timing: TimingRecord,
     missed: u8,
     runs: u64,
+    /// Layout 8: what has set a schedule that fires once.
+    cause: Trailing<u128>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -72,7 +74,7 @@ enum TimingRecord {
 }
 
 /// A schedule as stored. Its time, actor and id are in the key.
-pub(crate) fn write_schedule(entry: &ScheduleEntry) -> Result<Vec<u8>, CodecError> {
+pub(crate) fn write_schedule(entry: &ScheduleEntry, cause: Option<u128>) -> Result<Vec<u8>, CodecError> {
     let record = ScheduleRecord {
         action: entry.action.clone(),
         args: entry.args.to_vec(),
@@ -91,6 +93,7 @@ pub(crate) fn write_schedule(entry: &ScheduleEntry) -> Result<Vec<u8>, CodecErro
             MissedTick::FireAll => 2,
         },
         runs: entry.runs,
+        cause: Trailing(cause),
     };
     let mut out = vec![SCHEDULE_FORMAT];
     codec::encode_into(&record, &mut out)?;
@@ -124,6 +127,14 @@ pub(crate) fn read_schedule(due: WallMs, id: ScheduleId, bytes: &[u8]) -> Result
         runs: record.runs,
         ..ScheduleEntry::once(id, due, record.action, record.args.into())
     })
+}
+
+/// The cause in the output of [`write_schedule`].
+pub(crate) fn cause_of_schedule(bytes: &[u8]) -> Option<u128> {
+    codec::decode_body::<ScheduleRecord>(bytes.strip_prefix(&[SCHEDULE_FORMAT])?)
+        .ok()?
+        .cause
+        .0
 }
 
 /// Firings of one repeated schedule that are kept.
@@ -219,6 +230,8 @@ pub(crate) struct MessageRecord {
     /// The request of a sender that waits for the completion, and whether its answer is kept for the long window.
     pub(crate) waiter: Option<(RequestId, bool)>,
     pub(crate) body: Vec<u8>,
+    /// Layout 8: what has pushed it.
+    pub(crate) cause: Trailing<u128>,
 }
 
 impl MessageRecord {
@@ -230,6 +243,7 @@ impl MessageRecord {
             not_before: self.not_before,
             retries: self.retries,
             body: self.body.into(),
+            cause: self.cause.0,
         }
     }
 }
@@ -274,7 +288,11 @@ mod tests {
             runs: 3,
             ..ScheduleEntry::once(id, due, "a".into(), Bytes::from_static(&[0x80]))
         };
-        let bytes = write_schedule(&entry).unwrap();
+        let bytes = write_schedule(&entry, None).unwrap();
+        assert_eq!(
+            write_schedule(&entry, Some(9)).unwrap(),
+            [&bytes[..], &[1, 9]].concat()
+        );
         assert_eq!(read_schedule(due, id, &bytes), Ok(entry));
         assert_eq!(
             bytes,
@@ -299,6 +317,7 @@ mod tests {
             retries: 3,
             waiter: Some((request, true)),
             body: vec![0xf6],
+            cause: Trailing(None),
         };
         let bytes = codec::encode(&record).unwrap();
         assert_eq!(bytes, [1, 1, 2, 3, 1, 1, 2, 1, 1, 0xf6]);

@@ -20,13 +20,15 @@ pub struct Merged {
     pub tables: Vec<(String, u64)>,
     /// The new tables whose foreign keys do not hold. SQLite does not enforce them by default.
     pub with_broken_keys: Vec<String>,
+    /// What will fail in the actor, each with its remedy.
+    pub warnings: Vec<String>,
 }
 
 /// An entry of a schema.
 pub(super) struct Object {
     /// `virtual`, `shadow`, `table`, `view`, `index` or `trigger`. A shadow table has the data of a virtual one.
-    kind: String,
-    name: String,
+    pub(super) kind: String,
+    pub(super) name: String,
     /// The table or view of an index or trigger. Otherwise the name again.
     table: String,
     sql: String,
@@ -52,7 +54,25 @@ pub(super) fn objects(sqlite: &Connection) -> Result<Vec<Object>, Error> {
             has_rowid,
         })
     })?;
-    Ok(all.collect::<Result<_, _>>()?)
+    let mut all: Vec<Object> = all.collect::<Result<_, _>>()?;
+    // SQLite goes by the name alone, but an index with the option `content` has no such shadow table.
+    let external = all.iter().filter(|index| {
+        index.kind == "virtual"
+            && index
+                .sql
+                .to_lowercase()
+                .split_whitespace()
+                .collect::<String>()
+                .contains("content=")
+    });
+    let external = Vec::from_iter(external.map(|index| format!("{}_content", index.name)));
+    for table in all.iter_mut().filter(|table| {
+        table.kind == "shadow" && external.iter().any(|name| name.eq_ignore_ascii_case(&table.name))
+    }) {
+        "table".clone_into(&mut table.kind);
+    }
+    all.sort_by_key(|object| object.kind != "table");
+    Ok(all)
 }
 
 /// A text in small letters, with a blank around each word, and without quotes and other punctuation.
@@ -64,6 +84,15 @@ fn words(text: &str) -> String {
 }
 
 impl Object {
+    pub(super) fn is_shadow_of(&self, owner: &Self) -> bool {
+        self.kind == "shadow"
+            && owner.kind == "virtual"
+            && self
+                .name
+                .rsplit_once('_')
+                .is_some_and(|(name, _)| name.eq_ignore_ascii_case(&owner.name))
+    }
+
     fn has_rows(&self) -> bool {
         matches!(&*self.kind, "table" | "shadow")
     }
@@ -85,16 +114,52 @@ impl Object {
     }
 
     /// Runs a statement that ends with its name.
-    fn run(&self, sqlite: &Connection, start: &str) -> Result<(), Error> {
+    pub(super) fn run(&self, sqlite: &Connection, start: &str) -> Result<(), Error> {
         self.blame(sqlite.execute_batch(&format!("{start} {}", quoted(&self.name))))
     }
 
-    fn create(&self, sqlite: &Connection) -> Result<(), Error> {
+    /// Begins or ends ignoring all writes to this table, for this connection.
+    fn guard(&self, sqlite: &Connection, is_on: bool) -> Result<(), Error> {
+        ["INSERT", "UPDATE", "DELETE"].into_iter().try_for_each(|write| {
+let (trigger, table) = (quoted(&format!("_clinch_{write}_{}", self.name)), quoted(&self.name));
+self.blame(sqlite.execute_batch(&match is_on {
+true => format!("CREATE TEMP TRIGGER {trigger} BEFORE {write} ON main.{table} BEGIN SELECT RAISE(IGNORE); END"),
+false => format!("DROP TRIGGER IF EXISTS temp.{trigger}"),
+}))})
+    }
+
+    pub(super) fn create(&self, sqlite: &Connection) -> Result<(), Error> {
         self.blame(sqlite.execute(&self.sql, ())).map(drop)
     }
 }
 
 impl Source {
+    pub(super) fn shares_table_with(&self, target: &Connection) -> Result<bool, Error> {
+        let old = objects(target)?;
+        Ok(objects(&self.sqlite)?
+            .iter()
+            .any(|table| table.among(&old).is_some()))
+    }
+
+    /// Drops from the database in a file all that a merge would leave as it is. Returns whether a table is left.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn keep_replaced_in(&self, file: &Path) -> Result<bool, Error> {
+        let target = Connection::open(file)?;
+        target.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA synchronous = OFF")?;
+        let new = objects(&self.sqlite)?;
+        for object in objects(&target)?.iter().rev() {
+            match &*object.kind {
+                "view" | "trigger" => object.run(&target, &format!("DROP {}", object.kind))?,
+                "table" | "virtual" if object.among(&new).is_none() => object.run(&target, "DROP TABLE")?,
+                _ => {}
+            }
+        }
+        target.execute_batch("VACUUM")?;
+        self.shares_table_with(&target)
+    }
+
     /// Copies all tables into the database in a file, which may be empty. Without `replaces`, those that it has must have no rows.
     ///
     /// # Errors
@@ -108,7 +173,7 @@ impl Source {
         target.execute_batch(
             "PRAGMA journal_mode = OFF; PRAGMA synchronous = OFF; PRAGMA foreign_keys = OFF; BEGIN",
         )?;
-        let (new, old, mut merged) = (objects(&self.0)?, objects(&target)?, Merged::default());
+        let (new, old, mut merged) = (objects(&self.sqlite)?, objects(&target)?, Merged::default());
         let were_broken = with_broken_keys(&target, &old);
         // The rows arrive as they are. Only a virtual table that the source lacks, such as a search index, must follow them.
         let following = Vec::from_iter(
@@ -127,43 +192,30 @@ impl Source {
         paused
             .iter()
             .try_for_each(|trigger| trigger.run(&target, "DROP TRIGGER"))?;
-        for table in new.iter().filter(|object| object.is_table()) {
-            let has_rows = || {
-                target
-                    .prepare(&format!("SELECT 1 FROM {}", quoted(&table.name)))?
-                    .exists(())
-            };
-            match table.among(&old) {
-                _ if table.kind == "shadow" => {}
-                None => table.create(&target)?,
-                // Its shadow tables are copied, which have no names of columns.
-                Some(own) if table.kind == "virtual" && words(&own.sql) != words(&table.sql) => {
-                    return Err(failed(format!(
-                        "virtual table {:?} has another definition in the actor: drop one of them",
-                        table.name
-                    )));
-                }
-                Some(_) if replaces || !table.blame(has_rows())? => {}
-                Some(_) => {
-                    return Err(failed(format!(
-                        "table {:?} of the actor has rows: --replace deletes them",
-                        table.name
-                    )));
-                }
-            }
-        }
-        let tables = || new.iter().filter(|object| object.has_rows());
-        tables().try_for_each(|table| table.run(&target, "DELETE FROM"))?;
+        create_tables(&target, &new, &old, replaces)?;
+        let tables = || new.iter().filter(|object| object.has_rows()); // A trigger that still fires may write to other tables, too.
+        let guarded = Vec::from_iter(
+            old.iter()
+                .filter(|table| table.kind == "table" && !following.is_empty()),
+        );
+        guarded.iter().try_for_each(|table| table.guard(&target, true))?;
+
         for table in tables() {
             let has_rowid = table.has_rowid && table.among(&old).is_none_or(|own| own.has_rowid);
+            let is_guarded = guarded
+                .iter()
+                .any(|own| own.name.eq_ignore_ascii_case(&table.name));
+            table.guard(&target, false)?;
+            table.run(&target, "DELETE FROM")?;
             let rows = table.blame(self.copy_rows(&target, &table.name, has_rowid))?;
+            table.guard(&target, is_guarded)?;
             merged
                 .tables
                 .extend((table.kind == "table").then(|| (table.name.clone(), rows)));
         }
         for table in new.iter().filter(|object| object.kind == "virtual") {
             // An index without content may refuse to count.
-            let rows = self.0.query_row(
+            let rows = self.sqlite.query_row(
                 &format!("SELECT count(*) FROM {}", quoted(&table.name)),
                 (),
                 |row| row.get(0),
@@ -190,13 +242,14 @@ impl Source {
             )));
         }
         target.execute_batch("COMMIT")?;
+        merged.warnings = try_out(file, new.iter().filter(|object| !is_old(&object.table)))?;
         Ok(merged)
     }
 
     /// Returns their number.
     fn copy_rows(&self, target: &Connection, table: &str, has_rowid: bool) -> Result<u64, Error> {
         let mut names = self
-            .0
+            .sqlite
             .prepare("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 0")?;
         let mut columns = Vec::from_iter(has_rowid.then(|| "_rowid_".to_owned()));
         for name in names.query_map([table], |row| row.get::<_, String>(0))? {
@@ -204,7 +257,7 @@ impl Source {
         }
         let (list, places) = (columns.join(", "), vec!["?"; columns.len()].join(", "));
         let mut select = self
-            .0
+            .sqlite
             .prepare(&format!("SELECT {list} FROM main.{}", quoted(table)))?;
         let mut insert = target.prepare(&format!(
             "INSERT OR ABORT INTO {} ({list}) VALUES ({places})",
@@ -218,7 +271,7 @@ impl Source {
             count += insert.raw_execute()? as u64;
         }
         // `AUTOINCREMENT` must not give out the ids of deleted rows either.
-        if let (Some(Some(theirs)), Some(own)) = (sequence(&self.0, table)?, sequence(target, table)?) {
+        if let (Some(Some(theirs)), Some(own)) = (sequence(&self.sqlite, table)?, sequence(target, table)?) {
             let statement = match own {
                 Some(_) => "UPDATE sqlite_sequence SET seq = max(seq, ?2) WHERE name = ?1 COLLATE NOCASE",
                 None => "INSERT INTO sqlite_sequence VALUES (?1, ?2)",
@@ -257,4 +310,57 @@ fn with_broken_keys(sqlite: &Connection, objects: &[Object]) -> Vec<String> {
         .iter()
         .filter(|object| object.kind == "table" && is_broken(&object.name).unwrap_or(true));
     broken.map(|table| table.name.clone()).collect()
+}
+
+/// Creates the tables that the target lacks, and checks that the others may be filled.
+fn create_tables(target: &Connection, new: &[Object], old: &[Object], replaces: bool) -> Result<(), Error> {
+    for table in new.iter().filter(|object| object.is_table()) {
+        let has_rows = || {
+            target
+                .prepare(&format!("SELECT 1 FROM {}", quoted(&table.name)))?
+                .exists(())
+        };
+        match table.among(old) {
+            _ if table.kind == "shadow" => {}
+            None => table.create(target)?,
+            // Its shadow tables are copied, which have no names of columns.
+            Some(own) if table.kind == "virtual" && words(&own.sql) != words(&table.sql) => {
+                return Err(failed(format!(
+                    "virtual table {:?} has another definition in the actor: drop one of them",
+                    table.name
+                )));
+            }
+            Some(_) if replaces || !table.blame(has_rows())? => {}
+            Some(_) => {
+                return Err(failed(format!(
+                    "table {:?} of the actor has rows: --replace deletes them",
+                    table.name
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Opens the result as its actor will, and tries the new objects. Returns warnings.
+fn try_out<'a>(file: &Path, new: impl Iterator<Item = &'a Object>) -> Result<Vec<String>, Error> {
+    const SHADOW: &str =
+        "SQLite takes a table NAME_content for a part of the search index NAME, so rename one of them";
+    let sqlite = Connection::open(file)?;
+    sqlite.set_db_config(rusqlite::config::DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
+    sqlite
+        .prepare("SELECT 1 FROM sqlite_schema")
+        .map_err(|error| failed(format!("the actor could not open the result: {error}. {SHADOW}")))?;
+    let warning = |object: &Object| {
+        let (start, remedy) = match &*object.kind {
+            "view" => ("SELECT * FROM", "Define it again without that"),
+            "table" if object.name.to_lowercase().ends_with("_content") => ("DELETE FROM", SHADOW),
+            _ => return None,
+        };
+        let error = object
+            .blame(sqlite.prepare(&format!("{start} {}", quoted(&object.name))))
+            .err()?;
+        Some(format!("statements will fail on {error}. {remedy}"))
+    };
+    Ok(new.filter_map(warning).collect())
 }

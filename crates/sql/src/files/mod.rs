@@ -2,6 +2,7 @@
 //!
 //! Invariant: the source is only read, and a dump reaches no file but its own temporary database.
 
+mod database;
 mod dump;
 mod merge;
 
@@ -11,20 +12,26 @@ use std::path::Path;
 
 use rusqlite::{Connection, OpenFlags};
 
+pub use self::database::{run, try_migrations};
 pub use self::merge::Merged;
 use crate::Error;
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
 
 /// A database whose tables can be copied.
-pub struct Source(Connection);
+pub struct Source {
+    sqlite: Connection,
+    /// The file of `sqlite` after a migration.
+    copy: Option<tempfile::TempPath>,
+}
 
 impl Source {
-    /// Opens and checks a database, or runs a dump in a temporary one.
+    /// Opens and checks a database, or runs a dump in a temporary one. A dump that does not create a table takes its definition from
+    /// the database in `target`. Without that, such a dump gives `None`.
     ///
     /// # Errors
     /// When the file is neither, is damaged or cut off, or has no tables.
-    pub fn open(path: &Path) -> Result<Self, Error> {
+    pub fn open(path: &Path, target: Option<&Path>) -> Result<Option<Self>, Error> {
         let mut file = BufReader::new(File::open(path).map_err(failed)?);
         let sqlite = match file.fill_buf().map_err(failed)?.starts_with(MAGIC) {
             true => {
@@ -34,7 +41,10 @@ impl Source {
                     OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX,
                 )?
             }
-            false => dump::run(file)?,
+            false => match dump::run(file, target.map(Connection::open).transpose()?.as_ref())? {
+                Some(sqlite) => sqlite,
+                None => return Ok(None),
+            },
         };
         // Another program may write to the file meanwhile.
         sqlite.execute_batch("BEGIN")?;
@@ -59,7 +69,7 @@ impl Source {
         }
         match merge::objects(&sqlite)?.is_empty() {
             true => Err(failed("it has no tables")),
-            false => Ok(Self(sqlite)),
+            false => Ok(Some(Self { sqlite, copy: None })),
         }
     }
 }

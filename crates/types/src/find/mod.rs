@@ -65,6 +65,15 @@ pub fn invalid(message: String) -> ActorError {
 }
 
 impl Query {
+    /// What may be mistyped, by the [`Page::fits`] of the whole search.
+    pub fn warnings(&self, fits: &[Fit]) -> impl Iterator<Item = String> {
+        self.conditions.iter().chain(&self.fields).zip(fits).filter_map(|(term, fit)| match fit {
+Fit::NoPath => Some(format!("no searched actor has the path of `{term}`: check its spelling; the field `.` shows a whole state")),
+Fit::OtherType => Some(format!("`{term}` compares values of different types in each searched actor: write numbers as 1000 or 0.5, without quotes")),
+Fit::Comparable => None,
+})
+    }
+
     /// Checks the query, and returns its conditions and fields.
     ///
     /// # Errors
@@ -145,6 +154,29 @@ pub struct Page<V> {
     pub count: u64,
     /// The number of actors of the type that were looked at.
     pub searched: u64,
+    /// For each condition and then each field: how well it fits the best of these actors. Releases before 0.1.2 leave it out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fits: Vec<Fit>,
+}
+
+/// Tells a mistyped condition from one that is false.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Fit {
+    /// No actor has the path.
+    NoPath,
+    /// No value there can be compared with that of the condition.
+    OtherType,
+    /// One can.
+    Comparable,
+}
+
+/// Keeps the better fit for each term.
+pub fn merge_fits(all: &mut Vec<Fit>, more: &[Fit]) {
+    all.resize(all.len().max(more.len()), Fit::NoPath);
+    all.iter_mut()
+        .zip(more)
+        .for_each(|(best, fit)| *best = (*best).max(*fit));
 }
 
 impl<V> Default for Page<V> {
@@ -154,6 +186,7 @@ impl<V> Default for Page<V> {
             unreadable: Vec::new(),
             count: 0,
             searched: 0,
+            fits: Vec::new(),
         }
     }
 }

@@ -60,6 +60,12 @@ impl Source {
     /// The last cut at or before a time. Without one, the newest cut.
     pub(crate) async fn find(target: &str, at: Option<WallMs>) -> Outcome<Self> {
         let target = open(target)?;
+        if let Some(at) = at.filter(|at| *at > clinch_types::Clock::wall(&clinch_server::SystemClock)) {
+            say(&format!(
+                "warning: {} is in the future, so it means the newest cut. A time without an offset is in UTC",
+                clinch_backup::time::show(at)
+            ));
+        }
         let cut = Archive::new(&*target)
             .find(at)
             .await

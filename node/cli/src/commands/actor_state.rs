@@ -11,6 +11,8 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::images::edit::edit_hosted;
+use crate::images::undo::{self, UndoTo};
 use crate::remote::Common;
 use crate::terminal::{print, say};
 use crate::typed::Ask as _;
@@ -22,7 +24,7 @@ use clinch_server::internal::model::{ActorList, InspectedState};
     after_help = "Examples:\n  clinch actors state counter my-counter > state.json\n  \
                         clinch actors state counter my-counter --replace state.json\n\n\
                         The state is JSON. An actor that cannot be woken is shown as it is stored. Replacing the state of a TypeScript actor needs \
-                        a runner on which it starts."
+                        a runner on which it starts, unless it is paused."
 )]
 pub(crate) struct Args {
     /// The actor type
@@ -35,6 +37,8 @@ pub(crate) struct Args {
     /// Also replace the state of a TypeScript actor that has a Map, a Set, a Date or the like, which JSON cannot carry
     #[arg(long, requires = "replace")]
     force: bool,
+    #[command(flatten)]
+    undo: UndoTo,
     /// The namespace of the actor
     #[arg(long, default_value = "default")]
     namespace: String,
@@ -49,10 +53,35 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let id = &find_id(&client, &args.namespace, &args.name, &key).await?;
     let path = format!("/gateway/{}/inspector/state", percent_encode(id));
     if let Some(state) = new {
-        let path = if args.force { path + "?force=true" } else { path };
-        client
+        let (remote, is_forced) = (&args.common.remote, args.force);
+        let name = clinch_shard::images::Name {
+            namespace: args.namespace.clone(),
+            actor_type: args.name.clone(),
+            key,
+        };
+        match client.get::<InspectedState>(&path).await {
+            Ok(old) => {
+                let file = args.undo.write("json", old.state.to_string().as_bytes())?;
+                say(&format!(
+                    "to undo the change:\n  {}",
+                    undo::for_actor(remote, &["state", "--replace", &file], &name)
+                ));
+            }
+            Err(error) => say(&visible(&format!(
+                "warning: no undo is kept, because the state cannot be read: {error}"
+            ))),
+        }
+        let path = if is_forced { path + "?force=true" } else { path };
+        match client
             .request_with_text(Method::PATCH, &path, format!(r#"{{"state":{state}}}"#))
-            .await?;
+            .await
+        {
+            Err(error) if error.is("actor", "paused") => {
+                let state = serde_json::from_str(&state).usage()?;
+                edit_hosted(remote, &name, move |file| file.replace_state(&state, is_forced)).await?;
+            }
+            done => drop(done?),
+        }
         return print(&match args.common.json {
             true => json!({ "replaced": id }).to_string(),
             false => format!("the state of {id} is replaced"),
@@ -69,7 +98,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 }
 
 /// The id of an actor that must exist.
-pub(super) async fn find_id(client: &HttpClient, namespace: &str, name: &str, key: &Key) -> Outcome<String> {
+pub(crate) async fn find_id(client: &HttpClient, namespace: &str, name: &str, key: &Key) -> Outcome<String> {
     let path = format!(
         "/actors?namespace={}&name={}&key={}",
         percent_encode(namespace),

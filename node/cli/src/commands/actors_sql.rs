@@ -12,6 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clinch_actor::database::PAGE;
 use clinch_client::{HttpClient, percent_encode};
+use clinch_shard::images::Name;
 use clinch_types::text::visible;
 use clinch_types::{Key, code, group};
 use http::Method;
@@ -19,6 +20,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::images::edit::{copy_database, edit_hosted};
+use crate::images::undo::UndoTo;
 use crate::remote::Common;
 use crate::terminal::{print, table};
 use crate::typed::Ask as _;
@@ -62,6 +65,8 @@ pub(crate) struct Args {
     /// Delete the rows that the actor has in those tables
     #[arg(long, requires = "import", conflicts_with_all = ["export", "args"])]
     replace: bool,
+    #[command(flatten)]
+    undo: UndoTo,
     /// The namespace of the actor
     #[arg(long, default_value = "default")]
     namespace: String,
@@ -83,6 +88,14 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 }
 
 impl Args {
+    fn actor(&self, key: &[String]) -> Outcome<Name> {
+        Ok(Name {
+            namespace: self.namespace.clone(),
+            actor_type: self.name.clone(),
+            key: Key::new(key).usage()?,
+        })
+    }
+
     fn path(&self, key: &[String], what: &str) -> Outcome<String> {
         let (name, namespace) = (percent_encode(&self.name), percent_encode(&self.namespace));
         let method = if what == "execute" {
@@ -114,6 +127,19 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
     let path = args.path(key, if args.write { "execute" } else { "query" })?;
     let client = args.common.remote.client()?;
     let mut answer = client.ask::<SqlRows>(Method::POST, &path, Some(&body)).await;
+    if args.write
+        && answer
+            .as_ref()
+            .is_err_and(|error| error.is(group::ACTOR, code::PAUSED))
+    {
+        let body = body.clone();
+        answer = crate::typed::read(
+            &edit_hosted(&args.common.remote, &args.actor(key)?, move |file| {
+                file.execute(body.clone())
+            })
+            .await?,
+        );
+    }
     // The runner of a TypeScript actor hides the message of SQLite. A query finds a wrong name or syntax, too.
     if let Err(hidden) = &mut answer
         && args.write
@@ -149,11 +175,7 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
 
 #[cfg(feature = "sql")]
 async fn import(args: &Args, file: &Path) -> Outcome {
-    let name = clinch_shard::images::Name {
-        namespace: args.namespace.clone(),
-        actor_type: args.name.clone(),
-        key: Key::new(&args.rest).usage()?,
-    };
+    let name = args.actor(&args.rest)?;
     let prepare = async {
         let (client, read) = (args.common.remote.client()?, json!({ "sql": "SELECT 1" }));
         let (query, execute) = (args.path(&args.rest, "query")?, args.path(&args.rest, "execute")?);
@@ -166,12 +188,21 @@ async fn import(args: &Args, file: &Path) -> Outcome {
         };
         // Unlike a statement, an export runs the migrations.
         let step = json!({ "watch": "", "generation": 0, "pages": [] });
-        client
+        match client
             .request(Method::POST, &args.path(&args.rest, "export")?, Some(&step))
-            .await?;
-        Ok(())
+            .await
+        {
+            Err(error) if !error.is(group::ACTOR, code::PAUSED) => Err(error.into()),
+            _ => Ok(()),
+        }
     };
-    crate::images::sql::import(name, (file, args.replace), &args.common, prepare).await
+    crate::images::sql::import(
+        name,
+        (file, args.replace.then_some(&args.undo)),
+        &args.common,
+        prepare,
+    )
+    .await
 }
 
 #[cfg(not(feature = "sql"))]
@@ -257,8 +288,20 @@ async fn export(args: &Args, key: &[String], target: &Path) -> Outcome {
     let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
     let file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new("."))).map_err(unwritable)?;
     let (client, path) = (args.common.remote.client()?, args.path(key, "export")?);
-    let count = copy_pages(&client, &path, file.as_file(), unwritable).await?;
-    let bytes = u64::from(count) * PAGE as u64;
+    let bytes = match client
+        .request(
+            Method::POST,
+            &path,
+            Some(&json!({ "watch": "", "generation": 0, "pages": [] })),
+        )
+        .await
+    {
+        Err(error) if error.is(group::ACTOR, code::PAUSED) => {
+            copy_database(&args.common.remote, &args.actor(key)?, file.as_file()).await?
+        }
+        Err(error) => return Err(error.into()),
+        Ok(_) => u64::from(copy_pages(&client, &path, file.as_file(), unwritable).await?) * PAGE as u64,
+    };
     file.as_file().set_len(bytes).map_err(unwritable)?;
     file.as_file().sync_all().map_err(unwritable)?;
     file.persist(target).map_err(|failed| unwritable(failed.error))?;

@@ -1,7 +1,7 @@
 //! The commands, one file for each command or group of commands. `actors check`, `demo`, `doctor`, `new` and `runner` have folders of their own.
 
 mod actor_inspect;
-mod actor_state;
+pub(crate) mod actor_state;
 pub(crate) mod actors;
 pub(super) mod actors_sql;
 pub(crate) mod cert;

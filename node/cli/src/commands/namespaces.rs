@@ -12,6 +12,7 @@ use serde_json::json;
 use super::status::cell;
 use crate::exit::Outcome;
 use crate::images::namespace as images;
+use crate::images::namespace_import;
 use crate::remote::Common;
 use crate::terminal::print;
 use crate::typed::Ask as _;
@@ -49,7 +50,9 @@ enum NamespacesCommand {
     Limit(super::namespaces_limit::Args),
     Rm(super::namespaces_rm::Args),
     Export(images::ExportArgs),
-    Import(images::ImportArgs),
+    Import(namespace_import::ImportArgs),
+    Restore(namespace_import::RestoreArgs),
+    Resume(images::ResumeArgs),
     Open(images::OpenArgs),
     /// Keep a copy of a namespace in another region
     #[command(
@@ -174,7 +177,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         }
         NamespacesCommand::Limit(args) => super::namespaces_limit::run(args).await,
         NamespacesCommand::Export(args) => Box::pin(images::export(args)).await,
-        NamespacesCommand::Import(args) => Box::pin(images::import(args)).await,
+        NamespacesCommand::Import(args) => Box::pin(namespace_import::import(args)).await,
+        NamespacesCommand::Restore(args) => Box::pin(namespace_import::restore(args)).await,
+        NamespacesCommand::Resume(args) => images::resume(args).await,
         NamespacesCommand::Open(args) => images::open(args).await,
         NamespacesCommand::Rm(args) => super::namespaces_rm::run(args).await,
         NamespacesCommand::Set {

@@ -3,6 +3,7 @@
 //! Invariant: stdout has only matches. If an actor could not be read, the command names it on stderr and fails at its end.
 
 pub(crate) mod actors;
+mod runs;
 pub(crate) mod workflows;
 
 use std::collections::BTreeMap;
@@ -95,14 +96,12 @@ impl Search {
             self.limit.unwrap_or(u64::MAX),
         );
         let (mut next, mut rows) = (Some(String::new()), Vec::new());
+        let mut fits = Vec::new();
         let (mut count, mut searched, mut unreadable) = (0, 0, 0);
         while let Some(cursor) = next.filter(|_| count <= limit) {
-            let path = format!(
-                "/actors/find?namespace={}&cursor={}",
-                percent_encode(&self.namespace),
-                percent_encode(&cursor)
-            );
+            let path = self.path(&cursor);
             let FoundPage { page, cursor } = client.ask(Method::POST, &path, Some(&body)).await?.value;
+            clinch_types::find::merge_fits(&mut fits, &page.fits);
             for (row, _) in page.actors.into_iter().flat_map(&rows_of).zip(count..limit) {
                 if self.json {
                     print(&row.json.to_string())?;
@@ -128,6 +127,15 @@ impl Search {
                 )));
             }
             (next, count, searched) = (cursor, count + page.count, searched + page.searched);
+        }
+        query
+            .warnings(&fits)
+            .for_each(|warning| say(&visible(&format!("warning: {warning}"))));
+        if searched == 0 && !query.key_prefix.is_empty() {
+            say(&format!("warning: no key begins with {:?}", query.key_prefix));
+        }
+        if count == 0 {
+            self.check_workflow(&query).await?;
         }
         if let Some(name) = query.name.filter(|_| searched == 0) {
             self.check_type(&name).await?;
@@ -158,6 +166,40 @@ impl Search {
                 grouped(unreadable)
             ))),
         }
+    }
+
+    /// Warns if no actor has a run of the workflow that the query names, whatever its status.
+    async fn check_workflow(&self, query: &Query) -> Outcome {
+        let Some(name) = query.workflows.as_ref().and_then(|runs| runs.name.as_ref()) else {
+            return Ok(());
+        };
+        let (client, body) = (
+            self.remote.client()?,
+            json!({ "name": query.name, "workflows": { "name": name }, "limit": 1 }),
+        );
+        let mut next = Some(String::new());
+        while let Some(cursor) = next {
+            let FoundPage { page, cursor } = client
+                .ask(Method::POST, &self.path(&cursor), Some(&body))
+                .await?
+                .value;
+            if page.count > 0 {
+                return Ok(());
+            }
+            next = cursor;
+        }
+        say(&format!(
+            "warning: no actor has a run of a workflow {name:?}: check its spelling"
+        ));
+        Ok(())
+    }
+
+    fn path(&self, cursor: &str) -> String {
+        format!(
+            "/actors/find?namespace={}&cursor={}",
+            percent_encode(&self.namespace),
+            percent_encode(cursor)
+        )
     }
 
     /// Tells a misspelt type from one without actors.

@@ -1,13 +1,13 @@
-//! `clinch workflows ls`.
+//! `clinch workflows`, and its `ls`.
 
 use clinch_types::WallMs;
 use clinch_types::find::{Found, Query, Run, RunFilter};
 use serde_json::{Value, json};
 
-use super::{Row, Search, cell};
+use super::{Row, Search, cell, runs};
 use crate::exit::Outcome;
 
-/// List the runs of workflows
+/// List, cancel, retry and discard the runs of workflows
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -32,6 +32,21 @@ enum Command {
         #[command(flatten)]
         search: Search,
     },
+    /// Cancel a run; in Rust, its compensations follow
+    #[command(
+        after_help = "The actor may be paused.\n\nExample:\n  clinch workflows cancel purchase 17 --workflow fulfil"
+    )]
+    Cancel(runs::Args),
+    /// Skip the backoff of a run, or try a parked or failed one again
+    #[command(
+        after_help = "The actor may be paused.\n\nExample:\n  clinch workflows retry purchase 17 --workflow fulfil"
+    )]
+    Retry(runs::Args),
+    /// End a run without compensation
+    #[command(
+        after_help = "The actor may be paused.\n\nExample:\n  clinch workflows discard purchase 17 --workflow fulfil"
+    )]
+    Discard(runs::Args),
 }
 
 /// A line of `--json`.
@@ -44,12 +59,17 @@ struct Line<'a> {
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
-    let Command::Ls {
-        name,
-        status,
-        workflow,
-        search,
-    } = &args.command;
+    let (name, status, workflow, search) = match &args.command {
+        Command::Ls {
+            name,
+            status,
+            workflow,
+            search,
+        } => (name, status, workflow, search),
+        Command::Cancel(args) => return Box::pin(args.run("cancel")).await,
+        Command::Retry(args) => return Box::pin(args.run("retry")).await,
+        Command::Discard(args) => return Box::pin(args.run("discard")).await,
+    };
     let workflows = Some(RunFilter {
         name: workflow.clone(),
         status: status.clone(),

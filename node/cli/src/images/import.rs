@@ -5,15 +5,17 @@ use std::io::{Read, Seek};
 use std::path::PathBuf;
 
 use clinch_shard::images::Name;
-use clinch_types::{ActorError, ActorId, Key, code, group};
+use clinch_types::Key;
 use serde_json::json;
 
-use super::{Gateway, PendingWork, actor_json, expect_all, failure};
+use super::replace::{Done, Import, Shared};
+use super::undo::Journal;
+use super::{Gateway, actor_json, expect_all, failure};
 use crate::exit::{Failure, Outcome, ResultExt as _};
-use crate::remote::Common;
+
 use crate::terminal::{print, table};
-use clinch_server::internal::images::export::{self, Export, Wanted};
-use clinch_server::internal::images::import::{Image, Options};
+use clinch_server::internal::images::export::{self, Wanted};
+use clinch_server::internal::images::import::Image;
 use clinch_server::internal::images::scratch;
 
 /// Create or replace actors from a file of `clinch actors export`
@@ -52,13 +54,11 @@ pub(crate) struct ForkArgs {
 
 #[derive(Debug, clap::Args)]
 struct How {
-    /// Replace an actor that has the key; its data are deleted
+    /// Replace an actor that has the key; its data go to an undo file
     #[arg(long)]
     replace: bool,
     #[command(flatten)]
-    work: PendingWork,
-    #[command(flatten)]
-    common: Common,
+    shared: Shared,
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
@@ -66,10 +66,18 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         args.file.display(),
         args.fork_as.as_ref().map(Key::new).transpose().usage()?,
     );
-    let image = File::open(&args.file)
-        .map_err(anyhow::Error::from)
-        .and_then(Image::open);
-    let image = image.map_err(|error| failure(error.context(format!("{path} cannot be imported"))))?;
+    let refused = |error: anyhow::Error| failure(error.context(format!("{path} cannot be imported")));
+    let mut file = File::open(&args.file).map_err(|error| refused(error.into()))?;
+    if Journal::is_in(&file) {
+        let (gateway, journal) = (
+            Gateway::reach(&args.how.shared.common.remote).await?,
+            std::mem::replace(&mut file, tempfile::tempfile()?),
+        );
+        Journal::read(&gateway, journal, &mut file)
+            .await
+            .map_err(refused)?;
+    }
+    let image = Image::open(file).map_err(refused)?;
     if fork_as.is_some() && image.actors.len() != 1 {
         return Err(Failure::usage(format!(
             "--as needs an image of one actor, and {path} has {}",
@@ -77,7 +85,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         )));
     }
     args.how
-        .import(&Gateway::reach(&args.how.common.remote).await?, image, fork_as)
+        .import(
+            &Gateway::reach(&args.how.shared.common.remote).await?,
+            image,
+            fork_as,
+        )
         .await
 }
 
@@ -93,7 +105,7 @@ pub(crate) async fn fork(args: &ForkArgs) -> Outcome {
         actor_type: args.name.clone(),
         key,
     };
-    let (gateway, mut file) = (Gateway::reach(&args.how.common.remote).await?, scratch());
+    let (gateway, mut file) = (Gateway::reach(&args.how.shared.common.remote).await?, scratch());
     let left_out = export::live(&gateway, &[Wanted::shown_as(name, None)], usize::MAX, &mut file).await;
     expect_all(&left_out.map_err(failure)?, "the cluster")?;
     args.how
@@ -105,25 +117,15 @@ impl How {
     async fn import(
         &self,
         gateway: &Gateway,
-        mut image: Image<impl Read + Seek>,
+        image: Image<impl Read + Seek>,
         fork_as: Option<Key>,
     ) -> Outcome {
-        let options = Options {
-            fork_as,
-            replaces: self.replace,
+        let import = Import::new(gateway, &self.shared, fork_as, self.replace)?;
+        let Some(Done { actors: done, undo }) = import.run(image, || Ok(())).await? else {
+            return Ok(());
         };
-        image.check(gateway, &options).await.map_err(|mut error| {
-            if let Some(taken) = error.downcast_mut::<ActorError>()
-                && taken.is(group::ACTOR, code::DUPLICATE_KEY)
-            {
-                taken.message += ": --replace replaces it, and --as gives another key";
-            }
-            failure(error)
-        })?;
-        self.work.check(&image.actors)?;
-        let done = import_all(gateway, &mut image, &options, None).await?;
-        print(&if self.common.json {
-            json!({ "imported": Vec::from_iter(done.iter().map(|(name, id)| actor_json(name, *id))) })
+        print(&if self.shared.common.json {
+            json!({ "imported": Vec::from_iter(done.iter().map(|(name, id)| actor_json(name, *id))), "undo": undo })
                 .to_string()
         } else {
             let rows = done
@@ -131,29 +133,5 @@ impl How {
                 .map(|(name, id)| vec![name.to_string(), id.to_string()]);
             table(&["IMPORTED", "ID"], &Vec::from_iter(rows))
         })
-    }
-}
-
-/// The error says how far the import has come.
-pub(super) async fn import_all(
-    gateway: &Gateway,
-    image: &mut Image<impl Read + Seek>,
-    options: &Options,
-    undo: Option<&mut Export<'_>>,
-) -> Outcome<Vec<(Name, ActorId)>> {
-    let mut done = Vec::new();
-    match image.import(gateway, options, undo, &mut done).await {
-        Ok(()) => Ok(done),
-        Err(error) if done.is_empty() => Err(failure(error)),
-        Err(error) => {
-            let (count, all, next) = (
-                done.len(),
-                image.actors.len(),
-                &image.actors[done.len()].identity.name,
-            );
-            Err(failure(anyhow::anyhow!(
-                "the first {count} of {all} actors are done, and {next} has failed: {error:#}"
-            )))
-        }
     }
 }

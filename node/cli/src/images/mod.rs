@@ -2,13 +2,20 @@
 //!
 //! Not here: reading and sending the records (`clinch_server::internal::images`).
 
+mod database;
+pub(crate) mod edit;
 pub(crate) mod export;
 pub(crate) mod import;
+mod left;
 pub(crate) mod namespace;
+pub(crate) mod namespace_import;
+mod replace;
 pub(crate) mod restore;
+mod review;
 mod selection;
 #[cfg(feature = "sql")]
 pub(crate) mod sql;
+pub(crate) mod undo;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +24,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clinch_client::HttpClient;
 use clinch_seams::NodeRng;
-use clinch_shard::images::{Name, Reply, Step, Summary};
+use clinch_shard::images::{Name, Reply, Step};
 use clinch_types::text::visible;
 use clinch_types::{ActorError, ActorId, codec, hosted};
 use futures_util::future::BoxFuture;
@@ -126,14 +133,6 @@ impl Listed {
             .extend((self.1 > NAMED_MAX).then(|| format!("and {} more", self.1 - NAMED_MAX)));
         visible(&self.0.join(", ")).into_owned()
     }
-
-    /// Adds an actor if it has work.
-    fn push_work(&mut self, actor: &Summary) {
-        let work = actor.pending_work();
-        if !work.is_empty() {
-            self.push(format!("{} ({})", actor.identity.name, work.join(", ")));
-        }
-    }
 }
 
 fn listed(all: &[impl std::fmt::Display]) -> String {
@@ -156,38 +155,18 @@ fn expect_all(left_out: &LeftOut, source: &str) -> Outcome {
     ))
 }
 
-/// The consent to the work in an image.
-#[derive(Debug, clap::Args)]
-struct PendingWork {
-    /// Let the schedules, queue messages and workflows of the image run, although they may have run before
-    #[arg(long)]
-    run_pending_work: bool,
-}
-
-impl PendingWork {
-    /// Also says which sends are dropped.
-    fn check(&self, actors: &[Summary]) -> Outcome {
-        let mut busy = Listed::default();
-        for actor in actors {
-            busy.push_work(actor);
-            if actor.sends > 0 {
-                say(&visible(&format!(
-                    "{} had sends under way, which are not sent again: {}",
-                    actor.identity.name, actor.sends
-                )));
-            }
-        }
-        self.allow(busy)
+/// Asks whether to go on. Without an answer, nothing is changed.
+fn confirm(question: &str, may_read: bool) -> Outcome {
+    let mut answer = String::new();
+    if may_read {
+        say(&format!("{question} Later writes are lost. Type yes to go on:"));
+        std::io::stdin().read_line(&mut answer)?;
     }
-
-    fn allow(&self, busy: Listed) -> Outcome {
-        if busy.1 == 0 || self.run_pending_work {
-            return Ok(());
-        }
-        Err(Failure::failed(format!(
-            "nothing was changed: work that may have run before would run again in {}. --run-pending-work allows that",
-            busy.text()
-        )))
+    match &*answer.trim().to_lowercase() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::failed(
+            "nothing was changed: --yes restores without a question",
+        )),
     }
 }
 
@@ -208,6 +187,11 @@ struct NewFile<'a> {
 
 impl<'a> NewFile<'a> {
     fn create(path: &'a Path) -> Outcome<Self> {
+        if path == Path::new("-") {
+            return Err(Failure::usage(
+                "an image cannot go to standard output: give the name of a file",
+            ));
+        }
         if path.exists() {
             return Err(Failure::usage(format!(
                 "{} exists: remove it, or choose another name",

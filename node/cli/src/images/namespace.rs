@@ -1,28 +1,28 @@
-//! `clinch namespaces export`, `import` and `open`.
+//! `clinch namespaces export`, `open` and `resume`.
 
-use std::fs::File;
+use std::io::{Read, Seek, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clinch_backup::{Archive, time};
-use clinch_membership::{ClusterState, DEFAULT_NAMESPACE};
-use clinch_types::WallMs;
+use clinch_membership::ClusterState;
 use clinch_types::text::visible;
+use clinch_types::{Version, WallMs};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use http::Method;
 use serde_json::json;
-use tokio::time::Instant;
 
-use super::{Gateway, Listed, NewFile, PendingWork, failure, listed};
+use super::{Gateway, NewFile, failure, listed};
 use crate::backup::restore::Source;
 use crate::backup::{left_out, temporary};
 use crate::commands::status_notes::counted;
 use crate::exit::{Failure, Outcome};
-use crate::remote::Common;
-use crate::terminal::{Progress, grouped, print, say};
+use crate::remote::{Common, Remote};
+use crate::terminal::{grouped, print, say};
+use crate::typed::Ask as _;
 use clinch_server::internal::images::Request;
 use clinch_server::internal::images::namespace::{self, NamespaceImage};
-
-/// Time between two updates of the progress.
-const SHOW_EVERY: Duration = Duration::from_secs(2);
+use clinch_server::internal::model::FoundPage;
 
 /// Write all actors of a namespace to a file, from the cluster or from a backup
 #[derive(Debug, clap::Args)]
@@ -49,21 +49,6 @@ pub(crate) struct ExportArgs {
     common: Common,
 }
 
-/// Create a namespace from a file of `clinch namespaces export`
-#[derive(Debug, clap::Args)]
-#[command(
-    after_help = "The namespace must be new, removed or empty. It takes calls when all actors have arrived. If the command is interrupted, \
-    run it again.\n\nExample:\n  clinch namespaces import acme.image"
-)]
-pub(crate) struct ImportArgs {
-    /// The image
-    file: PathBuf,
-    #[command(flatten)]
-    work: PendingWork,
-    #[command(flatten)]
-    common: Common,
-}
-
 /// Give up an interrupted import, and serve the actors that have arrived
 #[derive(Debug, clap::Args)]
 #[command(
@@ -77,14 +62,25 @@ pub(crate) struct OpenArgs {
     common: Common,
 }
 
-impl ExportArgs {
+/// What an image is made from.
+pub(super) struct Origin<'a> {
+    pub(super) name: &'a str,
+    /// A backup, or else the cluster.
+    pub(super) from: Option<&'a str>,
+    pub(super) at: Option<WallMs>,
+    pub(super) skip_damaged: bool,
+    /// The import that has stopped the namespace, for the image that undoes it.
+    pub(super) stopped: Option<Version>,
+}
+
+impl Origin<'_> {
     /// The cut to read.
     async fn source(&self, backup: &str) -> Outcome<Source> {
         let mut at = self.at;
         loop {
             let source = Source::find(backup, at).await?;
             let state = ClusterState::decode(source.cut.state()).map_err(anyhow::Error::from)?;
-            let Some(removal) = state.access.removed.get(&self.name) else {
+            let Some(removal) = state.access.removed.get(self.name) else {
                 return Ok(source);
             };
             let removed = format!(
@@ -104,19 +100,37 @@ impl ExportArgs {
 }
 
 pub(crate) async fn export(args: &ExportArgs) -> Outcome {
+    let written = async {
+        let mut new = NewFile::create(&args.to)?;
+        let origin = Origin {
+            name: &args.name,
+            from: args.from.as_deref(),
+            at: args.at,
+            skip_damaged: args.skip_damaged,
+            stopped: None,
+        };
+        let image = write_image(&origin, &args.common.remote, &mut new.file).await?;
+        let done = report("exported", &image, &args.common, None);
+        new.keep()?;
+        print(&done)
+    };
     // Temporary files are deleted after Ctrl-C, too.
     tokio::select! {
-        done = Box::pin(write_image(args)) => done,
+        done = Box::pin(written) => done,
         _ = crate::asked_to_end() => Err(Failure::failed("the export was interrupted")),
     }
 }
 
-async fn write_image(args: &ExportArgs) -> Outcome {
-    let (mut new, folder) = (NewFile::create(&args.to)?, tempfile::tempdir()?);
+pub(super) async fn write_image<F: Read + Write + Seek>(
+    args: &Origin<'_>,
+    remote: &Remote,
+    mut file: F,
+) -> Outcome<NamespaceImage<F>> {
+    let folder = tempfile::tempdir()?;
     let Source { target, cut } = match &args.from {
         Some(backup) => args.source(backup).await?,
         None => {
-            args.source(&temporary::take(&args.common.remote, folder.path()).await?)
+            args.source(&temporary::take(remote, folder.path()).await?)
                 .await?
         }
     };
@@ -130,7 +144,7 @@ async fn write_image(args: &ExportArgs) -> Outcome {
             "the cut lacks region {region:?}, and so the image lacks the actors there"
         ));
     }
-    let damaged = namespace::export(Archive::new(&*target), &cut, &args.name, &mut new.file)
+    let damaged = namespace::export(Archive::new(&*target), &cut, args.name, args.stopped, &mut file)
         .await
         .map_err(failure)?;
     if !damaged.is_empty() {
@@ -145,26 +159,33 @@ async fn write_image(args: &ExportArgs) -> Outcome {
         }
         say(&format!("left out: {text}"));
     }
-    let image = NamespaceImage::open(&mut new.file, |_| {}).map_err(failure)?;
-    if image.totals.actors == 0 {
+    let image = NamespaceImage::open(file, |_| {}).map_err(failure)?;
+    if image.totals.actors == 0 && args.stopped.is_none() {
         return Err(Failure::failed(format!(
             "the cut has no actors in namespace {:?}: check its name, and the time",
             args.name
         )));
     }
-    let done = report("exported", &image, &args.common);
-    new.keep()?;
-    print(&done)
+    Ok(image)
 }
 
-fn report<F>(verb: &str, image: &NamespaceImage<F>, common: &Common) -> String {
+pub(super) fn report<F>(
+    verb: &str,
+    image: &NamespaceImage<F>,
+    common: &Common,
+    undo: Option<&str>,
+) -> String {
     let (name, at, totals) = (
         &image.header.namespace,
         time::show(image.header.at),
         &image.totals,
     );
     if common.json {
-        return json!({ "namespace": name, "at": at, verb: totals }).to_string();
+        let mut done = json!({ "namespace": name, "at": at, verb: totals });
+        if let Some(undo) = undo {
+            done["undo"] = json!([undo]);
+        }
+        return done.to_string();
     }
     let (actors, bytes, sends) = (
         counted(totals.actors, "actor"),
@@ -177,49 +198,6 @@ fn report<F>(verb: &str, image: &NamespaceImage<F>, common: &Common) -> String {
     )
 }
 
-pub(crate) async fn import(args: &ImportArgs) -> Outcome {
-    let (mut busy, file) = (
-        Listed::default(),
-        File::open(&args.file).map_err(anyhow::Error::from),
-    );
-    let image = file.and_then(|file| NamespaceImage::open(file, |actor| busy.push_work(actor)));
-    let mut image = image
-        .map_err(|error| failure(error.context(format!("{} cannot be imported", args.file.display()))))?;
-    if image.totals.sends > 0 {
-        busy.push(format!(
-            "the targets of {}",
-            counted(image.totals.sends as usize, "send")
-        ));
-    }
-    args.work.allow(busy)?;
-    let gateway = Gateway::reach(&args.common.remote).await?;
-    let version = image.close(&gateway).await.map_err(failure)?;
-    let (all, mut progress, mut shown) = (
-        grouped(image.totals.actors as u64),
-        Progress::new(),
-        Instant::now(),
-    );
-    let show = move |done| {
-        if shown.elapsed() >= SHOW_EVERY {
-            shown = Instant::now();
-            progress.update(&format!("importing: {} of {all} actors", grouped(done as u64)));
-        }
-    };
-    image.fill(&gateway, version, show).await.map_err(|error| {
-        let verb = if image.header.namespace == DEFAULT_NAMESPACE {
-            "open"
-        } else {
-            "rm"
-        };
-        say("the import is not finished, and the namespace may be closed");
-        say(&format!(
-            "run the command again, or give up with `clinch namespaces {verb}`"
-        ));
-        failure(error)
-    })?;
-    print(&report("imported", &image, &args.common))
-}
-
 pub(crate) async fn open(args: &OpenArgs) -> Outcome {
     Request::Open(args.name.clone(), None)
         .ask(&Gateway::reach(&args.common.remote).await?)
@@ -230,5 +208,51 @@ pub(crate) async fn open(args: &OpenArgs) -> Outcome {
             "{} is open, and may lack actors of its image",
             visible(&args.name)
         ),
+    })
+}
+
+/// Let all paused actors of a namespace go on
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "This wakes each actor of the namespace.\n\nExample:\n  clinch namespaces resume acme"
+)]
+pub(crate) struct ResumeArgs {
+    /// Name of the namespace
+    name: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(crate) async fn resume(args: &ResumeArgs) -> Outcome {
+    let (client, namespace) = (
+        &args.common.remote.client()?,
+        &clinch_client::percent_encode(&args.name),
+    );
+    let mut next = Some(String::new());
+    while let Some(cursor) = next {
+        let path = format!(
+            "/actors/find?namespace={namespace}&cursor={}",
+            clinch_client::percent_encode(&cursor)
+        );
+        let FoundPage { page, cursor } = client.ask(Method::POST, &path, Some(&json!({}))).await?.value;
+        let paths = page
+            .actors
+            .into_iter()
+            .map(|actor| format!("/actors/{}/resume?namespace={namespace}", actor.actor_id));
+        let resume = |path: String| async move {
+            match client.request(Method::POST, &path, None).await {
+                Err(error) if !error.is("actor", "not_found") => Err(error),
+                _ => Ok(()),
+            }
+        };
+        futures_util::stream::iter(paths)
+            .map(Ok)
+            .try_for_each_concurrent(16, resume)
+            .await?;
+        next = cursor;
+    }
+    print(&match args.common.json {
+        true => json!({ "resumed": args.name }).to_string(),
+        false => format!("no actor of {} is paused now", visible(&args.name)),
     })
 }

@@ -273,7 +273,21 @@ impl Tokens {
     /// Waits until a token no longer has its rights, or a namespace is removed. Returns the error for its holder.
     pub(crate) async fn until_refused(self, token: Option<String>, namespace: Option<String>) -> ActorError {
         let (mut changes, mut first) = (self.0.changes.subscribe(), None);
+        let is_closed = || {
+            self.state()
+                .zip(namespace.as_ref())
+                .is_some_and(|(state, name)| state.import_of(name).is_some())
+        };
+        let mut was_closed = true;
         loop {
+            // A runner must stop the actors that an image replaces. It may connect again at once.
+            if !std::mem::replace(&mut was_closed, is_closed()) && was_closed {
+                return ActorError::new(
+                    group::GUARD,
+                    code::SERVICE_UNAVAILABLE,
+                    "the namespace is being imported",
+                );
+            }
             let is_removed = |name: &&String| {
                 self.state()
                     .is_some_and(|state| state.access.removed.contains_key(*name))

@@ -43,6 +43,7 @@ async fn gather(node: &NodeBackend, request: &RouteRequest) -> Result<FoundPage,
         let step = node.router.find_step(&namespace, &query, cursor).await?;
         page.actors.extend(step.page.actors);
         page.unreadable.extend(step.page.unreadable);
+        clinch_types::find::merge_fits(&mut page.fits, &step.page.fits);
         page.count += step.page.count;
         page.searched += step.page.searched;
         (cursor, bytes) = (step.next, bytes + step.bytes);

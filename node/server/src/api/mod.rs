@@ -277,7 +277,7 @@ impl Backend for NodeBackend {
         let actions = kind.map(|kind| {
             kind.actions()
                 .iter()
-                .filter(|action| !clinch_actor::is_internal_action(action.name))
+                .filter(|action| !clinch_actor::is_built_in_action(action.name))
                 .map(|action| action.name.to_owned())
                 .collect()
         });

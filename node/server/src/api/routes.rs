@@ -43,6 +43,9 @@ pub(super) fn rows() -> Vec<Route> {
         row!("GET /cluster/settings/backup", setting::show),
         row!("PUT /cluster/settings/backup", setting::set),
         row!("DELETE /cluster/settings/backup", setting::remove),
+        Route::of_actor::<NodeBackend, _>("POST /actors/{actor_id}/pause", |node, _, actor| {
+            Box::pin(images::pause(node, actor))
+        }),
         Route::of_actor::<NodeBackend, _>("POST /actors/{actor_id}/fork", |node, request, actor| {
             Box::pin(images::fork(node, request, actor))
         }),

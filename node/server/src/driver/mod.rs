@@ -61,7 +61,10 @@ pub(crate) enum ShardMsg {
     /// Report for the overview. `reply` is dropped unless this node owns the shard.
     Report { reply: oneshot::Sender<ShardReport> },
     /// As `Report`, for the actors that cannot wake.
-    CannotWake { reply: oneshot::Sender<CannotWake> },
+    CannotWake {
+        paused: bool,
+        reply: oneshot::Sender<CannotWake>,
+    },
     /// The actors that have taken most time on this node.
     Busiest { reply: oneshot::Sender<Vec<HotActor>> },
     /// Transfer the leadership to the node `to`, without failing a call. With `leaving`, the current owner is about to

@@ -64,7 +64,7 @@ impl<'a> Export<'a> {
         })
     }
 
-    pub(super) fn add(&mut self, fold: &Fold, wanted: &Wanted) -> Result<()> {
+    pub fn add(&mut self, fold: &Fold, wanted: &Wanted) -> Result<()> {
         self.has_failed = true;
         let found = wanted
             .0

@@ -8,10 +8,12 @@ use std::io::{Read, Seek, Write};
 use anyhow::{Context as _, Result, ensure};
 use bincode::{Decode, Encode};
 use clinch_backup::image::{Reader, Writer};
-use clinch_shard::images::{Fold, Folded, Identity, Row, Summary};
+use clinch_shard::images::{ActorCopy, Fold, Folded, Identity, Row, Summary, has_cause};
 use clinch_types::{Version, WallMs, codec};
 
 const HEADER: &[u8] = b"namespace";
+/// Follows the rows of an actor that has causes. Earlier releases refuse the image, because they do not know this kind of row.
+const HAS_CAUSES: &[u8] = b"~causes";
 
 pub(super) const CHANGED: &str = "the image has changed while it was read";
 
@@ -36,11 +38,30 @@ pub(super) fn write_actor(image: &mut Writer<impl Write>, fold: &Fold, actor: &F
     let Some(mut rows) = fold.rows(actor)? else {
         return Ok(false);
     };
-    image.push(&[], &codec::encode(&actor.identity)?)?;
-    while let Some((key, value)) = rows.row()? {
+    write_rows(
+        image,
+        &actor.identity,
+        std::iter::from_fn(|| rows.row().transpose()),
+    )?;
+    Ok(true)
+}
+
+fn write_rows(
+    image: &mut Writer<impl Write>,
+    actor: &Identity,
+    rows: impl Iterator<Item = std::io::Result<Row>>,
+) -> Result<()> {
+    image.push(&[], &codec::encode(actor)?)?;
+    let mut has_causes = false;
+    for row in rows {
+        let (key, value) = row?;
+        has_causes = has_causes || has_cause(&key, &value);
         image.push(&key, &value)?;
     }
-    Ok(true)
+    if has_causes {
+        image.push(HAS_CAUSES, &[])?;
+    }
+    Ok(())
 }
 
 /// Reads an image actor by actor. An error says what is wrong with the file.
@@ -96,6 +117,7 @@ impl<R: Read + Seek> Entries<R> {
 
     /// The next row of that actor.
     pub(super) fn row(&mut self, actor: &mut Summary) -> Result<Option<Row>> {
+        self.take(|key| key == HAS_CAUSES)?;
         let row = self.take(|key| !key.is_empty())?;
         match &row {
             Some((key, value)) => actor.add(key, value).map_err(anyhow::Error::msg)?,
@@ -120,5 +142,38 @@ impl<R: Read + Seek> Entries<R> {
     /// At the end, it stands for the whole file.
     pub(super) fn checksum(&self) -> u128 {
         self.reader.checksum()
+    }
+}
+
+/// Reads an image with all rows of one actor at a time.
+pub struct Copies<R>(Entries<R>);
+
+impl<R: Read + Seek> Copies<R> {
+    pub fn new(file: R) -> Result<Self> {
+        Entries::new(file).map(Self)
+    }
+
+    pub fn actor(&mut self) -> Result<Option<(Summary, ActorCopy)>> {
+        let Some(mut actor) = self.0.actor()? else {
+            return Ok(None);
+        };
+        let copy = ActorCopy::read(actor.identity.name.clone(), || self.0.row(&mut actor))?;
+        Ok(Some((actor, copy)))
+    }
+
+    /// Adds the image to another one, after a change of each actor that is not destroyed.
+    pub fn write(
+        mut self,
+        image: &mut Writer<impl Write>,
+        mut change: impl FnMut(&Summary, &mut ActorCopy) -> Result<()>,
+    ) -> Result<()> {
+        self.0.header.iter().try_for_each(|header| header.write(image))?;
+        while let Some((actor, mut copy)) = self.actor()? {
+            if !actor.identity.is_destroyed() {
+                change(&actor, &mut copy)?;
+            }
+            write_rows(image, &actor.identity, copy.iter())?;
+        }
+        Ok(())
     }
 }

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use std::io::{Read, Seek};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use clinch_shard::images::{Identity, Name, Plan, Present, Step, Summary};
+use clinch_shard::images::{Fold, Identity, Name, Plan, Present, Step, Summary};
 use clinch_types::{ActorId, Key, planted};
+use futures_util::future::BoxFuture;
 
 use super::Owners;
 use super::export::{Export, Wanted, fold_live};
@@ -20,10 +21,11 @@ pub struct Options {
     /// The key of a fork, which also gets a new id.
     pub fork_as: Option<Key>,
     pub replaces: bool,
+    pub pauses: bool,
 }
 
 impl Options {
-    fn plan(&self, actor: &Summary) -> (Name, Plan) {
+    pub fn plan(&self, actor: &Summary) -> (Name, Plan) {
         let Identity {
             id,
             mut name,
@@ -46,9 +48,26 @@ impl Options {
     }
 }
 
+/// Gets the actors that an import replaces.
+pub trait Undo: Send {
+    /// The actor has stopped, and may be replaced when this returns it. It must not block.
+    fn prepare<'a>(&'a mut self, present: Fold, _actor: &'a Wanted) -> BoxFuture<'a, Result<Fold>> {
+        Box::pin(async { Ok(present) })
+    }
+
+    /// The actor that was prepared last is replaced, or may be.
+    fn keep(&mut self, present: &Fold, actor: &Wanted, is_certain: bool) -> Result<()>;
+}
+
+impl Undo for Export<'_> {
+    fn keep(&mut self, present: &Fold, actor: &Wanted, _: bool) -> Result<()> {
+        self.add(present, actor)
+    }
+}
+
 /// An image that is whole.
 pub struct Image<F> {
-    file: F,
+    pub file: F,
     pub actors: Vec<Summary>,
 }
 
@@ -86,7 +105,7 @@ impl<F: Read + Seek> Image<F> {
         &mut self,
         owners: &dyn Owners,
         options: &Options,
-        mut undo: Option<&mut Export<'_>>,
+        mut undo: Option<&mut dyn Undo>,
         done: &mut Vec<(Name, ActorId)>,
     ) -> Result<()> {
         let mut entries = Entries::new(&mut self.file)?;
@@ -99,12 +118,15 @@ impl<F: Read + Seek> Image<F> {
             let session = Session::new(owners, &name);
             let imported = async {
                 session.ask(Step::Begin(plan)).await?;
+                if options.pauses {
+                    session.ask(Step::ArrivePaused).await?;
+                }
                 let rows = session
                     .stage(std::iter::from_fn(|| entries.row(&mut actor).transpose()))
                     .await?;
                 ensure!(rows == checked.rows, CHANGED);
                 match &mut undo {
-                    Some(undo) => replace(owners, &session, (&name, rows), undo).await,
+                    Some(undo) => replace(owners, &session, (&name, rows), *undo).await,
                     None => session
                         .finish(rows, None)
                         .await?
@@ -126,17 +148,20 @@ async fn replace(
     owners: &dyn Owners,
     session: &Session<'_>,
     (name, rows): (&Name, u64),
-    undo: &mut Export<'_>,
+    undo: &mut dyn Undo,
 ) -> Result<ActorId> {
     let wanted = Wanted::exactly(name.clone());
     for _ in 0..ATTEMPTS {
-        let read = fold_live(owners, &wanted, usize::MAX);
+        let read = async {
+            undo.prepare(fold_live(owners, &wanted, usize::MAX).await?, &wanted)
+                .await
+        };
         let (hold, present) = match planted!("undo-before-stop") {
             true => session.hold(std::future::ready(read.await)).await?,
             false => session.hold(read).await?,
         };
         if let Some(outcome) = session.finish(rows, Some(hold)).await.transpose() {
-            undo.add(&present, &wanted)?;
+            undo.keep(&present, &wanted, outcome.is_ok())?;
             return outcome;
         }
     }

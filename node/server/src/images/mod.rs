@@ -5,9 +5,10 @@
 //! Not here: the owner's side (`clinch-shard`), the blocks of the file (`clinch-backup`), the commands (`clinch-cli`).
 
 pub mod export;
-mod file;
+pub mod file;
 pub mod import;
 pub mod namespace;
+pub mod replace;
 pub mod session;
 
 use std::time::Duration;
@@ -45,6 +46,12 @@ pub enum Request {
     Fill(Slot, Fill),
     /// Ends the import of a namespace that has this version, or any → [`Reply::Ready`] or [`Reply::Wait`].
     Open(String, Option<Version>),
+    /// Closes a namespace that may have actors → the [`Reply::Version`] while it is unchanged, [`Reply::Interrupted`] or [`Reply::Wait`].
+    Stop(Closing),
+    /// As [`Request::Close`], in place of the import with this version.
+    Advance(Closing, Version),
+    /// → the [`Reply::Slots`] of a namespace's region, or [`Reply::Wait`] during a split.
+    Shards(String),
 }
 
 /// What the cluster must know of the image of a namespace.
@@ -53,7 +60,7 @@ pub struct Closing {
     pub(crate) namespace: String,
     /// The region of its ids, unless they have several.
     pub(crate) region: Option<RegionId>,
-    /// Its checksum.
+    /// Its checksum, or a stage of [`replace`].
     pub(crate) image: u128,
     /// The highest version of its actors.
     pub(crate) highest: Version,
@@ -70,8 +77,10 @@ impl Request {
                 step: Step::Begin(_), ..
             }
             | Self::Close(_)
+            | Self::Stop(_)
+            | Self::Advance(..)
             | Self::Open(..) => "/cluster/images/import",
-            Self::Actor { .. } | Self::Fill(..) => "/cluster/images/step",
+            Self::Actor { .. } | Self::Fill(..) | Self::Shards(_) => "/cluster/images/step",
         }
     }
 

@@ -23,15 +23,17 @@ use super::{Closing, Owners, PART_BYTES, ROW_BYTES, Request};
 const REQUESTS_MAX: usize = 8;
 
 /// Writes the image. Returns the actors that it lacks, because their state is damaged or an import was replacing them.
+/// `stopped` is the import that has closed the namespace without changing it.
 pub async fn export(
     archive: Archive<'_>,
     cut: &Manifest,
     namespace: &str,
+    stopped: Option<Version>,
     out: impl Write,
 ) -> Result<Vec<Name>> {
     let state = ClusterState::decode(cut.state())?;
     ensure!(
-        state.import_of(namespace).is_none(),
+        state.import_of(namespace).map(|import| import.version) == stopped,
         "namespace {namespace:?} was being imported at this cut: choose another one"
     );
     // A lost region may still have old records.
@@ -41,6 +43,7 @@ pub async fn export(
             .is_none_or(|home| home == state.region_of(shard))
     };
     let mut fold = Fold::of_namespace(namespace);
+    fold.is_intact = stopped.is_some();
     fold_cut(archive, cut, is_read, &mut fold).await?;
     let (mut image, mut last, mut damaged) = (Writer::new(out)?, None, Vec::new());
     Header {
@@ -70,7 +73,7 @@ pub struct Totals {
 
 /// The image of a namespace, which was read to its end.
 pub struct NamespaceImage<F> {
-    file: F,
+    pub file: F,
     checksum: u128,
     pub header: Header,
     pub totals: Totals,
@@ -116,8 +119,8 @@ impl<F: Read + Seek> NamespaceImage<F> {
         })
     }
 
-    /// Checks that the cluster accepts the image, and closes the namespace. Returns the version of the import.
-    pub async fn close(&self, owners: &dyn Owners) -> Result<Version> {
+    /// Checks that the cluster has the types of the image.
+    pub async fn check(&self, owners: &dyn Owners) -> Result<Closing> {
         let Header {
             namespace, highest, ..
         } = self.header.clone();
@@ -132,10 +135,12 @@ impl<F: Read + Seek> NamespaceImage<F> {
                 .ask(owners)
                 .await?;
         }
-        match Request::Close(closing).ask(owners).await? {
-            Reply::Version(version) => Ok(version),
-            other => bail!("the gateway has answered the beginning of an import with {other:?}"),
-        }
+        Ok(closing)
+    }
+
+    /// Closes the namespace after that check. Returns the version of the import.
+    pub async fn close(&self, owners: &dyn Owners) -> Result<Version> {
+        version_in(Request::Close(self.check(owners).await?).ask(owners).await?)
     }
 
     /// Sends all records, and opens the namespace. `progress` gets the number of actors that were read.
@@ -173,6 +178,13 @@ impl<F: Read + Seek> NamespaceImage<F> {
             .ask(owners)
             .await?;
         Ok(())
+    }
+}
+
+pub(super) fn version_in(reply: Reply) -> Result<Version> {
+    match reply {
+        Reply::Version(version) => Ok(version),
+        other => bail!("the gateway has answered the beginning of an import with {other:?}"),
     }
 }
 

@@ -194,15 +194,7 @@ impl LocalReplicas {
         });
         let (router, transport) = (self.router.clone(), self.parts.transport.clone());
         let regions = self.router.clone();
-        let has_layout = |layout| {
-            let states = self.control.watch();
-            Box::new(move || {
-                states
-                    .borrow()
-                    .as_deref()
-                    .is_some_and(|state| state.layout() >= layout)
-            })
-        };
+
         let (node, restore) = (self.config.node, self.control.watch());
         let shard = Context {
             id,
@@ -228,9 +220,9 @@ impl LocalReplicas {
             crash_notes,
             regions: Box::new(move || regions.maps().1),
             removed_namespaces: removed_namespaces(&self.control),
-            has_layout_6: has_layout(6),
-            has_layout_7: has_layout(7),
-            has_layout_8: has_layout(8),
+            has_layout_6: has_layout(&self.control, 6),
+            has_layout_7: has_layout(&self.control, 7),
+            has_layout_8: has_layout(&self.control, 8),
             resumed: Box::new(move || restore.borrow().as_deref().and_then(ClusterState::resumed)),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             room: ShardRoom::new(id, &self.dispatcher.health, self.control.watch()),
@@ -417,6 +409,16 @@ fn removed_namespaces(control: &Control) -> Box<dyn Fn(u64) -> Option<RemovedNam
                 .map(|(name, import)| (name.to_owned(), import.version))
                 .collect(),
         })
+    })
+}
+
+fn has_layout(control: &Control, layout: u8) -> Box<dyn Fn() -> bool + Send + Sync> {
+    let states = control.watch();
+    Box::new(move || {
+        states
+            .borrow()
+            .as_deref()
+            .is_some_and(|state| state.layout() >= layout)
     })
 }
 

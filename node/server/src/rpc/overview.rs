@@ -29,6 +29,8 @@ pub(crate) enum OverviewRequest {
     Busiest,
     /// → [`Usage`].
     Usage,
+    /// → the paused actors, as [`CannotWake`].
+    Paused,
 }
 
 /// See the module.
@@ -54,8 +56,12 @@ impl Dispatcher {
         }
     }
 
-    pub(crate) async fn cannot_wake(&self) -> CannotWake {
-        let shards = self.ask_owned(|reply| ShardMsg::CannotWake { reply }).await;
+    pub(crate) async fn cannot_wake(&self, paused: bool) -> CannotWake {
+        let question: fn(_) -> _ = match paused {
+            true => |reply| ShardMsg::CannotWake { paused: true, reply },
+            false => |reply| ShardMsg::CannotWake { paused: false, reply },
+        };
+        let shards = self.ask_owned(question).await;
         shards.into_iter().sum()
     }
 
@@ -98,9 +104,14 @@ impl Dispatcher {
             (Ok(OverviewRequest::Report), Some(me)) => self
                 .tasks
                 .spawn_until_stop(async move { respond(inbound, &me.report().await) }),
-            (Ok(OverviewRequest::CannotWake), Some(me)) => self
-                .tasks
-                .spawn_until_stop(async move { respond(inbound, &me.cannot_wake().await) }),
+            (Ok(asked @ (OverviewRequest::CannotWake | OverviewRequest::Paused)), Some(me)) => {
+                self.tasks.spawn_until_stop(async move {
+                    respond(
+                        inbound,
+                        &me.cannot_wake(matches!(asked, OverviewRequest::Paused)).await,
+                    )
+                })
+            }
             (Ok(OverviewRequest::Busiest), Some(me)) => self
                 .tasks
                 .spawn_until_stop(async move { respond(inbound, &me.busiest().await) }),
@@ -112,7 +123,7 @@ impl Dispatcher {
 }
 
 /// `None` if this node does not own the shard, or its task is late.
-async fn report_of<T>(shard: ShardHandle, question: fn(oneshot::Sender<T>) -> ShardMsg) -> Option<T> {
+async fn report_of<T>(shard: ShardHandle, question: impl Fn(oneshot::Sender<T>) -> ShardMsg) -> Option<T> {
     let (reply, report) = oneshot::channel();
     let asked = async {
         shard.send(question(reply)).await.ok()?;

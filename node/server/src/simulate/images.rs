@@ -38,6 +38,7 @@ impl Node {
             Options {
                 fork_as: None,
                 replaces: true,
+                pauses: false,
             },
             Vec::new(),
         );
@@ -57,7 +58,7 @@ impl Node {
     /// Exports a namespace from a cut, and imports it.
     pub async fn import_namespace(&self, archive: Archive<'_>, cut: &Manifest, name: &str) -> Result<()> {
         let mut file = Cursor::new(Vec::new());
-        namespace::export(archive, cut, name, &mut file).await?;
+        namespace::export(archive, cut, name, None, &mut file).await?;
         let mut image = NamespaceImage::open(file, |_| {})?;
         let version = image.close(self.owners_of_images()).await?;
         image.fill(self.owners_of_images(), version, |_| {}).await

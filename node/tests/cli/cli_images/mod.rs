@@ -4,6 +4,7 @@
 
 mod namespaces;
 mod sql;
+mod work;
 
 use std::process::Output;
 

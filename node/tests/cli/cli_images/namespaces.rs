@@ -33,6 +33,7 @@ fn removed_namespace_comes_back_from_a_backup_with_its_ids() {
     for line in page
         .lines()
         .filter_map(|line| line.strip_prefix("$ clinch namespaces "))
+        .filter(|line| line.contains("acme"))
     {
         site.output(&format!("namespaces {line}"), 0);
     }

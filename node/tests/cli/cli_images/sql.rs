@@ -105,6 +105,15 @@ fn file_that_is_damaged_or_does_not_fit_changes_nothing() {
             b"CREATE TABLE t (v); CREATE TABLE invoices (colour);",
             "no column named colour",
         ),
+        (b"INSERT INTO nowhere VALUES (1);", "must create the tables"),
+        (
+            b"INSERT INTO invoices (id) VALUES (1); INSERT INTO _clinch_migrations VALUES (1, 5);",
+            "a migration 1 that the actor has not",
+        ),
+        (
+            format!("SELECT ';\n{}", "SELECT 1;\n".repeat(400_000)).as_bytes(),
+            "from line 1 on",
+        ),
         (b"CREATE TABLE invoices (id);", "\"lines\" would have no parent"),
     ] {
         site.write("bad", bytes);
@@ -116,4 +125,36 @@ fn file_that_is_damaged_or_does_not_fit_changes_nothing() {
         std::fs::read(site.dir.path().join("a.db")).unwrap() == database
             && !site.dir.path().join("other.db").exists()
     );
+}
+
+#[test]
+fn dump_changes_only_its_tables_of_a_paused_actor_and_so_does_its_undo() {
+    let site = Site::new();
+    let dump = "CREATE TABLE docs_content (text); CREATE VIRTUAL TABLE docs USING fts5(text, content = docs_content);
+        CREATE TABLE log AS SELECT 1 AS v; CREATE VIEW roots AS SELECT sqrt(v) FROM log;
+        CREATE TRIGGER added AFTER INSERT ON docs_content BEGIN INSERT INTO docs (rowid, text) VALUES (new.rowid, new.text); END;
+        CREATE TRIGGER gone AFTER DELETE ON docs_content BEGIN
+          DELETE FROM log; INSERT INTO docs (docs, rowid, text) VALUES ('delete', old.rowid, old.text); END;
+        INSERT INTO docs_content VALUES ('old');";
+    site.write("dump", dump);
+    site.refuses("sql tenant c --import dump", 1, "rename one of them");
+    site.write("dump", dump.lines().next().unwrap());
+    site.refuses("sql tenant c --import dump", 0, "may not be modified");
+    site.write("dump", dump.replace("docs_content", "texts"));
+    site.refuses("sql tenant a --import dump", 0, "no such function: sqrt");
+    site.json(&format!("pause {}", site.id("tenant a")));
+    site.write("rows", "INSERT INTO texts VALUES ('new');");
+    let undo = site.undo_of("actors sql tenant a --import rows --replace");
+    let seen = |key| {
+        site.value(
+            key,
+            "SELECT (SELECT group_concat(text) FROM docs('old OR new')) AS v FROM log WHERE v = 2",
+        )
+    };
+    site.value("a", "UPDATE log SET v = 2");
+    assert_eq!(seen("a"), "new");
+    site.output(&undo, 0);
+    site.json("sql tenant a --export a.db");
+    site.json("sql tenant b --import a.db");
+    assert_eq!(["a", "b"].map(seen), ["old"; 2]);
 }

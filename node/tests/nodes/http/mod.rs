@@ -3,6 +3,7 @@
 mod embedded;
 mod inspector;
 mod inspector_token;
+mod internal;
 mod overview;
 mod raw_http;
 mod status;

@@ -39,6 +39,10 @@ impl Schema for Migrations {
         self.hash
     }
 
+    fn migrations(&self) -> &[(&'static str, i64)] {
+        &self.list
+    }
+
     fn check(&self) -> Result<(), String> {
         clinch_sql::try_migrations(&self.list).map_err(|error| error.to_string())
     }

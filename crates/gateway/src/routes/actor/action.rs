@@ -39,7 +39,11 @@ pub(crate) fn answer(
     let (parts, body) = request.into_parts();
     let encoding = call::encoding_of(&parts.headers)?;
     let modern = call::undoes_markers(&address, &parts.headers);
+    let is_trusted = call::is_trusted(gateway, &parts.headers, address.token.as_deref());
     let mut call = call::of_request(gateway, &parts.headers, address.who, address.token)?;
+    if let Some(door) = call.door.as_mut().filter(|_| is_trusted) {
+        door.trust();
+    }
     let key = RequestKey::of(gateway, &parts.headers);
     let (writer, extensions) = (call::writer_of(&parts.headers), parts.extensions);
     Ok(async move {

@@ -419,7 +419,13 @@ async fn change(
     if let Some(runners) = gateway.backend.runners().filter(|_| is_hosted(&name))
         && let Some(actor) = runners.hosted_by_id(id).await?
     {
-        call::with_permit(gateway, gateway.config.call_timeout(), if_hosted(runners, &actor)).await?;
+        match call::with_permit(gateway, gateway.config.call_timeout(), if_hosted(runners, &actor)).await {
+            // It is on no runner, so its owner can do it alone.
+            Err(error) if error.error().is(group::ACTOR, code::PAUSED) => {
+                ask_owner(gateway, id, op).await?;
+            }
+            done => done?,
+        }
     } else {
         ask_owner(gateway, id, op).await?;
     }
@@ -449,18 +455,10 @@ pub(crate) async fn move_to(gateway: &Gateway, request: &RouteRequest) -> Result
     Ok(json_of(&json!({ "actor_id": id.to_string(), "region": region })))
 }
 
-pub(crate) async fn pause(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    set_paused(gateway, request, true).await
-}
-
 pub(crate) async fn resume(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
-    set_paused(gateway, request, false).await
-}
-
-async fn set_paused(gateway: &Gateway, request: &RouteRequest, on: bool) -> Result<Response, HttpError> {
     let id = named(gateway, request).await?.info.id;
-    ask_owner(gateway, id, CallOp::Pause { on }).await?;
-    Ok(json_of(&json!({ "actor_id": id.to_string(), "paused": on })))
+    ask_owner(gateway, id, CallOp::Pause { on: false }).await?;
+    Ok(json_of(&json!({ "actor_id": id.to_string(), "paused": false })))
 }
 
 /// An actor as clients and dashboards see it. The namespace and the pool are there twice, because clients before 3.0

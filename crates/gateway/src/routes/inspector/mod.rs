@@ -311,6 +311,10 @@ impl Inspected<'_> {
         let is_woken = all != [EMPTY_MAP] && cbor::field(&all, NOT_WOKEN).map_err(broken_output)?.is_none();
         let runs = match is_woken {
             true => workflows::Runs::of(self).await?,
+            // A paused actor shows them, too.
+            false if status.warnings.iter().any(|warning| warning.code == code::PAUSED) => {
+                workflows::Runs::of(self).await.unwrap_or_default()
+            }
             false => workflows::Runs::default(),
         };
         let (has_workflows, state, history) = (runs.0.is_some(), runs.state(), json!(runs.0));

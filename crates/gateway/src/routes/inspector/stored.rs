@@ -48,7 +48,7 @@ pub(super) async fn answer(
     let live = tokio::select! {
         biased;
         live = Box::pin(hosted::inspect(gateway, request, address, hosted)) => match live {
-            Err(error) if error.error().group == group::GUARD => Err(error.error().message.clone()),
+            Err(error) if error.error().group == group::GUARD || error.error().is(group::ACTOR, clinch_types::code::PAUSED) => Err(error.error().message.clone()),
             // Up to 2.2.1, a runner reports an actor as running although its start has failed.
             Ok(live) if live.status().is_server_error() => Err(format!("its runner answers {}, as after a failed start or for a state with a BigInt", live.status())),
             live => Ok(live?),

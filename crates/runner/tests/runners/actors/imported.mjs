@@ -55,5 +55,21 @@ export async function buildActors({ actor, load }) {
 			}
 		}),
 	});
-	return { keeper, clock, journey };
+	const desk = actor({
+		state: { count: 0, isBroken: true },
+		run: workflow(async (flow) => {
+			await flow.queue.next("wait", { names: ["go"] });
+			const run = async (c) => {
+				if (c.state.isBroken) throw new Error("it is broken");
+				c.state.count += 100;
+			};
+			await flow.step({ name: "work", maxRetries: 0, run });
+		}),
+		actions: {
+			add: (c, by) => (c.state.count += by),
+			plan: async (c) => Boolean([await c.schedule.after(3_600_000, "add", 7), await c.queue.send("notes", "hello")]),
+			go: async (c) => Boolean([await c.queue.send("go", true)]),
+		},
+	});
+	return { keeper, clock, journey, desk };
 }

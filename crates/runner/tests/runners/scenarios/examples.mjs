@@ -47,6 +47,17 @@ export const bank = {
 			const { stdout } = await promisify(execFile)(cluster.clinch, [...args, process.execPath, "server.mjs"], { cwd: cluster.dir });
 			assert.ok(JSON.parse(stdout).passed, stdout);
 		},
+		async "a client cannot call the targets of its schedule and of its call"(t) {
+			await t.cluster.dev("--", process.execPath, "server.mjs");
+			const { gateway } = t.cluster;
+			await t.cluster.command("actors", "call", "account", "ada", "pay", '["first", "bob", 30]');
+			const bob = (await t.client(gateway)).account.getOrCreate(["bob"]);
+			for (const way of [bob, bob.connect()]) {
+				const codes = [way.deposit("gift", 5), way.transfer("theft", "ada", -5)].map((call) => call.catch((error) => error.code));
+				assert.equal(await Promise.all(codes), ["forbidden", "forbidden"]);
+			}
+			await until("the payment", async () => (await bob.balance()) === 30);
+		},
 	},
 };
 

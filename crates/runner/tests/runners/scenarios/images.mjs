@@ -1,4 +1,5 @@
 // TypeScript actors that are restored from a backup, forked, imported with their namespace, and filled from a dump.
+import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { assert, unique, until } from "../lib/checks.mjs";
@@ -35,7 +36,7 @@ const scenarios = {
 		const load = async () => {
 			for (; !isDone; added++) await gateway.call("keeper", key, "fill", 1);
 		};
-		await Promise.all([load(), sql("--import", dump, "--replace").finally(() => (isDone = true))]);
+		await Promise.all([load(), sql("--import", dump, "--replace", "--undo-to", `${dump}.undo`).finally(() => (isDone = true))]);
 		const { rows, state } = await gateway.call("keeper", key, "show");
 		assert.equal([rows, state.split(",").length / 2, await gateway.call("keeper", key, "hash", 0, 20)], [20 + added, 1 + added, hash]);
 		assert.equal(JSON.parse(await sql("--json", "SELECT name FROM cities")).rows, [{ name: "Oslo" }]);
@@ -60,6 +61,46 @@ const scenarios = {
 		assert.equal(await show("a"), before);
 		const tokenOf = async (actor) => (await gateway.must("GET", `/actors/${actor}/kv/keys/Aw==`)).value;
 		assert.notEqual(await tokenOf(fork.actor_id), await tokenOf(id));
+	},
+
+	async "pending work is listed and dropped, a paused actor is repaired, and its namespace goes back"(t) {
+		const [{ cluster }, { gateway }] = [t, t.cluster];
+		await cluster.untilRunners(0);
+		await t.runner(1, { actors: "imported" });
+		const run = (line, ...more) => {
+			const { status, stdout, stderr } = spawnSync(cluster.clinch, [...line.split(" "), ...more, "--gateway", gateway.url], { cwd: cluster.dir, encoding: "utf8" });
+			assert.equal(status, 0, `${line}: ${stderr}`);
+			return stdout + stderr;
+		};
+		const [add, workOf] = [(key, by) => gateway.call("desk", key, "add", by), (key) => run(`actors fork desk ${key} --as c --dry-run`)];
+		const untilRun = (status) => until(`a ${status} run`, () => run("workflows ls desk --key-prefix a").includes(status));
+		await gateway.call("desk", "a", "plan");
+		await untilRun("running");
+		for (const work of ["workflow run, running", "schedule add [7]", 'queue notes: "hello"']) assert.ok(workOf("a").includes(work), work);
+		run("actors fork desk a --as b --drop-pending-work");
+		assert.equal([await add("b", 1), workOf("b"), await add("b", 1)], [1, "", 2]);
+
+		await gateway.call("desk", "a", "go");
+		await untilRun("failed");
+		const id = await gateway.idOf("desk", "a");
+		run(`actors pause ${id}`);
+		assert.equal((await gateway.attempt("desk", "a", "add", 1)).body.code, "paused");
+		writeFileSync(join(cluster.dir, "state.json"), '{"count":5,"isBroken":false}');
+		run("actors state desk a --replace state.json");
+		run("actors sql desk a --write", "DELETE FROM _rivet_queue");
+		run("actors sql desk a --export a.db");
+		for (const [command, status] of [["retry", "running"], ["discard", "cancelled"], ["retry", "running"]]) {
+			run(`workflows ${command} desk a`);
+			await untilRun(status);
+		}
+		assert.ok(run("actors state desk a --json").includes('"count":5') && !workOf("a").includes("notes"));
+		run(`actors resume ${id}`);
+		await untilRun("done");
+
+		run("backup --to whole");
+		assert.equal(await add("a", 1), 106);
+		run("namespaces restore default --from whole --yes --run-pending-work");
+		assert.equal([await add("a", 0), await add("b", 1)], [105, 3]);
 	},
 
 	async "an actor that was awake runs again after the import of a dump, without a call"(t) {

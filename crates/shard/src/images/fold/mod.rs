@@ -91,6 +91,8 @@ pub struct Fold {
     source: u32,
     slots: SlotSet,
     discarded: BTreeSet<Vec<u8>>,
+    /// The namespace is closed, but the caller knows that none of its records has changed since.
+    pub is_intact: bool,
 }
 
 /// The prefix of an actor's idempotency keys, without its letter.
@@ -130,6 +132,7 @@ impl Fold {
             source: 0,
             slots: SlotSet::default(),
             discarded: BTreeSet::new(),
+            is_intact: false,
         }
     }
 
@@ -216,6 +219,7 @@ impl Fold {
     /// All writes of the shard are applied.
     pub fn end_shard(&mut self) -> io::Result<()> {
         if let Scope::Namespace(name) = &self.scope
+            && !self.is_intact
             && self
                 .discarded
                 .iter()

@@ -94,13 +94,18 @@ impl Fold {
                 let row = [kind.prefix(), number].concat();
                 self.map.set(&sender.key(&row), None)?;
                 // The check of the image names a send that cannot be read.
-                if SendRow::read(&row, value).map_or(Ok(true), |send| self.keeps(&sender.identity, &send))? {
-                    self.map.set(
-                        &sender.key(&[kind.prefix(), &kept.to_be_bytes()].concat()),
-                        Some(value),
-                    )?;
-                    is_kept = true;
-                }
+                let value = match SendRow::read(&row, value) {
+                    Some(send) if self.keeps(&sender.identity, &send)? => {
+                        send.exported(sender.identity.id)?
+                    }
+                    Some(_) => continue,
+                    None => value.clone(),
+                };
+                self.map.set(
+                    &sender.key(&[kind.prefix(), &kept.to_be_bytes()].concat()),
+                    Some(&value),
+                )?;
+                is_kept = true;
             }
             (after, kept) = (number.clone(), kept + u64::from(is_kept));
         }

@@ -1,7 +1,7 @@
 //! Deletes what this region has of a namespace whose copy another region has promoted, or that is removed.
 //!
 //! The records of an actor are deleted before the one that names it. So a new owner, or a repeated command, finds what is left.
-//! Invariant: unless the namespace is removed, nothing is deleted in the region in which it lives, nor in one that has a copy of it.
+//! Invariant: unless the namespace is removed or replaced, nothing is deleted in the region in which it lives, nor in one that has a copy of it.
 //! Not here: asking all shards (`clinch`).
 
 use std::io;
@@ -75,7 +75,13 @@ impl Copies<'_> {
             // The caller may have stopped waiting.
             return drop(done.send(Err(Error::new("validation", "invalid_input", reason))));
         }
-        match self.discard_some(&mut step, moves) {
+        let deleted = match step.part {
+            Discard::Arrivals => self
+                .close_namespace(&step.namespace, moves)
+                .map(|is_done| step.is_done = is_done),
+            _ => self.discard_some(&mut step),
+        };
+        match deleted {
             Ok(()) => {
                 let release = Release::Update {
                     done,
@@ -89,6 +95,15 @@ impl Copies<'_> {
             }
             Err(error) => self.commit.unreadable(&error),
         }
+    }
+
+    /// Deletes the next records of a namespace that is stopped for an import.
+    pub(crate) fn clear(&mut self, step: &mut DiscardStep) -> io::Result<()> {
+        self.discard_some(step)?;
+        if self.commit.has_pending() {
+            self.commit.end(ActorId::default());
+        }
+        Ok(())
     }
 
     /// Why this region needs the records.
@@ -122,16 +137,13 @@ impl Copies<'_> {
         ))
     }
 
-    fn discard_some(&mut self, step: &mut DiscardStep, moves: &mut Moves) -> io::Result<()> {
+    fn discard_some(&mut self, step: &mut DiscardStep) -> io::Result<()> {
         let kind = match step.part {
             Discard::Answers if RecordKind::KeyedAnswer.has(&step.after) => RecordKind::KeyedAnswer,
             Discard::Answers => RecordKind::Answer,
             Discard::Actors => RecordKind::Actor,
             Discard::Taken => RecordKind::Promoted,
-            Discard::Arrivals => {
-                step.is_done = self.close_namespace(&step.namespace, moves)?;
-                return Ok(());
-            }
+            Discard::Arrivals => return Ok(()),
             Discard::Mark => {
                 self.commit.delete(keys::discarded(&step.namespace));
                 step.is_done = true;
@@ -190,7 +202,11 @@ impl Copies<'_> {
             return Ok(false);
         };
         let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
-        Ok(record.namespace == namespace)
+        // No image has the pools of runners.
+        let stays = record.name == clinch_types::hosted::POOLS
+            && self.state.importing.has(namespace)
+            && !self.state.removed.has(namespace);
+        Ok(record.namespace == namespace && !stays)
     }
 
     /// Deletes up to `left` records of an actor, but not the one that names it. Returns how many more may be deleted, 0 if some remain.

@@ -37,6 +37,7 @@ fn put(rows: &mut Rows, key: Vec<u8>, value: impl Into<Bytes>) {
 
 fn push(rows: &mut Rows, id: ActorId, number: u64) {
     let message = MessageRecord {
+        cause: Default::default(),
         pushed: WallMs(1),
         not_before: WallMs(0),
         retries: 0,
@@ -68,7 +69,7 @@ fn rows_of(namespace: &str, number: u128) -> Rows {
     );
     push(&mut rows, id, 1);
     let schedule = ScheduleEntry::once(ScheduleId(3), DUE, "ring".into(), Bytes::from_static(&[0x80]));
-    let stored = records::write_schedule(&schedule).expect("a schedule");
+    let stored = records::write_schedule(&schedule, None).expect("a schedule");
     put(&mut rows, keys::schedule(DUE, id, ScheduleId(3)), stored);
     put(
         &mut rows,

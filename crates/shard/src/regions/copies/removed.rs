@@ -29,6 +29,8 @@ pub struct RemovedNamespaces {
 pub(crate) struct Importing {
     closed: Closed,
     versions: BTreeMap<String, Version>,
+    /// Those that were known when this ownership began.
+    loaded: BTreeMap<String, Version>,
     /// Their imports have ended. Only the next ownership loads their sends and schedules.
     ended: BTreeSet<String>,
 }
@@ -66,6 +68,7 @@ impl Copies<'_> {
         // No actor is awake yet, and no send is loaded.
         self.learn_removed();
         self.state.importing.ended.clear();
+        self.state.importing.loaded = self.state.importing.versions.clone();
         Ok(())
     }
 
@@ -116,6 +119,14 @@ impl Copies<'_> {
             importing.closed.mark(self.commit, self.context, namespace);
         }
         is_admitted
+    }
+
+    /// Whether this ownership has begun during the import, and so runs nothing of its namespace. Otherwise it begins again.
+    pub(crate) fn stop_namespace(&mut self, namespace: &str, version: Version) -> bool {
+        if self.state.importing.loaded.get(namespace) != Some(&version) {
+            self.begin_again();
+        }
+        self.state.must_begin_again.is_none()
     }
 
     /// Marks a removed namespace, and deletes the records of its actors that were on their way here. Returns whether none is left.

@@ -102,6 +102,12 @@ impl Follower {
             loop {
                 states.mark_unchanged();
                 if let Some(state) = self.tokens.state() {
+                    if last
+                        .as_ref()
+                        .is_some_and(|last| !last.imports().eq(state.imports()))
+                    {
+                        self.tokens.check_again();
+                    }
                     if last.is_none_or(|last| deciding(&last) != deciding(&state)) {
                         self.enforce(&state);
                     }

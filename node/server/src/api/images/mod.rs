@@ -1,4 +1,4 @@
-//! Passes the steps of exports and imports to the owners, and forks small actors.
+//! Passes the steps of exports and imports to the owners, forks small actors, and pauses actors.
 //!
 //! Invariant: this node keeps nothing between two requests.
 
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clinch_client::RoutedCall;
 use clinch_gateway::{Backend as _, RouteRequest};
 use clinch_runner::HostedActor;
-use clinch_shard::images::{Name, Present, Reply, Step};
+use clinch_shard::images::{Name, Plan, Present, Reply, Step};
 use clinch_types::{
     ActorError, ActorInfo, CallError, CallOp, CreateSpec, Key, Target, code, codec, group, hosted,
 };
@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 use super::{NodeBackend, invalid};
 use crate::images::export::{self, Wanted};
 use crate::images::import::{Image, Options};
+use crate::images::session::Session;
 use crate::images::{Owners, Request, malformed, scratch};
 
 /// Timeout of a step.
@@ -43,9 +44,11 @@ pub(super) async fn answer(node: &NodeBackend, http: &RouteRequest) -> Result<By
     })?;
     match &request {
         Request::Actor { name, .. } => http.audit(format!("actor={name}")),
-        Request::Close(closing) => http.audit(format!("closed={}", closing.namespace)),
+        Request::Close(closing) | Request::Stop(closing) | Request::Advance(closing, _) => {
+            http.audit(format!("closed={}", closing.namespace))
+        }
         Request::Open(namespace, _) => http.audit(format!("opened={namespace}")),
-        Request::Fill(..) => {}
+        Request::Fill(..) | Request::Shards(_) => {}
     }
     let reply = codec::encode(&node.send(&request).await?);
     Ok(reply.map_err(|error| invalid(error.to_string()))?.into())
@@ -70,6 +73,9 @@ async fn pass_on(node: &NodeBackend, request: &Request) -> Result<Reply, CallErr
     match request {
         Request::Actor { name, ticket, step } => ask_owner(node, name, *ticket, step).await,
         Request::Close(closing) => namespace::close(node, closing).await,
+        Request::Stop(closing) => namespace::replace(node, closing, None).await,
+        Request::Advance(closing, after) => namespace::replace(node, closing, Some(*after)).await,
+        Request::Shards(name) => namespace::shards(node, name),
         Request::Fill(slot, step) => namespace::fill(node, *slot, step).await,
         Request::Open(name, version) => namespace::open(node, name, *version).await,
     }
@@ -133,6 +139,7 @@ pub(super) async fn fork(
         let options = Options {
             fork_as: Some(Key::parse(&asked.key)?),
             replaces: false,
+            pauses: false,
         };
         let name = Name {
             namespace: actor.namespace,
@@ -155,9 +162,50 @@ pub(super) async fn fork(
         request.audit(format!("fork={id}"));
         Ok(json!({ "actor_id": id, "key": name.key.to_string(), "dropped_sends": sends }))
     };
-    forked.await.map_err(|error: anyhow::Error| {
-        error
-            .downcast()
-            .unwrap_or_else(|other| invalid(format!("{other:#}")))
-    })
+    forked.await.map_err(answerable)
+}
+
+fn answerable(error: anyhow::Error) -> ActorError {
+    error
+        .downcast()
+        .unwrap_or_else(|other| invalid(format!("{other:#}")))
+}
+
+/// Pauses an actor. A TypeScript actor first leaves its runner, as for an import.
+pub(super) async fn pause(node: &NodeBackend, actor: ActorInfo) -> Result<Value, ActorError> {
+    let name = Name {
+        namespace: actor.namespace,
+        actor_type: actor.name,
+        key: actor.key,
+    };
+    if name.is_hosted() {
+        let session = Session::new(node, &name);
+        let paused = async {
+            session
+                .ask(Step::Begin(Plan {
+                    keeps: None,
+                    code: 0,
+                    present: Present::Edit,
+                }))
+                .await?;
+            let (hold, ()) = session.hold(async { Ok(()) }).await?;
+            ensure!(
+                session.ask(Step::PauseHeld(hold)).await? == Reply::Ready,
+                "{name} is not paused, because its owner has changed: try again"
+            );
+            Ok(())
+        }
+        .await;
+        session.cancel().await;
+        paused.map_err(answerable)?;
+    } else {
+        let call = RoutedCall {
+            timeout: Some(STEP_MAX),
+            ..RoutedCall::new(Target::Id(actor.id), CallOp::Pause { on: true })
+        };
+        Box::pin(node.router.call(call))
+            .await
+            .map_err(CallError::into_actor_error)?;
+    }
+    Ok(json!({ "actor_id": actor.id, "paused": true }))
 }

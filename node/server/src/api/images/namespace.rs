@@ -1,11 +1,9 @@
 //! Closes a namespace for its import, passes its records to the owners, and opens it.
 //!
-//! Invariant: a namespace had no actors just before it was closed. Its owners refuse a key that has got one since.
+//! Invariant: a namespace had no actors just before its rows arrive. Its owners refuse a key that has got one since.
 
 use clinch_gateway::ListQuery;
-use clinch_membership::{
-    AccessCommand, BeginImport, ClusterState, Command, DEFAULT_NAMESPACE, Import, Rejected,
-};
+use clinch_membership::{AccessCommand, BeginImport, ClusterState, Command, Import, Rejected};
 use clinch_shard::images::{Fill, Reply, is_state, unused_version};
 use clinch_types::{ActorId, CallError, CallOp, RegionId, Slot, Version, codec, hosted};
 
@@ -23,7 +21,7 @@ fn has_ended(namespace: &str) -> CallError {
 }
 
 pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply, CallError> {
-    let (state, name, now) = (node.recent_state()?, &closing.namespace, node.clock.wall());
+    let (state, name) = (node.recent_state()?, &closing.namespace);
     match state.import_of(name) {
         Some(import) if import.image == closing.image => {
             node.spread().await;
@@ -32,7 +30,7 @@ pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply
         Some(_) => {
             return Err(refusal(
                 name,
-                "the import of another image has begun. Finish that, or run `clinch namespaces rm`",
+                "the import of another image has begun. Finish that, or add --replace",
             ));
         }
         None if !state.has_layout_7() => return Err(invalid(Rejected::NeedsLayout7.to_string()).into()),
@@ -41,23 +39,79 @@ pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply
     // Programs may use a namespace without creating it, unless it was removed.
     let may_be_used = !state.access.removed.contains_key(name);
     if may_be_used && has_actors(node, name).await? {
-        let remedy = match name == DEFAULT_NAMESPACE {
-            true => "Destroy them, or set them back with `clinch actors restore --list`",
-            false => "`clinch namespaces rm` deletes them",
-        };
-        return Err(refusal(name, &format!("it has actors. {remedy}")));
+        return Err(refusal(
+            name,
+            "it has actors. --replace deletes them, and keeps an image of them",
+        ));
     }
+    begin(node, &state, closing).await
+}
+
+/// Closes a namespace with its actors, or begins the stage that follows the import with the version `after`.
+pub(super) async fn replace(
+    node: &NodeBackend,
+    closing: &Closing,
+    after: Option<Version>,
+) -> Result<Reply, CallError> {
+    let (state, name) = (node.recent_state()?, &closing.namespace);
+    if !state.has_layout_8() {
+        return Err(refusal(
+            name,
+            "replacing its actors needs layout 8. Run `clinch set layout 8`",
+        ));
+    }
+    match (state.import_of(name), after) {
+        (import, _) if import.map(|import| import.version) == after => begin(node, &state, closing).await,
+        (Some(import), _) if import.image == closing.image => {
+            node.spread().await;
+            Ok(Reply::Version(import.version))
+        }
+        (Some(import), None) => Ok(Reply::Interrupted(import.version)),
+        _ => Err(has_ended(name)),
+    }
+}
+
+pub(super) fn shards(node: &NodeBackend, namespace: &str) -> Result<Reply, CallError> {
+    let state = node.recent_state()?;
+    if state.split().is_some() {
+        return Ok(Reply::Wait);
+    }
+    let (routes, homes, home) = (
+        state.route_map(&Default::default()),
+        state.homes(),
+        home_of(&state, namespace),
+    );
+    let shards = state
+        .shards
+        .keys()
+        .filter(|shard| Some(state.region_of(**shard)) == home);
+    Ok(Reply::Slots(
+        shards
+            .filter_map(|shard| homes.slots_of_shard(&routes, *shard).next())
+            .collect(),
+    ))
+}
+
+async fn begin(node: &NodeBackend, state: &ClusterState, closing: &Closing) -> Result<Reply, CallError> {
+    let (name, now) = (&closing.namespace, node.clock.wall());
     let born = closing
         .region
         .filter(|region| state.has_shards_in(*region) && !state.is_given_up(*region));
-    let region = home_of(&state, name).or(born).ok_or_else(|| {
+    let region = home_of(state, name).or(born).ok_or_else(|| {
         let command = format!("clinch namespaces create {name} --region NAME");
         refusal(
             name,
             &format!("its actors need one region. Choose it with `{command}`"),
         )
     })?;
-    let highest = closing.highest.max(highest_deleted(node, &state).await?);
+    let before = state
+        .import_of(name)
+        .map(|import| import.version)
+        .unwrap_or_default();
+    let highest = closing
+        .highest
+        .max(before)
+        .max(highest_deleted(node, state).await?);
     let import = Import {
         image: closing.image,
         version: unused_version(highest, now),
@@ -119,10 +173,18 @@ fn home_of(state: &ClusterState, namespace: &str) -> Option<RegionId> {
 /// Sends a step to the owner of a slot. Tells the other regions where the actors are.
 pub(super) async fn fill(node: &NodeBackend, slot: Slot, step: &Fill) -> Result<Reply, CallError> {
     let state = node.recent_state()?;
-    let Fill::Write(version, parts) = step else {
-        return ask(node, (state.directory(), slot), step).await;
+    let (name, version, parts) = match step {
+        Fill::Write(version, parts) => (
+            parts.first().map_or("", |part| &part.actor.name.namespace),
+            version,
+            &parts[..],
+        ),
+        Fill::Stop(namespace, version)
+        | Fill::Clear(clinch_shard::DiscardStep { namespace, .. }, version) => {
+            (&**namespace, version, &[][..])
+        }
+        _ => return ask(node, (state.directory(), slot), step).await,
     };
-    let name = parts.first().map_or("", |part| &part.actor.name.namespace);
     if state.import_of(name).map(|import| import.version) != Some(*version) {
         return Err(has_ended(name));
     }

@@ -41,6 +41,7 @@ pub struct ClusterStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub importing: Vec<String>,
     pub cannot_wake: clinch_shard::overview::CannotWake,
+    pub paused: clinch_shard::overview::CannotWake,
     /// Why replicas of this node do not take part yet.
     pub problem: Option<String>,
 }

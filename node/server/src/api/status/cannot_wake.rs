@@ -1,4 +1,4 @@
-//! Asks all nodes for their actors that cannot wake. A node that is late, or of an earlier release, adds none.
+//! Asks all nodes for their actors that cannot wake or are paused. A node that is late, or of an earlier release, adds none.
 
 use std::time::Duration;
 
@@ -17,14 +17,23 @@ const ANSWER_MAX: Duration = Duration::from_millis(500);
 
 /// Keeps the answers for the next status.
 pub(in crate::api) async fn learn(backend: &NodeBackend) {
+    let both = tokio::join!(
+        ask(backend, OverviewRequest::CannotWake),
+        ask(backend, OverviewRequest::Paused)
+    );
+    let others = &mut *backend.others.lock();
+    (others.cannot_wake, others.paused) = both;
+}
+
+async fn ask(backend: &NodeBackend, request: OverviewRequest) -> CannotWake {
     let (Some(state), transport) = (backend.control.state(), &backend.transport) else {
-        return;
+        return CannotWake::default();
     };
     let mut asked = Vec::new();
     for node in state.real_nodes().filter(|node| node.id != backend.node) {
         if transport.is_up(node.id) || node.state == NodeState::Up && !transport.is_far(node.id) {
             asked.push(async move {
-                let request = codec::encode(&OverviewRequest::CannotWake).ok()?;
+                let request = codec::encode(&request).ok()?;
                 let answer = transport.call(
                     node.id,
                     Class::Action,
@@ -36,6 +45,10 @@ pub(in crate::api) async fn learn(backend: &NodeBackend) {
             });
         }
     }
-    let (own, others) = tokio::join!(backend.overview.dispatcher.cannot_wake(), join_all(asked));
-    backend.others.lock().cannot_wake = others.into_iter().flatten().chain([own]).sum();
+    let own = backend
+        .overview
+        .dispatcher
+        .cannot_wake(matches!(request, OverviewRequest::Paused));
+    let (own, others) = tokio::join!(own, join_all(asked));
+    others.into_iter().flatten().chain([own]).sum()
 }

@@ -50,6 +50,7 @@ pub(crate) struct Others {
     /// The groups with a replica here whose leaders reach no majority.
     stuck: BTreeSet<u32>,
     cannot_wake: CannotWake,
+    paused: CannotWake,
 }
 
 impl NodeBackend {

@@ -87,6 +87,7 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
     notes.extend(split(cluster));
     notes.extend(of_certificates(cluster));
     notes.extend(cannot_wake(cluster));
+    notes.extend(paused(cluster));
     notes.extend(
         cluster
             .automatic_backup
@@ -122,6 +123,20 @@ pub(crate) fn listed(cluster: &ClusterStatus) -> Vec<Note> {
 pub fn of_machines(cluster: &ClusterStatus) -> impl Iterator<Item = Note> {
     let problems = cluster.nodes.iter().flat_map(|node| &node.problems);
     problems.map(|problem| Note::new(cell(&problem.found), cell(&problem.advice)))
+}
+
+/// The note about paused actors. It names the first three.
+fn paused(cluster: &ClusterStatus) -> Option<Note> {
+    let count = Some(cluster.paused.count).filter(|count| *count > 0)? as usize;
+    let mut named = Vec::from_iter(cluster.paused.actors.iter().take(3).map(|actor| {
+        let [name, key, namespace] = [&actor.name, &actor.key, &actor.namespace].map(cell);
+        format!("{name} {key} in namespace {namespace}, id {}", actor.id)
+    }));
+    named.extend((count > named.len()).then(|| format!("{} more", count - named.len())));
+    Some(Note::new(
+        format!("{} paused ({})", counted(count, "actor"), named.join("; ")),
+        "`clinch actors resume ID` or `clinch namespaces resume NAME` ends a pause",
+    ))
 }
 
 /// The note about actors that cannot wake. It names the first three.

@@ -18,6 +18,7 @@ impl NodeBackend {
         let shards = self.shards_seen(state);
         let lacking = self.raft.doubts().nodes().into_iter().collect();
         let cannot_wake = self.others.lock().cannot_wake.clone();
+        let paused = self.others.lock().paused.clone();
         Some(ClusterStatus {
             node: self.node,
             engine: self.engine.map(|engine| engine.to_string()),
@@ -46,6 +47,7 @@ impl NodeBackend {
             removing: state.removing().map(|(name, _)| name.clone()).collect(),
             importing: state.imports().map(|(name, _)| name.to_owned()).collect(),
             cannot_wake,
+            paused,
             problem: self.raft.doubts().explanation(),
         })
     }

@@ -575,9 +575,9 @@ impl ShardTask {
                 }
             }
             ShardMsg::Busiest { reply } => drop(reply.send(self.context.shard.thread.times.busiest())),
-            ShardMsg::CannotWake { reply } => {
+            ShardMsg::CannotWake { paused, reply } => {
                 if let Role::Owner { owner, .. } = &self.role {
-                    drop(reply.send(owner.cannot_wake()));
+                    drop(reply.send(owner.cannot_wake(paused)));
                 }
             }
             ShardMsg::HandOff { to, leaving } => self.begin_hand_over(to, leaving),

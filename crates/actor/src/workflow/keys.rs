@@ -1,0 +1,196 @@
+//! The keys of steps. A key comes from the messages that the innermost round has taken before the step, or else from the cause of the run.
+//!
+//! Invariant: the key of a step that has begun never changes. Its position decides which messages count, and the commit that takes
+//! a message records the position of each step that has begun and could see it.
+//! Not here: the causes of runs and messages (`context::causes`).
+
+use std::sync::Arc;
+
+use clinch_types::{Trailing, hash_128};
+
+use super::records::{Head, INSIDE, Kind, Progress, Record, UNDO};
+use super::run::{Scope, State};
+use crate::{ActorMeta, Error, Stored, Turn};
+
+/// Tells the keys of steps from those of other work.
+#[derive(Clone, Copy)]
+pub(super) struct Salt {
+    value: u128,
+    /// Without a stored cause, keys are those of the releases before layout 8.
+    is_cause: bool,
+}
+
+impl Salt {
+    pub(super) fn of_run(head: &Head) -> Self {
+        Self {
+            value: head.run.into(),
+            is_cause: head.is_cause.0.is_some(),
+        }
+    }
+
+    fn of_cause(value: u128) -> Self {
+        Self {
+            value,
+            is_cause: true,
+        }
+    }
+
+    /// That of the present round of a loop.
+    pub(super) fn of_round(self, repeat: &Record) -> Self {
+        match repeat.cause.0 {
+            Some((carried, _)) => Self::of_cause(carried),
+            None => Self {
+                value: hash_128(&[&self.value.to_be_bytes(), &repeat.count.to_be_bytes()]),
+                ..self
+            },
+        }
+    }
+
+    pub(super) fn key(self, actor: &ActorMeta, path: &str) -> u128 {
+        let salt = self.value.to_be_bytes();
+        match self.is_cause {
+            true => actor.key_for(hash_128(&[&salt, path.as_bytes()])),
+            false => hash_128(&[actor.id.as_bytes(), &salt, path.as_bytes()]),
+        }
+    }
+}
+
+/// The joins and races around an operation: a number for each, and the branch.
+pub(super) type Branches = Vec<(u64, usize)>;
+
+impl Record {
+    /// The cause that this operation has brought into its round, and the first position that sees it.
+    pub(super) fn brought(&self) -> Option<(u128, u64)> {
+        let by_id = || {
+            hash_128(&[
+                &self.count.to_be_bytes(),
+                self.value.as_deref().unwrap_or_default(),
+            ])
+        };
+        match self.kind {
+            _ if self.progress != Progress::Done => None,
+            Kind::Receive if self.count > 0 => Some((by_id(), self.position + 1)),
+            _ => self.cause.0,
+        }
+    }
+
+    /// Hides its cause from the operations that have begun. Returns whether it has one.
+    pub(super) fn place_cause(&mut self, unused: u64) -> bool {
+        let has_one = self.brought().is_some();
+        match &mut self.cause.0 {
+            Some((_, from)) => *from = unused + 1,
+            None if has_one => self.position = unused,
+            None => {}
+        }
+        has_one
+    }
+
+    /// Notes the message of a `receive`.
+    pub(super) fn take_cause(&mut self, turn: &Turn, message: &Stored) -> Result<(), Error> {
+        match message.cause {
+            Some(cause) => self.cause = Trailing(Some((cause, 0))),
+            // Earlier releases ignore the count, and would give the next step another key. Only a restore is worth that.
+            None if turn
+                .host
+                .restored_at(turn.actor.id)?
+                .is_some_and(|at| at <= message.pushed) =>
+            {
+                self.count = message.id.0
+            }
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+impl State {
+    /// The scopes for the branches of a join or a race.
+    pub(super) fn branches_of(&mut self, outer: Arc<Scope>) -> impl Fn(usize) -> Scope + use<> {
+        self.joins += 1;
+        let join = self.joins;
+        move |branch| {
+            let mut scope = Scope::clone(&outer);
+            scope.branches.push((join, branch));
+            scope
+        }
+    }
+
+    /// Whether two operations are in different branches, so that their order is a matter of timing.
+    fn are_apart(&self, one: &str, other: &str) -> bool {
+        let (Some(one), Some(other)) = (self.branches.get(one), self.branches.get(other)) else {
+            return false;
+        };
+        one.iter()
+            .zip(other)
+            .any(|(one, other)| one.0 == other.0 && one.1 != other.1)
+    }
+
+    /// The path of the innermost loop around an operation.
+    fn loop_of<'a>(&self, path: &'a str) -> Option<&'a str> {
+        let path = path.trim_start_matches(UNDO);
+        let mut around = path.rmatch_indices(INSIDE).map(|(end, _)| &path[..end]);
+        around.find(|outer| {
+            self.history
+                .get(outer)
+                .is_some_and(|record| record.kind == Kind::Repeat)
+        })
+    }
+
+    /// The sum of the causes that the round of this path has taken before a position.
+    fn taken_before(&self, path: &str, position: u64) -> Option<u128> {
+        let round = self.loop_of(path);
+        let seen = self.history.causes.iter().filter(|(other, (_, from))| {
+            *from <= position && self.loop_of(other) == round && !self.are_apart(other, path)
+        });
+        seen.map(|(_, (cause, _))| *cause).reduce(u128::wrapping_add)
+    }
+
+    /// The salt of an operation in this scope.
+    pub(super) fn salt_at(&self, scope: &Scope, path: &str) -> Salt {
+        let position = self.history.get(path).map_or(u64::MAX, |record| record.position);
+        self.taken_before(path, position)
+            .map_or(scope.salt, Salt::of_cause)
+    }
+
+    /// What the round of a loop passes on to the next one. `inside` begins its paths.
+    pub(super) fn carried(&self, inside: &str, repeat: &Record) -> Trailing<(u128, u64)> {
+        let cause = self
+            .taken_before(inside, u64::MAX)
+            .or(repeat.cause.0.map(|(cause, _)| cause));
+        Trailing(cause.map(|cause| (hash_128(&[&cause.to_be_bytes()]), 0)))
+    }
+
+    /// Whether a message only lets work go on, as an approval does. If it is sent again after a restore, the work is still the same.
+    pub(super) fn is_signal(&self, path: &str, body: &[u8]) -> bool {
+        let begins_round = self.loop_of(path).is_some() && self.taken_before(path, u64::MAX).is_none();
+        // `false`, `true`, `null` and `undefined`.
+        matches!(body, [0xf4..=0xf7]) && !begins_round
+    }
+
+    /// The steps without a record whose keys one of these writes could change. Forgets those that the commit clears.
+    pub(super) fn exposed_steps(
+        &mut self,
+        puts: &[(String, Record)],
+        clears: &[String],
+    ) -> Vec<(String, Record)> {
+        for prefix in clears {
+            self.unrecorded
+                .retain(|path, _| !path.trim_start_matches(UNDO).starts_with(prefix));
+        }
+        let causes = Vec::from_iter(
+            puts.iter()
+                .filter(|(_, record)| record.kind == Kind::Update || record.brought().is_some()),
+        );
+        if causes.is_empty() {
+            return Vec::new();
+        }
+        let is_exposed = |step: &str| {
+            causes.iter().any(|(path, _)| !self.are_apart(path, step))
+                && puts.iter().all(|(path, _)| path != step)
+        };
+        let exposed = self.unrecorded.iter().filter(|(path, _)| is_exposed(path));
+        exposed
+            .map(|(path, record)| (path.clone(), record.clone()))
+            .collect()
+    }
+}

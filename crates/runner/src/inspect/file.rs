@@ -1,0 +1,189 @@
+//! Lists and changes what RivetKit has stored, in a file with the database of an actor. Only commands use this.
+//!
+//! Not here: getting the file from an image or from a stopped actor, and putting it back (`clinch-cli`).
+
+use std::path::Path;
+
+use ciborium::Value;
+use clinch_actor::Error;
+use clinch_actor::database::SqlStatement;
+use clinch_actor::stored::{arguments_text, date_text};
+use serde_json::Value as Json;
+
+use super::workflow::{self, History};
+use super::{integer, schedules, short, unknown_format};
+use crate::protocol::bare::Reader;
+use crate::sql;
+
+/// The keys of the workflow's status and error, and what those of the attempts of its steps begin with.
+const STATUS: [u8; 4] = [0x15, 3, 0x15, 1];
+const ERROR: [u8; 4] = [0x15, 3, 0x15, 3];
+const ATTEMPTS: [u8; 2] = [0x15, 4];
+
+/// See the module. All methods fail if SQLite does, or is missing.
+pub struct DatabaseFile<'a>(pub &'a Path);
+
+impl DatabaseFile<'_> {
+    fn rows(&self, sql: &str) -> Result<Vec<Vec<Value>>, Error> {
+        sql::rows_in_file(self.0, sql, Vec::new())
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        sql::rows_in_file(
+            self.0,
+            "INSERT OR REPLACE INTO _rivet_wf_kv (key, value) VALUES (?, ?)",
+            vec![key.into(), value.into()],
+        )
+        .map(drop)
+    }
+
+    /// The status of the workflow, if there is one.
+    pub fn workflow_status(&self) -> Result<Option<String>, Error> {
+        let mut history = History::default();
+        self.rows(workflow::QUERY)?
+            .into_iter()
+            .for_each(|row| history.add_row(row));
+        Ok(history.run().map(|run| run.summary().status))
+    }
+
+    fn unfinished(&self) -> Result<Option<String>, Error> {
+        Ok(self
+            .workflow_status()?
+            .filter(|status| matches!(&**status, "running" | "undoing")))
+    }
+
+    /// The unfinished workflow, the schedules and the queue messages, for people.
+    pub fn work(&self) -> Result<Vec<String>, Error> {
+        let text = |value: &Value| short(value.as_text().unwrap_or_default());
+        let arguments = |value: &Value| arguments_text(value.as_bytes().map_or(&[0x80], Vec::as_slice));
+        let mut work = Vec::from_iter(self.unfinished()?.map(|status| format!("workflow run, {status}")));
+        for row in self.rows(schedules::QUERY)? {
+            let due = integer(&row[1])
+                .and_then(|ms| date_text(ms as f64 / 1000.0))
+                .unwrap_or_default();
+            let repeats = if row[4].is_null() && row[6].is_null() {
+                ""
+            } else {
+                ", repeats"
+            };
+            work.push(format!(
+                "schedule {} {}, due {due}{repeats}",
+                text(&row[2]),
+                arguments(&row[3])
+            ));
+        }
+        for row in self.rows("SELECT name, body FROM _rivet_queue ORDER BY id")? {
+            work.push(format!(
+                "message in queue {}: {}",
+                text(&row[0]),
+                arguments(&row[1])
+            ));
+        }
+        Ok(work)
+    }
+
+    /// Ends all of these.
+    pub fn drop_work(&self) -> Result<(), Error> {
+        self.rows("DELETE FROM _rivet_schedule_events")?;
+        self.rows("DELETE FROM _rivet_queue")?;
+        self.cancel_workflow().map(drop)
+    }
+
+    /// Ends the workflow without a rollback, as RivetKit's own cancellation does. Returns whether it was unfinished.
+    pub fn cancel_workflow(&self) -> Result<bool, Error> {
+        let is_unfinished = self.unfinished()?.is_some();
+        if is_unfinished {
+            self.put(&[&workflow::PREFIX[..], &STATUS].concat(), b"cancelled")?;
+        }
+        Ok(is_unfinished)
+    }
+
+    /// Lets a failed or cancelled workflow go on, with new attempts for its failed steps. Returns whether it had ended so.
+    pub fn retry_workflow(&self) -> Result<bool, Error> {
+        if !matches!(self.workflow_status()?.as_deref(), Some("failed" | "cancelled")) {
+            return Ok(false);
+        }
+        for row in self.rows(workflow::QUERY)? {
+            let [Value::Bytes(key), Value::Bytes(value)] = &row[..] else {
+                continue;
+            };
+            let own = key.strip_prefix(&workflow::PREFIX).unwrap_or(key);
+            if own == STATUS {
+                self.put(key, b"sleeping")?;
+            } else if own == ERROR {
+                sql::rows_in_file(
+                    self.0,
+                    "DELETE FROM _rivet_wf_kv WHERE key = ?",
+                    vec![row[0].clone()],
+                )?;
+            } else if own.starts_with(&ATTEMPTS)
+                && let [low, high, 3 | 4, rest @ ..] = &value[..]
+            {
+                // The status, the error, the number of attempts and the time of the last one become zeros.
+                let r = &mut Reader::new(rest);
+                r.optional(Reader::slice)
+                    .and_then(|_| Ok((r.u32()?, r.u64()?)))
+                    .map_err(unknown_format)?;
+                let rest = Vec::from_iter(std::iter::from_fn(|| r.u8().ok()));
+                self.put(key, &[&[*low, *high][..], &[0; 14], &rest].concat())?;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Runs the statements of an operator. Both values are the JSON of the inspector's route.
+    pub fn execute(&self, statement: Json) -> Result<Json, Error> {
+        let statement: SqlStatement = serde_json::from_value(statement).map_err(Error::internal)?;
+        clinch_actor::decode("the rows", &sql::answer_in_file(self.0, &statement)?)
+    }
+
+    /// Replaces the state. Unless it is forced, the old one must have only values that JSON can carry.
+    pub fn replace_state(&self, state: &Json, is_forced: bool) -> Result<(), Error> {
+        let old = self.rows("SELECT state FROM _rivet_actor_state")?.concat();
+        let old = old
+            .first()
+            .and_then(Value::as_bytes)
+            .ok_or_else(|| Error::new("validation", "invalid_input", "the actor has no stored state"))?;
+        if !is_forced && !ciborium::from_reader(&old[..]).is_ok_and(|old| is_plain(&old)) {
+            return Err(Error::new(
+                "validation",
+                "invalid_input",
+                "the state has a Map, a Date or the like, which JSON cannot carry: --force accepts the loss",
+            ));
+        }
+        let new = clinch_actor::encode(&for_javascript(state))?;
+        sql::rows_in_file(
+            self.0,
+            "UPDATE _rivet_actor_state SET state = ?",
+            vec![new.into()],
+        )
+        .map(drop)
+    }
+}
+
+fn is_plain(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => {
+            !matches!(&items[..], [Value::Text(mark), _] if mark.starts_with('$'))
+                && items.iter().all(is_plain)
+        }
+        Value::Map(fields) => fields.iter().all(|(_, field)| is_plain(field)),
+        Value::Float(number) => number.is_finite(),
+        other => !other.is_tag() && !other.is_bytes(),
+    }
+}
+
+/// RivetKit would read an integer of 64 bits as a `BigInt`.
+fn for_javascript(value: &Json) -> Json {
+    match value {
+        Json::Number(number) if number.as_i64().is_none_or(|whole| i32::try_from(whole).is_err()) => {
+            number.as_f64().into()
+        }
+        Json::Array(items) => items.iter().map(for_javascript).collect(),
+        Json::Object(fields) => fields
+            .iter()
+            .map(|(name, field)| (name.clone(), for_javascript(field)))
+            .collect(),
+        other => other.clone(),
+    }
+}

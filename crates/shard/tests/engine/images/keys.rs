@@ -1,0 +1,214 @@
+//! The keys for side effects across restores: work that repeats has the same one, and other work has another.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex};
+
+use clinch::Flow;
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// The requests that a payment provider has got: for whom, and with which key.
+#[derive(Clone, Default)]
+struct Provider(Arc<Mutex<Vec<(String, String)>>>);
+
+impl Provider {
+    /// The numbers of requests, of payers and of keys. No key may stand for two payers.
+    fn counts(&self) -> [usize; 3] {
+        let all = self.0.lock().unwrap().clone();
+        let (payers, keys): (BTreeSet<_>, BTreeSet<_>) = all.iter().cloned().unzip();
+        assert_eq!(BTreeSet::from_iter(&all).len(), keys.len(), "{all:#?}");
+        [all.len(), payers.len(), keys.len()]
+    }
+}
+
+fn charge(c: &Ctx<Till>, payer: &str, key: impl ToString) -> Result<()> {
+    c.data::<Provider>()?
+        .0
+        .lock()
+        .unwrap()
+        .push((payer.to_owned(), key.to_string()));
+    Ok(())
+}
+
+async fn step(w: &Flow<Till>, name: &str, payer: &str) -> Result<()> {
+    w.step(name, |s| async move { charge(&s, payer, s.key()) }).await
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Till;
+
+#[clinch::actor(name = "till")]
+impl Till {
+    #[action]
+    fn plan(&mut self, c: &Ctx<Self>, payer: String) -> Result<()> {
+        c.me().spread(payer, true).after(10 * SECOND).map(drop)
+    }
+
+    #[action]
+    fn idle(&self) {}
+
+    /// Starts each kind of work.
+    #[action]
+    fn spread(&mut self, c: &Ctx<Self>, payer: String, goes_on: bool) -> Result<()> {
+        charge(c, &payer, c.request_id())?;
+        c.me().once(format!("{payer} run")).id(&payer).start()?;
+        c.queue("jobs").push(&format!("{payer} job"))?;
+        if goes_on {
+            c.me().spread(format!("{payer} later"), false).after(SECOND)?;
+            c.get::<Till>("other")
+                .spread(format!("{payer} sent"), false)
+                .send()?;
+        }
+        Ok(())
+    }
+
+    #[hook]
+    async fn run(c: Ctx<Self>) -> Result<()> {
+        while let Some(job) = c.queue::<String>("jobs").next().await? {
+            charge(&c, &job, job.key())?;
+            c.try_update(move |_, c| {
+                c.me().once(format!("{} run", *job)).id(&*job).start()?;
+                job.ack_in(c)
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    #[workflow]
+    async fn once(w: Flow<Self>, payer: String) -> Result<()> {
+        step(&w, "charge", &payer).await
+    }
+
+    /// Takes each sale in an inner loop, which must pass its cause on.
+    #[workflow]
+    async fn serve(w: Flow<Self>, nests: bool) -> Result<()> {
+        w.repeat("day", (), |w, ()| async move {
+            let take =
+                |w: Flow<Self>, ()| async move { w.receive::<String>("sales").await.map(ControlFlow::Break) };
+            let payer = match nests {
+                true => w.repeat("basket", (), take).await?,
+                false => w.receive("sales").await?,
+            };
+            step(&w, "charge", &payer).await?;
+            Ok(ControlFlow::Continue(()))
+        })
+        .await
+    }
+
+    #[workflow]
+    async fn beside(w: Flow<Self>) -> Result<()> {
+        let slow = w.step("charge", |s| async move {
+            charge(&s, "slow", s.key())?;
+            sleep(60 * SECOND).await;
+            Ok(())
+        });
+        let (sale, charged) = tokio::join!(w.receive::<String>("sales").into_future(), slow.into_future());
+        sale.and(charged)?;
+        w.step("name", |s| async move { charge(&s, "slow", s.key_of("charge")) })
+            .await?;
+        w.receive::<bool>("approval").await?;
+        step(&w, "ship", "ship").await?;
+        w.step("call", |s| s.get::<Till>("other").idle()).await
+    }
+}
+
+fn registry(provider: &Provider) -> Registry {
+    Registry::new().actor::<Till>().data(provider.clone())
+}
+
+fn start() -> (Engine, TillHandle, Provider) {
+    let provider = Provider::default();
+    let engine = Engine::start_in(registry(&provider), RegionId(0));
+    let till = engine.get::<Till>("a");
+    (engine, till, provider)
+}
+
+async fn export(engine: &Engine) -> Image {
+    sleep(SECOND).await;
+    Image::export(engine, name("till", "a"), async || {}).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_work_that_a_restore_repeats_is_the_same_and_that_of_a_fork_is_not() {
+    let (engine, till, provider) = start();
+    till.plan("ada".into()).await.unwrap();
+    let mut image = export(&engine).await;
+    sleep(20 * SECOND).await;
+    assert_eq!(provider.counts(), [12, 12, 12]);
+    engine.raw("till", "other").destroy().await.unwrap();
+    image.import(&engine, 1).await.unwrap();
+    till.plan("bob".into()).await.unwrap();
+    sleep(20 * SECOND).await;
+    assert_eq!(provider.counts(), [36, 24, 24]);
+    (image.name, image.plan.keeps) = (name("till", "fork"), None);
+    image.import(&engine, 2).await.unwrap();
+    sleep(20 * SECOND).await;
+    assert_eq!(provider.counts(), [48, 24, 36]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_a_round_comes_from_its_message_also_in_a_run_from_before_layout_8() {
+    for nests in [false, true] {
+        let (engine, till, provider) = start();
+        engine.set_layout_8(false);
+        till.serve(nests).launch().await.unwrap();
+        let image = export(&engine).await;
+        engine.set_layout_8(true);
+        for (ticket, payers) in [(1, ["ada", "bob"]), (2, ["bob", "cyd"])] {
+            for payer in payers {
+                till.queue("sales")
+                    .push(payer)
+                    .idempotency_key(payer)
+                    .await
+                    .unwrap();
+            }
+            sleep(SECOND).await;
+            image.import(&engine, ticket).await.unwrap();
+        }
+        assert_eq!(provider.counts(), [4, 3, 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_a_step_is_not_changed_by_a_message_beside_it_nor_by_a_second_approval() {
+    let (engine, till, provider) = start();
+    till.beside().launch().await.unwrap();
+    sleep(SECOND).await;
+    till.queue("sales").push("ada").await.unwrap();
+    let image = export(&engine).await;
+    for ticket in [1, 2] {
+        image.import(&engine, ticket).await.unwrap();
+        till.queue("approval").push(true).await.unwrap();
+        till.beside_run().result().await.unwrap();
+    }
+    assert_eq!(provider.counts(), [7, 2, 2]);
+    engine.set_layout_8(false);
+    assert!(
+        image
+            .import(&engine, 3)
+            .await
+            .unwrap_err()
+            .message()
+            .contains("clinch set layout 8")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_a_new_message_is_new_after_a_restore_at_layout_7() {
+    let (engine, till, provider) = start();
+    engine.set_layout_8(false);
+    // The versions of imports tell their time from the third week of 2026 on.
+    engine.jump_clock(1000 * HOUR);
+    till.serve(false).launch().await.unwrap();
+    let image = export(&engine).await;
+    for (ticket, payer) in [(1, "ada"), (2, "bob"), (3, "cyd")] {
+        till.queue("sales").push(payer).await.unwrap();
+        sleep(SECOND).await;
+        image.import(&engine, ticket).await.unwrap();
+    }
+    assert_eq!(provider.counts(), [3, 3, 3]);
+}

@@ -1,0 +1,150 @@
+//! Pending work, pauses and undo files.
+
+use super::*;
+use crate::cli_support::wait_until;
+
+impl Site {
+    fn said(&self, line: &str) -> String {
+        text(&self.output(line, 0).stderr)
+    }
+
+    /// Runs a command, and returns the one that undoes it.
+    pub(super) fn undo_of(&self, line: &str) -> String {
+        self.said(line)
+            .lines()
+            .find_map(|line| line.strip_prefix("  clinch "))
+            .unwrap()
+            .to_owned()
+    }
+
+    fn until_steps(&self, key: &str, steps: &[&str]) {
+        wait_until("the steps", || {
+            (self.json(&format!("call purchase {key} steps")) == json!(steps)).then_some(())
+        });
+    }
+}
+
+#[test]
+fn pending_work_is_listed_and_is_dropped_or_repaired_in_a_pause() {
+    let site = Site::new();
+    site.json("call purchase a start [600000]");
+    site.until_steps("a", &["reserve", "charge"]);
+    site.json("export purchase a --to a.image");
+    site.refuses("import a.image --replace", 1, "pending: workflow fulfil, running");
+    site.json("import a.image --as dropped --drop-pending-work");
+    site.json("import a.image --replace --paused");
+    site.refuses("call purchase a steps", 1, "is paused");
+    assert!(text(&site.output("status", 0).stdout).contains("1 actor paused (purchase a"));
+    let count = |status: &str| {
+        text(
+            &site
+                .output(&format!("workflows ls --count --status {status}"), 0)
+                .stdout,
+        )
+    };
+    for (command, status, runs) in [
+        ("discard", "failed", "2"),
+        ("retry", "running", "1"),
+        ("cancel", "undoing", "1"),
+    ] {
+        site.output(&format!("workflows {command} purchase a"), 0);
+        assert_eq!(count(status).trim(), runs, "{command}");
+    }
+    site.output("namespaces resume default", 0);
+    site.until_steps("a", &["release"]);
+    site.until_steps("dropped", &["reserve", "charge"]);
+}
+
+#[test]
+fn default_namespace_goes_back_with_one_command_which_can_be_undone() {
+    let site = Site::new();
+    site.output("namespaces create other", 0);
+    let add = |by: u32| {
+        ["a", "b --namespace other"].map(|key| site.json(&format!("call counter {key} increment [{by}]")))
+    };
+    add(1);
+    site.output("backup --to backup", 0);
+    add(1);
+    site.json("call counter late increment [5]");
+    site.fails(
+        "namespaces restore default --from backup",
+        1,
+        "nothing was changed",
+    );
+    let undo = site.undo_of("namespaces restore default --from backup --yes --paused");
+    site.refuses("call counter a getCount", 1, "is paused");
+    site.output("namespaces resume default", 0);
+    assert_eq!(add(0), [1, 2]);
+    assert_eq!(site.json("call counter late getCount"), 0);
+    site.output(&undo, 0);
+    assert_eq!(add(0), [2, 2]);
+    assert_eq!(site.json("call counter late getCount"), 5);
+}
+
+#[test]
+fn undo_of_a_killed_import_touches_only_the_replaced_actors() {
+    let site = Site::new();
+    let add = |by: u32| {
+        Vec::from_iter((0..40).map(|key| {
+let url = format!("{}/gateway/counter/action/increment?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key={key}", site.gateway);
+serde_json::from_str::<Value>(&curl(&[&url, "-d", &json!({ "args": [by] }).to_string()]).1).unwrap()["output"].as_u64().unwrap()
+}))
+    };
+    add(1);
+    site.write("list", site.output("actors find counter --json", 0).stdout);
+    site.json("export --list list --to image");
+    add(10);
+    let [image, undo] = ["image", "undo"].map(|file| site.dir.path().join(file).display().to_string());
+    let mut command = clinch(&[
+        "actors",
+        "import",
+        &image,
+        "--replace",
+        "--undo-to",
+        &undo,
+        "--gateway",
+        &site.gateway,
+    ]);
+    let mut command = command.stderr(std::process::Stdio::null()).spawn().unwrap();
+    while std::fs::metadata(&undo).map_or(0, |file| file.len()) < 500 {
+        assert!(command.try_wait().unwrap().is_none());
+        std::thread::yield_now();
+    }
+    command.kill().and_then(|()| command.wait()).unwrap();
+    let before = add(100);
+    assert!(before.contains(&101) && before.contains(&111), "{before:?}");
+    site.json("import undo --replace");
+    assert_eq!(
+        add(0),
+        Vec::from_iter(before.iter().map(|count| if *count == 101 { 11 } else { 111 }))
+    );
+}
+
+#[test]
+fn mistyped_input_gets_a_warning_and_replacements_have_an_undo() {
+    let site = Site::new();
+    site.json("call counter a increment [1]");
+    site.json("call counter b increment [2]");
+    for (search, warning) in [
+        (
+            "actors find counter --where cuont<0",
+            "no searched actor has the path",
+        ),
+        ("actors find counter --where count<1,000", "different types"),
+        ("workflows ls --workflow fulfill", "check its spelling"),
+    ] {
+        site.fails(&format!("{search} --count"), 0, warning);
+    }
+    assert_eq!(site.said("actors find counter --where count<0 --count"), "");
+    site.refuses("export counter a --to -", 2, "name of a file");
+    site.write("state", r#"{"count":1}"#);
+    for replace in [
+        "actors fork counter a --as b --replace",
+        "actors state counter b --replace state",
+    ] {
+        let undo = site.undo_of(replace);
+        assert_eq!(site.json("call counter b getCount"), 1);
+        site.output(&undo, 0);
+        assert_eq!(site.json("call counter b getCount"), 2);
+    }
+}
