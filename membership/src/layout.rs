@@ -48,6 +48,11 @@ impl ClusterState {
         self.layout() >= 8
     }
 
+    /// When the cluster got layout 8, if it has.
+    pub fn layout_8_since(&self) -> Option<WallMs> {
+        Some(self.tokens.get(LAYOUT_NOTES[2])?.created)
+    }
+
     /// The number of the layout. 5 stands for all earlier ones, which only data directories tell apart.
     pub fn layout(&self) -> u8 {
         let newest = LAYOUT_NOTES

@@ -107,7 +107,10 @@ impl Act {
                     if crate::routes::inspector::is_own_token(gateway, id, token) {
                         who = "inspector token".to_owned();
                     }
-                    (address.path, format!("actor={id}"))
+                    match address.doubt.as_deref() {
+                        Some(address::Doubt::RivetId(id)) => (address.path, format!("actor={id}")),
+                        _ => (address.path, format!("actor={id}")),
+                    }
                 }
                 Who::Key {
                     namespace, name, key, ..

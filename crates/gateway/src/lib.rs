@@ -36,6 +36,7 @@ mod lapse;
 mod limits;
 mod metric_names;
 pub mod model;
+mod resolve;
 mod router;
 mod routes;
 pub mod scoped;

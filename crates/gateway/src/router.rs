@@ -36,7 +36,7 @@ use crate::routes::{inspector, node};
 use crate::scoped::caller;
 use crate::state::{ConnectionContext, Gateway};
 use crate::table::Table;
-use crate::{hosted, lapse, socket};
+use crate::{hosted, lapse, resolve, socket};
 
 /// The id that a client gives a request. The response repeats it, so that the request can be found in the logs of both
 /// sides.
@@ -250,6 +250,10 @@ type Handled<'a> = BoxFuture<'a, Result<Response, HttpError>>;
 fn dispatch(gateway: &Gateway, request: Request) -> Result<Handled<'_>, HttpError> {
     let (uri, headers) = (request.uri(), request.headers());
     match address::parse(uri, headers) {
+        Ok(Some(mut address)) if address.doubt.is_some() => Ok(Box::pin(async move {
+            resolve::address(gateway, request.headers(), &mut address).await?;
+            to_actor(gateway, request, address)?.await
+        })),
         Ok(Some(address)) => to_actor(gateway, request, address),
         Ok(None) => {
             let found = gateway.table.find(request.method(), uri.path());

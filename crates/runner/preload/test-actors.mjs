@@ -150,12 +150,16 @@ const probe = actor({
         return callee(c).readCaller();
       });
     },
+    callBack: (c, kind, action) => inTransaction(c, kind, () => change(c) && callee(c).callCaller(action).catch((error) => error.code)),
+    select: async (c) => (await c.db.execute("SELECT 7 AS n"))[0].n,
+    holdTransaction: (c) => c.db.transaction(() => (at(c, "transaction"), new Promise(() => {}))),
+    fetchAndDie: (c) => outside(c).then(() => awaitKill(c)),
     async readBackSlowly(c, kind) {
       let answer;
       await inTransaction(c, kind, async (sql) => {
         await sql.execute("CREATE TABLE IF NOT EXISTS items (n)");
         change(c);
-        answer = callee(c).readCaller();
+        answer = callee(c).readCallerAsStranger();
         await delay(10_000);
       });
       return answer;
@@ -389,6 +393,12 @@ setup({
       actions: {
         read: (c) => c.state.count,
         readCaller: (c) => c.client().probe.getOrCreate(c.key).read(),
+        callCaller: (c, action) => c.client().probe.getOrCreate(c.key)[action](),
+        // Without the ray id of its caller.
+        async readCallerAsStranger(c) {
+          const query = new URLSearchParams({ "rvt-namespace": "default", "rvt-method": "get", "rvt-key": c.key[0] });
+          return (await (await fetch(`${process.env.RIVET_ENDPOINT}/gateway/probe/action/read?${query}`, { method: "POST", body: '{"args":[]}' })).json()).output;
+        },
         visit(c) {
           at(c, "callee");
           return change(c);

@@ -1,10 +1,14 @@
 // The actors of test-combinations.mjs. The key of each names a context, a change and an output.
 
+import { once } from "node:events";
 import http from "node:http";
+import { connect as connectHttp2 } from "node:http2";
+import net from "node:net";
 import readline from "node:readline";
 import { actor, queue, setup, UserError } from "rivetkit";
 import { db } from "rivetkit/db";
 import { workflow } from "rivetkit/workflow";
+import * as undici from "undici";
 
 /** @typedef {any} Context RivetKit's `c`. */
 /** @typedef {(c: Context, ...rest: any[]) => any} Step */
@@ -22,6 +26,7 @@ const changes = {
   kept: (c) => ++notesOf(c).kept.count,
   kv: (c) => (c.kv.put("key", "value"), 1),
   sql: async (c, sql = c.db) => (await sql.execute("INSERT INTO items VALUES (7) RETURNING n"))[0].n,
+  unawaitedSql: (c) => (c.db.execute("INSERT INTO items VALUES (7)"), 1),
   schedule: (c) => (c.schedule.after(3_600_000, "open"), 1),
   queue: (c) => (c.queue.send("unread", 1), 1),
 };
@@ -30,6 +35,15 @@ const changes = {
 const urlOf = (c, value) => `${process.env.RIVET_ENDPOINT}/outside/${c.key[0]}?${value}`;
 /** @type {Step} */
 const witnessOf = (c) => c.client().witness.getOrCreate([c.key[0].split(".")[3]]);
+
+const RELAY_PORT = Number(new URL(process.env.RIVET_ENDPOINT ?? "").port);
+
+/** @type {Record<string, Step>} These outputs use a connection from before the change. */
+const connections = {
+  net: async (c) => once((notesOf(c).out = net.connect(RELAY_PORT, "127.0.0.1")), "connect"),
+  http2: async (c) => once((notesOf(c).out = connectHttp2(`http://127.0.0.1:${RELAY_PORT + 1}`)), "connect"),
+  webSocket: async (c) => once((notesOf(c).out = new WebSocket(urlOf(c, "").replace("http", "ws"))), "open"),
+};
 
 /** @type {Record<string, Step>} */
 const outputs = {
@@ -47,6 +61,22 @@ const outputs = {
       if (request.on("error", reject).write(value)) request.end();
       else request.once("drain", () => request.end());
     }),
+  undici: async (c, value) => void (await (await undici.request(urlOf(c, value))).body.text()),
+  async net(c, value) {
+    notesOf(c).out.write(`GET /outside/${c.key[0]}?${value} HTTP/1.0\r\n\r\n`);
+    await once(notesOf(c).out.resume(), "close");
+  },
+  async http2(c, value) {
+    await once(notesOf(c).out.request({ ":path": `/outside/${c.key[0]}?${value}` }).resume(), "end");
+    notesOf(c).out.close();
+  },
+  async webSocket(c, value) {
+    notesOf(c).out.send(value);
+    notesOf(c).out.close();
+    await once(notesOf(c).out, "close");
+  },
+  print: (c, value) => console.log(`seen ${c.key[0]} ${value}`),
+  readBack: (c) => witnessOf(c).readBack(c.key[0]),
   call: (c, value) => witnessOf(c).see(`${c.key[0]} ${value}`),
   message: async (c, value) => void (await witnessOf(c).send("seen", `${c.key[0]} ${value}`)),
 };
@@ -54,9 +84,11 @@ const outputs = {
 /** @type {(c: Context, sql?: unknown) => Promise<() => unknown>} Waits until the test holds the actor's commits, and makes the change. Returns what sends the output. */
 async function makeChange(c, sql) {
   const [, change, output] = c.key[0].split(".");
+  await connections[output]?.(c);
   console.log(`ready ${c.key[0]} ${c.actorId}`);
   await new Promise((go) => (notesOf(c).go = go));
   console.log(`changes ${c.key[0]} now`);
+  setTimeout(() => notesOf(c).commit?.(), 6000);
   const value = await changes[change](c, sql);
   return () => outputs[output](c, `${value}`);
 }
@@ -84,7 +116,7 @@ function slot() {
   const result = new Promise((resolve) => (give = resolve)).then((job) => job());
   return (/** @type {() => unknown} */ job) => (give(job), result);
 }
-const slotsOfNoActor = Array.from({ length: 100 }, slot);
+const slotsOfNoActor = Array.from({ length: 300 }, slot);
 
 /** @type {Record<string, Step>} The contexts that an action leads to. */
 const contexts = {
@@ -97,6 +129,10 @@ const contexts = {
   sharedQueue: (c) => notesOf(c).slot(() => act(c)),
   beforeSharedQueue: async (c) => notesOf(c).slot(await makeChange(c)),
   queueOfNoActor: (c) => slotsOfNoActor.pop()?.(() => act(c)),
+  // The first request finds that the actor has no call and owes nothing.
+  queueOfIdleActor: (c) => void setTimeout(() => slotsOfNoActor.pop()?.(() => fetch(`${process.env.RIVET_ENDPOINT}/outside/none`).then(() => act(c))), 300),
+  besideTransaction: (c) => act(c).finally(() => notesOf(c).commit()),
+  queueBesideTransaction: (c) => notesOf(c).slot(() => act(c)).finally(() => notesOf(c).commit()),
   timer: (c) => void setTimeout(() => act(c)),
   scheduled: (c) => void c.schedule.after(0, "act"),
   run: (c) => void c.queue.send("jobs", 1),
@@ -152,6 +188,9 @@ const hooks = {
 /** @type {Record<string, Step>} */
 const actions = {
   open() {},
+  read: (c) => c.state.count + c.state.kept.count,
+  // Until the output has left, or for 6 s after the change.
+  openTransaction: (c) => new Promise((opened) => void c.db.transaction(() => new Promise((commit) => opened(void (notesOf(c).commit = commit))))),
   listen: (c) => void (notesOf(c).conn = c.conn),
   begin: async (c) => answer(await contexts[c.key[0].split(".")[0]]?.(c)),
   act: (c) => act(c),
@@ -186,6 +225,7 @@ setup({
       },
       actions: {
         see: (_, text) => console.log(`seen ${text}`),
+        readBack: async (/** @type {Context} */ c, key) => console.log(`seen ${key} ${await c.client().subject.getOrCreate([key]).read()}`),
         occupy: (_, key) => void (notesOf({ key: [key] }).slot = slot()),
       },
     }),

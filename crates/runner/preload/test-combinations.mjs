@@ -8,7 +8,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
-import { PRELOAD, VERSION, client, connectRunner, isChosen, kill, limited, line, relay, restartCluster, runTests, test } from "./test-harness.mjs";
+import { PRELOAD, RUNTIME, VERSION, client, connectRunner, isChosen, kill, limited, line, relay, restartCluster, runTests, test } from "./test-harness.mjs";
 
 /** @typedef {{ context: string, change: string, output: string }} Combination */
 /** @typedef {(handle: any, key: string) => Promise<any>} Step */
@@ -19,10 +19,10 @@ const EARLY_MS = 400;
 /** For so long a request waits for any actor of its process, so the held commits of other tests would hide a fault. */
 const OTHERS_MS = 2000;
 
-const CHANGES = ["state", "kept", "kv", "sql", "schedule", "queue", "nothing"];
-const WITH_EFFECT = ["post", "http", "call", "message"];
-const REQUESTS = ["fetch", ...WITH_EFFECT];
-const OUTPUTS = ["reply", "error", "event", "send", "chunk", "socket", ...REQUESTS];
+const CHANGES = ["state", "kept", "kv", "sql", "schedule", "queue", "nothing", "unawaitedSql"];
+const SOCKETS = ["net", "webSocket", "undici", "http2"];
+const REQUESTS = ["fetch", "post", "http", "call", "message", "readBack", ...SOCKETS];
+const OUTPUTS = ["reply", "error", "event", "send", "chunk", "socket", "print", ...REQUESTS];
 
 const FIRST_START = ["onMigrate", "createState", "onCreate", "createVars", "onWake"];
 const WITHOUT_CLIENTS = [...FIRST_START, "onLaterWake", "onSleep", "onDestroy"];
@@ -33,12 +33,19 @@ const ADMISSIONS = ["onBeforeConnect", "createConnState", "onConnect"];
 /** The parts of a call that a node may run again. */
 const REPEATABLE = [...ACTIONS, ...ADMISSIONS, "onBeforeActionResponse"];
 const BACKGROUND = ["onDisconnect", "onWebSocket", "listener", "onStateChange", "timer", "scheduled", "run", "step"];
-const CONTEXTS = [...REPEATABLE, ...TRANSACTIONS, "onRequest", ...BACKGROUND, ...WITHOUT_CLIENTS];
+const BESIDE = ["besideTransaction", "queueBesideTransaction"];
+const CONTEXTS = [...REPEATABLE, ...BESIDE, "queueOfIdleActor", ...TRANSACTIONS, "onRequest", ...BACKGROUND, ...WITHOUT_CLIENTS];
 
 /** @param {Combination} combination */
 function isPossible({ context, change, output }) {
   const isOfState = change === "state" || change === "kept";
-  if (change === "nothing") return REPEATABLE.includes(context) && WITH_EFFECT.includes(output);
+  if (change === "unawaitedSql") return context === "action" && ["reply", "event"].includes(output);
+  if (output === "print") return context === "action" && change === "state";
+  if (output === "readBack") return TRANSACTIONS.includes(context) && isOfState;
+  if (BESIDE.includes(context)) return change === "state" && ["post", "net"].includes(output);
+  if (context === "queueOfIdleActor") return change === "kept" && output === "post";
+  // The opening of its WebSocket has made the mark.
+  if (change === "nothing") return REPEATABLE.includes(context) && REQUESTS.includes(output) && output !== "webSocket";
   if (isOfState && ["onMigrate", "createState"].includes(context)) return false;
   // RivetKit closes the database of a destroyed actor before unawaited writes end.
   if (context === "onDestroy" && ["kv", "schedule", "queue"].includes(change)) return false;
@@ -53,13 +60,18 @@ function isPossible({ context, change, output }) {
 }
 
 /**
- * The exceptions of docs/GUARANTEES.md.
+ * The exceptions of docs/GUARANTEES.md, in the order of its table.
  * @param {Combination} combination
  * @returns {"not" | "for 2 s" | "until the commit"}
  */
 function howItWaits({ context, change, output }) {
+  if (output === "print" || (RUNTIME?.endsWith("bun") && ["undici", "http2"].includes(output))) return "not";
+  if (change === "unawaitedSql" && output !== "reply") return "not";
   if (!REQUESTS.includes(output)) return "until the commit";
-  if (TRANSACTIONS.includes(context) || (context === "onDestroy" && ["state", "kept"].includes(change))) return "not";
+  if (TRANSACTIONS.includes(context)) return "not";
+  if (context === "queueBesideTransaction" || (context === "besideTransaction" && SOCKETS.includes(output))) return "not";
+  if (context === "onDestroy" && ["state", "kept"].includes(change)) return "not";
+  if (context === "queueOfIdleActor") return "not";
   const namesItsActor = context === "sharedQueue" && !["kept", "nothing"].includes(change);
   return QUEUES.includes(context) && !namesItsActor ? "for 2 s" : "until the commit";
 }
@@ -94,7 +106,7 @@ async function listen(handle, key, output) {
     await nextMessage(socket);
     return { arrival: nextMessage(socket), close: () => socket.close() };
   }
-  if (output === "call" || output === "message") return { arrival: printed("seen", key) };
+  if (["call", "message", "print", "readBack"].includes(output)) return { arrival: printed("seen", key) };
   return REQUESTS.includes(output) ? { arrival: once(relay, `outside ${key}`) } : undefined;
 }
 
@@ -125,7 +137,8 @@ async function observe(combination, runner, kind) {
   const type = client[context === "run" || context === "step" ? context : "subject"];
   const handle = type.getOrCreate([key]);
   if (!FIRST_START.includes(context)) await handle.open();
-  if (QUEUES.includes(context)) await client.witness.getOrCreate([kind]).occupy(key);
+  if (BESIDE.includes(context)) await handle.openTransaction();
+  if (/queue/i.test(context)) await client.witness.getOrCreate([kind]).occupy(key);
   const listener = await listen(handle, key, output);
   const ready = printed("ready", key);
   const entered = entries[context]?.(handle, key) ?? type.getOrCreate([key], { params: { acts: true } }).begin();
@@ -144,6 +157,7 @@ async function observe(combination, runner, kind) {
       const isHidden = wait === "until the commit" && REQUESTS.includes(output) && change !== "nothing";
       const first = await Promise.race([arrival.then((value) => `came early: ${value}`), delay(EARLY_MS + (isHidden ? OTHERS_MS : 0), "waited")]);
       assert.equal(first, "waited");
+      if (wait === "for 2 s" && !["nothing", "sql"].includes(change)) await limited(arrival, 20_000, () => "the output still waits");
     }
   } finally {
     relay.release(id);
@@ -159,6 +173,8 @@ const nameOf = ({ context, change, output }) => `${context}: ${change}, then ${o
 
 const combinations = CONTEXTS.flatMap((context, row) =>
   OUTPUTS.flatMap((output, column) => {
+    // All sockets wait in one place, so each context gets one kind.
+    if (!process.argv[2] && ![...BESIDE, "action"].includes(context) && SOCKETS.includes(output) && output !== SOCKETS[row % SOCKETS.length]) return [];
     const all = CHANGES.map((change) => ({ context, change, output })).filter(isPossible);
     return process.argv[2] || context === "action" ? all : all.filter((_, index) => index === (row + column) % all.length);
   }),

@@ -2,7 +2,7 @@
 //
 //   PROGRAM=/path/to/clinch RIVETKIT=/folder/with/node_modules PORT=21000 node test.mjs [WORDS]
 //
-// It uses the TCP ports PORT and PORT + 1, and the UDP port PORT + 1000. With WORDS, only the tests
+// It uses the TCP ports PORT to PORT + 2, and the UDP port PORT + 1000. With WORDS, only the tests
 // whose name matches that pattern run. Other variables:
 //
 //   RUNTIME    the program `bun` or `deno`, for the runners; default: this Node.js
@@ -100,6 +100,7 @@ export async function kill(child) {
 async function setUp() {
   fs.mkdirSync(path.join(folder, "node_modules"));
   fs.symlinkSync(path.resolve(RIVETKIT, `node_modules/rivetkit-${VERSION}`), path.join(folder, "node_modules/rivetkit"));
+  fs.symlinkSync(path.resolve(RIVETKIT, "node_modules/undici"), path.join(folder, "node_modules/undici"));
   fs.writeFileSync(path.join(folder, "package.json"), "{}");
   for (const file of [actorsFile, "test-programs.mjs"]) {
     fs.copyFileSync(new URL(file, import.meta.url), path.join(folder, file));
@@ -133,8 +134,8 @@ export function line(check) {
 // ---- Running tests ----
 
 const results = { passed: 0, failed: 0 };
-/** RivetKit 2.3.11 reads a response to its end before it sends it, so an endless one fills its memory. */
-const isPossible = (/** @type {string} */ name) => VERSION !== "2.3.11" || !/stream|stalled reader/.test(name);
+/** RivetKit 2.3.11 reads a response to its end before it sends it, so an endless one fills its memory. It has no ray ids. */
+const isPossible = (/** @type {string} */ name) => VERSION !== "2.3.11" || !/stream|stalled reader|a callback/.test(name);
 /** @type {(name: string) => boolean} */
 export const isChosen = (name) => isPossible(name) && new RegExp(process.argv[2] ?? "").test(name);
 

@@ -2,6 +2,7 @@
 
 import { EventEmitter, once } from "node:events";
 import http from "node:http";
+import http2 from "node:http2";
 import net from "node:net";
 import { text } from "node:stream/consumers";
 
@@ -28,13 +29,15 @@ export class Relay extends EventEmitter {
     this.server.on("upgrade", (request, socket, head) => {
       socket.on("error", () => {});
       if (request.url?.startsWith("/envoys/")) this.#passRunner(request, socket, head);
+      else if (request.url?.startsWith("/outside/")) this.#takeMessages(request, socket, head);
       else this.#passUpgrade(request, socket);
     });
   }
 
-  /** @param {number} port */
+  /** @param {number} port The next one has `/outside/` over HTTP/2. */
   async listen(port) {
     await once(this.server.listen(port, "127.0.0.1"), "listening");
+    await once(http2.createServer((request, response) => this.#passRequest(request, response)).listen(port + 1, "127.0.0.1"), "listening");
   }
 
   /**
@@ -78,6 +81,12 @@ export class Relay extends EventEmitter {
       answer.pipe(response.writeHead(answer.statusCode, answer.headers));
     });
     request.pipe(upstream).on("error", () => response.destroy());
+  }
+
+  /** @type {(request: any, socket: any, head: Buffer) => void} */
+  #takeMessages(request, socket, head) {
+    const emit = (/** @type {Buffer} */ message) => this.emit(`outside ${request.url.split(/[/?]/)[2]}`, `${message}`);
+    this.sockets.handleUpgrade(request, socket, head, (/** @type {any} */ client) => client.on("message", emit).on("error", () => {}));
   }
 
   /** @type {(request: http.IncomingMessage, socket: any) => void} */

@@ -237,12 +237,12 @@ for (let round = 2; VERSION === "2.3.11" && round <= 12; round++) {
 // ---- What the preload must not cost or break ----
 
 const behaviour = {
-  async "reads and their fetches commit nothing"(key) {
+  async "reads commit nothing"(key) {
     const { handle, id } = await open("probe", key);
     await handle.change();
     const before = relay.commits(id);
     relay.hold(id);
-    for (let i = 0; i < 5; i++) await Promise.all([handle.read(), handle.fetchOnly()]);
+    for (let i = 0; i < 5; i++) await Promise.all([handle.read(), handle.read()]);
     assert.equal(relay.commits(id), before);
   },
   async "reads of a large state commit nothing"(key) {
@@ -310,6 +310,14 @@ const behaviour = {
       assert.equal(await handle.askEarly(kind), index + 1);
       assert.equal(await handle.readBack(kind), index + 1);
     }
+  },
+  async "a callback of a transaction may read and fetch, and fails soon if it writes"(key) {
+    await Promise.all(["managed", "manual"].map(async (kind) => {
+      const { handle } = await openWithCallee(key + kind);
+      assert.equal(await handle.callBack(kind, "fetchOnly"), undefined);
+      if (kind === "manual") assert.equal(await handle.callBack(kind, "select"), 7);
+      assert.equal(await handle.callBack(kind, "change"), "transaction_blocks_output");
+    }));
   },
   async "a reply that waits for a slow transaction is logged, and arrives"(key) {
     await Promise.all(["managed", "with state", "manual"].map(async (kind, index) => {
@@ -503,6 +511,14 @@ const kills = {
       assert.equal(await answer, "request_timeout");
       await staysAt(client.callee.getOrCreate([key]), 1);
     };
+  },
+  async "action with a call by GET beside a transaction is not repeated"(key) {
+    const { handle } = await open("probe", key);
+    handle.holdTransaction().catch(ignore);
+    await reaches("transaction", key);
+    const answer = handle.fetchAndDie().catch((error) => error.code);
+    await reaches("kill", key);
+    return async () => assert.equal(await answer, "request_timeout");
   },
   async "action with an event is not repeated"(key) {
     const { handle } = await open("probe", key);

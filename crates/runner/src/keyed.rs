@@ -91,10 +91,15 @@ impl KeyedCall {
         if let Some(down) = self.begin(attempt).await? {
             return Ok(down);
         }
+        let is_message = head.path.starts_with("/queue/");
         let passed = timeout(RUN_MAX, self.pass_on(head, body)).await;
         let down = passed
             .unwrap_or_else(|_| Down::perhaps(format!("the actor has not answered within {RUN_MAX:?}")));
         let (recorded, down) = match down {
+            Down::Response(head) if is_message && is_queue_full(&head) => (
+                None,
+                response(&self.key, self.answer_in(&head), Idempotency::First).map(Down::Response),
+            ),
             Down::Response(head) => {
                 let answer = self.answer_in(&head);
                 let recorded = match &answer {
@@ -252,6 +257,30 @@ fn response(key: &CallKey, answer: Answer, idempotency: Idempotency) -> Result<R
     head.headers
         .push((RESULT_HEADER.to_owned(), idempotency.name().to_owned()));
     Ok(head)
+}
+
+/// Whether a queue has refused a message for lack of room. The error has the encoding of the request: JSON, CBOR or BARE.
+fn is_queue_full(head: &ResponseHead) -> bool {
+    #[derive(serde::Deserialize)]
+    struct Refusal {
+        group: String,
+        code: String,
+    }
+
+    if head.status < 400 {
+        return false;
+    }
+    let body = &head.body[..];
+    let refusal: Option<Refusal> = serde_json::from_slice(body)
+        .ok()
+        .or_else(|| ciborium::from_reader(body).ok());
+    match refusal {
+        Some(Refusal { group, code }) => group == "queue" && code == "full",
+        // Behind the version.
+        None => body
+            .get(2..)
+            .is_some_and(|rest| rest.starts_with(b"\x05queue\x04full")),
+    }
 }
 
 fn unknown() -> ActorError {

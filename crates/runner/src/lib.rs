@@ -10,6 +10,7 @@
 //! Modules:
 //! - `protocol`: the messages of runners, and their bytes;
 //! - `storage`, `pools`: the two built-in actors, and how other nodes call them;
+//! - `eviction`: how fast actors leave a runner that stops;
 //! - `directory`: the runners of all nodes;
 //! - `tunnel`: one request or WebSocket between a gateway and the node of a runner;
 //! - `socket`: a runner at its node;
@@ -24,6 +25,7 @@
 
 mod callers;
 mod directory;
+mod eviction;
 mod inspect;
 mod keyed;
 mod pools;
@@ -38,12 +40,13 @@ mod tunnel;
 
 pub use callers::{ActorSocket, HostedActor, NO_RUNNER, Request, Response, SocketEvent, Upload};
 pub use directory::{RunnerInfo, RunnerStatus};
+pub use eviction::Eviction;
 pub use inspect::StoredActor;
 pub use inspect::file::DatabaseFile;
 pub use pools::{Pool, Pools, Serverless, check_pool_name};
 pub use protocol::{Close, Frame, Headers, bare};
-pub use runners::{ActionCodec, ClusterView, Parts, Runners};
-pub use socket::{Connecting, MESSAGE_MAX};
+pub use runners::{ActionCodec, ClusterView, NODE_STOP_MAX, Parts, Runners};
+pub use socket::{Connecting, MESSAGE_MAX, SKIP_READY_WAIT};
 pub use storage::{DEFAULT_POOL, HostedDatabase, creation_input, import};
 
 /// What a user must know when a runner connects without the preload.

@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::eviction;
 use crate::protocol::Headers;
 use crate::storage::{READ, WRITE, answer, ask, import, request};
 
@@ -144,6 +145,9 @@ impl Actor for Pools {
             })
             .exclusive(import::ACTION, |_, c, args| {
                 Box::pin(async move { import::origins::run(&c.kv(), request(&c, args)?) })
+            })
+            .exclusive(eviction::ACTION, |_, c, args| {
+                Box::pin(async move { eviction::run(&c.kv(), request(&c, args)?) })
             })
             .exclusive(WRITE, |pools, c, args| {
                 Box::pin(async move {

@@ -8,12 +8,13 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use clinch_actor::{BoxFuture, Ctx, Registry};
-use clinch_client::Router;
+use clinch_client::{Recent, Router};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_transport::{Class, Inbound, Refusal, RefusalCode, Transport};
-use clinch_types::{ActorError, CallError, Clock, NodeId, RegionId, codec, hosted, kind};
+use clinch_types::{ActorError, CallError, Clock, NodeId, RegionId, WallMs, codec, hosted, kind};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::callers::{Names, Places, Request, Sleepers};
 use crate::directory::{Directory, Gossip, List, RunnerInfo};
@@ -21,7 +22,8 @@ use crate::keyed::KeysInUse;
 use crate::pools::{PoolCache, PoolChange, Pools, Serverless, check_pool_name};
 use crate::protocol::{Close, TunnelId};
 use crate::serverless::{Handlers, Requests, Web};
-use crate::socket::{Leaving, Sockets, eviction};
+use crate::socket::{CLIENT_MESSAGE_MAX, Leaving, PIECE_MAX, Sockets, eviction};
+use crate::storage::import::origins::OriginCache;
 use crate::storage::{Record, SocketId};
 use crate::tunnel::Links;
 
@@ -32,6 +34,9 @@ const STARTS_MAX: usize = 64;
 /// Time between two looks at the actors that are left, while the node stops.
 const STOP_LOOK: Duration = Duration::from_millis(10);
 
+/// Timeout for [`Runners::stop`]. The packaged units kill a node after 120 s.
+pub const NODE_STOP_MAX: Duration = Duration::from_secs(90);
+
 /// What runners need of the cluster state.
 pub trait ClusterView: Send + Sync + 'static {
     /// Whether the cluster has ever admitted a runner, as far as this node knows.
@@ -40,6 +45,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn admit_runners(&self) -> BoxFuture<'_, Result<(), ActorError>>;
     /// Whether the cluster has layout 7, as far as this node knows. All nodes then know idempotency keys.
     fn has_layout_7(&self) -> bool;
+    /// When the cluster got layout 8, if it has.
+    fn layout_8_since(&self) -> Option<WallMs>;
     /// Whether any node has a Rust actor type of this name.
     fn has_rust_type(&self, name: &str) -> bool;
     /// Whether an operator has drained this node.
@@ -102,6 +109,11 @@ pub struct Runners {
     pub(crate) requests: Requests,
     pub(crate) starts: Arc<Semaphore>,
     pub(crate) stopping: CancellationToken,
+    /// The actions that this node has passed on before it began to stop.
+    pub(crate) actions: TaskTracker,
+    pub(crate) origins: OriginCache,
+    /// Whether the event loop of a plain runner was blocked, by its namespace and key.
+    pub(crate) blocked: Recent<(String, String), bool>,
     is_enabled: AtomicBool,
     next_tunnel: AtomicU64,
 }
@@ -153,6 +165,9 @@ impl Runners {
             requests: Requests::default(),
             starts: Arc::new(Semaphore::new(STARTS_MAX)),
             stopping: CancellationToken::new(),
+            actions: TaskTracker::new(),
+            origins: OriginCache::default(),
+            blocked: Recent::new(1024),
             is_enabled: AtomicBool::new(false),
             next_tunnel: AtomicU64::new((seed >> 64) as u64),
         });
@@ -170,6 +185,20 @@ impl Runners {
     /// That of the node on which a built-in actor runs.
     pub(crate) fn of<A>(c: &Ctx<A>) -> Option<Arc<Self>> {
         c.data::<Weak<Self>>().ok()?.upgrade()
+    }
+
+    /// When the cluster got layout 8, if it has.
+    pub fn layout_8_since(&self) -> Option<WallMs> {
+        self.cluster.layout_8_since()
+    }
+
+    /// Most bytes of a message between a client and an actor. Nodes that lack layout 8 drop their link after a much longer one.
+    pub fn client_message_max(&self) -> usize {
+        if self.layout_8_since().is_some() {
+            CLIENT_MESSAGE_MAX
+        } else {
+            PIECE_MAX
+        }
     }
 
     pub(crate) fn draw_tunnel(&self) -> TunnelId {
@@ -318,12 +347,13 @@ impl Runners {
     /// When the change cannot be committed.
     pub async fn remove_pool(&self, namespace: &str, pool: &str) -> Result<(), CallError> {
         if self.is_enabled() {
+            self.change_eviction(namespace, pool, None).await?;
             self.pools.change(namespace, pool, PoolChange::Remove).await?;
         }
         Ok(())
     }
 
-    /// Stops the actors of this node's runners in order, and then closes their sockets.
+    /// Stops the actors of this node's runners in order, closes their sockets, and waits for the actions of its clients.
     pub async fn stop(&self) {
         self.stopping.cancel();
         if self.sockets.drain(|_| true, Leaving::Stopping) {
@@ -336,5 +366,7 @@ impl Runners {
                 &Close::new(1001, "guard.service_unavailable#the node is stopping"),
             );
         }
+        self.actions.close();
+        self.actions.wait().await;
     }
 }

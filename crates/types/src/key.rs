@@ -306,8 +306,8 @@ mod tests {
     #[test]
     fn a_key_over_its_limits_is_refused_with_its_length() {
         assert_eq!(
-            Key::new(["a", &"x".repeat(129)]),
-            Err(KeyError::Component { index: 1, len: 129 })
+            Key::new(["a", &"x".repeat(1025)]),
+            Err(KeyError::Component { index: 1, len: 1025 })
         );
         let parts = vec!["y".repeat(128); 8];
         assert_eq!(Key::new(parts), Err(KeyError::Whole { len: 8 * 128 + 7 }));

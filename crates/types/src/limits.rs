@@ -1,7 +1,7 @@
 //! Limits that more than one crate checks. Every error that reports one names the value and the limit.
 
 /// Maximum length of a key component, in characters.
-pub const KEY_COMPONENT_MAX: usize = 128;
+pub const KEY_COMPONENT_MAX: usize = KEY_MAX;
 /// Maximum length of a serialized key, in bytes.
 pub const KEY_MAX: usize = 1024;
 /// Maximum length of an actor name, in characters.

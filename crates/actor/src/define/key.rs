@@ -219,10 +219,10 @@ mod tests {
 
     #[test]
     fn a_key_over_its_limit_is_refused() {
-        let long = "x".repeat(129);
+        let long = "x".repeat(1025);
         assert_eq!(
             ("a", long.as_str()).into_key(),
-            Err(KeyError::Component { index: 1, len: 129 })
+            Err(KeyError::Component { index: 1, len: 1025 })
         );
     }
 }

@@ -147,7 +147,7 @@ async fn invalid_call_fails_when_it_is_made() {
     let raw = |key: &str| RawHandle::by_key(node.caller(), "default", "clock", key);
     let error = raw(&long).action::<u32>("fire", (1,)).await.unwrap_err();
     assert!(
-        error.is("actor", "key_too_large") && error.message().contains("129"),
+        error.is("actor", "key_too_large") && error.message().contains("1025"),
         "{error}"
     );
     let text = "x".repeat(limits::ARGS_MAX);

@@ -32,7 +32,7 @@ fn a_struct_is_a_key_of_its_fields_in_order_and_is_read_back() {
     }
     assert_eq!(u32::from_key(&Key::new(["12"]).unwrap()), Some(12));
     let long = RoomKey {
-        org: "x".repeat(129),
+        org: "x".repeat(1025),
         room: 1,
     };
     assert!(long.into_key().is_err());

@@ -12,12 +12,13 @@ mod state_edit;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use clinch_runner::{Headers, HostedActor, Runners, check_pool_name, creation_input};
+use clinch_runner::{Headers, HostedActor, Runners, SKIP_READY_WAIT, check_pool_name, creation_input};
 use clinch_types::{ActorId, CallError, CreateSpec, Target, code, group, hosted};
 use http::HeaderMap;
 
 pub use self::from_rust::ACTION_CODEC;
 pub(crate) use self::request::{answer, inspect};
+pub(crate) use self::state_edit::lost_value;
 use crate::backend::Scope;
 use crate::call::{self, latin_1};
 use crate::codec::percent;
@@ -196,6 +197,15 @@ pub(crate) async fn inspector_token(
     let is_ours = gateway.backend.authorize(None, Scope::Admin, None).is_err()
         || matches!(who, Who::Id(id) if is_own_token(gateway, *id, given));
     Ok(given.filter(|_| !is_ours).unwrap_or(TEST_MODE_TOKEN).to_owned())
+}
+
+/// As [`headers_of`], with what the address says to the node of the runner.
+pub(crate) fn headers_for(gateway: &Gateway, headers: &HeaderMap, address: &Address) -> Headers {
+    let mut all = headers_of(gateway, headers);
+    if address.skips_ready_wait && !headers.contains_key(SKIP_READY_WAIT) {
+        all.push((SKIP_READY_WAIT.to_owned(), "1".to_owned()));
+    }
+    all
 }
 
 /// The headers of a request that its runner gets.

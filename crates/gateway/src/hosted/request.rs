@@ -13,7 +13,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::request::Parts;
 
 use super::state_edit::StateEdit;
-use super::{Hosted, counting, headers_of, path_of};
+use super::{Hosted, counting, headers_for, path_of};
 use crate::backend::StreamBody;
 use crate::call;
 use crate::http::address::{Address, shown};
@@ -25,8 +25,6 @@ use crate::limits::per_actor;
 use crate::routes::actor::raw;
 use crate::state::Gateway;
 
-/// Longest body of an action or a message. The runner has its own limit, which its program may raise up to this one.
-const MESSAGE_MAX: usize = limits::HTTP_WHOLE_MAX;
 /// How long a raw request of unknown length may take to end, and still go as a whole. RivetKit's clients send no lengths.
 const WHOLE_WAIT: Duration = Duration::from_millis(50);
 
@@ -84,7 +82,7 @@ async fn pass(
     token: Option<String>,
 ) -> Result<Response, HttpError> {
     let (parts, body) = request.into_parts();
-    let (path, mut headers) = (path_of(address)?, headers_of(gateway, &parts.headers));
+    let (path, mut headers) = (path_of(address)?, headers_for(gateway, &parts.headers, address));
     if let Some(token) = token {
         headers.retain(|(name, _)| name != "authorization");
         headers.push(("authorization".to_owned(), format!("Bearer {token}")));
@@ -96,7 +94,9 @@ async fn pass(
         Some(len) if is_raw && len > ACTION_MAX as u64 => (streamed(gateway, body).await?, None),
         None if is_raw => (streamed(gateway, body).await?, None),
         _ => {
-            let mut whole = gateway.bodies.read(body, MESSAGE_MAX).await?;
+            // The runner has its own limit, which its program may raise up to this one.
+            let max = limits::HTTP_BODY_MAX.min(hosted.runners.client_message_max());
+            let mut whole = gateway.bodies.read(body, max).await?;
             (
                 Upload::Whole(std::mem::take(&mut whole.bytes).into()),
                 Some(whole),

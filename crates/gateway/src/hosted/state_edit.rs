@@ -115,7 +115,7 @@ fn marked_type(value: &Cbor) -> Option<&str> {
 }
 
 /// The path and the kind of the first value that would not survive JSON.
-fn lost_value(value: &Cbor) -> Option<(String, &'static str)> {
+pub(crate) fn lost_value(value: &Cbor) -> Option<(String, &'static str)> {
     let kind = match (value, marked_type(value)) {
         (Cbor::Tag(0 | 1, _), _) => "a Date",
         (Cbor::Tag(2 | 3, _), _) | (_, Some("BigInt")) => "a BigInt",

@@ -34,9 +34,47 @@ pub(crate) struct Address {
     pub(crate) query: String,
     /// The token given in the address, decoded.
     pub(crate) token: Option<String>,
+    /// Whether the request may reach a hosted actor during its grace period.
+    pub(crate) skips_ready_wait: bool,
+    /// Set while `who` is only provisional. `resolve` decides it.
+    pub(crate) doubt: Option<Box<Doubt>>,
+}
+
+/// Why the text of an address does not tell its actor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Doubt {
+    /// It has an id of Rivet's engine.
+    RivetId(String),
+    /// Its key has what may be escapes, but clients before 3.0 do not escape.
+    Escapes {
+        /// The key if it has none.
+        literal: Key,
+        /// Whether a client of 3.0 could have written it.
+        is_well_escaped: bool,
+        /// Whether the query has all that RivetKit's clients send.
+        is_like_rivetkit: bool,
+    },
 }
 
 impl Address {
+    /// The address with an id of Clinch or of Rivet.
+    pub(crate) fn of_id(id: &str, path: &str, query: &str, token: Option<String>) -> Result<Self, HttpError> {
+        let doubt = is_rivet_id(id).then(|| Box::new(Doubt::RivetId(id.to_owned())));
+        Ok(Self {
+            who: Who::Id(if doubt.is_some() {
+                ActorId::default()
+            } else {
+                actor_id(id)?
+            }),
+            was_key: false,
+            path: path.to_owned(),
+            query: query.to_owned(),
+            token,
+            skips_ready_wait: false,
+            doubt,
+        })
+    }
+
     /// The first segment of the path inside the actor, which names the kind of request.
     pub(crate) fn kind(&self) -> &str {
         self.path.split('/').nth(1).unwrap_or_default()
@@ -134,13 +172,7 @@ fn by_header(path: &str, query: &str, headers: &HeaderMap) -> Result<Address, Ht
         .and_then(|id| id.to_str().ok())
         .filter(|id| !id.is_empty())
         .ok_or_else(|| HttpError::guard("missing_header", "Missing x-rivet-actor header."))?;
-    Ok(Address {
-        who: Who::Id(actor_id(id)?),
-        was_key: false,
-        path: path.to_owned(),
-        query: query.to_owned(),
-        token: None,
-    })
+    Address::of_id(id, path, query, None)
 }
 
 fn by_id(segment: &str, inner: &str, query: &str) -> Result<Address, HttpError> {
@@ -148,18 +180,20 @@ fn by_id(segment: &str, inner: &str, query: &str) -> Result<Address, HttpError> 
         Some((id, token)) => (id, Some(decoded(token, "path")?.into_owned())),
         None => (segment, None),
     };
-    Ok(Address {
-        who: Who::Id(actor_id(&decoded(id, "path")?)?),
-        was_key: false,
-        path: inner.to_owned(),
-        query: query.to_owned(),
-        token,
-    })
+    Address::of_id(&decoded(id, "path")?, inner, query, token)
 }
 
 /// A part of a path, decoded. `what` names it in the error.
 pub(crate) fn decoded<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, HttpError> {
     percent::path(text).map_err(|e| HttpError::bad_request(format!("{e} in the {what}")))
+}
+
+/// Whether a text has the form of an id of Rivet's engine: 30 digits of base 36.
+pub(crate) fn is_rivet_id(text: &str) -> bool {
+    text.len() == 30
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_digit() || byte.is_ascii_lowercase())
 }
 
 /// Reads an actor id. The error for an invalid one is that of an actor that does not exist.
@@ -310,6 +344,8 @@ fn by_query(segment: &str, bare: bool, inner: &str, query: &str) -> Result<Addre
     let method = parameters.method.take().ok_or_else(|| missing("rvt-method"))?;
     let key = parameters.key.take().unwrap_or_default();
     let token = parameters.token.take().map(Cow::into_owned);
+    let skips_ready_wait = matches!(parameters.skip_ready_wait.as_deref(), Some("true" | "1"));
+    let is_like_rivetkit = method == "get" || parameters.crash_policy.is_some();
     let create = match method.as_ref() {
         "get" => {
             parameters.check_get()?;
@@ -323,17 +359,31 @@ fn by_query(segment: &str, bare: bool, inner: &str, query: &str) -> Result<Addre
             ));
         }
     };
+    let (name, escaped) = (checked_name(&name)?, Key::parse_in_url(&key).map_err(key_error)?);
+    let literal = key
+        .contains('\\')
+        .then(|| Key::new(key.split(',')).ok())
+        .flatten();
+    let doubt = literal
+        .filter(|literal| *literal != escaped)
+        .map(|literal| Doubt::Escapes {
+            literal,
+            is_well_escaped: escaped.in_url() == key,
+            is_like_rivetkit,
+        });
     Ok(Address {
         who: Who::Key {
             namespace: namespace.into_owned(),
-            name: checked_name(&name)?,
-            key: Key::parse_in_url(&key).map_err(key_error)?,
+            name,
+            key: escaped,
             create,
         },
         path: path.to_owned(),
         was_key: true,
         query: kept,
         token,
+        skips_ready_wait,
+        doubt: doubt.map(Box::new),
     })
 }
 

@@ -2,17 +2,17 @@
 //!
 //! Invariant: a token for one actor calls it by id. Its key may belong to another actor by the time that the call arrives.
 
-use clinch_types::{ActorId, Key, Target, code, group};
+use clinch_types::{Target, code, group};
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::Operation::{Create, Read};
 use super::Resource::{Actor, ActorGateway};
-use super::{PREFIX, ScopedToken, insufficient, is_scoped};
+use super::{Grant, PREFIX, ScopedToken, insufficient, is_scoped};
 use crate::call::actor_token;
-use crate::hosted;
 use crate::http::address::{Address, Who};
 use crate::http::error::HttpError;
+use crate::resolve;
 use crate::routes::actor::status::status_of;
 use crate::state::Gateway;
 
@@ -63,12 +63,14 @@ pub(crate) async fn admit(
             return Err(refusal);
         };
         token.check_namespace(namespace)?;
-        let found = id_of(gateway, namespace, name, key).await?.map(Who::Id);
-        // The same answer whether or not the actor exists, and without its id.
-        let refusal = || insufficient("the token has no grant to call or create the actor with this key");
-        address.who = found
+        let found = resolve::find(gateway, namespace, name, key).await?;
+        match found
+            .map(|actor| Who::Id(actor.id))
             .filter(|who| check(&token, who).is_ok())
-            .ok_or_else(refusal)?;
+        {
+            Some(who) => address.who = who,
+            None => return Err(refusal_of_key(gateway, &token).await),
+        }
     }
     address.token = text;
     if headers
@@ -87,35 +89,25 @@ pub(crate) async fn admit(
     Ok(())
 }
 
-/// Finds an actor without creating or waking it.
-async fn id_of(
-    gateway: &Gateway,
-    namespace: &str,
-    name: &str,
-    key: &Key,
-) -> Result<Option<ActorId>, HttpError> {
-    let found = async {
-        let target = Target::Key {
-            name: hosted::stored_name(gateway, namespace, name.to_owned(), true).await?,
-            namespace: namespace.to_owned(),
-            key: key.clone(),
-            create: None,
-        };
-        status_of(gateway, target, None).await
-    };
-    match found.await {
-        Ok(look) => Ok(Some(look.view.info.id)),
-        Err(error) if error.is_missing_actor() || error.error().is(group::ACTOR, code::NOT_REGISTERED) => {
-            Ok(None)
-        }
-        // The call itself was not sent, so the client may repeat it.
-        Err(error) if error.status().is_server_error() => {
-            let message = format!(
-                "the call was not sent, because its key cannot be looked up now ({})",
-                error.error().code
+/// The refusal of a key. It is the same whether or not its actor exists, and has no id.
+async fn refusal_of_key(gateway: &Gateway, token: &ScopedToken) -> HttpError {
+    for id in token
+        .grants
+        .iter()
+        .filter(|grant| grant.has(ActorGateway, Read))
+        .filter_map(Grant::actor)
+    {
+        if status_of(gateway, Target::Id(id), None)
+            .await
+            .is_err_and(|error| error.is_missing_actor())
+        {
+            // Its key may have a new actor. Clients ask for a new token only after this code.
+            return HttpError::new(
+                group::AUTH,
+                code::INVALID_TOKEN,
+                "the token is for an actor that no longer exists: get a new token",
             );
-            Err(HttpError::guard(code::SERVICE_UNAVAILABLE, message))
         }
-        Err(error) => Err(error),
     }
+    insufficient("the token has no grant to call or create the actor with this key").into()
 }

@@ -71,6 +71,14 @@ impl Grant {
         self.resource == resource && self.operations.contains(&operation)
     }
 
+    /// Its actor, unless it is for all.
+    pub(super) fn actor(&self) -> Option<ActorId> {
+        match self.target {
+            GrantTarget::Any => None,
+            GrantTarget::Id(id) => Some(id),
+        }
+    }
+
     /// Whether it is for this actor. `None` stands for all actors.
     pub(super) fn covers(&self, actor: Option<ActorId>) -> bool {
         match self.target {

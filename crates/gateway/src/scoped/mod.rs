@@ -117,14 +117,10 @@ pub(crate) enum Need {
 }
 
 impl Need {
-    pub(crate) fn check(self, token: &ScopedToken, placeholders: &[&str]) -> Result<(), HttpError> {
+    pub(crate) fn check(self, token: &ScopedToken, actor: Option<ActorId>) -> Result<(), HttpError> {
         match self {
             Self::Nothing => Ok(()),
-            Self::OnActor(resource, operation) => token.check(
-                resource,
-                operation,
-                placeholders.first().and_then(|id| id.parse().ok()),
-            ),
+            Self::OnActor(resource, operation) => token.check(resource, operation, actor),
             Self::OnAny(resource, operation) => token.check(resource, operation, None),
         }
     }

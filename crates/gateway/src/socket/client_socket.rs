@@ -69,6 +69,11 @@ impl ClientSocket {
         }
     }
 
+    /// Counts bytes of the client that wait elsewhere.
+    pub(super) fn hold(&self, bytes: usize) -> Unread {
+        self.backlog.hold(bytes)
+    }
+
     /// Adds a frame to the queue.
     pub(super) fn push(&mut self, frame: Frame) {
         self.queue.push_back(frame);

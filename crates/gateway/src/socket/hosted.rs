@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use clinch_runner::{ActorSocket, Close, Frame, SocketEvent};
-use clinch_types::limits;
 use http::header::HeaderMap;
 use hyper::upgrade::OnUpgrade;
 use tokio_tungstenite::tungstenite::Message;
@@ -16,7 +15,7 @@ use super::handshake::{Ending, close, open, pause, refuse};
 use super::keepalive::KeepAlive;
 use crate::call::bearer;
 use crate::hosted::counting::SocketCalls;
-use crate::hosted::{Hosted, headers_of, inspector_token, path_of};
+use crate::hosted::{Hosted, headers_for, inspector_token, path_of};
 use crate::http::address::Who;
 use crate::lapse::{self, Lapse};
 use crate::routes::inspector::is_own_token;
@@ -36,11 +35,11 @@ pub(super) async fn serve(
     context: &ConnectionContext,
 ) {
     let lapse = lapse_of(gateway, headers, &opening);
-    let Some(socket) = open(upgrade, limits::RAW_MESSAGE_MAX).await else {
+    let Some(socket) = open(upgrade, hosted.runners.client_message_max()).await else {
         return;
     };
     let (path, mut headers) = match path_of(&opening.address) {
-        Ok(path) => (path, headers_of(gateway, headers)),
+        Ok(path) => (path, headers_for(gateway, headers, &opening.address)),
         Err(error) => return refuse(socket, error.error(), &context.stop).await,
     };
     let connected = Box::pin(async {
@@ -132,7 +131,10 @@ async fn run(
     let mut rate = FrameRate::new(context, actor.actor());
     let mut keepalive = KeepAlive::new(context);
     let mut of_client = Close::new(1006, "the client is gone");
+    // A long message counts towards the memory of the node until the runner has it.
+    let mut unsent = None;
     let ending = loop {
+        drop(unsent.take_if(|_| actor.has_room()));
         let reads = actor.has_room() && rate.is_open();
         tokio::select! {
             biased;
@@ -153,7 +155,9 @@ async fn run(
                 };
                 rate.count();
                 calls.sent(&data);
+                let len = data.len();
                 actor.send(Frame { data, is_binary });
+                unsent = (!actor.has_room()).then(|| client.hold(len));
             }
             event = actor.next() => match event {
                 SocketEvent::Message(Frame { data, is_binary }) => {

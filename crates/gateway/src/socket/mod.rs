@@ -199,6 +199,8 @@ async fn opening_of(
         let path = shown(request.uri.path());
         HttpError::guard("no_route", format!("{path} leads to no actor"))
     })?;
+    address.skips_ready_wait |= protocols.skips_ready_wait;
+    crate::resolve::address(gateway, &request.headers, &mut address).await?;
     if address.kind() != "inspector" {
         caller::admit(gateway, &mut request.headers, &mut address).await?;
     }

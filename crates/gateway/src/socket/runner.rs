@@ -11,6 +11,8 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use http::header::ORIGIN;
 use http::request::Parts;
 use hyper::upgrade::OnUpgrade;
+use tokio_tungstenite::tungstenite::protocol::frame::Frame;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
 
 use super::handshake::{Ending, close, open_wide, pause};
@@ -40,7 +42,7 @@ pub(super) async fn serve(
         let connecting = admitted.map_err(|error| error.error().clone())?;
         let runners = access::runners(gateway).map_err(|error| error.error().clone())?;
         let (sink, stream) = (&mut socket).split();
-        let mut sink = sink.with(|bytes: Bytes| ready(Ok::<_, SocketError>(Message::Binary(bytes))));
+        let mut sink = sink.with_flat_map(|bytes| futures_util::stream::iter(frames_of(bytes).map(Ok)));
         let token = token.or_else(|| call::bearer(&request.headers));
         let lapse = gateway.backend.until_refused(token, Some(&connecting.namespace));
         // After the lapse, the runner counts as disconnected.
@@ -63,6 +65,22 @@ pub(super) async fn serve(
         None => Ending::draining(),
     };
     close(socket, ending).await;
+}
+
+/// RivetKit drops its connection after a frame of more than 16 MiB.
+fn frames_of(bytes: Bytes) -> impl Iterator<Item = Message> {
+    const FRAME_MAX: usize = 8 << 20;
+    (0..bytes.len()).step_by(FRAME_MAX).map(move |from| {
+        let (to, kind) = (
+            bytes.len().min(from + FRAME_MAX),
+            if from == 0 { Data::Binary } else { Data::Continue },
+        );
+        Message::Frame(Frame::message(
+            bytes.slice(from..to),
+            OpCode::Data(kind),
+            to == bytes.len(),
+        ))
+    })
 }
 
 fn message_of(read: Result<Message, SocketError>) -> Option<Result<Bytes, Close>> {

@@ -7,7 +7,7 @@ use http::header::{HeaderMap, SEC_WEBSOCKET_PROTOCOL};
 
 use crate::codec::cbor::{Writer, from_json};
 use crate::codec::percent;
-use crate::http::address::{self, Address, Who, actor_id};
+use crate::http::address::{self, Address};
 use crate::http::error::HttpError;
 
 /// The sub-protocol that all client generations offer. The response selects it if the client does.
@@ -17,6 +17,7 @@ pub(super) const PROTOCOL: &str = "rivet";
 pub(super) struct SubProtocols {
     /// Whether [`PROTOCOL`] is among them.
     pub(super) rivet: bool,
+    pub(super) skips_ready_wait: bool,
     pub(super) encoding: Option<String>,
     params: Option<String>,
     target: Option<String>,
@@ -32,6 +33,7 @@ impl SubProtocols {
             for item in value.to_str().unwrap_or_default().split(',').map(str::trim) {
                 let Some((name, value)) = item.split_once('.') else {
                     all.rivet |= item == PROTOCOL;
+                    all.skips_ready_wait |= item == "rivet_skip_ready_wait";
                     continue;
                 };
                 let field = match name {
@@ -88,13 +90,13 @@ impl SubProtocols {
             .as_deref()
             .filter(|id| !id.is_empty())
             .ok_or_else(missing)?;
-        Ok(Some(Address {
-            who: Who::Id(actor_id(id)?),
-            was_key: false,
-            path: uri.path().to_owned(),
-            query: uri.query().unwrap_or_default().to_owned(),
-            token: self.token.clone(),
-        }))
+        Address::of_id(
+            id,
+            uri.path(),
+            uri.query().unwrap_or_default(),
+            self.token.clone(),
+        )
+        .map(Some)
     }
 }
 
@@ -117,6 +119,7 @@ mod tests {
     use http::HeaderValue;
 
     use super::*;
+    use crate::http::address::Who;
 
     fn read(protocols: &str) -> SubProtocols {
         let value = HeaderValue::from_str(protocols).unwrap();

@@ -88,10 +88,10 @@ impl Found<'_> {
             && let Some(need) = row.need
             && let Some(token) = ScopedToken::of(gateway, bearer(request.headers()))?
         {
-            need.check(
-                &token,
-                &row.placeholders_in(request.uri().path()).unwrap_or_default(),
-            )?;
+            let placeholders = row.placeholders_in(request.uri().path()).unwrap_or_default();
+            let id = placeholders.first().copied().unwrap_or_default();
+            let imported = crate::resolve::imported(gateway, bearer(request.headers()), id).await?;
+            need.check(&token, imported.or_else(|| id.parse().ok()))?;
             request.extensions_mut().insert(token);
             return row.answer(gateway, request).await;
         }

@@ -126,7 +126,7 @@ async fn faults_of_a_query_are_answered_before_the_backend_is_asked() {
 #[tokio::test]
 async fn names_keys_and_namespaces_are_checked() {
     let server = Server::start().await;
-    let long = "k".repeat(129);
+    let long = "k".repeat(1025);
     let answer = server
         .post(
             &format!("/gateway/counter/action/getCount?{CREATE}&rvt-key={long}"),
@@ -134,7 +134,7 @@ async fn names_keys_and_namespaces_are_checked() {
         )
         .await;
     answer.is_error(400, "actor/key_too_large");
-    answer.message_has("129");
+    answer.message_has("1025");
     let answer = server
         .post(
             &format!("/gateway/{long}/action/getCount?{CREATE}&rvt-key=k"),

@@ -159,7 +159,7 @@ async fn wrong_requests_have_the_codes_of_the_catalogue() {
     put(&server, r#"{"name":"nope","key":"k"}"#)
         .await
         .is_error(404, "actor/not_registered");
-    let long = "k".repeat(129);
+    let long = "k".repeat(1025);
     put(&server, &format!(r#"{{"name":"counter","key":"{long}"}}"#))
         .await
         .is_error(400, "actor/key_too_large");

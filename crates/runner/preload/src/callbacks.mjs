@@ -1,7 +1,9 @@
 // Wraps the actions and hooks of an actor, so that their results pass its gate.
 
+import { Buffer } from "node:buffer";
 import { withLog } from "./errors.mjs";
 import { Handler, handlers } from "./handler.mjs";
+import { MARK_PATH } from "./marks.mjs";
 import { SCHEDULE } from "./own-sql.mjs";
 import { adopt, gateOf } from "./ownership.mjs";
 import { restoreReceipts, settle, untilSettled } from "./receipts.mjs";
@@ -29,6 +31,7 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
     const gate = gateOf(payload.ctx);
     const handler = new Handler(gate);
     handler.isLasting = isLasting;
+    if (gate.transactions.current) gate.transactions.noteCause(handler, payload);
     if (isOfCall && !payload.scheduledFire) handler.call = ++gate.marks.calls;
     if (gate.ctx) activeGates.add(gate);
     adopt(payload.conn, gate);
@@ -45,14 +48,17 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
       handler.isRunning = false;
       if (handler.statements && isOutput(payload, false)) await gate.database.finish(handler);
       failed = false;
+      if (handler.callbackOf && payload.args && !payload.output && result instanceof Uint8Array) {
+        handler.callbackOf.span.results.push({ output: Buffer.from(result), edits: handler.callbackOf.edits });
+      }
       return result;
     } finally {
       handler.isRunning = false;
       if (handler.statements && failed) await gate.database.abort(handler);
       gate.handlers.delete(handler);
       if (handler.receipts.length > 0) await settle(gate, handler.receipts.splice(0));
-      if (isOutput(payload, failed) && !gate.isOpen() && (handler.hasHeld || !gate.mayPassTransaction())) {
-        await gate.transactions.watch(gate.hold(() => {}), true);
+      if (isOutput(payload, failed) && !gate.isOpen() && (handler.hasHeld || !gate.mayPassTransaction()) && !gate.transactions.includes(handler)) {
+        await gate.transactions.watch(gate.hold(() => {}), handler, true);
       }
     }
   };
@@ -94,7 +100,10 @@ export function wrapCallbacks(callbacks, graceMs) {
     const handler = asHandler(/** @type {Callback} */ (hook), outputRule(name), isLasting, isOfCall);
     hooks[name] = isStart ? asStartHook(handler, wrapped.serializeState) : handler;
   }
-  return { ...hooks, ...wrapped };
+  /** @type {Callback} */
+  const onRequest = async (error, payload) =>
+    payload?.request?.uri?.startsWith(MARK_PATH) ? gateOf(payload.ctx).marks.answer(payload.request) : hooks.onRequest(error, payload);
+  return { ...hooks, ...wrapped, ...(hooks.onRequest && { onRequest }) };
 }
 
 /**

@@ -7,6 +7,7 @@ import { Counters } from "./counters.mjs";
 import { errorForCaller } from "./errors.mjs";
 import { Handler, handlers } from "./handler.mjs";
 import { SQL } from "./own-sql.mjs";
+import { STALL_S } from "./transactions.mjs";
 import { unwrapped } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Script } from "./script.mjs" */
@@ -71,7 +72,7 @@ export class Database {
    * @param {(text: string) => Promise<Native>} run
    */
   runScript(script, run) {
-    const handler = this.#caller();
+    const handler = this.#caller(script.onlyReads);
     const { transactions } = this.gate;
     const span = script.begins && !this.isInTransaction && !transactions.of(handlers.getStore()) ? transactions.prepare(true) : undefined;
     if (span?.prepared) {
@@ -121,8 +122,8 @@ export class Database {
    * @template T
    * @param {() => Promise<T>} work
    */
-  run(work) {
-    const handler = this.#caller();
+  run(work, onlyReads = false) {
+    const handler = this.#caller(onlyReads);
     return this.#enqueue(handler, false, () => (handler.rollback ? Promise.reject(handler.rollback) : work()));
   }
 
@@ -198,8 +199,10 @@ export class Database {
     this.#startWaiting();
   }
 
-  #caller() {
+  /** A callback reads as the transaction that waits for it. */
+  #caller(onlyReads = false) {
     const handler = handlers.getStore();
+    if (onlyReads && this.#transaction && this.gate.transactions.isCallback(handler)) return this.#transaction.owner;
     if (handler?.gate === this.gate) return handler;
     return (this.#outside ??= Object.assign(new Handler(this.gate, false), { isLasting: true }));
   }
@@ -246,7 +249,8 @@ export class Database {
     const transaction = this.#transaction;
     if (!transaction || this.#running > 0) return;
     if (!transaction.isAwaited && !this.gate.isHolding && this.#waiting.length === 0) return;
-    const limit = transaction.owner.isRunning ? IDLE_TRANSACTION_S : LEFT_TRANSACTION_S;
+    const blocksCallback = this.#waiting.some(({ handler }) => this.gate.transactions.isCallback(handler));
+    const limit = blocksCallback ? STALL_S : transaction.owner.isRunning ? IDLE_TRANSACTION_S : LEFT_TRANSACTION_S;
     if (++transaction.idleSeconds <= limit) return;
     const reason = `it had no statement for ${limit} s while other work waited`;
     // Its owner may have taken later writes for committed.

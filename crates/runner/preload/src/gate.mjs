@@ -34,6 +34,8 @@ export class Gate {
   /** Counts the changes of state. The first `saved` of them are committed. */
   changes = 0;
   saved = 0;
+  /** Counts the differences found in the state, and the other writes. Unlike `changes`, it counts nothing twice. */
+  edits = 0;
   /** Whether a save is needed for something that is not in the state, such as a connection. */
   mustSave = false;
   /** @type {Error | undefined} Why nothing may leave any more. */
@@ -146,6 +148,7 @@ export class Gate {
   findChange() {
     const differs = this.snapshot.update(this.memory.persistState?.state);
     if (differs) this.changes++;
+    if (differs) this.edits++;
     return differs;
   }
 
@@ -194,6 +197,7 @@ export class Gate {
     /** @type {Promise<unknown>} */
     const ended = write.catch(() => (this.mustSave = true)).then(() => this.#writes.delete(ended));
     this.#writes.add(ended);
+    this.edits++;
     return write;
   }
 

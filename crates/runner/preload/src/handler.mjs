@@ -2,8 +2,9 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 /** @import { Gate } from "./gate.mjs" */
+/** @import { Span } from "./transactions.mjs" */
 
-/** @typedef {{ callsActor: boolean, hasEffect: boolean }} Outgoing A request. One without an effect may be repeated. */
+/** @typedef {{ callsActor: boolean, tag?: string }} Outgoing A request. The calls that it causes have its tag in their ray id. */
 
 /** One run of an action, a hook or a listener, with all the asynchronous work that it starts. */
 export class Handler {
@@ -26,6 +27,9 @@ export class Handler {
   /** @type {Promise<unknown> | undefined} What its `BEGIN` waits for, and so its later statements. */
   beginning;
 
+  /** @type {{ span: Span, edits: number } | undefined} The transaction whose request has caused it, and the edits of the actor by then. */
+  callbackOf;
+
   /** @param {Gate} gate */
   constructor(gate, isRunning = true) {
     this.gate = gate;
@@ -35,3 +39,6 @@ export class Handler {
 
 /** @type {AsyncLocalStorage<Handler | undefined>} */
 export const handlers = new AsyncLocalStorage();
+
+/** @type {AsyncLocalStorage<{ isOpen: boolean }>} Set while something that has passed the gate writes to its socket. */
+export const admitted = new AsyncLocalStorage();

@@ -20,8 +20,10 @@ import { findMisfit } from "./probe.mjs";
 import { wrapReceipts } from "./receipts.mjs";
 import { clientSocketClass, wrapClientSocket, wrapFetch, wrapHttp } from "./requests.mjs";
 import { ignoreStartEngine, noteGracePeriod, wrapServing } from "./serving.mjs";
+import { wrapSockets } from "./sockets.mjs";
 import { wrapStatements, wrapTransactions } from "./statements.mjs";
 import { checkNeeds, features, warnOfPlainRunner } from "./versions.mjs";
+import { startWatchdog } from "./watchdog.mjs";
 import { unwrapped, words, wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
@@ -44,6 +46,7 @@ function wrapRegistry(native) {
   });
   /** @param {Native} registry */
   const announce = async (registry) => {
+    startWatchdog();
     const misfit = (await Promise.all(trials)).find(Boolean);
     if (!misfit) return registry.register(ANNOUNCEMENT, new NapiActorFactory({ actions: {} }, {}));
     console.error(
@@ -87,6 +90,7 @@ function install() {
   Object.defineProperty(process, installed, { value: true });
   // Now, because libraries keep the `fetch` that they find. Without actors it does not wait.
   wrapFetch();
+  wrapSockets();
   warnOfPlainRunner();
   // Only `clinch dev`, `up` and `test` set it.
   if (process.env.CLINCH_IS_LOCAL) ignoreStartEngine();

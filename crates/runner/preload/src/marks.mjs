@@ -1,10 +1,14 @@
 // Makes the commits that must reach the node before a request leaves, even if nothing has changed.
 //
 // A node runs a call again if its runner dies before any commit has followed the call. A mark is a
-// commit that only rules this out.
+// commit that only rules this out. While a transaction is open, a request through the node to the actor itself does that.
 
+import { randomUUID } from "node:crypto";
 import { SQL } from "./own-sql.mjs";
+import { askNode } from "./serving.mjs";
 /** @import { Gate } from "./gate.mjs" */
+
+export const MARK_PATH = "/.clinch-mark/";
 
 /** The marks of one generation of one actor. */
 export class Marks {
@@ -15,6 +19,9 @@ export class Marks {
   #commitsAtStart;
   /** @type {Promise<void> | undefined} */
   #running;
+
+  /** @type {Set<string>} The paths of the marks by request that are on their way. */
+  #paths = new Set();
 
   /** @param {Gate} gate */
   constructor(gate) {
@@ -53,11 +60,37 @@ export class Marks {
    */
   async extendTo(call) {
     try {
-      while (!this.cover(call)) await (this.#running ??= this.#mark().finally(() => (this.#running = undefined)));
+      while (!this.cover(call)) await (this.#running ??= this.#markEitherWay().finally(() => (this.#running = undefined)));
     } catch (error) {
       // The destruction has closed the database.
       if (this.gate.phase !== "destroying") throw error;
     }
+  }
+
+  async #markEitherWay() {
+    const { current, onOpen } = this.gate.transactions;
+    if (current && (await this.#markByRequest())) return;
+    await new Promise((resolve, reject) => {
+      const ask = () => void this.#markByRequest().then((isMarked) => isMarked && resolve(undefined));
+      onOpen.add(ask);
+      this.#mark().then(resolve, reject).finally(() => onOpen.delete(ask));
+    });
+  }
+
+  /** Returns whether it has worked. It does not with a node of release 0.1.1. */
+  async #markByRequest() {
+    if (!this.cover(0) || this.gate.phase !== "running") return false;
+    const [path, { calls }] = [MARK_PATH + randomUUID(), this];
+    this.#paths.add(path);
+    const response = await askNode(`/gateway/${this.gate.actorId}/request${path}`);
+    const isMarked = !this.#paths.delete(path) && response?.status === 204;
+    if (isMarked) this.#marked = Math.max(this.#marked, calls);
+    return isMarked;
+  }
+
+  /** @param {{ uri: string, headers?: Record<string, string> }} request That of a mark. */
+  answer({ uri, headers }) {
+    return { status: headers?.["x-clinch-marked"] && this.#paths.delete(uri) ? 204 : 404, headers: {} };
   }
 
   async #mark() {
@@ -71,7 +104,7 @@ export class Marks {
     }
     if (gate.failure) throw gate.failure;
     this.#commitsAtStart = undefined;
-    this.#marked = calls;
+    this.#marked = Math.max(this.#marked, calls);
   }
 
   /** @returns {number | undefined} How many commits the node has confirmed, unless it runs the SQL itself. */

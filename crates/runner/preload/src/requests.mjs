@@ -1,26 +1,30 @@
 // Passes `fetch`, `node:http`, `node:https` and calls to other actors through the gate.
 
 import { createRequire } from "node:module";
-import { handlers } from "./handler.mjs";
+import { admitted, handlers } from "./handler.mjs";
 import { sizeOf } from "./outputs.mjs";
-import { activeGates, beforeRequest } from "./senders.mjs";
+import { activeGates, beforeRequest, beforeWrite } from "./senders.mjs";
 import { words, wrap } from "./wrap.mjs";
-/** @import { Outgoing } from "./handler.mjs" */
+/** @import { Handler, Outgoing } from "./handler.mjs" */
 /** @import { Native } from "./wrap.mjs" */
 
 /** The paths through which RivetKit's client calls and creates actors. */
 const ENGINE_PATH = /^[^?#]*\/(gateway\/|actors([/?]|$))/;
 
-/** By the rules of HTTP these have no effect, so their call may run again. */
-const SAFE_METHOD = /^(GET|HEAD|OPTIONS)$/i;
+/** RivetKit passes this header on to all calls that a call causes, if it has at most so many characters. */
+const RAY_ID = "x-rivet-ray-id";
+const RAY_ID_MAX = 128;
 
 /**
- * @param {string | undefined} method
- * @param {boolean} callsActor
- * @returns {Outgoing}
+ * Gives a call to an actor a tag by which its callbacks are known. A ray id of the program is extended only in a transaction.
+ * @param {Headers} headers
+ * @param {Handler} handler
  */
-function outgoing(method, callsActor) {
-  return { callsActor, hasEffect: callsActor || !SAFE_METHOD.test(method ?? "GET") };
+function tagCall(headers, handler) {
+  const [ray, tag] = [headers.get(RAY_ID), Math.random().toString(36).slice(2, 12)];
+  if (ray && !handler.gate.transactions.of(handler)) return undefined;
+  headers.set(RAY_ID, ray ? `${ray}-${tag}`.slice(-RAY_ID_MAX) : tag);
+  return tag;
 }
 
 export function wrapFetch() {
@@ -30,12 +34,20 @@ export function wrapFetch() {
       const handler = handlers.getStore();
       if (!handler && activeGates.size === 0) return Reflect.apply(fetch, self, args);
       const [input, init] = args;
-      const request = outgoing(init?.method ?? input?.method, isActorCall(input, init));
+      /** @type {Outgoing} */
+      const request = { callsActor: isActorCall(input, init) };
       const ready = beforeRequest(request);
-      const copies = ready ? copyRequest(input, init) : args;
-      const start = async () => Reflect.apply(fetch, self, copies);
+      const isOfClient = handler && request.callsActor && init?.headers instanceof Headers && init.constructor === Object;
+      const copies = ready || isOfClient ? copyRequest(input, init) : args;
+      if (isOfClient) request.tag = tagCall(copies[1].headers, handler);
+      // The later parts of a streamed body wait at the socket. RivetKit's client also streams whole bodies.
+      const pass = { isOpen: !init?.duplex || /\/gateway\/[^/]+\/(action|queue)\//.test(input) };
+      const start = async () => admitted.run(pass, () => Reflect.apply(fetch, self, copies));
       handler?.requests.add(request);
-      return (ready ? ready.then(start) : start()).finally(() => handler?.requests.delete(request));
+      return (ready ? ready.then(start) : start()).finally(() => {
+        pass.isOpen = false;
+        handler?.requests.delete(request);
+      });
     },
   });
 }
@@ -76,7 +88,7 @@ function copyOf(value) {
 }
 
 /** @type {WeakMap<object, Promise<unknown>>} The last thing that waits, for each socket and request. */
-const tails = new WeakMap();
+export const tails = new WeakMap();
 
 /**
  * Writes to a socket or a request when `ready`, and after its earlier writes.
@@ -85,7 +97,7 @@ const tails = new WeakMap();
  * @param {() => unknown} write
  * @param {(error: unknown) => void} fail
  */
-function writeLater(channel, ready, write, fail) {
+export function writeLater(channel, ready, write, fail) {
   const tail = Promise.all([tails.get(channel), ready]).then(() => {
     if (tails.get(channel) === tail) tails.delete(channel);
     write();
@@ -103,7 +115,7 @@ export function wrapHttp({ Agent, ClientRequest }) {
   wrap(Agent, "addRequest", (agent, call, [message]) => {
     // Agents for proxies make their own sockets, and tell HTTPS by the call stack.
     const mayReuse = agent.createSocket === Agent.prototype.createSocket && Object.keys(agent.freeSockets ?? {}).length > 0;
-    const ready = mayReuse && beforeRequest(outgoing(message.method, false));
+    const ready = mayReuse && beforeRequest({ callsActor: false });
     if (!ready) return call();
     // A request reports its error when it gets its socket.
     void ready.catch((error) => message.destroy(error)).then(call).catch((error) => message.emit("error", error));
@@ -122,7 +134,7 @@ export function wrapHttp({ Agent, ClientRequest }) {
           writing = undefined;
         }
       };
-      const request = outgoing(message.method, false);
+      const request = { callsActor: false };
       const requests = handlers.getStore()?.requests;
       if (requests && !known.has(message)) {
         known.add(message);
@@ -141,7 +153,7 @@ export function wrapHttp({ Agent, ClientRequest }) {
 }
 
 /**
- * Holds what an actor sends through a WebSocket to another actor.
+ * Holds what an actor sends through a WebSocket.
  * @param {Native} Socket
  */
 export function wrapClientSocket(Socket) {
@@ -155,8 +167,8 @@ export function wrapClientSocket(Socket) {
     });
   };
   wrap(Socket, "send", (socket, call, args) => {
-    const isOpenToActor = socket.readyState === Socket.OPEN && ENGINE_PATH.test(socket.url);
-    const ready = isOpenToActor && beforeRequest(outgoing(undefined, true), sizeOf([args[0]]));
+    const wait = () => (ENGINE_PATH.test(socket.url) ? beforeRequest({ callsActor: true }, sizeOf([args[0]])) : beforeWrite());
+    const ready = socket.readyState === Socket.OPEN && wait();
     if (ready) args[0] = copyOf(args[0]);
     enqueue(socket, ready, call);
   });

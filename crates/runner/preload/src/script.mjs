@@ -42,6 +42,7 @@ export class Script {
   leavesOpen = true;
   setsChanges = false;
   writes = false;
+  onlyReads = true;
 
   /**
    * @param {string} text
@@ -60,6 +61,7 @@ export class Script {
       else if (ENDS.test(statement)) this.leavesOpen = false;
       else if (MAY_END.test(statement)) this.leavesOpen = undefined;
       this.setsChanges ||= SETS_CHANGES.test(statement);
+      this.onlyReads &&= EVALUATES.test(statement) && !this.setsChanges;
       this.writes ||= this.setsChanges || /^(CREATE|ALTER|DROP)\b/i.test(statement);
     }
     /** Whether only SQLite can tell `changes()` after it. */

@@ -16,7 +16,7 @@ const OTHERS_MS = 2000;
 export const activeGates = new Set();
 /** @type {WeakSet<Gate>} Those that have used up that time. They delay nobody until their commit ends. */
 const lateGates = new WeakSet();
-/** @type {{ hasEffect: boolean, ended: Promise<unknown> } | undefined} Shared by the requests of one turn of the event loop. */
+/** @type {Promise<unknown> | undefined} Shared by the requests of one turn of the event loop. */
 let nextRound;
 
 /**
@@ -37,12 +37,24 @@ export function noteUse(gate) {
  */
 export function beforeRequest(request, bytes = 0) {
   const handler = handlers.getStore();
-  const waits = handler ? [ownWait(handler, request, bytes), otherWait(handler, request)] : [];
-  if (activeGates.size > (handler && activeGates.has(handler.gate) ? 1 : 0)) {
-    nextRound ??= { hasEffect: false, ended: handlers.run(undefined, runRound) };
-    nextRound.hasEffect ||= request.hasEffect;
-    waits.push(nextRound.ended);
-  }
+  return withOthers(handler, handler && ownWait(handler, request, bytes));
+}
+
+/** The same for a write to a socket. Handlers share those, so it must not wait for a transaction, which may need the socket too. */
+export function beforeWrite() {
+  const handler = handlers.getStore();
+  if (!handler || !(handler.gate.ctx || handler.isRunning)) return withOthers(handler, undefined);
+  const span = handler.gate.transactions.of(handler);
+  return withOthers(handler, span ? span.prepared : unlessInTransaction(handler.gate, handler.call));
+}
+
+/**
+ * @param {Handler | undefined} handler
+ * @param {Promise<unknown> | undefined} own
+ */
+function withOthers(handler, own) {
+  const waits = [own, handler && otherWait(handler)];
+  if (activeGates.size > (handler && activeGates.has(handler.gate) ? 1 : 0)) waits.push((nextRound ??= handlers.run(undefined, runRound)));
   return waits.some(Boolean) ? Promise.all(waits) : undefined;
 }
 
@@ -52,47 +64,46 @@ export function beforeRequest(request, bytes = 0) {
  * @param {Outgoing} request
  * @param {number} bytes
  */
-function ownWait(handler, { callsActor, hasEffect }, bytes) {
+function ownWait(handler, { callsActor }, bytes) {
   const { gate } = handler;
   const { marks, transactions } = gate;
   const span = transactions.of(handler);
   if (span) return span.prepared;
   // A library may have started a timer for the whole process in a handler of this actor.
   if (!gate.ctx && !handler.isRunning && !callsActor) return undefined;
-  let call = hasEffect ? handler.call : 0;
-  if (hasEffect && !transactions.current) {
-    // A mark of its own keeps a generation that was replaced from calling other actors.
-    call = callsActor && gate.phase === "running" ? ++marks.calls : Math.max(call, marks.lastRunning);
-  }
+  // A mark of its own keeps a generation that was replaced from calling other actors.
+  const call = callsActor && gate.phase === "running" && !transactions.current ? ++marks.calls : Math.max(handler.call, marks.lastRunning);
+  if (transactions.includes(handler)) return marks.extendTo(call);
   const wait = gate.confirm(call, bytes);
-  return wait && transactions.watch(wait, false);
+  return wait && transactions.watch(wait, handler, false);
 }
 
 /**
  * The wait for another actor that the running code has used.
  * @param {Handler} handler
- * @param {Outgoing} request
  */
-function otherWait(handler, { hasEffect }) {
+function otherWait(handler) {
   const gate = handler.otherGate;
   if (!gate) return undefined;
   // The next job in this context may have nothing to do with that actor.
   const release = () => void (handler.otherGate === gate && (handler.otherGate = undefined));
-  const wait = gate.ctx && handlers.run(undefined, () => unlessInTransaction(gate, hasEffect));
+  const wait = gate.ctx && handlers.run(undefined, () => unlessInTransaction(gate));
   return wait ? wait.finally(release) : release();
 }
 
 /**
  * Waits for what an actor owes, but not for its transaction, which may await the request.
  * @param {Gate} gate
- * @param {boolean} hasEffect
  * @returns {Promise<unknown> | undefined}
  */
-function unlessInTransaction(gate, hasEffect) {
-  const { current, onOpen } = gate.transactions;
-  const wait = current ? undefined : gate.confirm(hasEffect ? gate.marks.lastRunning : 0);
+function unlessInTransaction(gate, ownCall = 0) {
+  const { marks, transactions: { current, onOpen } } = gate;
+  const call = Math.max(ownCall, marks.lastRunning);
+  const mark = () => (gate.phase === "starting" || marks.cover(call) ? undefined : marks.extendTo(call));
+  if (current) return mark();
+  const wait = gate.confirm(call);
   return wait && new Promise((resolve, reject) => {
-    const stop = () => resolve(undefined);
+    const stop = () => void (onOpen.delete(stop) && resolve(mark()));
     onOpen.add(stop);
     wait.then(resolve, reject).finally(() => onOpen.delete(stop));
   });
@@ -101,15 +112,14 @@ function unlessInTransaction(gate, hasEffect) {
 /** Waits for what all actors owe. One that cannot commit fails no request of another. */
 async function runRound() {
   await nextTurn();
-  const hasEffect = nextRound?.hasEffect ?? true;
   nextRound = undefined;
   /** @type {Map<Gate, Promise<unknown>>} */
   const waits = new Map();
   for (const gate of [...activeGates]) {
-    if (lateGates.has(gate) || gate.transactions.current) continue;
-    const wait = !gate.failure && !gate.isSettled(hasEffect ? gate.marks.lastRunning : 0) && unlessInTransaction(gate, hasEffect);
+    if (lateGates.has(gate)) continue;
+    const wait = !gate.failure && !gate.isSettled(gate.marks.lastRunning) && unlessInTransaction(gate);
     if (wait) waits.set(gate, wait.catch(() => activeGates.delete(gate)).then(() => waits.delete(gate) && lateGates.delete(gate)));
-    else if (gate.marks.lastRunning === 0 && (gate.phase !== "starting" || gate.handlers.size === 0)) activeGates.delete(gate);
+    else if (!gate.transactions.current && gate.marks.lastRunning === 0 && (gate.phase !== "starting" || gate.handlers.size === 0)) activeGates.delete(gate);
   }
   if (waits.size === 0) return;
   await new Promise((resolve) => {

@@ -6,6 +6,7 @@ import { once } from "node:events";
 import { connect } from "node:net";
 import process from "node:process";
 import { setTimeout as delay } from "node:timers/promises";
+import { admitted } from "./handler.mjs";
 import { features, warnIfUntested } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
@@ -18,6 +19,35 @@ const STOP_MS = 15_000;
 
 /** The longest grace period of all actors. It begins as RivetKit's default. */
 let longestGraceMs = 15_000;
+
+/** @type {{ endpoint: string, namespace: string, poolName: string, token?: string } | undefined} */
+let serveConfig;
+const ungatedFetch = globalThis.fetch;
+
+/**
+ * Sends a request of the preload itself to the gateway. Returns nothing if that fails.
+ * @param {string} path
+ */
+export async function askNode(path) {
+  if (!serveConfig) return undefined;
+  const [{ endpoint, token }, pass] = [serveConfig, { isOpen: true }];
+  const headers = { "x-rivet-skip-ready-wait": "1", ...(token && { "x-rivet-token": token }) };
+  try {
+    const response = await admitted.run(pass, () => ungatedFetch(endpoint.replace(/\/+$/, "") + path, { headers, signal: AbortSignal.timeout(5000) }));
+    return { status: response.status, text: await response.text() };
+  } catch {
+    return undefined;
+  } finally {
+    pass.isOpen = false;
+  }
+}
+
+/** How long the pool lets actors stay on a runner that stops. */
+async function evictionMs() {
+  const response = await askNode(`/pools/${serveConfig?.poolName}?namespace=${serveConfig?.namespace}`);
+  const pool = response?.status === 200 ? JSON.parse(response.text).pool : undefined;
+  return 1000 * (pool?.actor_eviction_delay + pool?.actor_eviction_period) || 0;
+}
 
 /** @param {number} graceMs */
 export function noteGracePeriod(graceMs) {
@@ -52,11 +82,13 @@ export function wrapServing({ CoreRegistry }) {
   wrap(CoreRegistry, "shutdown", (registry, call) => {
     stopped.add(registry);
     // If its node is gone, RivetKit 3.0.0 waits as long as the node would have allowed any actor.
-    const late = delay(Math.min(longestGraceMs + STOP_MS, 2 ** 31 - 1), undefined, { ref: false });
+    const wait = (/** @type {number} */ ms) => delay(Math.min(ms, 2 ** 31 - 1), undefined, { ref: false });
+    const late = wait(longestGraceMs + STOP_MS).then(evictionMs).then(wait, () => {});
     giveUps.get(registry)?.(late);
     return Promise.race([call(), late]);
   });
   wrap(CoreRegistry, "handleServerlessRequest serve serveListener", (_, call, args) => {
+    serveConfig = configOf(args);
     const version = configOf(args).serverlessPackageVersion;
     warnIfUntested(version);
     features.certainDestroy = !/^2\.3\.(\d|1[0-8])\b/.test(version);

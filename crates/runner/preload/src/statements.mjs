@@ -108,7 +108,7 @@ export function wrapTransactions(native) {
   wrap(Schedule, SCHEDULE_WRITES, write);
   // Reads must not overtake the writes that wait.
   /** @type {Wrapper} */
-  const read = (store, call) => store[GATE].database.run(call);
+  const read = (store, call) => store[GATE].database.run(call, true);
   wrap(Kv, KV_READS, read);
   wrap(Schedule, SCHEDULE_READS, read);
   // It lasts until another handler has completed the message, so only its beginning is ordered.

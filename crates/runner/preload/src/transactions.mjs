@@ -2,13 +2,16 @@
 //
 // Invariant: a transaction begins only when all earlier changes are committed, and its call cannot
 // run again. Nothing can be committed while it is open, so its requests wait for nothing else.
+// Nor does a callback that such a request has caused, if it only reads.
 
+import { errorForCaller } from "./errors.mjs";
 import { handlers } from "./handler.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler } from "./handler.mjs" */
+/** @import { Native } from "./wrap.mjs" */
 
-/** The wait of an output for an idle transaction is logged after this time. */
-const STALL_S = 5;
+/** The wait of an output for an idle transaction is logged after this time. A callback then fails. */
+export const STALL_S = 5;
 
 /** The time from the program's wish for a transaction to its end. */
 export class Span {
@@ -19,6 +22,8 @@ export class Span {
   /** Counts its finished statements. */
   steps = 0;
   runningStatements = 0;
+  /** @type {{ output: Buffer, edits: number }[]} The results of its callbacks. By them `onBeforeActionResponse` is known, which has no ray id. */
+  results = [];
   end = () => {};
 
   /**
@@ -107,6 +112,34 @@ export class Transactions {
     for (const listener of this.onOpen) listener();
   }
 
+  /**
+   * Notes whether a handler that begins is a callback of the open transaction.
+   * @param {Handler} handler
+   * @param {Native} payload
+   */
+  noteCause(handler, { ctx, request, output }) {
+    const [span, ray] = [this.current, ctx.invocationTraceContext?.()?.rayId ?? request?.headers?.["x-rivet-ray-id"]];
+    const at = output ? span?.results.findIndex((result) => result.output.equals(output)) ?? -1 : -1;
+    if (span && at >= 0) handler.callbackOf = { span, edits: span.results.splice(at, 1)[0].edits };
+    if (!ray || !span?.requests.some(({ tag }) => tag && ray.includes(tag))) return;
+    this.gate.findChange();
+    handler.callbackOf = { span, edits: this.gate.edits };
+  }
+
+  /** @param {Handler | undefined} handler */
+  isCallback(handler) {
+    return this.current !== undefined && handler?.callbackOf?.span === this.current;
+  }
+
+  /**
+   * Whether the outputs of a handler are a part of the open transaction: it is a callback, and acknowledges no write.
+   * @param {Handler} handler
+   */
+  includes(handler) {
+    const { gate } = this;
+    return this.isCallback(handler) && !gate.failure && !gate.findChange() && gate.edits === handler.callbackOf?.edits;
+  }
+
   /** The actor has stopped. */
   close() {
     if (this.current?.hasWritten && this.gate.isHolding) this.gate.fail("it has stopped inside an SQL transaction");
@@ -116,15 +149,18 @@ export class Transactions {
   /**
    * Logs the wait of a reply or a request if the open transaction seems to need that output: it
    * awaits another actor, which may have called back, or something in this process, such as a rate limiter.
-   * The wait goes on, because the transaction may only be slow.
+   * The wait goes on, because the transaction may only be slow. That of its own callback fails.
    * @param {Promise<unknown>} wait
+   * @param {Handler} handler
    * @param {boolean} isReply
    */
-  watch(wait, isReply) {
+  watch(wait, handler, isReply) {
     // A call that begins later cannot have caused this reply.
     const causes = isReply ? this.current?.requests.filter(({ callsActor }) => callsActor) : undefined;
     if (isReply && !causes?.length) return wait;
     let [span, steps, seconds] = [this.current, this.current?.steps, 0];
+    /** @type {(error: Error) => void} */
+    let refuse;
     const timer = setInterval(() => {
       const { current } = this;
       const isIdle = current && current === span && current.steps === steps && current.runningStatements === 0;
@@ -132,11 +168,17 @@ export class Transactions {
       const mayNeedIt = causes?.some((call) => requests.includes(call)) ?? requests.every(({ callsActor }) => callsActor);
       [span, steps, seconds] = [current, current?.steps, isIdle && mayNeedIt ? seconds + 1 : 0];
       if (seconds !== STALL_S) return;
+      if (this.isCallback(handler)) {
+        const message =
+          "An SQL transaction has caused this call to its own actor, and the call's changes cannot be committed before the transaction ends. " +
+          "They may still be saved. Make the call before or after the transaction.";
+        refuse(isReply ? errorForCaller("transaction_blocks_output", message) : new Error(message));
+      }
       this.gate.report(
         `A ${isReply ? "reply" : "request"} needs a commit, but an SQL transaction of its actor has been idle for ${STALL_S} s, ` +
           "and may be waiting for it. Make requests before or after the transaction.",
       );
     }, 1000);
-    return wait.finally(() => clearInterval(timer));
+    return new Promise((resolve, reject) => void wait.then(resolve, (refuse = reject))).finally(() => clearInterval(timer));
   }
 }

@@ -16,7 +16,7 @@ use crate::tunnel::{Down, Purpose, Tunnel, Up, WINDOW, WINDOW_STEP};
 
 /// The body of a request.
 pub enum Upload {
-    /// At most 8 MiB. Such a request can be sent again if the actor moves.
+    /// At most [`Runners::client_message_max`]. Such a request can be sent again if the actor moves.
     Whole(Vec<u8>),
     /// At most 20 MiB.
     Streamed(BoxStream<'static, Result<Bytes, ActorError>>),
@@ -158,6 +158,8 @@ impl Runners {
             headers,
             body,
         } = request;
+        let _delays_stop =
+            (path.starts_with("/action/") && !self.stopping.is_cancelled()).then(|| self.actions.token());
         let (body, upload) = match body {
             Upload::Whole(body) => (Some(body), None),
             Upload::Streamed(upload) => (None, Some(upload)),

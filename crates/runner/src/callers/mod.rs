@@ -22,7 +22,7 @@ use crate::directory::Wanted;
 use crate::protocol::{ResponseHead, TunnelId};
 use crate::runners::Runners;
 use crate::storage::messages::{Change, Found, Query};
-use crate::storage::{Fence, OldData, SocketId, Store, change, import, query};
+use crate::storage::{Fence, OldData, REPLACE_INPUT, SocketId, Store, ask, change, import, query};
 use crate::tunnel::{Down, Open, Purpose, Tunnel};
 
 /// The code of a call that has found no runner, in the group `guard`.
@@ -282,6 +282,7 @@ impl Call<'_> {
             (Purpose::Destroy, _) => return Ok(Located::Wait("it keeps starting".to_owned())),
             (_, Some(message)) if message == import::UNFINISHED => return Err(import::unfinished().into()),
             (_, Some(message)) if self.has_waited => return Err(start_failed(&actor.name, message)),
+            (_, Some(_)) if self.without_runner.is_none() => drop(runners.replace_input(id, actor).await),
             _ => {}
         }
         let wanted = Wanted {
@@ -369,6 +370,25 @@ impl Runners {
             None => "start one, as in `clinch runner -- node server.mjs`".to_owned(),
         };
         format!("pool {pool:?} of namespace {namespace:?} has no runner for the actor {name:?}: {advice}")
+    }
+
+    /// If the creation of the actor with this key has failed, gives it the input of this caller. Returns whether it did.
+    pub async fn create_again(&self, actor: &HostedActor) -> bool {
+        match query::<Found>(&self.router, actor.target(), Query::Locate).await {
+            Ok((id, found)) if found.failure.is_some() => self.replace_input(id, actor).await,
+            _ => false,
+        }
+    }
+
+    async fn replace_input(&self, id: ActorId, actor: &HostedActor) -> bool {
+        let Some(input) = actor.create.as_ref().and_then(|create| create.input.as_ref()) else {
+            return false;
+        };
+        // After an error, as from an owner of an earlier release, the caller learns why the old input fails.
+        matches!(
+            ask(&self.router, Target::Id(id), (REPLACE_INPUT, input), false).await,
+            Ok((_, true))
+        )
     }
 
     /// Returns when the actor runs.

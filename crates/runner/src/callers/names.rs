@@ -119,6 +119,37 @@ impl Runners {
         Err(ActorError::new(group::ACTOR, code::NOT_REGISTERED, message).into())
     }
 
+    /// Whether the hosted actors with this name run on RivetKit 2. It waits for a runner as a call does.
+    ///
+    /// # Errors
+    /// When no runner comes, or the pools cannot be read.
+    pub async fn runs_on_rivetkit_2(&self, namespace: &str, name: &str) -> Result<bool, CallError> {
+        let (until, mut changes) = (Instant::now() + super::RUNNER_WAIT, self.directory.changes());
+        loop {
+            let all = self
+                .directory
+                .all(|runner| runner.namespace == namespace && runner.runs(name));
+            if !all.is_empty() {
+                return Ok(all.iter().all(|runner| {
+                    runner
+                        .rivetkit
+                        .as_ref()
+                        .is_some_and(|version| version.starts_with("2."))
+                }));
+            }
+            // RivetKit 3 has no serverless mode.
+            let pools = self.pools.recent(namespace).await.map_err(super::not_executed)?;
+            if pools.pools.values().any(|pool| pool.serverless.is_some()) {
+                return Ok(true);
+            }
+            if tokio::time::timeout_at(until, changes.changed()).await.is_err() {
+                let message =
+                    format!("namespace {namespace:?} has no runner for the actor {name:?}: start one");
+                return Err(ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message).into());
+            }
+        }
+    }
+
     /// The hosted actor with this id. `None` for a Rust actor, and if there is none.
     ///
     /// # Errors

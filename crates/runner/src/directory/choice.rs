@@ -27,6 +27,33 @@ impl RunnerInfo {
         Some((numbers.next()??, numbers.next()??).min((2, 3)))
     }
 
+    /// Its load, for an actor whose storage is on another node.
+    fn load_from_afar(&self) -> u32 {
+        self.actors.saturating_add(self.actors / 4 + NEAR_BONUS)
+    }
+
+    /// How many actors it should give to a runner of the same program that has connected later.
+    pub(crate) fn surplus_over(&self, later: &Self) -> u32 {
+        let kind = |runner: &Self| {
+            (
+                runner.region,
+                runner.version,
+                runner.data_format(),
+                runner.is_durable,
+                runner.status,
+            )
+        };
+        let surplus = self.actors.saturating_sub(later.load_from_afar()) / 2;
+        let fits = surplus > 0
+            && later.connected > self.connected
+            && kind(later) == kind(self)
+            && self
+                .names
+                .iter()
+                .all(|name| later.takes(&self.namespace, &self.pool, name));
+        if fits { surplus } else { 0 }
+    }
+
     /// Whether a generation of such an actor may be started on it.
     pub(crate) fn takes(&self, namespace: &str, pool: &str, name: &str) -> bool {
         let is_open =
@@ -46,7 +73,7 @@ impl Wanted<'_> {
         fitting.min_by_key(|runner| {
             let load = match runner.node == self.owner {
                 true => runner.actors,
-                false => runner.actors.saturating_add(runner.actors / 4 + NEAR_BONUS),
+                false => runner.load_from_afar(),
             };
             (
                 runner.region != self.region,

@@ -59,7 +59,7 @@ pub struct RunnerInfo {
 pub enum RunnerStatus {
     /// It does.
     Ready,
-    /// Its node is drained. It has actors only while no other runner can take them.
+    /// Its node is drained, or its event loop was blocked. It has actors only while no other runner can take them.
     Reserve,
     /// Its actors leave: it stops, its node stops, or an operator has drained it.
     Draining,

@@ -286,6 +286,17 @@ pub(crate) struct Start {
     pub(crate) input: Option<Vec<u8>>,
     /// The WebSockets that stayed open while the actor slept.
     pub(crate) hibernating: Vec<TunnelId>,
+    /// Only version 9 has it.
+    pub(crate) fork: Option<Fork>,
+}
+
+/// The actor of which another one is a copy. It is also stored.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct Fork {
+    /// RivetKit runs its hook once for each such number.
+    pub(crate) number: u128,
+    pub(crate) actor: String,
+    pub(crate) key: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -115,6 +115,7 @@ fn version_9_appends_empty_fields_to_commands_and_to_the_beginnings_of_tunnels()
         created: 0,
         input: None,
         hibernating: Vec::new(),
+        fork: None,
     };
     let (to, path) = (("a".to_owned(), 1), "/".to_owned());
     let head = RequestHead {
@@ -171,4 +172,26 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn version_9_names_the_original_of_a_fork() {
+    let start = Start {
+        name: "a".into(),
+        key: "b".into(),
+        created: 5,
+        input: None,
+        hibernating: Vec::new(),
+        fork: Some(Fork {
+            number: 7,
+            actor: "c".into(),
+            key: "d".into(),
+        }),
+    };
+    let start = ToRunner::Start(at(), start);
+    let added = bytes("011007000000000000000000000000000000016301016405000000000000000000");
+    assert_eq!(
+        start.encode(Protocol::Envoy9),
+        [start.encode(Protocol::Envoy8), added].concat()
+    );
 }

@@ -43,6 +43,16 @@ impl ToRunner {
                     // No KV entries are sent in advance.
                     w.bool(false);
                 }
+                if protocol >= Protocol::Envoy9 {
+                    w.optional(start.fork.as_ref(), |w, fork| {
+                        w.data(fork.number.to_le_bytes())
+                            .data(&fork.actor)
+                            .bool(true)
+                            .data(&fork.key);
+                        // With an empty list of earlier forks, RivetKit keeps the one in the copied database.
+                        w.raw(start.created.to_le_bytes()).raw([0])
+                    });
+                }
             }
             Self::Stop(at, reason) => {
                 alone(&mut w, 1, at).tag(1);
@@ -71,11 +81,11 @@ impl ToRunner {
         w.0
     }
 
-    /// Version 9 appends optional fields, which stay empty: the source of a fork, and a group.
+    /// Version 9 appends an optional group, which stays empty.
     fn fields_of_version_9(&self) -> &'static [u8] {
         match self {
-            Self::Start(..) => &[0, 0],
-            Self::Stop(..)
+            Self::Start(..)
+            | Self::Stop(..)
             | Self::Tunnel {
                 input: Input::Request { .. } | Input::Open { .. },
                 ..
@@ -128,7 +138,10 @@ fn tunnel(w: &mut Writer, has_windows: bool, input: &Input) {
     let recipient = |w: &mut Writer, (actor, generation): &Recipient| {
         w.data(actor);
         if has_windows {
-            w.bool(true).raw(generation.to_le_bytes());
+            // No runner has the generation 0.
+            w.optional((*generation > 0).then_some(generation), |w, generation| {
+                w.raw(generation.to_le_bytes())
+            });
         }
     };
     // Version 8 has two more cases before those of WebSockets.

@@ -13,10 +13,12 @@ use tokio::time::Instant;
 use super::actor::{Actor, Work};
 use super::queue::{Held, Queue, Step};
 use super::tunnels::{Tunnels, restarting};
-use super::{Leaving, STOP_MAX, lost_after};
+use super::{Leaving, SKIP_READY_WAIT, STOP_MAX, lost_after, probe};
 use crate::callers::start_failed;
 use crate::keyed::KeyedCall;
-use crate::protocol::{Close, Event, KvOp, Protocol, SqlOp, SqliteOp, StopReason, ToRunner, TunnelId};
+use crate::protocol::{
+    Close, Event, Headers, KvOp, Protocol, SqlOp, SqliteOp, StopReason, ToRunner, TunnelId,
+};
 use crate::storage::messages::{Claimed, FencedChange};
 use crate::storage::{Hibernating, Outcome, Sqlite, Store, StoreError};
 use crate::tunnel::{Down, Downlink, Purpose, Up};
@@ -29,6 +31,11 @@ const START_MAX: Duration = Duration::from_secs(60);
 /// How long running requests may delay a stop: one that the cluster wants, and one that the actor wants. Its requests may wait for that.
 const MOVE_WAIT: Duration = Duration::from_secs(10);
 const SLEEP_WAIT: Duration = Duration::from_secs(1);
+/// How long an actor goes on serving for its running actions, before a move that is not urgent. With [`MOVE_WAIT`], that is RivetKit's
+/// default timeout of an action.
+const ACTIONS_WAIT: Duration = Duration::from_secs(50);
+/// An actor with a request of this age is not moved only to spread the load.
+const LONG_REQUEST: Duration = Duration::from_secs(1);
 /// How long a gateway may take to resume a WebSocket.
 const RESUME_MAX: Duration = Duration::from_secs(5);
 /// Events after which they are acknowledged. The last one never is: a runner that reconnects repeats it, and so shows the generation.
@@ -77,6 +84,8 @@ pub(super) struct Generation<'a> {
     /// The end of the phase, or while it runs, of the time to resume WebSockets.
     deadline: Option<Instant>,
     stop: Option<StopReason>,
+    /// When it was asked to move, if that can wait.
+    asked_to_move: Option<Instant>,
     /// Whether the runner was already shutting down when the node sent the stop command.
     was_runner_ending: bool,
     tunnels: Tunnels,
@@ -117,8 +126,14 @@ impl Generation<'_> {
             phase: Phase::Starting,
             deadline: Some(Instant::now() + START_MAX),
             stop: None,
+            asked_to_move: None,
             was_runner_ending: false,
-            tunnels: Tunnels::new(to, socket.protocol, &claimed.hibernating),
+            tunnels: Tunnels::new(
+                to,
+                socket.protocol,
+                socket.runners.client_message_max(),
+                &claimed.hibernating,
+            ),
             waiting: Vec::new(),
             leavers: Vec::new(),
             parked: Vec::new(),
@@ -273,9 +288,17 @@ impl Generation<'_> {
                 self.tunnels.writes += 1;
                 queue(Step::Sql(request, op, share));
             }
-            Work::Leave(left) if self.must_leave() => {
-                self.leavers.push(left);
-                self.want_stop(StopReason::GoingAway);
+            Work::Leave(left) if self.must_leave() => self.leave(left),
+            Work::Spread { with_clients, stays } => {
+                let is_busy = if with_clients {
+                    self.tunnels.has_long_request(LONG_REQUEST)
+                } else {
+                    self.tunnels.len() > 0
+                };
+                match self.phase == Phase::Running && !is_busy {
+                    true => self.leave(stays),
+                    false => drop(stays.send(())),
+                }
             }
             Work::Leave(_) => {}
             Work::Event(_, index, ..) if index <= self.events.0 => {}
@@ -299,6 +322,31 @@ impl Generation<'_> {
             }
         }
         None
+    }
+
+    fn leave(&mut self, left: oneshot::Sender<()>) {
+        let socket = &self.actor.socket;
+        let is_runner_ending =
+            *socket.leaving.borrow() == Leaving::Stopping && !socket.runners.stopping.is_cancelled();
+        self.leavers.push(left);
+        if is_runner_ending || socket.info.is_serverless {
+            self.want_stop(StopReason::GoingAway);
+        } else {
+            self.asked_to_move.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// Whether a request with these headers reaches the actor now.
+    fn admits(&self, headers: &Headers) -> bool {
+        let is_in_grace = matches!(self.phase, Phase::Finishing | Phase::Stopping)
+            && matches!(self.stop, Some(StopReason::Sleep | StopReason::GoingAway))
+            && !self.is_leftover;
+        self.phase == Phase::Running
+            || (is_in_grace
+                && self.actor.socket.protocol.is_envoy()
+                && headers
+                    .iter()
+                    .any(|(name, value)| name == SKIP_READY_WAIT && matches!(value.as_str(), "1" | "true")))
     }
 
     fn must_leave(&self) -> bool {
@@ -343,7 +391,12 @@ impl Generation<'_> {
             }
             (Purpose::Resume, Phase::Running | Phase::Finishing) => self.tunnels.resume(downlink),
             (Purpose::Start, Phase::Running) => downlink.send(Down::Done),
-            (Purpose::Request(head, body), Phase::Running) => self.tunnels.request(downlink, head, body),
+            (Purpose::Request(head, body), _) if self.admits(&head.headers) => {
+                if !self.actor.socket.info.is_durable && head.path != probe::PATH {
+                    self.actor.socket.state.lock().last_request = Some((downlink.id(), self.actor.id));
+                }
+                self.tunnels.request(downlink, head, body);
+            }
             // A plain runner may lose the keyed call's effect after its answer. An HTTP client is told that the key was ignored.
             (Purpose::Keyed(key, head, body), Phase::Running)
                 if key.is_http && !self.actor.socket.info.is_durable =>
@@ -354,7 +407,7 @@ impl Generation<'_> {
                 let (runners, store, key) = (self.actor.socket.runners.clone(), self.store.clone(), *key);
                 KeyedCall { runners, store, key }.spawn(head, body, downlink);
             }
-            (Purpose::WebSocket { path, headers }, Phase::Running) => {
+            (Purpose::WebSocket { path, headers }, _) if self.admits(&headers) => {
                 self.tunnels.websocket(downlink, path, headers)
             }
             (purpose, _) => self.waiting.push((purpose, downlink)),
@@ -362,6 +415,7 @@ impl Generation<'_> {
     }
 
     fn run_waiting(&mut self) {
+        self.actor.socket.set_blocked(false);
         (self.phase, self.deadline) = (Phase::Running, Some(Instant::now() + RESUME_MAX));
         for (purpose, downlink) in std::mem::take(&mut self.waiting) {
             self.open(purpose, downlink);
@@ -388,6 +442,15 @@ impl Generation<'_> {
     /// Goes on to the next phase if it is due, and sends what waits.
     async fn advance(&mut self, steps: &mpsc::UnboundedSender<Step>) {
         self.flush(steps).await;
+        if let (Phase::Running, Some(asked)) = (self.phase, self.asked_to_move) {
+            // An action that has begun later counts once it has proved to be long.
+            let until = asked + asked.elapsed().saturating_sub(LONG_REQUEST);
+            if asked.elapsed() < ACTIONS_WAIT && self.tunnels.has_action_from(until) {
+                self.deadline.get_or_insert(asked + ACTIONS_WAIT);
+            } else {
+                self.want_stop(StopReason::GoingAway);
+            }
+        }
         if let (Phase::Running, Some(reason)) = (self.phase, self.stop) {
             let wait = if reason == StopReason::GoingAway {
                 MOVE_WAIT
@@ -434,6 +497,7 @@ impl Generation<'_> {
 
     async fn send_stop(&mut self, within: Duration) {
         (self.phase, self.deadline) = (Phase::Stopping, Some(Instant::now() + within));
+        self.tunnels.is_stopping = true;
         self.was_runner_ending = *self.actor.socket.leaving.borrow() == Leaving::Stopping;
         let reason = self.stop.unwrap_or(StopReason::Lost);
         self.actor

@@ -3,13 +3,17 @@
 //! Invariant: a generation ends with its socket. Reading the socket waits only for the storage actors, never for a client.
 //!
 //! - `admission`: who may connect, and the first messages;
-//! - `session`: reading, writing, pings, and moving actors away;
+//! - `session`: reading, writing and pings;
+//! - `moving`: which actors leave it, and when;
+//! - `probe`: whether the JavaScript of a plain runner still runs;
 //! - `actor`: the task of one actor, which runs its generations one after the other;
 //! - `generation`, with its `tunnels` and its `queue` of what waits for the storage actor.
 
 mod actor;
 mod admission;
 mod generation;
+mod moving;
+mod probe;
 mod queue;
 mod session;
 mod tunnels;
@@ -27,15 +31,20 @@ pub(crate) use self::actor::Inbox;
 use self::actor::Work;
 pub use self::admission::Connecting;
 pub(crate) use self::admission::check_names;
-pub(crate) use self::tunnels::restarting;
+pub(crate) use self::tunnels::{PIECE_MAX, restarting};
 use crate::directory::{Directory, RunnerInfo, RunnerStatus};
 use crate::protocol::{Close, Protocol, ToRunner, TunnelId};
 use crate::runners::Runners;
 use crate::storage::{Place, SocketId};
 use crate::tunnel::{Down, Downlink, Open};
 
-/// Bytes of one message of a runner.
-pub const MESSAGE_MAX: usize = 32 << 20;
+/// Bytes of one message of a client, or to one.
+pub(crate) const CLIENT_MESSAGE_MAX: usize = 32 << 20;
+/// Bytes of one message of a runner, which may have one to a client in it.
+pub const MESSAGE_MAX: usize = CLIENT_MESSAGE_MAX + (1 << 10);
+
+/// The header of a request that may reach an actor during its grace period.
+pub const SKIP_READY_WAIT: &str = "x-rivet-skip-ready-wait";
 
 /// The longest that an actor may take to stop, and a runner after a signal. RivetKit itself ends each actor after its grace period,
 /// which it does not tell.
@@ -137,6 +146,10 @@ struct State {
     /// The actor of each tunnel that the runner knows.
     tunnels: BTreeMap<TunnelId, Inbox>,
     is_silent: bool,
+    /// The last request that a plain runner has got.
+    last_request: Option<(TunnelId, ActorId)>,
+    /// Counts its responses that are no errors.
+    answers: u64,
     /// Why the socket is closed.
     close: Option<Close>,
 }
@@ -159,7 +172,23 @@ impl Socket {
 
     /// The next serverless runner may connect to the same node, so those stay.
     fn is_reserve(&self) -> bool {
-        !self.info.is_serverless && self.runners.cluster.is_drained(self.info.node)
+        !self.info.is_serverless && (self.runners.cluster.is_drained(self.info.node) || self.was_blocked())
+    }
+
+    /// See [`probe`].
+    fn was_blocked(&self) -> bool {
+        self.runners
+            .blocked
+            .get(&(self.info.namespace.clone(), self.info.key.clone()))
+            == Some(true)
+    }
+
+    fn set_blocked(&self, is_blocked: bool) {
+        if self.was_blocked() != is_blocked {
+            self.runners
+                .blocked
+                .insert((self.info.namespace.clone(), self.info.key.clone()), is_blocked);
+        }
     }
 
     fn place(&self) -> Place {

@@ -1,20 +1,18 @@
-//! The socket of a runner while it is open: reading, writing, pings, and moving its actors away.
+//! The socket of a runner while it is open: reading, writing and pings.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::ActorId;
-use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _, stream};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::MissedTickBehavior;
 
 use super::actor::Work;
-use super::{Leaving, Socket, lost_after};
-use crate::directory::RunnerStatus;
-use crate::protocol::{Close, FromRunner, KvAnswer, SqliteAnswer, ToRunner};
+use super::{Leaving, Socket, lost_after, moving, probe};
+use crate::protocol::{Close, FromRunner, KvAnswer, Output, SqliteAnswer, ToRunner};
 use crate::tunnel::Share;
 
 /// Bytes of a runner's messages that may wait for storage actors and links, and what a message counts at least.
@@ -25,10 +23,6 @@ const PING: Duration = Duration::from_millis(400);
 /// Pings without an answer after which a runner gets no actors, and after which its socket is closed: 2 s and 10 s.
 const SILENT_PINGS: u32 = 5;
 const LOST_PINGS: u32 = 25;
-/// Least time between two searches for a better runner, for a serverless one. There may be thousands, which come and go with their actors.
-const SERVERLESS_PAUSE: Duration = Duration::from_secs(1);
-/// Actors that stop at the same time, when a runner is drained.
-const LEAVING_AT_ONCE: usize = 64;
 
 /// What the reader tells the pings.
 #[derive(Default)]
@@ -48,14 +42,16 @@ pub(super) async fn run(
     let heard = Heard::default();
     let gone = || Close::new(1000, "the connection has ended");
     let close = tokio::select! {
-        biased;
-        () = socket.closed.cancelled() => gone(),
-        _ = write(sink, unsent) => gone(),
-        close = ping(socket, &heard) => close,
-        close = read(socket, messages, &heard) => close.unwrap_or_else(gone),
-        _ = Box::pin(watch_other_runners(socket)) => gone(),
-        _ = Box::pin(move_actors_away(socket)) => gone(),
-    };
+            biased;
+            () = socket.closed.cancelled() => gone(),
+            _ = write(sink, unsent) => gone(),
+            close = ping(socket, &heard) => close,
+            close = read(socket, messages, &heard) => close.unwrap_or_else(gone),
+            _ = Box::pin(moving::watch_other_runners(socket)) => gone(),
+            _ = Box::pin(moving::move_actors_away(socket)) => gone(),
+    never = Box::pin(moving::spread(socket)) => match never {},
+    close = Box::pin(probe::until_blocked(socket)) => close,
+        };
     socket.state.lock().close.get_or_insert(close).clone()
 }
 
@@ -142,12 +138,11 @@ fn route(socket: &Arc<Socket>, message: FromRunner, share: Share) -> Option<ToRu
                 );
             }
         }
-        FromRunner::Tunnel(id, output) => socket
-            .state
-            .lock()
-            .tunnels
-            .get(&id)?
-            .give(Work::Output(id, output, share)),
+        FromRunner::Tunnel(id, output) => {
+            let mut state = socket.state.lock();
+            state.answers += u64::from(matches!(&output, Output::Response(head) if head.status < 400));
+            state.tunnels.get(&id)?.give(Work::Output(id, output, share));
+        }
         FromRunner::Kv { actor, request, op } => {
             if give(&actor, Work::Kv(request, op, share)).is_none() {
                 return Some(ToRunner::Kv(request, KvAnswer::Error(unknown())));
@@ -177,64 +172,4 @@ fn route(socket: &Arc<Socket>, message: FromRunner, share: Share) -> Option<ToRu
         }
     }
     None
-}
-
-/// Lets those actors leave for which the region has a better runner: any, if this node is drained, or else one with a higher version, if
-/// the pool drains on upgrade.
-async fn watch_other_runners(socket: &Socket) -> Option<()> {
-    let (runners, own) = (&socket.runners, &socket.info);
-    let mut changes = runners.directory.changes();
-    loop {
-        let is_reserve = socket.is_reserve();
-        let better = runners.directory.all(|other| {
-            let is_rival =
-                other.namespace == own.namespace && other.pool == own.pool && other.region == own.region;
-            is_rival
-                && (is_reserve || other.version > own.version)
-                && other.socket != own.socket
-                && other.status == RunnerStatus::Ready
-        });
-        let mut names = BTreeSet::from_iter(better.into_iter().flat_map(|other| other.names));
-        if !names.is_empty()
-            && !is_reserve
-            && let Ok(pools) = runners.pools.read(&own.namespace).await
-            && pools
-                .pools
-                .get(&own.pool)
-                .is_some_and(|pool| !pool.drains_on_upgrade)
-        {
-            names.clear();
-        }
-        socket.leave(Leaving::Names(Arc::new(names)));
-        if own.is_serverless {
-            tokio::time::sleep(SERVERLESS_PAUSE).await;
-        }
-        changes.changed().await.ok()?;
-    }
-}
-
-async fn move_actors_away(socket: &Socket) -> Option<()> {
-    let mut leaving = socket.leaving.subscribe();
-    leaving.mark_changed();
-    loop {
-        leaving.changed().await.ok()?;
-        socket.runners.sockets.publish(&socket.runners.directory);
-        let at_once = match &*leaving.borrow_and_update() {
-            Leaving::Names(names) if names.is_empty() => continue,
-            Leaving::Stopping => None,
-            Leaving::Names(_) | Leaving::Drained => Some(LEAVING_AT_ONCE),
-        };
-        let actors = Vec::from_iter(socket.state.lock().actors.values().cloned());
-        let all = stream::iter(actors).for_each_concurrent(at_once, |actor| async move {
-            let (left, has_left) = oneshot::channel();
-            actor.give(Work::Leave(left));
-            drop(has_left.await);
-        });
-        let mut again = leaving.clone();
-        tokio::select! {
-            biased;
-            _ = again.changed() => {}
-            () = all => {}
-        }
-    }
 }

@@ -1,9 +1,11 @@
-//! The requests and WebSockets of one generation: what their messages become in each direction. Pure, apart from messages to gateways
-//! that carry nothing of the actor.
+//! The requests and WebSockets of one generation: what their messages become in each direction. Pure, apart from the time and from
+//! messages to gateways that carry nothing of the actor.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clinch_types::{NodeId, planted};
+use tokio::time::Instant;
 
 use super::queue::Held;
 use crate::protocol::{
@@ -13,7 +15,12 @@ use crate::storage::Hibernating;
 use crate::tunnel::{Down, Downlink, Share, Up, WINDOW, WINDOW_STEP};
 
 /// Bytes of one message to a gateway. Longer bodies go in pieces.
-const PIECE_MAX: usize = 8 << 20;
+pub(crate) const PIECE_MAX: usize = 8 << 20;
+/// A call that has run for longer is not repeated. It may have blocked the event loop of its runner, and would block the next one.
+const REPEAT_MAX: Duration = Duration::from_secs(25);
+/// The preload asks for this path when it cannot commit, and no running call may be repeated. The header confirms that.
+const MARK_PATH: &str = "/request/.clinch-mark/";
+const MARKED: &str = "x-clinch-marked";
 
 /// The reason after which RivetKit's clients connect again.
 pub(crate) fn restarting() -> Close {
@@ -33,6 +40,8 @@ pub(super) struct Effects {
 pub(super) struct Tunnels {
     to: Recipient,
     protocol: Protocol,
+    /// Most bytes of a message to a client.
+    message_max: usize,
     open: BTreeMap<TunnelId, Tunnel>,
     /// WebSockets from before this generation whose gateway has not resumed them yet, with what the actor has sent meanwhile.
     restored: BTreeMap<TunnelId, Vec<(Output, Share)>>,
@@ -41,6 +50,8 @@ pub(super) struct Tunnels {
     /// The number of writes that the runner has asked for, and of the events and chunks that it has sent. Any running call may have
     /// caused one.
     pub(super) writes: u64,
+    /// Whether the runner has the command to stop.
+    pub(super) is_stopping: bool,
     pub(super) effects: Effects,
 }
 
@@ -55,6 +66,8 @@ struct Tunnel {
 
 enum Kind {
     Request {
+        began: Instant,
+        is_action: bool,
         /// [`Tunnels::writes`] when it was passed on, if it may be repeated.
         writes: Option<u64>,
         /// Before version 8, a streamed body is collected here.
@@ -68,14 +81,21 @@ enum Kind {
 }
 
 impl Tunnels {
-    pub(super) fn new(to: Recipient, protocol: Protocol, restored: &[Hibernating]) -> Self {
+    pub(super) fn new(
+        to: Recipient,
+        protocol: Protocol,
+        message_max: usize,
+        restored: &[Hibernating],
+    ) -> Self {
         Self {
             to,
             protocol,
+            message_max,
             open: BTreeMap::new(),
             restored: restored.iter().map(|(id, _)| (*id, Vec::new())).collect(),
             unanswered: 0,
             writes: 0,
+            is_stopping: false,
             effects: Effects {
                 routes: restored.iter().map(|(id, _)| (*id, true)).collect(),
                 ..Effects::default()
@@ -89,6 +109,28 @@ impl Tunnels {
 
     pub(super) fn has_unanswered(&self) -> bool {
         self.unanswered > 0
+    }
+
+    /// Whether an action is unanswered that had begun by this time.
+    pub(super) fn has_action_from(&self, time: Instant) -> bool {
+        self.has_unanswered()
+            && self.open.values().any(
+                |tunnel| matches!(tunnel.kind, Kind::Request { began, is_action: true, .. } if began <= time),
+            )
+    }
+
+    /// Whether a response is being streamed, or a request has run for this long.
+    pub(super) fn has_long_request(&self, long: Duration) -> bool {
+        self.open.values().any(|tunnel| match tunnel.kind {
+            Kind::Request { began, .. } => began.elapsed() >= long,
+            Kind::Response(..) => true,
+            Kind::WebSocket { .. } => false,
+        })
+    }
+
+    /// RivetKit passes a request to an actor that stops only if it names no generation.
+    fn recipient(&self) -> Recipient {
+        (self.to.0.clone(), if self.is_stopping { 0 } else { self.to.1 })
     }
 
     fn insert(&mut self, downlink: Downlink, kind: Kind, first: Option<Input>) {
@@ -115,7 +157,13 @@ impl Tunnels {
         Some(tunnel)
     }
 
-    pub(super) fn request(&mut self, downlink: Downlink, head: RequestHead, body: Option<Vec<u8>>) {
+    pub(super) fn request(&mut self, downlink: Downlink, mut head: RequestHead, body: Option<Vec<u8>>) {
+        if head.path.starts_with(MARK_PATH) {
+            self.writes += 1;
+            head.headers.retain(|(name, _)| name != MARKED);
+            head.headers.push((MARKED.to_owned(), "1".to_owned()));
+        }
+        let (began, is_action) = (Instant::now(), head.path.starts_with("/action/"));
         let may_repeat = body.is_some()
             && ["/action/", "/queue/"]
                 .iter()
@@ -130,13 +178,22 @@ impl Tunnels {
             body => (
                 None,
                 Some(Input::Request {
-                    to: self.to.clone(),
+                    to: self.recipient(),
                     head,
                     body,
                 }),
             ),
         };
-        self.insert(downlink, Kind::Request { writes, collected }, first);
+        self.insert(
+            downlink,
+            Kind::Request {
+                began,
+                is_action,
+                writes,
+                collected,
+            },
+            first,
+        );
     }
 
     pub(super) fn websocket(&mut self, downlink: Downlink, path: String, mut headers: Headers) {
@@ -144,7 +201,7 @@ impl Tunnels {
             name_an_encoding(&mut headers);
         }
         let open = Input::Open {
-            to: self.to.clone(),
+            to: self.recipient(),
             path,
             headers,
         };
@@ -275,7 +332,7 @@ impl Tunnels {
                 *hibernates = does;
                 vec![Down::Opened { hibernates: does }]
             }
-            (Output::Message(frame), Kind::WebSocket { .. }) if frame.data.len() > PIECE_MAX => {
+            (Output::Message(frame), Kind::WebSocket { .. }) if frame.data.len() > self.message_max => {
                 let close = Close::new(1011, "message.outgoing_too_long");
                 self.effects
                     .to_gateways
@@ -325,8 +382,13 @@ impl Tunnels {
             tunnel.downlink.send(match tunnel.kind {
                 // No commit or event followed it, so it has left no trace.
                 Kind::Request {
-                    writes: Some(writes), ..
-                } if may_repeat && (writes == self.writes || planted!("runner-repeat-after-commit")) => {
+                    writes: Some(writes),
+                    began,
+                    ..
+                } if may_repeat
+                    && began.elapsed() < REPEAT_MAX
+                    && (writes == self.writes || planted!("runner-repeat-after-commit")) =>
+                {
                     Down::Interrupted
                 }
                 Kind::Request { .. } | Kind::Response(..) => Down::perhaps(reason),

@@ -68,6 +68,9 @@ impl Actor for Record {
             .exclusive(WRITE, |record, c, args| {
                 Box::pin(async move { record.change(&c, request(&c, args)?) })
             })
+            .exclusive(input::REPLACE, |record, c, args| {
+                Box::pin(async move { answer(&input::replace(record, &c, request(&c, args)?).await?) })
+            })
             .exclusive(ALARM, |record, c, _| {
                 Box::pin(async move {
                     refuse_clients(&c)?;

@@ -137,7 +137,12 @@ impl Store {
         claimed: &Claimed,
         protocol: Protocol,
     ) -> Result<Start, StoreError> {
-        if Box::pin(OldData(self).prepare(protocol)).await? {
+        let is_marked = Box::pin(OldData(self).prepare(protocol)).await?;
+        let fork = match protocol >= Protocol::Envoy9 && runners.layout_8_since().is_some() {
+            true => Box::pin(super::fork::original(self, runners, &claimed.key, is_marked)).await?,
+            false => None,
+        };
+        if is_marked {
             Box::pin(super::fork::forget_token(self, runners, namespace)).await?;
         }
         let mut input = claimed.input_bytes.map(|_| Vec::new());
@@ -152,6 +157,7 @@ impl Store {
             created: claimed.created.0.cast_signed(),
             input,
             hibernating: claimed.hibernating.iter().map(|(id, _)| *id).collect(),
+            fork,
         })
     }
 }

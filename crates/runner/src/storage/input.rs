@@ -1,9 +1,13 @@
 //! The input of a new hosted actor: how it travels with the name of its pool, and how it is stored.
 
-use clinch_actor::{Error, Kv};
+use clinch_actor::{Ctx, Error, Kv};
 use clinch_types::limits;
 
 use super::keys::Numbered;
+use super::{Record, Snapshot};
+
+/// The action that runs [`replace`].
+pub(crate) const REPLACE: &str = "@input";
 
 /// The pool of an actor whose creator names none.
 pub const DEFAULT_POOL: &str = "default";
@@ -38,6 +42,31 @@ pub(super) fn split(bytes: Option<&[u8]>) -> (&str, Option<&[u8]>) {
 pub(super) fn store(kv: &Kv<'_>, input: &[u8]) -> Result<(), Error> {
     let mut pieces = (0..).zip(input.chunks(limits::KV_VALUE_MAX));
     pieces.try_for_each(|(number, piece)| kv.put_bytes(Numbered::Input.key(number), piece.to_vec()))
+}
+
+/// Gives another input to an actor whose creation has failed. Returns whether it is such an actor. Nothing else of it changes.
+pub(super) async fn replace(record: &mut Record, c: &Ctx<Record>, sent: Vec<u8>) -> Result<bool, Error> {
+    let (Some((failures, _)), None, (_, Some(input))) = (&record.failures, &record.place, split(Some(&sent)))
+    else {
+        return Ok(false);
+    };
+    let data = Snapshot { c, record };
+    if record.is_being_imported() || data.old_entry()?.is_some() {
+        return Ok(false);
+    }
+    if data.head() > 0 {
+        // RivetKit writes this row after `onCreate`, and from then on ignores the input.
+        let query = "SELECT 1 FROM _rivet_actor WHERE has_initialized".to_owned();
+        let is_created = crate::sql::fold(&data, query, |found: &mut bool, _| *found = true).await;
+        if is_created.unwrap_or(*failures < record.generation) {
+            return Ok(false);
+        }
+    }
+    let (kv, pieces) = (c.kv(), |bytes: u32| bytes.div_ceil(limits::KV_VALUE_MAX as u32));
+    let old = record.input_bytes.replace(input.len() as u32).unwrap_or(0);
+    (pieces(input.len() as u32)..pieces(old))
+        .try_for_each(|number| kv.delete(Numbered::Input.key(number)))?;
+    store(&kv, input).map(|()| true)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 //! | `FF` `d`, number | layout 7: a page of the dictionary |
 //! | `FF` `f` | layout 7: mark of a fork that has not started yet; its shard writes it |
 //! | `FF` `i`, number | a piece of the input |
+//! | `FF` `o` | layout 8: the actor that last started on these data, and its original (`fork`) |
 //! | `FF` `r`, request id | mark: a call from Rust may have reached the runner |
 //! | `FF` `u` | mark: the pages, if there are any, continue the entries of RivetKit up to 2.2.1 |
 
@@ -19,6 +20,7 @@ pub(crate) const RUNNER_END: u8 = 0xff;
 
 pub(super) const DICTIONARY_HEAD: [u8; 2] = [RUNNER_END, Numbered::Dictionary as u8];
 pub(super) const FORKED: [u8; 2] = [RUNNER_END, b'f'];
+pub(super) const LINEAGE: [u8; 2] = [RUNNER_END, b'o'];
 pub(super) const UPGRADED: [u8; 2] = [RUNNER_END, b'u'];
 
 /// A kind of numbered entries.

@@ -24,6 +24,8 @@ use crate::socket::Inbox;
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Time between two checks whether the other node is alive.
 const SILENCE_LOOK: Duration = Duration::from_millis(100);
+/// Bytes of one message, with its headers.
+const LINK_MESSAGE_MAX: usize = crate::MESSAGE_MAX + (1 << 20);
 /// Bytes after which a write is not joined with further messages.
 const WRITE_BYTES: usize = 256 << 10;
 
@@ -204,10 +206,19 @@ async fn read<T: Decode<()>>(mut input: InStream, mut take: impl FnMut(T)) -> Op
     loop {
         buffer.extend_from_slice(&input.read().await.ok()??);
         while let Some((len, rest)) = buffer.split_first_chunk() {
-            let len = Some(u32::from_le_bytes(*len) as usize).filter(|len| *len <= limits::FRAME_MAX)?;
+            let len = Some(u32::from_le_bytes(*len) as usize).filter(|len| *len <= LINK_MESSAGE_MAX)?;
             let Some(message) = rest.get(..len) else { break };
-            take(codec::decode_body(message).ok()?);
+            // The limit of `codec` is lower.
+            let decoded = bincode::decode_from_slice(
+                message,
+                bincode::config::standard().with_limit::<LINK_MESSAGE_MAX>(),
+            );
+            take(decoded.ok().filter(|(_, read)| *read == len)?.0);
             buffer.advance(size_of::<u32>() + len);
+            if len > limits::FRAME_MAX {
+                // Frees the memory of a long message.
+                buffer = BytesMut::from(&buffer[..]);
+            }
         }
     }
 }

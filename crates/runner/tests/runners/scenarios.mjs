@@ -5,6 +5,7 @@ import { parseArgs } from "node:util";
 import { Score, inParallel } from "./lib/checks.mjs";
 import { Cluster } from "./lib/cluster.mjs";
 import { Ledger } from "./lib/ledger.mjs";
+import asOnRivet from "./scenarios/as-on-rivet.mjs";
 import dev from "./scenarios/dev.mjs";
 import engine from "./scenarios/engine.mjs";
 import { bank, orders, withRust } from "./scenarios/examples.mjs";
@@ -21,6 +22,7 @@ import parts from "./scenarios/parts.mjs";
 import patches from "./scenarios/patches.mjs";
 import { starts, stops } from "./scenarios/processes.mjs";
 import regions from "./scenarios/regions.mjs";
+import replacing from "./scenarios/replacing.mjs";
 import rivetApi from "./scenarios/rivet-api.mjs";
 import scoped from "./scenarios/scoped.mjs";
 import rustSdk from "./scenarios/rust-sdk.mjs";
@@ -88,6 +90,8 @@ class Scenario {
 /** These run only with --all or --filter: most scenarios of other versions and runtimes than RivetKit 3.0.0 on Node.js. */
 const SOAK = [
 	/^import-2/,
+	/^as-on-rivet-2\S* › (?!each key)/,
+	/^replacing › .*(Bun|Deno|plain)/,
 	/^old-serverless/,
 	/^(moves|find|inspect|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
 	/^upgrades › they go from/,
@@ -131,8 +135,8 @@ async function runGroup(group, job) {
 
 // The longest first.
 const groups = [
-	moves, engine, upgrades, ...imports(opt.all), kills, keys, stops, up, parts, starts, inspect, worker, oldServerless,
-	rustSdk, regions, patches, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, web, limits,
+	moves, engine, upgrades, ...imports(opt.all), kills, keys, stops, replacing, up, parts, starts, inspect, worker, oldServerless,
+	...asOnRivet, rustSdk, regions, patches, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, web, limits,
 ];
 const score = new Score();
 if (opt.list) {

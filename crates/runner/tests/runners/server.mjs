@@ -12,7 +12,7 @@ if (!process.env.RIVET_ENDPOINT) throw new Error("RIVET_ENDPOINT is missing: sta
 
 const name = `rivetkit-${opt.rivetkit}`;
 const rivetkit = await import(name);
-const { buildActors } = await import(`./actors/${opt.actors}.mjs`);
+const { buildActors, settings } = await import(`./actors/${opt.actors}.mjs`);
 
 async function webAssembly() {
 	const bindings = `rivetkit-wasm-${opt.rivetkit}`;
@@ -22,7 +22,7 @@ async function webAssembly() {
 
 const actor = withServedBy(rivetkit.actor, { rivetkit: opt.rivetkit, pid: process.pid });
 const use = await buildActors({ ...rivetkit, actor, version: opt.rivetkit, load: (part) => import(`${name}/${part}`) });
-const registry = rivetkit.setup({ use, ...(opt.wasm && (await webAssembly())) });
+const registry = rivetkit.setup({ use, ...settings, ...(opt.wasm && (await webAssembly())) });
 if (opt.serverless) {
 	const { serve } = await import("@hono/node-server");
 	serve({ fetch: (request) => registry.handler(request), hostname: "127.0.0.1", port: Number(opt.serverless), overrideGlobalObjects: false });

@@ -574,7 +574,7 @@ impl Node {
     /// Stops the node from front to back. First it stops the actors of its runners and hands its shards to nodes that stay, while it still answers calls.
     /// Then it accepts no new requests, and stops the shards, the network and the disk. A node that is alone, or stops
     /// together with all others, has no node to hand its shards to, and does not wait. Each stage has a timeout of ten
-    /// seconds, after which the next one begins.
+    /// seconds, after which the next one begins. Only the work of TypeScript actors may take longer, up to 90 seconds.
     ///
     /// After the return, another process may use the data directory. It may use the address as well when every
     /// [`Cluster`] and handle of this node is dropped.
@@ -591,7 +591,12 @@ impl Node {
             ("shards", Box::pin(self.work.end())),
         ];
         for (name, stage) in stages {
-            if tokio::time::timeout(STOP_STAGE_MAX, stage).await.is_err() {
+            let limit = if name == "runners" {
+                clinch_runner::NODE_STOP_MAX
+            } else {
+                STOP_STAGE_MAX
+            };
+            if tokio::time::timeout(limit, stage).await.is_err() {
                 crate::warn!(
                     stage = name,
                     "a stage of the shutdown did not end in time: the shutdown goes on without it"

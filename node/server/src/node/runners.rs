@@ -79,6 +79,10 @@ impl ClusterView for RunnersInCluster {
         self.control.state().is_some_and(is_drained)
     }
 
+    fn layout_8_since(&self) -> Option<clinch_types::WallMs> {
+        self.control.state()?.layout_8_since()
+    }
+
     fn has_layout_7(&self) -> bool {
         self.control.state().is_some_and(|state| state.has_layout_7())
     }

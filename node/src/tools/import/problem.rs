@@ -8,6 +8,15 @@ use tokio::time::Instant;
 
 /// How long after its first failure something is tried again. That outlasts an election.
 const RETRY_MAX: Duration = Duration::from_secs(20);
+/// Parts of the codes after which another attempt may succeed.
+const TRANSIENT: [&str; 6] = [
+    code::OVERLOADED,
+    "unavailable",
+    "deadline",
+    "timeout",
+    "timed_out",
+    "rate_limit",
+];
 pub(super) const PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) type Result<T = (), E = Problem> = std::result::Result<T, E>;
@@ -34,7 +43,7 @@ impl Problem {
         let text = format!("{server}: {error}");
         if matches!(&*error.code, "unauthorized" | "forbidden") || matches!(&*error.group, "auth" | "acl") {
             Self::Fatal(format!("{text}. Put its admin token into {token}"))
-        } else if error.group == group::GUARD || matches!(&*error.code, code::OVERLOADED | "unavailable") {
+        } else if error.group == group::GUARD || TRANSIENT.iter().any(|word| error.code.contains(word)) {
             Self::Unavailable(text)
         } else {
             Self::Refused(text)
@@ -62,5 +71,19 @@ pub(super) async fn retry<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Res
             result => return result,
         }
         tokio::time::sleep(PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn import_retries_after_a_deadline_of_rivet() {
+        let error = ActorError::new("depot", "request_deadline_exceeded", "");
+        assert!(matches!(
+            Problem::of_request("Rivet", "RIVET_TOKEN", &error),
+            Problem::Unavailable(_)
+        ));
     }
 }

@@ -1,9 +1,10 @@
 //! What the user sees of an import: its progress, each actor that needs attention, the table of ids, and the totals.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use clinch::cli::extension::{Failure, Outcome, Progress, ResultExt as _, grouped
 use clinch_runner::import::Piece;
 use clinch_types::{ActorId, text};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::problem::Result;
 use super::rivet::Actor;
@@ -55,7 +56,7 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// The table of an earlier run stays until [`Report::clear_ids`].
+    /// Rows are appended to the table of an earlier run, so that an interruption loses none.
     pub(super) fn new(path: &Path) -> Outcome<Self> {
         let ids = File::options().create(true).append(true).open(path);
         Ok(Self {
@@ -67,11 +68,48 @@ impl Report {
         })
     }
 
-    pub(super) fn clear_ids(&self) -> Outcome {
-        if self.ids.metadata()?.is_file() {
-            self.ids.set_len(0)?;
+    /// Keeps only the last row of each actor.
+    pub(super) fn compact_ids(&self) {
+        let compact = || {
+            let path = self.path.canonicalize()?;
+            let rows = || std::io::Result::Ok(BufReader::new(File::open(&path)?).split(b'\n').enumerate());
+            let old_id = |row: &[u8]| {
+                Some(
+                    serde_json::from_slice::<Value>(row).ok()?["old"]
+                        .as_str()?
+                        .to_owned(),
+                )
+            };
+            let (mut last, mut count) = (BTreeMap::new(), 0);
+            for (number, row) in rows()? {
+                last.extend(old_id(&row?).map(|id| (id, number)));
+                count += 1;
+            }
+            if last.len() == count || last.is_empty() {
+                return Ok(());
+            }
+            let new = path.with_added_extension("new");
+            let mut file = BufWriter::new(File::create(&new)?);
+            file.get_ref()
+                .set_permissions(self.ids.metadata()?.permissions())?;
+            for (number, row) in rows()? {
+                let row = row?;
+                if old_id(&row).is_some_and(|id| last.get(&id) == Some(&number)) {
+                    file.write_all(&row)?;
+                    file.write_all(b"\n")?;
+                }
+            }
+            file.into_inner()?.sync_all()?;
+            std::fs::rename(new, &path)
+        };
+        if self.ids.metadata().is_ok_and(|file| file.is_file())
+            && let Err(error) = compact()
+        {
+            self.say(&format!(
+                "warning: {} keeps the rows of earlier runs, so use the last row of each actor: {error}",
+                self.path.display()
+            ));
         }
-        Ok(())
     }
 
     pub(super) fn say(&self, line: &str) {

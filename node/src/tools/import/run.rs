@@ -71,6 +71,7 @@ pub(super) async fn run(options: &Options) -> Outcome {
     }
     run.leave().await;
     drop(run);
+    report.compact_ids();
     outcome.and_then(|()| report.finish(options.json))
 }
 
@@ -81,7 +82,6 @@ impl Run<'_> {
         self.report.begin("listing", None);
         let total = self.list(&mut namespaces, &mut listed).await?;
 
-        self.report.clear_ids()?;
         self.report.begin("reserving keys", Some(total));
         let mut total = 0;
         for namespace in &mut namespaces {

@@ -344,7 +344,7 @@ fn scoped_token_gets_no_further_by_key_by_namespace_or_through_the_inspector() {
     slow.write_all(br#"{"args":[1]}"#).unwrap();
     let answer = std::io::read_to_string(slow).unwrap();
     assert!(answer.starts_with("HTTP/1.1 404"), "{answer}");
-    assert_eq!(outcome(holder.increment("default")), INSUFFICIENT);
+    assert_eq!(outcome(holder.increment("default")), "401 invalid_token");
 }
 
 #[test]

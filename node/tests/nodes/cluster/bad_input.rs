@@ -150,7 +150,7 @@ fn bad_targets() -> Vec<(&'static str, &'static str, Target, CallOp)> {
         (
             "actor",
             "key_too_large",
-            target("default", "probe", &"k".repeat(129), None),
+            target("default", "probe", &"k".repeat(1025), None),
             add(),
         ),
         (
@@ -399,7 +399,7 @@ fn malformed() -> Vec<(&'static str, Vec<u8>)> {
         ),
         (
             "long key",
-            post(&format!("{ADD}{}", "k".repeat(200)), JSON, br#"{"args":[1]}"#),
+            post(&format!("{ADD}{}", "k".repeat(2000)), JSON, br#"{"args":[1]}"#),
         ),
         ("bad escape", post(&format!("{ADD}%zz"), JSON, br#"{"args":[1]}"#)),
         (

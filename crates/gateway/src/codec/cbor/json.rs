@@ -20,8 +20,14 @@ use super::{
 /// # Errors
 /// Unless `item` is exactly one CBOR item with UTF-8 texts; `out` may then end in part of it.
 pub(crate) fn write(item: &[u8], out: &mut Vec<u8>) -> Result<(), CborError> {
+    write_with(item, false, out)
+}
+
+/// As [`write()`]. With `shows_collections`, a `Map` becomes an object and a `Set` an array, where JavaScript writes `{}`.
+pub(crate) fn write_with(item: &[u8], shows_collections: bool, out: &mut Vec<u8>) -> Result<(), CborError> {
     whole(item)?;
     Writer {
+        shows_collections,
         bytes: item,
         at: 0,
         in_key: false,
@@ -63,6 +69,7 @@ struct Writer<'a, 'o> {
     at: usize,
     /// Whether this is inside of a member name, which is not a text and is written as JSON.
     in_key: bool,
+    shows_collections: bool,
     out: &'o mut Vec<u8>,
 }
 
@@ -264,7 +271,7 @@ impl<'a> Writer<'a, '_> {
                     return Ok(());
                 }
             }
-            tag::SET | tag::MAP => {
+            tag::SET | tag::MAP if !self.shows_collections => {
                 self.at = scan(self.bytes, head.next)?.0;
                 self.out.extend_from_slice(b"{}");
                 return Ok(());

@@ -29,6 +29,7 @@ use crate::hosted;
 use crate::http::address::{self, Create, actor_id, checked_name, key_error, shown};
 use crate::http::error::HttpError;
 use crate::http::response::{JSON, json_of, respond};
+use crate::resolve;
 use crate::routes::node::actor_names;
 use crate::routes::paging::keep_page;
 use crate::state::Gateway;
@@ -128,13 +129,18 @@ pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Re
     admit(gateway, request, scope, &query.namespace)?;
     let limit = query.limit()?;
     if let Some(text) = &query.ids {
-        let (ids, count) = ids(text);
+        let (mut ids, count) = ids(text);
         if count > limits::LIST_MAX as usize {
             return Err(HttpError::invalid_input(format!(
                 "{count} actor ids, at most {} are allowed",
                 limits::LIST_MAX
             )));
         }
+        for old in text.split(',') {
+            let found = resolve::imported(gateway, request.token(), old.trim()).await?;
+            ids.extend(found.filter(|id| !ids.contains(id)));
+        }
+        ids.sort_unstable();
         // To the backend an empty list of ids means all actors.
         if ids.is_empty() {
             return Ok(page(gateway, request, &Listing::default()));
@@ -312,17 +318,31 @@ pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<
         None if fresh => Key::new([format!("{:032x}", gateway.backend.draw())]),
         key => Key::parse(&key.unwrap_or_default()),
     };
+    let key = key.map_err(key_error)?;
+    let with_input = (is_hosted(&name) && spec.input.is_some())
+        .then(|| HostedActor::by_key(namespace, shown_name(&name), key.clone(), Some(spec.clone())));
     let target = Target::Key {
         namespace: namespace.to_owned(),
         name,
-        key: key.map_err(key_error)?,
+        key,
         create: Some(spec),
     };
     let mut call = GatewayCall::resolve(target, None, gateway.config.call_timeout());
     if fresh {
         call.op = CallOp::Create;
     }
-    let reply = call::send(gateway, call).await?;
+    let mut reply = call::send(gateway, call.clone()).await;
+    let existed = reply.as_ref().map_or_else(
+        |error| error.error().is(group::ACTOR, code::DUPLICATE_KEY),
+        |reply| !fresh && !reply.meta.created,
+    );
+    if let (true, Some(actor), Some(runners)) = (existed, with_input, gateway.backend.runners())
+        && runners.create_again(&actor).await
+    {
+        call.op = CallOp::Resolve;
+        reply = call::send(gateway, call).await;
+    }
+    let reply = reply?;
     let info: ActorInfo = status::decoded(&reply.output)?;
     let actor = Actor::of(gateway, &info, None);
     Ok(json_of(
@@ -348,7 +368,10 @@ fn decode_input(text: &str, headers: &HeaderMap) -> Result<address::Input, HttpE
 pub(crate) async fn named(gateway: &Gateway, request: &RouteRequest) -> Result<ActorView, HttpError> {
     let namespace = Query::read(request.query())?.namespace;
     admit(gateway, request, Scope::Secret, &namespace)?;
-    let id = actor_id(&request.placeholder(0, "path")?)?;
+    let id = request.placeholder(0, "path")?;
+    let id = resolve::imported(gateway, request.token(), &id)
+        .await?
+        .map_or_else(|| actor_id(&id), Ok)?;
     // An id does not tell its namespace, and the caller was checked for this one only.
     let found = gateway
         .backend

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::extract::Request;
 use axum::response::Response;
+use ciborium::Value as Cbor;
 use clinch_runner::StoredActor;
 use clinch_types::group;
 use http::Method;
@@ -50,7 +51,10 @@ pub(super) async fn answer(
         live = Box::pin(hosted::inspect(gateway, request, address, hosted)) => match live {
             Err(error) if error.error().group == group::GUARD || error.error().is(group::ACTOR, clinch_types::code::PAUSED) => Err(error.error().message.clone()),
             // Up to 2.2.1, a runner reports an actor as running although its start has failed.
-            Ok(live) if live.status().is_server_error() => Err(format!("its runner answers {}, as after a failed start or for a state with a BigInt", live.status())),
+            Ok(live) if live.status().is_server_error() => match has_big_integer(&stored).await {
+                true => Ok(live),
+                false => Err(format!("its runner answers {}, as after a failed start", live.status())),
+            },
             live => Ok(live?),
         },
         Ok(reason) = stored.until_without_runner() => Err(reason),
@@ -58,9 +62,16 @@ pub(super) async fn answer(
     };
     let _permit = gateway.admit()?;
     match live {
-        Ok(live) if path == "summary" && live.status().is_success() => with_work(live, &stored).await,
-        // Older versions lack some of these routes.
-        Ok(live) if live.status() == http::StatusCode::NOT_FOUND => Ok(json_of(&shown(&stored, path).await?)),
+        Ok(live) if path == "summary" && live.status().is_success() => {
+            with_work(with_collections(live, &stored).await?, &stored).await
+        }
+        Ok(live) if path == "state" && live.status().is_success() => {
+            Ok(respond(JSON, with_collections(live, &stored).await?))
+        }
+        // Older versions lack some of these routes, and none can show a `BigInt`.
+        Ok(live) if live.status() == http::StatusCode::NOT_FOUND || live.status().is_server_error() => {
+            Ok(json_of(&shown(&stored, path).await?))
+        }
         Ok(live) => Ok(live),
         Err(reason) => {
             let mut shown = shown(&stored, path).await?;
@@ -70,8 +81,45 @@ pub(super) async fn answer(
     }
 }
 
-/// Adds what the summary of a runner lacks.
-async fn with_work(live: Response, stored: &StoredActor<'_>) -> Result<Response, HttpError> {
+async fn has_big_integer(stored: &StoredActor<'_>) -> bool {
+    fn has(value: &Cbor) -> bool {
+        match value {
+            Cbor::Tag(2 | 3, _) => true,
+            Cbor::Integer(number) => i128::from(*number).unsigned_abs() > u32::MAX.into(),
+            Cbor::Array(items) => {
+                items.first().and_then(Cbor::as_text) == Some("$BigInt") || items.iter().any(has)
+            }
+            Cbor::Map(fields) => fields.iter().any(|(_, field)| has(field)),
+            _ => false,
+        }
+    }
+    stored
+        .state()
+        .await
+        .is_ok_and(|state| ciborium::from_reader(&state[..]).is_ok_and(|state| has(&state)))
+}
+
+/// Puts the stored content in the place of each `{}`, as which a runner shows a `Map` or a `Set`. Returns whether anything has changed.
+fn fill_collections(live: &mut Value, stored: &Value) -> bool {
+    let mut has_changed = false;
+    match live {
+        Value::Object(fields) if fields.is_empty() && (stored.is_object() || stored.is_array()) => {
+            has_changed = std::mem::replace(live, stored.clone()) != *stored
+        }
+        Value::Object(fields) => fields
+            .iter_mut()
+            .for_each(|(name, field)| has_changed |= fill_collections(field, &stored[name])),
+        Value::Array(items) => items
+            .iter_mut()
+            .enumerate()
+            .for_each(|(index, item)| has_changed |= fill_collections(item, &stored[index])),
+        _ => {}
+    }
+    has_changed
+}
+
+/// The body of a runner's answer, with the collections of its state.
+async fn with_collections(live: Response, stored: &StoredActor<'_>) -> Result<Vec<u8>, HttpError> {
     let summary = axum::body::to_bytes(live.into_body(), SUMMARY_MAX).await;
     let summary = summary.map_err(|error| {
         HttpError::guard(
@@ -79,8 +127,22 @@ async fn with_work(live: Response, stored: &StoredActor<'_>) -> Result<Response,
             format!("the runner's summary broke off: {error}"),
         )
     })?;
+    if summary.windows(2).any(|pair| pair == b"{}")
+        && let Ok(mut answer) = serde_json::from_slice::<Value>(&summary)
+        && let Some(live) = answer.get_mut("state")
+        && let Ok(state) = stored.state().await
+        && ciborium::from_reader(&state[..]).is_ok_and(|state| hosted::lost_value(&state).is_some())
+        && json_in(&state).is_ok_and(|state| fill_collections(live, &state))
+    {
+        return Ok(answer.to_string().into());
+    }
+    Ok(summary.into())
+}
+
+/// Adds what the summary of a runner lacks.
+async fn with_work(summary: Vec<u8>, stored: &StoredActor<'_>) -> Result<Response, HttpError> {
     let Some(members) = summary.strip_prefix(b"{") else {
-        return Ok(respond(JSON, summary.to_vec()));
+        return Ok(respond(JSON, summary));
     };
     let work = work(stored)
         .await
@@ -124,7 +186,8 @@ async fn work(stored: &StoredActor<'_>) -> Result<Value, HttpError> {
 /// The JSON of CBOR with the markers of RivetKit.
 fn json_in(item: &[u8]) -> Result<Value, HttpError> {
     let mut text = Vec::new();
-    cbor::json::write(&inbound(item, true).unwrap_or(item.into()), &mut text).map_err(broken_output)?;
+    cbor::json::write_with(&inbound(item, true).unwrap_or(item.into()), true, &mut text)
+        .map_err(broken_output)?;
     serde_json::from_slice(&text).map_err(|error| {
         HttpError::new(
             "sql",

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use axum::response::Response;
-use clinch_runner::{Pool, Pools, Runners, Serverless};
+use clinch_runner::{Eviction, Pool, Pools, Runners, Serverless};
 use clinch_types::code;
 use http::Uri;
 use http::header::HOST;
@@ -79,23 +79,54 @@ pub(crate) fn datacenters(gateway: &Gateway, request: &RouteRequest) -> Result<R
 pub(crate) async fn list(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
     let (namespace, runners) = (namespace_of(gateway, request)?, access::runners(gateway)?);
     let pools = runners.pools(&namespace).await?;
+    let evictions = runners.evictions(&namespace).await?;
     let mut all = Vec::from_iter(&pools.pools);
     let pagination = keep_page(request, &mut all, |(name, _)| name)?;
-    let all = all
-        .into_iter()
-        .map(|(name, pool)| with_ignored_settings(json!(view_of(runners, &namespace, name, pool))));
+    let all = all.into_iter().map(|(name, pool)| {
+        with_eviction(
+            json!(view_of(runners, &namespace, name, pool)),
+            evictions.get(name),
+        )
+    });
     Ok(json_of(
         &json!({ "pools": Vec::from_iter(all), "pagination": pagination }),
     ))
 }
 
-/// Adds Rivet's defaults for the settings that Clinch ignores. Its client warns about each pool without them.
-fn with_ignored_settings(mut pool: Value) -> Value {
-    pool["actor_eviction_delay"] = json!(0);
-    pool["actor_eviction_period"] = json!(0);
-    pool["actor_eviction_rate"] = json!(1);
+/// Adds the pace at which actors leave a runner that stops.
+fn with_eviction(mut pool: Value, eviction: Option<&Eviction>) -> Value {
+    let Eviction {
+        delay_s,
+        period_s,
+        rate,
+    } = eviction.copied().unwrap_or_default();
+    pool["actor_eviction_delay"] = json!(delay_s.unwrap_or(0));
+    pool["actor_eviction_period"] = json!(period_s.unwrap_or(0));
+    pool["actor_eviction_rate"] = rate.map_or(json!(1), Value::from);
+    // Rivet's client warns about each pool without it.
     pool["metadata"] = Value::Null;
     pool
+}
+
+/// That pace in the body of a request. Release 0.1.1 accepted any values, so wrong ones are left out.
+fn eviction_in(body: &Value) -> Eviction {
+    let settings = body["datacenters"]
+        .as_object()
+        .and_then(|all| all.values().next())
+        .unwrap_or(body);
+    let given = |name: &str| {
+        [settings, &settings["normal"], &settings["serverless"]]
+            .into_iter()
+            .find_map(|place| place.get(name))
+    };
+    let seconds = |name| given(name)?.as_u64()?.try_into().ok();
+    Eviction {
+        delay_s: seconds("actor_eviction_delay"),
+        period_s: seconds("actor_eviction_period"),
+        rate: given("actor_eviction_rate")
+            .and_then(Value::as_f64)
+            .filter(|rate| *rate > 0.0),
+    }
 }
 
 /// The pools in the form of RivetKit 2.
@@ -137,7 +168,7 @@ pub(crate) async fn show(gateway: &Gateway, request: &RouteRequest) -> Result<Re
     let (namespace, runners) = (namespace_of(gateway, request)?, access::runners(gateway)?);
     let name = request.placeholder(0, "pool name")?;
     let pools = runners.pools(&namespace).await?;
-    details(runners, &namespace, &name, &pools)
+    details(runners, &namespace, &name, &pools).await
 }
 
 pub(crate) async fn set(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
@@ -150,7 +181,11 @@ pub(crate) async fn set(gateway: &Gateway, request: &RouteRequest) -> Result<Res
         runners.expect_runner(&namespace);
     }
     let pools = runners.set_pool((&namespace, &name), drains, serverless).await?;
-    details(runners, &namespace, &name, &pools)
+    let eviction = eviction_in(&request.json().unwrap_or_default());
+    if eviction != Eviction::default() {
+        runners.change_eviction(&namespace, &name, Some(eviction)).await?;
+    }
+    details(runners, &namespace, &name, &pools).await
 }
 
 pub(crate) async fn remove(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {
@@ -186,7 +221,12 @@ pub(crate) async fn check(gateway: &Gateway, request: &RouteRequest) -> Result<R
     ))
 }
 
-fn details(runners: &Runners, namespace: &str, name: &str, pools: &Pools) -> Result<Response, HttpError> {
+async fn details(
+    runners: &Runners,
+    namespace: &str,
+    name: &str,
+    pools: &Pools,
+) -> Result<Response, HttpError> {
     let Some(pool) = pools.pools.get(name) else {
         let message = format!("there is no pool {}", shown(name));
         return Err(HttpError::new("api", code::NOT_FOUND, message));
@@ -196,7 +236,10 @@ fn details(runners: &Runners, namespace: &str, name: &str, pools: &Pools) -> Res
         names: pools.names.iter().cloned().collect(),
         endpoint_config_changed: true
     });
-    details["pool"] = with_ignored_settings(details["pool"].take());
+    details["pool"] = with_eviction(
+        details["pool"].take(),
+        runners.evictions(namespace).await?.get(name),
+    );
     Ok(json_of(&details))
 }
 

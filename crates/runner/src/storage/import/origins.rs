@@ -3,18 +3,27 @@
 //! An entry outlasts its actor, so that a repeated import does not bring back an actor that was destroyed here.
 //! On disk, in layout 7: the key is `o` and the origin, and the value is an [`Entry`].
 
+use std::time::Duration;
+
 use bincode::{Decode, Encode};
 use clinch_actor::{Error, Kv};
-use clinch_client::Router;
-use clinch_types::{ActorId, CallError, CreateSpec, codec};
+use clinch_client::{Recent, Router};
+use clinch_types::{ActorId, CallError, CreateSpec, code, codec, group};
+use futures_util::{StreamExt as _, stream};
+use tokio::time::Instant;
 
 use super::{ACTION, Unlisted};
 use crate::pools;
+use crate::runners::Runners;
 use crate::storage::{answer, ask};
 
 const PREFIX: u8 = b'o';
 /// Entries that one turn reads.
 const SCAN_ENTRIES: usize = 256;
+/// How long a node goes on with an id that it has found. An actor that is destroyed and imported again gets another one.
+const FRESH: Duration = Duration::from_secs(5);
+/// Namespaces that are searched at the same time.
+const SEARCHES_MAX: usize = 16;
 
 #[derive(Debug, PartialEq, Encode, Decode)]
 struct Entry {
@@ -35,6 +44,73 @@ pub(crate) enum Turn {
         run: u64,
         after: String,
     },
+    Find(String),
+}
+
+/// The namespaces and ids that this node has found for origins, and when.
+pub(crate) struct OriginCache(Recent<String, (String, ActorId, Instant)>);
+
+impl Default for OriginCache {
+    fn default() -> Self {
+        Self(Recent::new(20_000))
+    }
+}
+
+impl Runners {
+    /// The actor that was imported with this id into one of these namespaces.
+    ///
+    /// # Errors
+    /// When it is not found, and a namespace cannot be searched.
+    pub async fn imported(
+        &self,
+        origin: String,
+        mut namespaces: Vec<String>,
+    ) -> Result<Option<ActorId>, CallError> {
+        if !self.is_enabled() {
+            return Ok(None);
+        }
+        match self
+            .origins
+            .0
+            .get(&origin)
+            .filter(|(namespace, ..)| namespaces.contains(namespace))
+        {
+            Some((_, id, at)) if at.elapsed() < FRESH => return Ok(Some(id)),
+            Some((namespace, ..)) => namespaces = vec![namespace],
+            None => {}
+        }
+        let turn = &Turn::Find(origin.clone());
+        let search = |namespace: String| async move {
+            (
+                ask(
+                    &self.router,
+                    pools::target(&namespace, None),
+                    (ACTION, turn),
+                    false,
+                )
+                .await,
+                namespace,
+            )
+        };
+        let (mut answers, mut result) = (
+            stream::iter(namespaces)
+                .map(search)
+                .buffer_unordered(SEARCHES_MAX),
+            Ok(None),
+        );
+        while let Some((answer, namespace)) = answers.next().await {
+            match answer {
+                Ok((_, Some(id))) => {
+                    self.origins.0.insert(origin, (namespace, id, Instant::now()));
+                    return Ok(Some(id));
+                }
+                Ok((_, None)) => {}
+                Err(CallError::Failed(error)) if error.is(group::ACTOR, code::NOT_FOUND) => {}
+                Err(error) => result = Err(crate::callers::not_executed(error)),
+            }
+        }
+        result
+    }
 }
 
 /// Those of one namespace, from any node.
@@ -65,6 +141,10 @@ impl Origins<'_> {
 pub(crate) fn run(kv: &Kv<'_>, turn: Turn) -> Result<Vec<u8>, Error> {
     let decode = |bytes: &[u8]| codec::decode::<Entry>(bytes).map_err(Error::internal);
     match turn {
+        Turn::Find(origin) => {
+            let entry = kv.get_bytes(key(&origin))?.as_deref().map(decode).transpose()?;
+            answer(&entry.map(|entry| entry.id))
+        }
         Turn::Note { origin, run, id } => {
             let old = kv.get_bytes(key(&origin))?.as_deref().map(decode).transpose()?;
             let id = id.or(old.map(|old| old.id));

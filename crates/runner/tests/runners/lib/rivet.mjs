@@ -90,7 +90,7 @@ export class Rivet {
 	/** Starts `clinch import rivet`. `rows` reads its table of ids, and `ends` checks its exit status and returns its output. */
 	import(...flags) {
 		const [{ cluster }, name] = [this.t, `import-${unique()}`];
-		const ids = join(cluster.dir, `${name}.jsonl`);
+		const ids = join(cluster.dir, `${(this.table ??= name)}.jsonl`);
 		const command = [cluster.clinch, "import", "rivet", "--from", this.gateway.url, "--gateway", cluster.gateway.url, "--ids", ids, ...flags];
 		const run = cluster.launch(name, command, { RIVET_TOKEN: TOKEN });
 		this.t.defer(() => run.end("SIGKILL"));

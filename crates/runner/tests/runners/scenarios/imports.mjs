@@ -79,11 +79,16 @@ async function arrivesWhole(t, version) {
 	await Promise.all([workGoesOn("at Clinch"), workGoesOn("back at Rivet")]);
 	await inParallel(keepers, 4, async ({ id, key, shown }) => {
 		assert.equal(await gateway.with(key === "large" ? shop : {}).idOf("keeper", key ?? id), ids[id], `the id of ${key}`);
-		assert.equal(await show(gateway, ids[id]), shown, `${key} at Clinch`);
+		assert.equal(await show(gateway, id), shown, `${key} at Clinch, by its old id`);
 		assert.equal(await show(rivet.gateway, id), shown, `${key} at Rivet`);
 	});
+	assert.equal((await gateway.must("GET", `/actors?actor_ids=${unstarted}`)).actors[0].actor_id, ids[unstarted], "the look-up of an old id");
+	const grants = ["actor", "actor_gateway"].map((resource) => ({ resource, target: { id: unstarted }, operations: ["read"] }));
+	const holder = gateway.with({ token: (await gateway.must("POST", "/auth/tokens?namespace=default", { grants })).token });
+	const outcomes = [`/actors/${unstarted}`, ...[unstarted, keepers[0].id, keepers[1].id].map((id) => `/gateway/${id}/health`)].map((path) => holder.request("GET", path));
+	assert.equal((await Promise.all(outcomes)).map(({ status }) => status), [200, 200, 404, 403], "a token for an old id");
 	assert.equal((await show(gateway, ids[unstarted])).input, 42, "the input of an actor that had never started");
-	return `${total} actors, killed after ${killed.rows().length}, resumed in ${ms} ms`;
+	return `${total} actors, resumed in ${ms} ms`;
 }
 
 async function keepsAlarms(t, version, rivetkit = version) {
@@ -129,7 +134,7 @@ async function keepsWrites(t, version) {
 	await rivet.destroy(old["destroyed there"], "twice");
 	await rivet.stopRunners();
 	const output = await run().ends(1);
-	for (const line of [/failed: keeper "both".*has changed at Rivet/, /failed: keeper "taken".*its key belongs/, /failed: .*129 characters/, /failed: .*Rivet no longer has/, /1 unchanged.*1 left out, 4 failed/]) {
+	for (const line of [/failed: keeper "both".*has changed at Rivet/, /failed: keeper "taken".*its key belongs/, /failed: .*Rivet no longer has/, /1 imported.*1 unchanged.*1 left out, 3 failed/]) {
 		assert.match(output, line, "the report");
 	}
 	assert.equal(await gateway.idOf("keeper", "destroyed here"), undefined, "the destroyed actor");

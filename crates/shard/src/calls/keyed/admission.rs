@@ -399,7 +399,8 @@ fn replayed(meta: CallMeta, answer: Answer) -> Result<CallReply, CallError> {
 }
 
 fn reused() -> CallError {
-    let message = "this actor has had another call with the same idempotency key, so this one was not run: give each call its own key, \
-                   and repeat a call without changing it";
+    let message = "this actor has had another call with the same idempotency key, so this one was not run. If this is a retry, the first \
+                   attempt may have taken effect: keep the key, and send the arguments, cookie and authorization of that attempt. Only \
+                   a new call gets its own key";
     ActorError::new(group::ACTOR, code::KEY_REUSED, message).into()
 }

@@ -98,9 +98,10 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
 ];
 
 /// Variables that other parts of the program read.
-const OTHERS: [&str; 13] = [
+const OTHERS: [&str; 14] = [
     "CLINCH_NPM_PACKAGE",
     "CLINCH_IS_LOCAL",
+    "CLINCH_BLOCKED_SECONDS",
     "CLINCH_CLUSTER",
     "CLINCH_FAULTS_DIR",
     "CLINCH_CA_CERT",

@@ -1,0 +1,58 @@
+// Ends a runner whose event loop is blocked. RivetKit's native thread would go on answering the node's pings.
+
+import { createRequire } from "node:module";
+import process from "node:process";
+import { Worker } from "node:worker_threads";
+
+const DEFAULT_BLOCKED_S = 30;
+
+/**
+ * Runs in its own thread, so it uses nothing around it. It counts its ticks, because the whole process may be paused.
+ * @param {NodeJS.Require} load
+ */
+function watchEventLoop(load) {
+  const { missed, limit, pid } = load("node:worker_threads").workerData;
+  setInterval(() => {
+    if (Atomics.add(new Int32Array(missed), 0, 1) !== limit) return;
+    const cause = `clinch: this runner ends, because its event loop has been blocked for ${limit} s.`;
+    try {
+      load("node:fs").writeSync(2, `${cause} Move long computations to a worker thread, or raise CLINCH_BLOCKED_SECONDS.\n`);
+    } finally {
+      load("node:process").kill(pid, "SIGKILL");
+      // The first process of a container cannot kill itself.
+      const session = new (load("node:inspector").Session)();
+      session.connectToMainThread();
+      session.post("Runtime.evaluate", { expression: "process.reallyExit(1)" });
+    }
+  }, 1000);
+}
+
+/** A breakpoint blocks the event loop, too. */
+function isDebugged() {
+  try {
+    return process.execArgv.some((flag) => flag.startsWith("--inspect")) || Boolean(createRequire(process.execPath)("node:inspector").url());
+  } catch {
+    return false;
+  }
+}
+
+let hasWatchdog = false;
+
+export function startWatchdog() {
+  const given = process.env.CLINCH_BLOCKED_SECONDS || `${DEFAULT_BLOCKED_S}`;
+  const isValid = /^\d{1,9}$/.test(given);
+  const limit = isValid ? Number(given) : DEFAULT_BLOCKED_S;
+  if (hasWatchdog || limit === 0 || isDebugged()) return;
+  hasWatchdog = true;
+  if (!isValid) console.error(`clinch: warning: CLINCH_BLOCKED_SECONDS is ${JSON.stringify(given)}, so ${limit} is used: give whole seconds, or 0 for no limit`);
+  const warn = (/** @type {unknown} */ error) => console.error(`clinch: warning: this runner cannot end itself if its event loop blocks: ${error}`);
+  try {
+    const missed = new Int32Array(new SharedArrayBuffer(4));
+    const code = `import("node:module").then(({ createRequire }) => (${watchEventLoop})(createRequire(${JSON.stringify(process.execPath)})))`;
+    // Without the preloads of the program.
+    new Worker(code, { eval: true, env: {}, execArgv: [], workerData: { missed: missed.buffer, limit, pid: process.pid } }).on("error", warn).unref();
+    setInterval(() => Atomics.store(missed, 0, isDebugged() ? -(2 ** 31) : 0), 500).unref();
+  } catch (error) {
+    warn(error);
+  }
+}
