@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::finding::RECOVERS;
+use super::payments::Payments;
 use super::site::{Members, Site, until};
 use crate::bed::keys;
 use crate::doors::{Direct, Door, Gateway, Wire};
@@ -45,6 +46,7 @@ enum Manner {
 pub(super) struct Clients {
     pub(super) client: Client,
     pub(super) counters: Arc<Vec<String>>,
+    pub(super) payments: Option<Payments>,
     all: Arc<Vec<String>>,
     calls: Calls,
     stop: CancellationToken,
@@ -56,6 +58,7 @@ impl Clients {
         site: &Site,
         calls: &Calls,
         has_test_actors: bool,
+        payments: Option<Payments>,
         seed: u64,
     ) -> anyhow::Result<Self> {
         let seeds: Vec<String> = site
@@ -75,6 +78,7 @@ impl Clients {
             client: Client::connect(config).await?,
             all: Arc::new(counters.iter().cloned().chain(others).collect()),
             counters: Arc::new(counters),
+            payments,
             calls: calls.clone(),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -119,7 +123,10 @@ impl Clients {
     }
 
     /// Stops the clients, waits until all payments have arrived, and reads every actor.
-    pub(super) async fn end(&self) -> anyhow::Result<()> {
+    pub(super) async fn end(&mut self) -> anyhow::Result<()> {
+        if let Some(payments) = self.payments.take() {
+            payments.end().await?;
+        }
         self.stop().await;
         tokio::time::sleep(REST).await;
         let door = Door::Roaming(self.client.cluster().clone());
@@ -144,6 +151,9 @@ impl Clients {
 
     /// Waits until every actor answers.
     pub(super) async fn served(&self) -> anyhow::Result<()> {
+        if let Some(payments) = &self.payments {
+            payments.served().await?;
+        }
         let door = Door::Roaming(self.client.cluster().clone());
         until(RECOVERS, async || {
             read(&self.calls, &door, self.all.iter()).await.map(drop)

@@ -9,6 +9,7 @@ mod faults;
 mod finding;
 mod net;
 mod page;
+mod payments;
 mod site;
 mod timeline;
 
@@ -31,6 +32,7 @@ use clients::Clients;
 use faults::{Fault, Nemesis};
 use finding::Finding;
 use net::Wiring;
+use payments::PaymentArgs;
 pub use site::SERVE;
 use site::{Program, Site};
 use timeline::Timeline;
@@ -62,6 +64,8 @@ pub struct RealArgs {
     /// An empty or new folder for the page, and for data and logs; default: a new temporary one
     #[arg(long)]
     dir: Option<PathBuf>,
+    #[command(flatten)]
+    payments: PaymentArgs,
 }
 
 fn minutes(text: &str) -> Result<Duration, String> {
@@ -75,6 +79,7 @@ struct Run {
     seed: u64,
     program: Program,
     wiring: Wiring,
+    payments: PaymentArgs,
     faults: Vec<Fault>,
     rounds: u64,
     timeline: Timeline,
@@ -97,6 +102,9 @@ impl RealArgs {
         } else {
             Fault::value_variants().to_vec()
         };
+        if !is_chosen && self.payments.rivetkit.is_none() {
+            faults.retain(|fault| !fault.needs_runners());
+        }
         let library = disk::build(&dir);
         if let Err(error) = &library {
             ensure!(
@@ -116,6 +124,7 @@ impl RealArgs {
             program,
             wiring,
             faults,
+            payments: self.payments,
             rounds: 0,
             timeline: Timeline::default(),
             findings: Vec::new(),
@@ -191,7 +200,8 @@ impl Run {
         seed: u64,
         time: Duration,
     ) -> anyhow::Result<Duration> {
-        let clients = Clients::start(site, calls, self.program.has_test_actors, seed).await?;
+        let payments = self.payments.start(site, &self.program.path).await?;
+        let mut clients = Clients::start(site, calls, self.program.has_test_actors, payments, seed).await?;
         let nemesis = Nemesis::new(site, &clients, calls, seed);
         let begun = Instant::now();
         let faults = async {

@@ -8,6 +8,7 @@ mod machines;
 mod members;
 mod memory;
 mod regions;
+mod runners;
 
 use std::cell::RefCell;
 use std::fmt;
@@ -43,6 +44,12 @@ pub(super) enum Fault {
     Restart,
     /// SIGSTOP of one node
     Pause,
+    /// `kill -9` of each runner in turn
+    KillRunner,
+    /// Each runner in turn stops with SIGTERM, and starts again
+    RestartRunner,
+    /// SIGSTOP of each runner in turn
+    PauseRunner,
     /// A node is cut off from one other node, or from all
     Cut,
     /// A node only sends, or only receives
@@ -100,6 +107,11 @@ impl Fault {
         )
     }
 
+    /// Whether the fault needs `--rivetkit`.
+    pub(super) fn needs_runners(self) -> bool {
+        matches!(self, Self::KillRunner | Self::RestartRunner | Self::PauseRunner)
+    }
+
     /// What the fault does.
     pub(super) fn what(self) -> String {
         let value = self.to_possible_value().expect("no fault is hidden");
@@ -150,6 +162,9 @@ impl<'a> Nemesis<'a> {
         match fault {
             Fault::Kill | Fault::Restart | Fault::Pause | Fault::Cut | Fault::OneWay | Fault::Loss => {
                 self.disturb(fault, self.one_of(self.site.nodes())).await?;
+            }
+            Fault::KillRunner | Fault::RestartRunner | Fault::PauseRunner => {
+                runners::strike(self, fault).await?
             }
             Fault::KillAll => {
                 let kill = async {
