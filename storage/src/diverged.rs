@@ -46,6 +46,12 @@ impl Storage {
         Err(self.core.poison.set(reason))
     }
 
+    /// Committed entries with which another replica can check a snapshot of this one: the first of each term, as far as this process has
+    /// purged them.
+    pub fn purged_terms(&self, group: GroupId) -> Vec<LogId> {
+        self.core.log.purged_terms(group)
+    }
+
     /// Why [`Self::check_leader`] has stopped the node of this directory, if it has. Blocks.
     ///
     /// # Errors

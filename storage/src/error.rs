@@ -18,8 +18,7 @@ pub enum OpenError {
         /// The process that uses it, if known: `process 123`.
         owner: String,
     },
-    /// Synced bytes differ from what was written. This replica must be rebuilt from its peers under a new identity,
-    /// because it may have lost a vote or an acknowledged entry.
+    /// Synced bytes differ from what was written. A vote or an acknowledged entry may be lost, and no repair was safe.
     #[error("{file} is damaged at byte {offset}: {reason}")]
     Damaged {
         /// The file, relative to the data directory.

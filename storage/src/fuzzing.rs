@@ -64,7 +64,7 @@ fn node_meta(body: &[u8]) -> String {
         Ok(meta) => meta,
         Err(error) => return error.to_string(),
     };
-    meta.put(&*disk, "seen", b"yes").expect("a sound disk");
+    meta.put_all(&*disk, &[("seen", b"yes")]).expect("a sound disk");
     let again = NodeMeta::open(&*disk).expect("what was read can be written, and read again");
     assert_eq!(format!("{again:?}"), format!("{meta:?}"));
     "read".to_owned()
@@ -82,7 +82,8 @@ pub fn samples(target: &str) -> Vec<Vec<u8>> {
             };
             let disk = SimDisk::new(0).mount();
             let mut meta = NodeMeta::default();
-            meta.put(&*disk, "incarnation", &[3]).expect("a sound disk");
+            meta.put_all(&*disk, &[("incarnation", &[3])])
+                .expect("a sound disk");
             let file = disk.open(crate::node_meta::NAME, false).expect("it is there");
             let facts = crate::disk::read_all(&*file).expect("a sound disk");
             vec![

@@ -94,7 +94,32 @@ fn change(disk: &dyn Disk, edit: impl FnOnce(&mut Vec<String>)) -> io::Result<()
     if new == old {
         return Ok(());
     }
-    disk::replace(disk, FILE, new.join(" ").as_bytes())
+    disk::replace(disk, FILE, new.join(" ").as_bytes())?;
+    write_copy(disk)
+}
+
+/// A second file with the same text. Releases up to 0.1.1 ignore it.
+const COPY: &str = "layout.copy";
+
+/// Brings the copy up to date.
+pub(crate) fn write_copy(disk: &dyn Disk) -> io::Result<()> {
+    match disk::read_file(disk, FILE)? {
+        Some(text) if disk::read_file(disk, COPY)?.as_ref() != Some(&text) => {
+            disk::replace(disk, COPY, &text)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Restores a file that was cut, emptied or deleted.
+pub(crate) fn restore(disk: &dyn Disk) -> io::Result<()> {
+    let text = disk::read_note(disk, FILE)?.unwrap_or_default();
+    let copy = disk::read_note(disk, COPY)?.unwrap_or_default();
+    if copy == text || !copy.starts_with(text.trim_end_matches('\0')) || !is_known(&copy) {
+        return Ok(());
+    }
+    tracing::warn!("the file {FILE} is damaged or missing: restoring it from {COPY}. Check the disk");
+    disk::replace(disk, FILE, copy.as_bytes())
 }
 
 /// What the other nodes of the cluster may do, beyond what the first releases know. Each one includes those before it.

@@ -1,92 +1,258 @@
-//! Sets a damaged log aside, so that the node gets all its data from the others, as after the loss of its disk.
+//! Opens a log that may be damaged, and keeps the record of what a repair could not save. See decision 106.
 //!
-//! Invariant: the note of the loss is durable before a file is renamed, and stays until the replicas are in doubt (`clinch-raft`).
+//! Invariant: that record is durable before the log is replaced, and stays until the replicas have the entries again, or are in doubt.
+//! Not here: the new log (`log::repair`), what such replicas may do (`clinch-raft`).
 
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
-use crate::disk::{Disk, FileDisk};
-use crate::log::segment;
+use bincode::{Decode, Encode};
+use clinch_types::codec;
+use openraft::storage::RaftLogStorageExt as _;
+
+use crate::disk::Disk;
+use crate::error::Poison;
+use crate::log::bounds::Bounds;
+use crate::log::remains::Remains;
+use crate::log::repair::{Certainty, Repair, is_within};
+use crate::log::{Log, Stored, segment};
 use crate::node_meta::NodeMeta;
-use crate::{FileStore, OpenError, Storage, layout, metric_names, place};
+use crate::raft::{Entry, LogId};
+use crate::wire::{LogIdWire, payload_len};
+use crate::{GroupId, OpenError, Storage, StorageOptions, layout, metric_names, place};
 
 /// Keys in the metadata of the node.
-const IS_REPLICATED: &str = "is-replicated";
+const HAS_PEERS: &str = "is-replicated";
+/// Set with any loss. Release 0.1.1 does not know [`LACKING`], and goes on as after the loss of its disk.
 const LOST_LOG: &str = "lost-log";
+const LACKING: &str = "lacking-entries";
 const YES: &[u8] = &[1];
 
-/// Refuses a directory whose whole log is gone, although peers count on its votes. The replicas of a copy ask them in any case.
-pub(crate) fn check_present(disk: &dyn Disk, meta: &NodeMeta) -> Result<(), OpenError> {
-    let is_noted = |key| meta.get(key).as_deref() == Some(YES);
+/// What a repaired log lacks, if that is known.
+#[derive(Debug, Default, PartialEq, Encode, Decode)]
+struct Lacking {
+    /// The former last entry of each group that ends earlier now.
+    groups: BTreeMap<u32, LogIdWire>,
+    /// Whether the other voters have to confirm that nothing else is missing.
+    must_ask: bool,
+    /// The folder with the damaged segments.
+    aside: String,
+}
+
+impl Lacking {
+    fn read(meta: &NodeMeta) -> Self {
+        meta.get(LACKING)
+            .and_then(|bytes| codec::decode(&bytes).ok())
+            .unwrap_or_default()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.groups.is_empty() && !self.must_ask
+    }
+
+    fn write(&self, disk: &dyn Disk, meta: &mut NodeMeta, is_unknown: bool) -> io::Result<()> {
+        let bytes = codec::encode(self).map_err(io::Error::other)?;
+        meta.put_all(
+            disk,
+            &[
+                (LACKING, &bytes),
+                (LOST_LOG, &[(is_unknown || !self.is_empty()).into()]),
+            ],
+        )
+    }
+}
+
+fn is_noted(meta: &NodeMeta, key: &str) -> bool {
+    meta.get(key).as_deref() == Some(YES)
+}
+
+fn is_loss_unknown(meta: &NodeMeta) -> bool {
+    is_noted(meta, LOST_LOG) && Lacking::read(meta).is_empty()
+}
+
+/// Opens the log, after a repair if it needs one. The log of a copied directory is left to the operator: its files may be of different moments.
+pub(crate) fn open(
+    options: &StorageOptions,
+    disk: &Arc<dyn Disk>,
+    meta: &mut NodeMeta,
+    poison: &Poison,
+    stored: Stored<'_>,
+) -> Result<Log, OpenError> {
+    let failed = || OpenError::io("repair the log");
+    Repair::finish(&**disk).map_err(failed())?;
+    let is_copy = place::is_copy(&**disk).map_err(OpenError::io("read the place"))?;
+    let bounds = Bounds::read(&**disk).map_err(OpenError::io("read the bounds of the log"))?;
+    let bounds = bounds.filter(|_| !meta.is_from_earlier_release);
+    // The replicas of a copy ask their peers in any case.
+    let is_relied_on = is_noted(meta, HAS_PEERS) && !is_loss_unknown(meta) && !is_copy;
     let files = disk.list(segment::DIR).map_err(OpenError::io("list the log"))?;
-    let is_gone = files.iter().all(|name| segment::seq_of(name).is_none());
-    if is_gone && is_noted(IS_REPLICATED) && !is_noted(LOST_LOG) && !place::is_copy(disk).unwrap_or(false) {
-        return Err(OpenError::damaged(
+    let opened = if is_relied_on && files.iter().all(|name| segment::seq_of(name).is_none()) {
+        Err(OpenError::damaged(
             segment::DIR,
             0,
             "all its segments are missing",
-        ));
+        ))
+    } else {
+        Log::open(
+            options,
+            disk,
+            poison.clone(),
+            stored,
+            bounds.as_ref().filter(|_| is_relied_on),
+        )
+    };
+    match opened {
+        Err(damage @ OpenError::Damaged { .. }) if !is_copy => {
+            if repair(&**disk, meta, bounds.as_ref(), stored, &damage).map_err(failed())? {
+                Log::open(options, disk, poison.clone(), stored, None)
+            } else {
+                Err(damage)
+            }
+        }
+        opened => opened.map_err(|error| place::explain(&**disk, error)),
     }
-    Ok(())
+}
+
+/// Returns `false`, and changes nothing, if something is lost that no peer can replace.
+fn repair(
+    disk: &dyn Disk,
+    meta: &mut NodeMeta,
+    bounds: Option<&Bounds>,
+    stored: Stored<'_>,
+    damage: &OpenError,
+) -> io::Result<bool> {
+    let repair = Repair::prepare(disk, bounds, stored)?;
+    let aside = &repair.aside;
+    if repair.certainty == Certainty::Proven && repair.lacking.is_empty() {
+        tracing::warn!(%damage, aside, "the log is damaged, but no vote or needed entry is lost: writing it anew. Check the disk");
+    } else if !is_noted(meta, HAS_PEERS) || !layout::is_7(disk)? {
+        // The releases of earlier layouts would not read the record.
+        return Repair::discard(disk).map(|()| false);
+    } else if repair.certainty == Certainty::Unknown || is_loss_unknown(meta) {
+        tracing::error!(
+            %damage, aside,
+            "the log is damaged, and it is unknown what it has lost: this node keeps its data, but waits for a majority of intact nodes. \
+             If there is none, stop all nodes and run `clinch shard recover`. Check the disk"
+        );
+        Lacking::default().write(disk, meta, true)?;
+    } else {
+        tracing::error!(%damage, aside, groups = repair.lacking.len(), "the log is damaged: fetching the missing entries from peers. Check the disk");
+        let mut lacking = Lacking::read(meta);
+        for (group, last) in &repair.lacking {
+            let known = lacking.groups.entry(group.0).or_insert((*last).into());
+            *known = LogId::from(*known).max(*last).into();
+        }
+        lacking.must_ask |= repair.certainty == Certainty::Likely;
+        lacking.aside.clone_from(aside);
+        lacking.write(disk, meta, false)?;
+    }
+    metrics::counter!(metric_names::REPAIRS).increment(1);
+    repair.commit(disk).map(|()| true)
 }
 
 impl Storage {
-    /// Notes whether each group of this node keeps its majority without it. Blocks if that has changed.
+    /// Notes whether the cluster has other nodes. Blocks if that has changed.
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn note_replicated(&self, is_replicated: bool) -> io::Result<()> {
-        if self.is_noted(IS_REPLICATED) == is_replicated {
+    pub fn note_replicated(&self, has_peers: bool) -> io::Result<()> {
+        if is_noted(&self.core.meta.lock(), HAS_PEERS) == has_peers {
             return Ok(());
         }
-        self.node_meta_put(IS_REPLICATED, &[is_replicated.into()])
+        self.node_meta_put(HAS_PEERS, &[has_peers.into()])
     }
 
-    /// Renames the log and the state store of a directory that has failed to open with this error.
+    /// Whether the log may have lost any vote and any entry.
+    pub fn has_lost_log(&self) -> bool {
+        is_loss_unknown(&self.core.meta.lock())
+    }
+
+    /// The groups that have lost entries but no vote, each with its former last entry.
+    pub fn lacking_entries(&self) -> BTreeMap<GroupId, LogId> {
+        let groups = Lacking::read(&self.core.meta.lock()).groups.into_iter();
+        groups
+            .map(|(group, last)| (GroupId(group), last.into()))
+            .collect()
+    }
+
+    /// Whether the log may lack more than [`Self::lacking_entries`], as after a rollback of the disk.
+    pub fn may_lack_more(&self) -> bool {
+        Lacking::read(&self.core.meta.lock()).must_ask
+    }
+
+    /// Deletes all notes of losses, except [`Self::lacking_entries`] of the groups that `keep` chooses. Blocks.
     ///
     /// # Errors
-    /// The given one, unless it is damage of the log and other nodes have all data. The log of a copied directory is left to the operator.
-    pub fn set_log_aside(disk: &FileDisk, error: OpenError) -> Result<(), OpenError> {
-        if !matches!(&error, OpenError::Damaged { file, .. } if file.starts_with(segment::DIR)) {
-            return Err(error);
-        }
-        let mut meta = NodeMeta::open(disk)?;
-        // An earlier release would not read the note.
-        let is_safe = meta.get(IS_REPLICATED).as_deref() == Some(YES) && layout::is_7(disk).unwrap_or(false);
-        if !is_safe || place::is_copy(disk).unwrap_or(true) {
-            return Err(error);
-        }
-        let mut names = (1u32..).map(|n| format!("{}.damaged-{n}", segment::DIR));
-        let aside = names
-            .find(|name| !disk.dir().join(name).exists())
-            .expect("there are fewer than 2^32 damaged logs");
-        tracing::error!(%error, aside, "the log is damaged: setting it aside with the state store, and rebuilding both from peers");
-        metrics::counter!(metric_names::REPAIRS).increment(1);
-        let mut rename = || {
-            meta.put(disk, LOST_LOG, YES)?;
-            crate::snapshot::remove_all(disk)?;
-            FileStore::set_aside_in(disk)?;
-            if disk.dir().join(segment::DIR).exists() {
-                disk.rename(segment::DIR, &aside)?;
-            }
-            disk.sync_dir("")
+    /// When the disk fails. The storage is then poisoned.
+    pub fn forget_log_losses(&self, keep: impl Fn(GroupId) -> bool) -> io::Result<()> {
+        self.core.poison.check()?;
+        // Closes its files.
+        *self.core.remains.lock() = None;
+        let mut meta = self.core.meta.lock();
+        let mut lacking = Lacking {
+            must_ask: false,
+            ..Lacking::read(&meta)
         };
-        rename().map_err(OpenError::io("set the damaged log aside"))
+        lacking.groups.retain(|group, _| keep(GroupId(*group)));
+        let written = lacking.write(&*self.core.disk, &mut meta, false);
+        written.map_err(|error| {
+            self.core
+                .poison
+                .set(format!("node.meta cannot be written: {error}"))
+        })
     }
 
-    /// Whether the log was set aside, so that this node has forgotten its votes and entries.
-    pub fn has_lost_log(&self) -> bool {
-        self.is_noted(LOST_LOG)
-    }
-
-    /// Deletes the note of [`Self::has_lost_log`]. Blocks.
+    /// Some entries that follow `after` and are not beyond `upto`: from the log, or from the damaged files that it has replaced. Blocks.
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn forget_lost_log(&self) -> io::Result<()> {
-        self.node_meta_put(LOST_LOG, &[0])
+    pub fn entries_between(
+        &self,
+        group: GroupId,
+        after: Option<LogId>,
+        upto: LogId,
+    ) -> io::Result<Vec<Entry>> {
+        let core = &self.core;
+        let (mut entries, lacking) = (core.log.after(group, after)?, Lacking::read(&core.meta.lock()));
+        if entries.is_empty() && lacking.groups.contains_key(&group.0) {
+            entries = core.blocking(|| {
+                let mut known = core.remains.lock();
+                let remains = match &mut *known {
+                    Some(remains) => remains,
+                    none => none.insert(Remains::read(&*core.disk, &lacking.aside, None)?),
+                };
+                let mut bytes = 0;
+                let page = remains
+                    .after(group, after)
+                    .map_while(Result::ok)
+                    .enumerate()
+                    .take_while(|(at, entry)| {
+                        bytes += (size_of::<Entry>() + payload_len(&entry.payload)) as u64;
+                        *at == 0 || bytes <= core.options.read_bytes_max
+                    });
+                io::Result::Ok(page.map(|(_, entry)| entry).collect())
+            })?;
+        }
+        entries.retain(|entry| is_within(entry.log_id, Some(upto)));
+        Ok(entries)
     }
 
-    fn is_noted(&self, key: &str) -> bool {
-        self.node_meta_get(key).as_deref() == Some(YES)
+    /// Appends entries that follow [`Self::last_entry`] to a group that is not open. Durable on return.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub async fn restore_entries(&self, group: GroupId, entries: Vec<Entry>) -> io::Result<()> {
+        if let Some(stored) = self
+            .last_entry(group)
+            .filter(|last| self.standing(group).1 < Some(*last))
+        {
+            self.core.log.purge(group, stored)?;
+        }
+        self.group(group)?
+            .0
+            .blocking_append(entries)
+            .await
+            .map_err(io::Error::other)
     }
 }

@@ -1,7 +1,7 @@
 //! The metadata of a node: its id, its cluster, its incarnation.
 //!
 //! Invariant: it is one small file that is replaced atomically. It is not in the state store, since that may be set
-//! aside.
+//! aside. A second file with the same bytes is written first, and stands in if this one is damaged or lost.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,34 +14,58 @@ use crate::disk::{self, Disk};
 
 pub(crate) const NAME: &str = "node.meta";
 
+const COPY: &str = "node.meta.copy";
+/// The key of the number of writes that have included the copy.
+const WRITES: &str = "writes";
+
+type Values = BTreeMap<String, Vec<u8>>;
+
 #[derive(Debug, Default)]
 pub(crate) struct NodeMeta {
-    values: BTreeMap<String, Vec<u8>>,
+    values: Values,
+    /// Whether the last run was of a release up to 0.1.1. Each of its starts changes the file, and not the copy.
+    pub(crate) is_from_earlier_release: bool,
+}
+
+fn read(disk: &dyn Disk, name: &str) -> Result<Option<Values>, OpenError> {
+    let Some(bytes) = disk::read_file(disk, name).map_err(OpenError::io(format!("read {name}")))? else {
+        return Ok(None);
+    };
+    let damaged = |reason: String| OpenError::damaged(name, 0, reason);
+    let (crc, body) = bytes
+        .split_first_chunk::<4>()
+        .ok_or_else(|| damaged("too short".into()))?;
+    if u32::from_le_bytes(*crc) != crc32c::crc32c(body) {
+        return Err(damaged("wrong checksum".into()));
+    }
+    codec::decode(body).map(Some).map_err(|e| damaged(e.to_string()))
 }
 
 impl NodeMeta {
     pub(crate) fn open(disk: &dyn Disk) -> Result<Self, OpenError> {
-        if !disk
-            .list("")
-            .map_err(OpenError::io("list the data directory"))?
-            .iter()
-            .any(|name| name == NAME)
-        {
-            return Ok(Self::default());
+        match (read(disk, NAME), read(disk, COPY).ok().flatten()) {
+            (Ok(None) | Err(OpenError::Damaged { .. }), Some(values)) => {
+                tracing::warn!("{NAME} is damaged or missing: restoring it from {COPY}. Check the disk");
+                let mut meta = Self {
+                    values,
+                    ..Self::default()
+                };
+                meta.put_all(disk, &[])
+                    .map_err(OpenError::io(format!("write {NAME}")))?;
+                Ok(meta)
+            }
+            (values, copy) => {
+                let values = values?.unwrap_or_default();
+                let is_from_earlier_release = copy
+                    .map_or(!values.is_empty() && !values.contains_key(WRITES), |copy| {
+                        copy != values && copy.get(WRITES) == values.get(WRITES)
+                    });
+                Ok(Self {
+                    values,
+                    is_from_earlier_release,
+                })
+            }
         }
-        let file = disk
-            .open(NAME, false)
-            .map_err(OpenError::io(format!("open {NAME}")))?;
-        let bytes = disk::read_all(&*file).map_err(OpenError::io(format!("read {NAME}")))?;
-        let damaged = |reason: String| OpenError::damaged(NAME, 0, reason);
-        let (crc, body) = bytes
-            .split_first_chunk::<4>()
-            .ok_or_else(|| damaged("too short".into()))?;
-        if u32::from_le_bytes(*crc) != crc32c::crc32c(body) {
-            return Err(damaged("wrong checksum".into()));
-        }
-        let values = codec::decode(body).map_err(|e| damaged(e.to_string()))?;
-        Ok(Self { values })
     }
 
     pub(crate) fn get(&self, key: &str) -> Option<Vec<u8>> {
@@ -49,13 +73,23 @@ impl NodeMeta {
     }
 
     /// Durable on return. After an error the value in memory is unchanged.
-    pub(crate) fn put(&mut self, disk: &dyn Disk, key: &str, value: &[u8]) -> io::Result<()> {
+    pub(crate) fn put_all(&mut self, disk: &dyn Disk, pairs: &[(&str, &[u8])]) -> io::Result<()> {
         let mut values = self.values.clone();
-        values.insert(key.to_string(), value.to_vec());
+        values.extend(
+            pairs
+                .iter()
+                .map(|(key, value)| ((*key).to_owned(), value.to_vec())),
+        );
+        let writes = self
+            .get(WRITES)
+            .and_then(|bytes| bytes.try_into().ok())
+            .map_or(0, u64::from_le_bytes);
+        values.insert(WRITES.to_owned(), writes.wrapping_add(1).to_le_bytes().to_vec());
         let body = codec::encode(&values).map_err(io::Error::other)?;
         let mut bytes = crc32c::crc32c(&body).to_le_bytes().to_vec();
         bytes.extend_from_slice(&body);
         fp!("meta.before_write");
+        disk::replace(disk, COPY, &bytes)?;
         disk::replace(disk, NAME, &bytes)?;
         fp!("meta.after_write");
         self.values = values;

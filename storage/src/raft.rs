@@ -68,3 +68,6 @@ pub fn committed_leader(term: u64) -> CommittedLeaderId {
 pub fn term_of(id: &LogId) -> u64 {
     id.leader_id.term
 }
+
+/// An id that no node has. A replica that has voted for it votes for no candidate in that term.
+pub const NO_NODE: u64 = u64::MAX;

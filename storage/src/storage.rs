@@ -22,6 +22,7 @@ use crate::disk::{Disk, HeldDisk};
 use crate::error::Poison;
 use crate::layout::{self, Layout, RegionsMark};
 use crate::log::Log;
+use crate::log::remains::Remains;
 use crate::machine::applied::Applied;
 use crate::machine::cell::{Cell, Phase};
 use crate::machine::waiting::Waiting;
@@ -50,7 +51,9 @@ pub(crate) struct Core {
     /// Closed when everything that uses the disk has ended.
     released: watch::Sender<()>,
     cells: Mutex<BTreeMap<GroupId, Arc<Cell>>>,
-    meta: Mutex<NodeMeta>,
+    pub(crate) meta: Mutex<NodeMeta>,
+    /// The damaged segments that a repair has set aside, once they are read.
+    pub(crate) remains: Mutex<Option<Remains>>,
     /// The layout of the directory, as far as this run knows it.
     pub(crate) layout: Mutex<Layout>,
     pub(crate) regions_mark: RegionsMark,
@@ -171,10 +174,10 @@ impl Storage {
         options.validate()?;
         let poison = Poison::new();
         let (disk, released) = HeldDisk::hold(disk);
-        let meta = NodeMeta::open(&*disk)?;
+        let mut meta = NodeMeta::open(&*disk)?;
+        layout::write_copy(&*disk).map_err(OpenError::io("copy the layout"))?;
         let layout = Layout::read(&*disk).map_err(OpenError::io("read the layout"))?;
         let has_layout_7 = layout::is_7(&*disk).map_err(OpenError::io("read the layout"))?;
-        crate::lost_log::check_present(&*disk, &meta)?;
         // A store that cannot be read replaces no entries.
         let stored = |group| {
             Applied::decode_with(&store.get(&keys::applied(group)).ok()??)
@@ -182,8 +185,10 @@ impl Storage {
                 .0
                 .log_id
         };
-        let log = Log::open(&options, &disk, poison.clone(), &stored);
-        let log = Arc::new(log.map_err(|error| place::explain(&*disk, error))?);
+        let log = Arc::new(crate::lost_log::open(
+            &options, &disk, &mut meta, &poison, &stored,
+        )?);
+        let condition = log.condition();
         let core = Arc::new(Core {
             waiting: Arc::new(Waiting::new(options.waiting_bytes_max)),
             options,
@@ -193,10 +198,11 @@ impl Storage {
             poison,
             cells: Mutex::default(),
             meta: Mutex::new(meta),
+            remains: Mutex::default(),
             layout: Mutex::new(layout),
             regions_mark: RegionsMark::new(layout),
             has_layout_7: Arc::new(has_layout_7.into()),
-            condition: Arc::default(),
+            condition,
             numbers: AtomicU64::new(0),
             released,
         });
@@ -251,7 +257,11 @@ impl Storage {
     pub async fn open_group(&self, group: GroupId) -> io::Result<(GroupLog, GroupMachine, GroupReader)> {
         let cell = self.core.cell(group)?;
         let mut instance = Arc::clone(&cell.instance).lock_owned().await;
+        if self.core.applied(group) > self.standing(group).1 {
+            fp!("group.state_ahead_of_log");
+        }
         if std::mem::replace(&mut *instance, true) {
+            fp!("group.reopened");
             // The last instance may have ended between the install of a snapshot and its purge.
             self.core.drop_replaced_entries(&cell)?;
             if !planted!("reopen-without-sync") {
@@ -283,6 +293,18 @@ impl Storage {
             hash(value, hash(key, digest))
         });
         Some((applied, digest))
+    }
+
+    /// Whether the last entry of another replica is durable here, and a checkpoint has all that the other one has purged.
+    #[cfg(any(test, feature = "test-util"))]
+    pub fn has_all_of(&self, other: &Self, group: GroupId) -> bool {
+        let (last, purged) = (other.last_entry(group), other.core.log.purged(group));
+        self.last_entry(group) == last
+            && last.is_none_or(|last| self.is_durable(group, last))
+            && self
+                .core
+                .cell(group)
+                .is_ok_and(|cell| cell.state.read().flushed.log_id >= purged)
     }
 
     /// The groups with any data here, in ascending order.
@@ -493,7 +515,7 @@ impl Storage {
     /// When the disk fails. The storage is then poisoned.
     pub fn node_meta_put(&self, key: &str, value: &[u8]) -> io::Result<()> {
         self.core.poison.check()?;
-        let result = self.core.meta.lock().put(&*self.core.disk, key, value);
+        let result = self.core.meta.lock().put_all(&*self.core.disk, &[(key, value)]);
         result.map_err(|error| {
             self.core
                 .poison
@@ -596,12 +618,32 @@ impl Storage {
 
     /// Whether the log is near its limit: above three quarters of `log_bytes_max`.
     pub fn log_presses(&self) -> bool {
-        self.log_bytes_all() > self.core.options.log_bytes_max / 4 * 3
+        self.log_bytes_all() > self.log_bytes_max() / 4 * 3
     }
 
     /// Whether the log exceeds `log_bytes_max`.
     pub fn log_is_full(&self) -> bool {
-        self.log_bytes_all() > self.core.options.log_bytes_max
+        self.log_bytes_all() > self.log_bytes_max()
+    }
+
+    /// Whether a group must wait for a purge before it takes further entries. One without committed entries never waits: only further
+    /// entries can commit the others, which may be what fills the log.
+    pub fn awaits_purge(&self, group: GroupId) -> bool {
+        self.log_is_full() && self.core.log.committed(group) > self.core.log.purged(group)
+    }
+
+    /// Whether an entry that the group has would survive a power loss, in the log or in the state store.
+    pub fn is_durable(&self, group: GroupId, id: LogId) -> bool {
+        !self.core.log.is_queued(group, id)
+            || self
+                .core
+                .cell(group)
+                .is_ok_and(|cell| cell.state.read().flushed.log_id >= Some(id))
+    }
+
+    fn log_bytes_max(&self) -> u64 {
+        let most = usize::try_from(self.core.options.log_bytes_max).unwrap_or(usize::MAX);
+        limit!("storage.log_bytes", most) as u64
     }
 
     /// Size of the log on disk, in bytes, including free segments.

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_storage::messages::{self, Appended, Candidacy, Message};
-use clinch_storage::raft::{EntryPayload, Snapshot, SnapshotMeta, Vote};
+use clinch_storage::raft::{EntryPayload, LogId, Snapshot, SnapshotMeta, Vote, log_id, term_of};
 use clinch_storage::{GroupId, SnapshotData, SnapshotSink, Space, Storage, TypeConfig};
-use clinch_transport::{InStream, Inbound, InboundStream, PeerId, Refusal, RefusalCode, Transport};
-use clinch_types::{ClusterId, NodeId, codec, planted};
+use clinch_transport::{
+    Class, InStream, Inbound, InboundStream, PeerId, Refusal, RefusalCode, Transport, TransportError,
+};
+use clinch_types::{ClusterId, NodeId, codec, fp, planted};
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 use openraft::raft::AppendError;
 use parking_lot::{Mutex, RwLock};
@@ -20,7 +22,7 @@ use tokio::sync::watch;
 
 use crate::fast_election::Heard;
 use crate::heartbeats::{SILENT_BEATS, Unheard};
-use crate::message::{SnapshotHeader, last_of, split};
+use crate::message::{SnapshotHeader, frame, last_of, split};
 use crate::rebuild::{self, Pulls};
 use crate::rejoin::{self, Doubts, Gate};
 use crate::replica::Replica;
@@ -239,7 +241,14 @@ impl RaftDispatcher {
     /// Whether the dispatcher handles this kind of request.
     pub fn handles(kind: u8) -> bool {
         (kinds::APPEND..=kinds::WRITE).contains(&kind)
-            || [kinds::PULL, kinds::MEMBER, kinds::CLAIM].contains(&kind)
+            || [
+                kinds::ENTRIES,
+                kinds::TERMS,
+                kinds::PULL,
+                kinds::MEMBER,
+                kinds::CLAIM,
+            ]
+            .contains(&kind)
     }
 
     /// Passes a message to its group.
@@ -279,6 +288,22 @@ impl RaftDispatcher {
             }
             let text = format!("{} belongs to another cluster", inbound.from);
             return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
+        }
+        if inbound.kind == kinds::ENTRIES {
+            let storage = self.inner.storage.clone();
+            return self.inner.tasks.spawn_until_stop(async move {
+                match rejoin::lacking::answer(&storage, group, &body) {
+                    Ok(bytes) => inbound.respond(bytes.into()),
+                    Err(error) => inbound.refuse(Refusal::new(RefusalCode::Invalid, error.to_string())),
+                }
+            });
+        }
+        if inbound.kind == kinds::TERMS {
+            let ids = self.inner.storage.purged_terms(group).into_iter();
+            return respond(
+                inbound,
+                &ids.map(|id| (term_of(&id), id.index)).collect::<Vec<_>>(),
+            );
         }
         self.inner.heard.note(node);
         let Some(replica) = self.inner.groups.read().get(&group.0).cloned() else {
@@ -350,14 +375,16 @@ impl RaftDispatcher {
     async fn receive(&self, header: SnapshotHeader, inbound: InboundStream) -> Result<Vote, String> {
         let group = GroupId(header.group);
         let replica = self.inner.groups.read().get(&header.group).cloned();
-        let Replica { raft, .. } = replica.ok_or_else(|| format!("this node has no replica of {group}"))?;
+        let Replica { raft, transport, .. } =
+            replica.ok_or_else(|| format!("this node has no replica of {group}"))?;
         if !self.doubts().gate(header.group).follows() {
             return Err(IN_DOUBT.to_owned());
         }
-        let checked = self
-            .inner
-            .storage
-            .check_leader(group, header.vote, header.meta.last_log_id);
+        let mut named = Vec::from_iter(header.meta.last_log_id);
+        if self.inner.storage.has_state(group) {
+            named.extend(self.terms_of_leader(&transport, group, header.vote).await?);
+        }
+        let checked = self.inner.storage.check_leader(group, header.vote, named);
         checked.map_err(|e| e.to_string())?;
         let snapshot = self.store(group, &header.meta, inbound.stream).await?;
         let snapshot = Snapshot {
@@ -369,6 +396,30 @@ impl RaftDispatcher {
             .await
             .map_err(|e| e.to_string())?;
         Ok(response.vote)
+    }
+
+    /// The entries with which the terms in a leader's snapshot began. Its last entry alone cannot show that it continues what is here.
+    async fn terms_of_leader(
+        &self,
+        transport: &Transport,
+        group: GroupId,
+        leader: Vote,
+    ) -> Result<Vec<LogId>, String> {
+        let (node, body) = (
+            NodeId(leader.leader_id.voted_for),
+            frame(group, self.cluster(), &[]),
+        );
+        let ids: Vec<(u64, u64)> = match transport
+            .call(node, Class::Control, kinds::TERMS, body, rebuild::ANSWER_MAX)
+            .await
+        {
+            Err(TransportError::Refused {
+                code: RefusalCode::UnknownKind,
+                ..
+            }) => Vec::new(),
+            answer => codec::decode(&answer.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?,
+        };
+        Ok(ids.into_iter().map(|(term, index)| log_id(term, index)).collect())
     }
 
     /// Receives the content of a snapshot into a file.
@@ -454,9 +505,11 @@ async fn append(
             .any(|entry| matches!(entry.payload, EntryPayload::Normal(_)))
     };
     if storage.condition().space() == Space::Exhausted && group != GroupId::CONTROL && has_writes() {
+        fp!("append.disk_full");
         return Err("the disk of this replica is full".to_owned());
     }
-    if !rpc.entries.is_empty() && storage.log_is_full() {
+    if !rpc.entries.is_empty() && storage.awaits_purge(group) {
+        fp!("append.log_full");
         return Err("the log of this replica is full until its next checkpoint".to_owned());
     }
     let named = rpc
@@ -467,7 +520,14 @@ async fn append(
         .check_leader(group, rpc.vote, named)
         .map_err(|e| e.to_string())?;
     let last = last_of(&rpc);
-    let appended = match raft.append_entries(rpc).await.map_err(|e| e.to_string())? {
+    let result = raft.append_entries(rpc).await.map_err(|e| e.to_string())?;
+    if let Ok(Some(id)) = result {
+        debug_assert!(
+            storage.is_durable(group, id),
+            "group {group} confirms entry {id}, which is not on its disk"
+        );
+    }
+    let appended = match result {
         Ok(synced) if synced == last => Appended::All,
         Ok(synced) => Appended::UpTo(synced),
         Err(AppendError::Conflict { .. }) => Appended::Conflict,

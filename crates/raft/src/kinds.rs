@@ -38,6 +38,10 @@ pub const SILENT: u8 = 61;
 pub const CAN_GROW: u8 = 45;
 /// Ask for a snapshot of a group whose state the sender has lost. Earlier releases refuse this kind.
 pub const PULL: u8 = 47;
+/// Ask for entries that a damaged log has lost. Releases before 0.1.2 refuse this kind.
+pub const ENTRIES: u8 = 85;
+/// Ask the sender of a snapshot where its terms began. Releases before 0.1.2 refuse this kind.
+pub const TERMS: u8 = 86;
 /// Ask whether the node knows splits of shards. Earlier releases refuse this kind.
 pub const CAN_SPLIT: u8 = 50;
 /// Ask the leader of a group whether the sender is a member. Earlier releases refuse this kind.

@@ -9,6 +9,7 @@
 use std::time::Duration;
 
 use clinch_storage::raft::term_of;
+use clinch_types::{fp, limit};
 use openraft::async_runtime::WatchReceiver as _;
 
 use crate::{Group, Span};
@@ -16,7 +17,7 @@ use crate::{Group, Span};
 /// Terms in a row in which nothing was applied, after which the timeouts get longer. Split votes cause one or two.
 const FAILED_MAX: u32 = 3;
 /// How long a follower keeps the longer timeouts in a term that works. They delay the next failover.
-const KEPT: Duration = Duration::from_secs(60);
+const KEPT_S: usize = 60;
 
 impl Group {
     /// Waits until the group should be opened again with other timings, and returns them. Never returns after the group has stopped.
@@ -34,6 +35,7 @@ impl Group {
             }
             Span::SlowVotes => {
                 self.follows_for_long().await;
+                fp!("group.usual_timeouts");
                 tracing::info!(group = %self.id, "the group gets its usual election timeouts again");
                 Span::Region
             }
@@ -68,7 +70,7 @@ impl Group {
     async fn follows_for_long(&self) {
         loop {
             let term = self.term();
-            tokio::time::sleep(KEPT).await;
+            tokio::time::sleep(Duration::from_secs(limit!("slow_votes.kept_s", KEPT_S) as u64)).await;
             if self.term() == term && self.has_worked(term) && !self.raft.is_leader() {
                 return;
             }

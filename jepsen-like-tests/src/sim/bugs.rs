@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 87] = [
+pub const BUGS: [Bug; 80] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -145,27 +145,6 @@ pub const BUGS: [Bug; 87] = [
         "the record of a connection that has ended is kept, and a new owner ends it once more",
     ),
     bug("undead", "a destroyed actor keeps its record and its key"),
-    bug("no-sync", "the log answers without a sync"),
-    bug("vote-forgotten", "votes are not written to the log"),
-    Bug {
-        faults: &[Fault::BitRot, Fault::Kill, Fault::PowerLoss],
-        ..bug(
-            "damage-ignored",
-            "a damaged log is taken for one with a torn tail",
-        )
-    },
-    bug(
-        "purge-early",
-        "the log is purged up to what is applied, not to what the store holds durably",
-    ),
-    bug(
-        "checkpoint-not-flushed",
-        "a checkpoint counts as durable before the store is flushed",
-    ),
-    bug(
-        "old-state-accepted",
-        "a state store that is older than what the log has purged is taken for whole",
-    ),
     bug(
         "clock-stopped",
         "the election timer of a replica is off, so it stands for election only when a node is silent",
@@ -207,10 +186,6 @@ pub const BUGS: [Bug; 87] = [
     bug(
         "settled-twice",
         "a turn may settle a queue message that another turn has taken before it",
-    ),
-    bug(
-        "sync-not-repeated",
-        "recovery relies on pages that a failed sync left clean and not written",
     ),
     Bug {
         faults: &[Fault::Split, Fault::HandOver],

@@ -84,6 +84,10 @@ impl CheckArgs {
         fresh.summaries.extend(args.many(&once, judge)?.summaries);
         println!("{}", fresh.text());
         let mut passed = is_sound(&fresh);
+        for line in fresh.too_rare() {
+            println!("FAIL {line}");
+            passed = false;
+        }
 
         println!("corpus:");
         passed &= is_sound(&CorpusArgs::with_faults(self.jobs).totals()?);

@@ -105,11 +105,29 @@ pub enum Fault {
     Backup,
     /// An operator sets single actors back all the time. Each that is restored counts.
     Restore,
+    /// A file of the log of a node that is off is cut, emptied, deleted or partly zeroed.
+    LogCut,
+    /// Two nodes are killed, and their logs or state stores are damaged.
+    TwoDamaged,
+    /// A disk completes no sync for some time. In most cases its machine then loses power.
+    HungDisk,
+    /// One disk, or each, has less free space than its reserve.
+    LowSpace,
+    /// A node is killed while all disks sync too slowly for the usual election timeouts.
+    SlowVotes,
+    /// An owner is cut off just long enough for another one to replace its last entries.
+    Deposed,
+    /// A node, or each, loses power, and one starts with a clock that is off by minutes.
+    ClockAtStart,
+    /// The log and the writes that wait for a checkpoint have tiny limits.
+    SmallLimits,
+    /// One disk is hung or full when all other faults end.
+    LastingDisk,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 42] = [
+    pub const ALL: [Self; 51] = [
         Self::PowerLoss,
         Self::PowerLossSeveral,
         Self::PowerLossAll,
@@ -152,6 +170,28 @@ impl Fault {
         Self::RegionSlow,
         Self::Backup,
         Self::Restore,
+        Self::LogCut,
+        Self::TwoDamaged,
+        Self::HungDisk,
+        Self::LowSpace,
+        Self::SlowVotes,
+        Self::Deposed,
+        Self::ClockAtStart,
+        Self::SmallLimits,
+        Self::LastingDisk,
+    ];
+
+    /// Faults that only half of the seeds draw: most of them stop writes for seconds, and so hide other faults.
+    const OF_STORAGE: [Self; 9] = [
+        Self::LogCut,
+        Self::TwoDamaged,
+        Self::HungDisk,
+        Self::LowSpace,
+        Self::SlowVotes,
+        Self::Deposed,
+        Self::ClockAtStart,
+        Self::SmallLimits,
+        Self::LastingDisk,
     ];
 
     /// Faults of the links between regions. With one of them, a run has two regions.
@@ -205,6 +245,15 @@ impl Fault {
             Self::RegionSlow => "region-slow",
             Self::Backup => "backup",
             Self::Restore => "restore",
+            Self::LogCut => "log-cut",
+            Self::TwoDamaged => "two-damaged",
+            Self::HungDisk => "hung-disk",
+            Self::LowSpace => "low-space",
+            Self::SlowVotes => "slow-votes",
+            Self::Deposed => "deposed",
+            Self::ClockAtStart => "clock-at-start",
+            Self::SmallLimits => "small-limits",
+            Self::LastingDisk => "lasting-disk",
         }
     }
 
@@ -219,6 +268,8 @@ impl Fault {
             | Self::ClockDrift
             | Self::LyingSync
             | Self::Restore
+            | Self::SmallLimits
+            | Self::LastingDisk
             | Self::Backup => 0,
             Self::PowerLossAll | Self::KillAll | Self::StateRot | Self::FullDisk => 1,
             Self::BitRot
@@ -236,9 +287,14 @@ impl Fault {
             | Self::Remove
             | Self::Split
             | Self::Repeat
+            | Self::LowSpace
+            | Self::SlowVotes
+            | Self::ClockAtStart
             | Self::Wipe => 4,
             // Most seeds have only a few dozen events, but every place must be tested.
             Self::Place | Self::Death => 8,
+            // Each is the way to a condition that the soak counts.
+            Self::LogCut | Self::TwoDamaged | Self::HungDisk | Self::Deposed => 8,
             Self::SlowSync
             | Self::Isolate
             | Self::IsolateAll
@@ -253,8 +309,8 @@ impl Fault {
         }
     }
 
-    /// Whether the plan of a seed draws this fault.
-    fn is_drawn(self) -> bool {
+    /// Whether any seed may have this fault, whatever its other ones are.
+    fn is_common(self) -> bool {
         let is_special = matches!(
             self,
             Self::LyingSync
@@ -266,7 +322,7 @@ impl Fault {
                 | Self::Restore
                 | Self::Backup
         );
-        !is_special && !Self::OF_REGIONS.contains(&self)
+        !is_special && !Self::OF_REGIONS.contains(&self) && !Self::OF_STORAGE.contains(&self)
     }
 }
 
@@ -298,68 +354,48 @@ pub(super) struct Plan {
     pub(super) links: LinkRule,
 }
 
+/// Chooses some of the faults that a cluster survives.
+fn draw_faults(rng: &mut StdRng, is_changing: bool) -> BTreeSet<Fault> {
+    match rng.random_range(0..32) {
+        // Alone, because with other faults calls may fail for other reasons.
+        0 if !is_changing => return [Fault::RegionCut, Fault::RegionOneWay].into(),
+        1 if !is_changing => return Fault::OF_IDLE_OWNERS.into(),
+        _ => {}
+    }
+    // From a few faults to most of them.
+    let share = rng.random_range(0.15..0.7);
+    let mut faults: BTreeSet<Fault> = Fault::ALL
+        .into_iter()
+        .filter(|fault| fault.is_common() && rng.random_bool(share))
+        .collect();
+    if rng.random() {
+        faults.extend(Fault::OF_STORAGE.into_iter().filter(|_| rng.random_bool(0.6)));
+    }
+    // These take more CPU time.
+    let mut add = |more: &[Fault], usually, if_changing| {
+        let is_added = rng.random_bool(if is_changing { if_changing } else { usually });
+        faults.extend(more.iter().filter(|_| is_added));
+        is_added
+    };
+    if add(&[Fault::Join, Fault::Remove], 0.125, 1.0) {
+        add(&[Fault::Wipe], 0.5, 0.4);
+        add(&[Fault::Death, Fault::Split, Fault::Repeat], 0.66, 0.66);
+    }
+    if add(&[Fault::Split], 0.25, 0.55) {
+        add(&[Fault::Repeat], 0.5, 0.5);
+    }
+    add(&Fault::OF_REGIONS, 0.03, 0.5);
+    add(&[Fault::Backup], 0.1, 0.4);
+    add(&[Fault::Restore], 0.125, 0.6);
+    faults
+}
+
 impl Plan {
     /// Chooses the plan of a seed: with the given faults, or with some of all survivable ones.
     pub(super) fn draw(rng: &mut StdRng, seed: u64, only: Option<&BTreeSet<Fault>>) -> Self {
-        let mut faults: BTreeSet<Fault> = match only {
-            Some(only) => only.clone(),
-            None => {
-                // From a few faults to most of them.
-                let share = rng.random_range(0.15..0.7);
-                Fault::ALL
-                    .into_iter()
-                    .filter(|fault| fault.is_drawn() && rng.random_bool(share))
-                    .collect()
-            }
-        };
-        // Not drawn, so that all other seeds stay as they are.
-        if only.is_none() && seed % 8 == 5 {
-            faults.extend([Fault::Join, Fault::Remove]);
-        }
-        if only.is_none() && seed % 4 == 3 {
-            faults.insert(Fault::Split);
-        }
-        if only.is_none() && seed % 16 == 5 {
-            faults.insert(Fault::Wipe);
-        }
-        match seed % 32 {
-            // Alone, because with other faults calls may fail for other reasons.
-            8 if only.is_none() => faults = [Fault::RegionCut, Fault::RegionOneWay].into(),
-            24 if only.is_none() => faults.extend(Fault::OF_REGIONS),
-            28 if only.is_none() && !CHANGING_SEEDS.contains(&seed) => faults = Fault::OF_IDLE_OWNERS.into(),
-            _ => {}
-        }
-        if only.is_none() && CHANGING_SEEDS.contains(&seed) {
-            faults.extend([Fault::Join, Fault::Remove]);
-            faults.extend(
-                [Fault::Split, Fault::Wipe]
-                    .into_iter()
-                    .filter(|_| rng.random_bool(0.4)),
-            );
-            // The lowest bit decides whether the cluster begins with one node.
-            if seed & 2 != 0 {
-                faults.extend(Fault::OF_REGIONS);
-            }
-        }
-        // With splits, with removals and lost disks, with two regions, and in every third seed of the report.
-        let is_backed_up =
-            matches!(seed % 32, 7 | 21 | 24) || CHANGING_SEEDS.contains(&seed) && seed.is_multiple_of(3);
-        if only.is_none() && is_backed_up {
-            faults.insert(Fault::Backup);
-        }
-        // With each of the kinds of seeds above, and in three of five seeds of the report.
-        let is_restored =
-            matches!(seed % 32, 2 | 19 | 21 | 24) || CHANGING_SEEDS.contains(&seed) && seed % 5 < 3;
-        if only.is_none() && is_restored {
-            faults.insert(Fault::Restore);
-        }
-        // Operators have something to repeat, and nodes can be replaced.
-        if only.is_none() && faults.contains(&Fault::Split) && seed / 16 % 2 == 1 {
-            faults.insert(Fault::Repeat);
-        }
-        if only.is_none() && faults.contains(&Fault::Remove) && !(seed / 8).is_multiple_of(3) {
-            faults.extend([Fault::Death, Fault::Split, Fault::Repeat]);
-        }
+        let faults = only
+            .cloned()
+            .unwrap_or_else(|| draw_faults(rng, CHANGING_SEEDS.contains(&seed)));
         let shortest = rng.random_range(50..800);
         let gap = (
             Duration::from_millis(shortest),
@@ -431,17 +467,10 @@ mod tests {
             let with = plans.iter().filter(|p| p.faults.contains(&fault)).count();
             match fault {
                 Fault::LyingSync => assert_eq!(with, 0),
-                Fault::Remove | Fault::Restore => assert_eq!(with, 25),
-                Fault::Split => assert_eq!(with, 66),
-                Fault::Death => assert_eq!(with, 16),
-                Fault::Repeat => assert_eq!(with, 40),
-                Fault::Backup => assert_eq!(with, 19),
-                Fault::Wipe => assert_eq!(with, 13),
-                Fault::RegionSlow => assert_eq!(with, 6),
-                Fault::RegionCut | Fault::RegionOneWay => assert_eq!(with, 12),
+                _ if !fault.is_common() => assert!((3..100).contains(&with), "{fault}: {with} of 200"),
                 _ => assert!((40..180).contains(&with), "{fault}: {with} of 200"),
             }
         }
-        assert_eq!(plans.iter().filter(|plan| plan.has_idle_owners()).count(), 6);
+        assert!(plans.iter().any(Plan::has_idle_owners) && plans.iter().any(Plan::spares_regions));
     }
 }

@@ -12,6 +12,7 @@ fn highest(seed: u64, name: &str) -> usize {
     let least = match name {
         // These count bytes, and a record has some hundred.
         _ if name.starts_with("images.") => 128,
+        "storage.batch_bytes" | "storage.cache_bytes" => 512,
         _ if PACED.contains(&name) => 16,
         _ => 2,
     };
@@ -21,9 +22,19 @@ fn highest(seed: u64, name: &str) -> usize {
     }
 }
 
-/// Lowers the limits in this thread. Returns the limits of batches, which are settings.
-pub(super) fn lower(seed: u64) -> ProposerConfig {
-    probe::lower_limits(Some(Box::new(move |name| highest(seed, name))));
+/// The size of a segment in a run with the fault `small-limits`.
+pub(super) const SMALL_SEGMENT: u64 = 4 << 10;
+
+/// Lowers the limits in this thread, and with `are_small` also those that slow writes down. Returns the limits of batches, which are settings.
+pub(super) fn lower(seed: u64, are_small: bool) -> ProposerConfig {
+    probe::lower_limits(Some(Box::new(move |name| match name {
+        // As in production, the log has room for at least eight segments.
+        "storage.log_bytes" if are_small => (8 * SMALL_SEGMENT as usize) << (seed % 2),
+        "storage.waiting_bytes" if are_small => 2048 << (seed / 2 % 6),
+        "storage.log_bytes" | "storage.waiting_bytes" => usize::MAX,
+        "slow_votes.kept_s" => highest(seed, name).min(4),
+        _ => highest(seed, name),
+    })));
     let usual = ProposerConfig::default();
     ProposerConfig {
         batch_turns_max: highest(seed, "batch-turns-max").min(usual.batch_turns_max),

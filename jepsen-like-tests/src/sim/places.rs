@@ -72,7 +72,9 @@ pub(super) const SELDOM: [&str; 16] = [
 ];
 
 /// Every place in the product.
-pub(super) const ALL: [&str; 55] = [
+pub(super) const ALL: [&str; 63] = [
+    "append.disk_full",
+    "append.log_full",
     "checkpoint.after_write",
     "checkpoint.before_flush",
     "checkpoint.before_write",
@@ -80,6 +82,9 @@ pub(super) const ALL: [&str; 55] = [
     "checkpoint.keys_written",
     "checkpoint.part_written",
     "group.first_append",
+    "group.reopened",
+    "group.state_ahead_of_log",
+    "group.usual_timeouts",
     "life.erase",
     "log.after_sync",
     "log.after_write",
@@ -90,13 +95,16 @@ pub(super) const ALL: [&str; 55] = [
     "log.before_truncate",
     "log.before_vote",
     "log.before_write",
+    "log.entries_fetched",
     "log.purge",
+    "log.repaired",
     "log.roll",
     "log.segment_named",
     "log.segment_renamed",
     "log.truncate",
     "log.vote",
     "machine.after_apply",
+    "machine.backlog_full",
     "machine.before_apply",
     "machine.voters_change",
     "meta.after_write",
@@ -121,11 +129,11 @@ pub(super) const ALL: [&str; 55] = [
     "snapshot.marked",
     "snapshot.part_installed",
     "snapshot.received",
+    "snapshot.unmarked",
     "split.after_mark",
     "split.before_finish",
     "split.before_mark",
     "split.quiet",
-    "snapshot.unmarked",
     "turn.effects_written",
     "turn.state_written",
 ];

@@ -301,7 +301,7 @@ mod tests {
     fn saved_results_are_read_again_without_an_incomplete_line() -> anyhow::Result<()> {
         let dir = tempfile::tempdir()?;
         let trial = |seed| Trial {
-            bug: "no-sync".into(),
+            bug: "undead".into(),
             seed,
             laws: vec!["A3".into()],
             lies: 0,
@@ -313,7 +313,7 @@ mod tests {
         let known: Vec<Trial> = Results::open(dir.path(), "planted.jsonl")?.all()?;
         assert_eq!(known, [trial(700_000), trial(700_001)]);
         let score = Score::of(
-            BUGS.into_iter().find(|b| b.name == "no-sync").expect("it exists"),
+            BUGS.into_iter().find(|b| b.name == "undead").expect("it exists"),
             &known,
         );
         assert_eq!((score.tried, score.caught, score.first), (2, 2, Some(1)));

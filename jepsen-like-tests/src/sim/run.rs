@@ -17,6 +17,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::backups::Backups;
 use super::clients::callers::Callers;
 use super::clients::crowd::Crowd;
+use super::clients::failed_sends::FailedSends;
 use super::clients::listeners::Listeners;
 use super::clients::orders::Orders;
 use super::clients::restores::Restores;
@@ -33,7 +34,7 @@ use super::nemesis::Nemesis;
 use super::places::{Places, node_of};
 use super::{Broken, Summary, limits, prefix};
 use crate::actors::{
-    Account, Book, Buyer, Diary, Hall, ON_PURPOSE, Order, Shop, Subject, Ticker, Witness, Worker,
+    Account, Book, Buyer, Diary, Hall, ON_PURPOSE, Order, Sender, Shop, Subject, Ticker, Witness, Worker,
 };
 use crate::checkers::{self, Law};
 use crate::history::Recorder;
@@ -157,6 +158,7 @@ pub(super) fn registry(shop: &Shop, has_backups: bool) -> Registry {
         .actor::<Hall>()
         .actor::<Buyer>()
         .actor::<Order>()
+        .actor::<Sender>()
         .data(shop.clone());
     // The nodes tell each other their types, so a further one would change what all other seeds do.
     if has_backups {
@@ -186,6 +188,16 @@ fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan, shop: &Shop) -
     } else {
         nodes
     };
+    if plan.faults.contains(&Fault::LastingDisk) {
+        tuning.cluster.replace_after_s = REPLACE_AFTER_S;
+    }
+    let are_small = plan.faults.contains(&Fault::SmallLimits);
+    // A snapshot would take the place of the entries that a deposed owner has to replace.
+    let retain_min = if plan.faults.contains(&Fault::Deposed) {
+        16
+    } else {
+        0
+    };
     let mut sim = registry(shop, plan.has_any(&[Fault::Backup, Fault::Restore]))
         .simulate(seed)
         .nodes(founders)
@@ -194,15 +206,19 @@ fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan, shop: &Shop) -
         .round_trip(round_trip(seed))
         .shards(shards)
         .raft(RaftConfig::default())
-        .proposer(limits::lower(seed))
+        .proposer(limits::lower(seed, are_small))
         .tuning(tuning)
         .storage(StorageConfig {
             checkpoint_ms: rng.random_range(100..1500),
             ..StorageConfig::default()
         })
-        .segment_bytes(64 << rng.random_range(10..14))
+        .segment_bytes(if are_small {
+            limits::SMALL_SEGMENT
+        } else {
+            64 << rng.random_range(10..14)
+        })
         // A short log, so that replicas need snapshots after an outage.
-        .retain_bytes(1 << rng.random_range(0..18))
+        .retain_bytes(1 << rng.random_range(retain_min..18))
         .checkpoint_keys(if rng.random_bool(0.5) {
             rng.random_range(1..64)
         } else {
@@ -227,7 +243,7 @@ fn round_trip(seed: u64) -> Duration {
 }
 
 /// Whether the cluster begins with one node, and the others join it. They get replicas while faults happen.
-fn grows(seed: u64, plan: &Plan) -> bool {
+pub(super) fn grows(seed: u64, plan: &Plan) -> bool {
     // Not drawn, so that all other runs stay as they are.
     plan.faults.contains(&Fault::Join) && seed.is_multiple_of(2)
 }
@@ -296,6 +312,7 @@ fn live(
 
     let mut visitors = SocketClients::draw(&mut rng, crew);
     let (has_regions, has_idle_owners) = (plan.has_regions(), plan.has_idle_owners());
+    let mut sends = FailedSends::new(&plan, grows);
     let begin = || Backups::begin(sim, crew, callers.has_two_homes);
     let backups = plan.faults.contains(&Fault::Backup).then(begin).transpose()?;
     let mut restores = plan.faults.contains(&Fault::Restore).then(Restores::default);
@@ -321,7 +338,7 @@ fn live(
             replicas_agree(sim, broken);
             nemesis.look_at_states(sim);
             if moves {
-                groups.look(sim, nemesis.wiped(), broken)?;
+                groups.look(sim, &nemesis, broken)?;
             }
             listeners.subscribe(sim, crew);
             visitors.tend(sim, crew);
@@ -329,6 +346,7 @@ fn live(
                 let copied = callers.copies.namespace();
                 crowd.tend(sim, copied);
                 orders.tend(sim);
+                sends.tend(sim, crew);
                 restores.iter_mut().for_each(|all| all.tend(sim, copied));
             }
             if has_regions {
@@ -339,6 +357,7 @@ fn live(
     crew.calls.recorder.mark("everything is healed");
     crew.stop.store(true, Ordering::Relaxed);
     nemesis.heal(sim);
+    nemesis.keep_one_disk_faulty(sim, step, broken);
     let waiting = || *crew.working.lock() + visitors.left() + callers.left();
     let recovery_ms = match recover(sim, &mut nemesis, crew, step, waiting) {
         Ok(took) => u64::try_from(took.as_millis())?,
@@ -347,9 +366,12 @@ fn live(
             return Ok((u64::try_from(RECOVERY_MAX.as_millis())?, nemesis.fired(sim)));
         }
     };
+    // The laws at rest have time limits for bursts of writes.
+    limits::lower(options.seed, false);
     changes_end(sim, grows, &mut nemesis, broken);
     last_calls(sim, crew, broken)?;
     orders.end(sim, &mut nemesis, broken)?;
+    nemesis.fired.add("send-failed", sends.end(sim, broken));
     let restored = restores.map_or(Ok(0), |all| all.end(sim, broken))?;
     no_call_is_forgotten(sim, broken)?;
     callers.copies.catch_up(sim, broken)?;
@@ -383,11 +405,11 @@ fn recover(
         // A node that was removed must end.
         let ready = (0..sim.len()).all(|node| sim.node(node).is_some() != nemesis.is_removed(node))
             && sim.settle(Duration::ZERO).is_ok();
-        if ready && waiting() == 0 {
+        if ready && waiting() == 0 && nemesis.damaged().is_empty() {
             break;
         }
         if sim.now() > healed + RECOVERY_MAX {
-            return Err(not_served(sim, waiting()));
+            return Err(not_served(sim, waiting(), &nemesis.damaged()));
         }
     }
     let took = sim.now() - healed;
@@ -400,12 +422,12 @@ fn recover(
 }
 
 /// A13, for a cluster that has not recovered in time.
-fn not_served(sim: &mut Simulation, waiting: usize) -> Broken {
+fn not_served(sim: &mut Simulation, waiting: usize, damaged: &[usize]) -> Broken {
     let state = sim.settle(Duration::ZERO).err().map(|e| format!("{e:#}"));
     Broken {
         law: "A13 healed means served (G10, G11)".into(),
         text: format!(
-            "{RECOVERY_MAX:?} after the end of all faults, {waiting} clients wait for a response; {}",
+            "{RECOVERY_MAX:?} after the end of all faults, {waiting} clients wait for a response; nodes under repair: {damaged:?}; {}",
             state.unwrap_or_else(|| "every node is ready".into())
         ),
     }

@@ -8,6 +8,25 @@ use super::{Fault, Summary};
 /// Reads one number from the result of a seed.
 type Figure = fn(&Summary) -> f64;
 
+/// Rare conditions that many seeds must reach: places in the code, and counters of the nemesis.
+const CONDITIONS: [&str; 11] = [
+    "append.disk_full",
+    "append.log_full",
+    "group.reopened",
+    "group.state_ahead_of_log",
+    "group.usual_timeouts",
+    "log.repaired",
+    "log.truncate",
+    "machine.backlog_full",
+    "send-failed",
+    "state-rebuilt",
+    "two-damaged",
+];
+/// Each needs one hit for so many seeds: 100 in 300.
+const SEEDS_PER_HIT: u64 = 3;
+/// Fewer seeds may miss a condition by chance.
+const SEEDS_MIN: u64 = 75;
+
 /// The results of many seeds.
 #[derive(Debug, Default)]
 pub struct Totals {
@@ -51,6 +70,37 @@ impl Totals {
             (at.0, at.1) = (at.0 + seen, at.1 + cut);
         }
         places
+    }
+
+    /// How often each condition was reached.
+    fn conditions(&self) -> [(&str, u64); CONDITIONS.len()] {
+        let (fired, places) = (self.fired(), self.places());
+        CONDITIONS.map(|name| {
+            (
+                name,
+                places
+                    .get(name)
+                    .map(|(seen, _)| seen)
+                    .or(fired.get(name))
+                    .copied()
+                    .unwrap_or(0),
+            )
+        })
+    }
+
+    /// A line for each condition that seeds which chose their own faults have reached too seldom.
+    pub(super) fn too_rare(&self) -> Vec<String> {
+        let seeds = self.summaries.len() as u64;
+        let least = if seeds < SEEDS_MIN {
+            0
+        } else {
+            seeds / SEEDS_PER_HIT
+        };
+        let rare = self.conditions().into_iter().filter(|(_, hits)| *hits < least);
+        rare.map(|(name, hits)| {
+            format!("{seeds} seeds have reached the condition {name} {hits} times, and need {least}")
+        })
+        .collect()
     }
 
     /// The median and the longest time from the end of all faults until every caller had an answer.
@@ -109,6 +159,12 @@ impl Totals {
             .map(|(place, (seen, cut))| format!("{place} {cut}/{seen}"))
             .collect();
         lines.push(format!("places (power cut there/come by): {}", cut.join(", ")));
+        lines.push(format!(
+            "conditions: {}",
+            self.conditions()
+                .map(|(name, hits)| format!("{name} {hits}"))
+                .join(", ")
+        ));
         lines.extend(red);
         lines.join("\n")
     }
@@ -149,5 +205,21 @@ impl Totals {
                 .map(|(place, (seen, cut))| format!("| `{place}` | {seen} | {cut} |\n")),
         );
         out
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_needs_100_hits_in_300_seeds() {
+        let mut summaries = vec![Summary::default(); 300];
+        summaries[0].fired = CONDITIONS.map(|name| (name.to_owned(), 100)).into();
+        summaries[1].places.insert("log.truncate".into(), (99, 0));
+        assert_eq!(
+            Totals { summaries }.too_rare(),
+            ["300 seeds have reached the condition log.truncate 99 times, and need 100"]
+        );
     }
 }

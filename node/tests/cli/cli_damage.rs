@@ -292,7 +292,7 @@ fn g2_a_clone_does_not_start_beside_its_original_and_ends_one_that_was_paused() 
 }
 
 #[test]
-fn g1_old_damage_in_all_logs_sets_nothing_aside() {
+fn g1_damage_on_several_nodes_heals_and_costs_no_state_store() {
     let mut cluster = Cluster::start("redb");
     for round in [PARTS + 1, PARTS + 2] {
         let live = cluster.write(round);
@@ -313,4 +313,27 @@ fn g1_old_damage_in_all_logs_sets_nothing_aside() {
     cluster.wait_for_owners();
     cluster.check();
     assert!(!(1..=3).any(|node| cluster.delete_damaged(node)));
+
+    // All three logs are lost, so a checkpoint must have the entries of the last elections.
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    let segment = "log/0000000000000001.seg";
+    std::fs::write(cluster.data(1).join(segment), "").unwrap();
+    let verified = run(&["verify", "--gateway", &cluster.nodes.gateway(1)]);
+    let said = text(&verified.stdout);
+    assert!(
+        !verified.status.success() && said.contains(&format!("node 1: its file {segment} is damaged")),
+        "{said}"
+    );
+
+    (1..=3).for_each(|node| cluster.kill(node));
+    std::fs::remove_dir_all(cluster.data(2).join("log")).unwrap();
+    for name in [segment, "log/end", "node.meta", "layout"] {
+        std::fs::write(cluster.data(3).join(name), "").unwrap();
+    }
+    cluster.running = (1..=3)
+        .map(|node| cluster.nodes.start(node, &cluster.settings))
+        .collect();
+    cluster.wait_for_owners();
+    cluster.check();
+    assert!(!(1..=3).any(|node| cluster.data(node).join("state.damaged-1").exists()));
 }

@@ -25,9 +25,18 @@ pub struct DiskCondition {
     reserve: AtomicU64,
     /// The beginning of the check under way.
     checking: Mutex<Option<Instant>>,
+    /// The beginning of the write and sync of the log that is under way.
+    pub(crate) syncing: Mutex<Option<Instant>>,
 }
 
 impl DiskCondition {
+    fn set(&self, space: Space, volume: Volume, reserve: u64) {
+        self.space.store(space as u8, Ordering::Relaxed);
+        self.free.store(volume.free, Ordering::Relaxed);
+        self.size.store(volume.size, Ordering::Relaxed);
+        self.reserve.store(reserve, Ordering::Relaxed);
+    }
+
     /// How much room is left.
     pub fn space(&self) -> Space {
         Space::ALL[usize::from(self.space.load(Ordering::Relaxed))]
@@ -46,10 +55,13 @@ impl DiskCondition {
         self.reserve.load(Ordering::Relaxed)
     }
 
-    /// How long the present check has waited for the disk.
+    /// How long the present check, or the log, has waited for the disk.
     pub fn stalled(&self) -> Duration {
-        self.checking
-            .lock()
+        let (checking, syncing) = (*self.checking.lock(), *self.syncing.lock());
+        checking
+            .into_iter()
+            .chain(syncing)
+            .min()
             .map_or(Duration::ZERO, |since| since.elapsed())
     }
 }

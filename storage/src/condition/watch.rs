@@ -10,7 +10,6 @@ use std::mem::MaybeUninit;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use clinch_types::codec;
@@ -130,6 +129,29 @@ impl Storage {
             .spawn(run)
             .map(drop)
     }
+
+    /// The same in a task, for a disk that has a [`crate::Disk::volume`]. It has no file for the reserve, and reuses no space.
+    pub fn watch_simulated_disk(&self, reserve: u64) {
+        let core = Arc::downgrade(&self.core);
+        tokio::spawn(async move {
+            while let Some(core) = core.upgrade()
+                && let Some(volume) = core.disk.volume()
+            {
+                let sizes = Sizes {
+                    free: volume.free,
+                    reserve,
+                    waiting: core.waiting.bytes(),
+                    deleted: 0,
+                };
+                core.condition.set(Space::of(sizes), volume, reserve);
+                *core.condition.checking.lock() = Some(Instant::now());
+                crate::disk::until_working(&*core.disk).await;
+                *core.condition.checking.lock() = None;
+                drop(core);
+                tokio::time::sleep(SELDOM).await;
+            }
+        });
+    }
 }
 
 impl Watch {
@@ -162,10 +184,7 @@ impl Watch {
             waiting,
             deleted,
         });
-        core.condition.space.store(space as u8, Ordering::Relaxed);
-        core.condition.free.store(free, Ordering::Relaxed);
-        core.condition.size.store(size, Ordering::Relaxed);
-        core.condition.reserve.store(reserve, Ordering::Relaxed);
+        core.condition.set(space, Volume { free, size }, reserve);
 
         let is_nearly_full = free < NEARLY_FULL * reserve;
         if held.is_some()

@@ -71,15 +71,17 @@ impl FileDisk {
             .and_then(|()| lock.rewind())
             .and_then(|()| write!(lock, "{}", std::process::id()))
             .map_err(OpenError::io(format!("write {name}/{LOCK}")))?;
-        check_layout(&dir)?;
-        Ok(Self {
+        let disk = Self {
             dir,
             foreign_lock: lock
                 .metadata()
                 .ok()
                 .filter(|lock| lock.uid() != rustix::process::geteuid().as_raw()),
             _lock: Some(lock),
-        })
+        };
+        layout::restore(&disk).map_err(OpenError::io(format!("read {name}/{}", layout::FILE)))?;
+        check_layout(&disk.dir)?;
+        Ok(disk)
     }
 
     /// The same directory, for a user that must not keep it locked.
@@ -179,6 +181,11 @@ impl Disk for FileDisk {
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         sync_path(&self.path(dir))
+    }
+
+    fn boot(&self) -> Option<u128> {
+        let id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        u128::from_str_radix(&id.trim().replace('-', ""), 16).ok()
     }
 }
 

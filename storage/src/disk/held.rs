@@ -48,4 +48,16 @@ impl Disk for HeldDisk {
     fn sync_latency(&self) -> Duration {
         self.disk.sync_latency()
     }
+
+    fn is_hung(&self) -> bool {
+        self.disk.is_hung()
+    }
+
+    fn volume(&self) -> Option<crate::Volume> {
+        self.disk.volume()
+    }
+
+    fn boot(&self) -> Option<u128> {
+        self.disk.boot()
+    }
 }

@@ -46,6 +46,18 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     fn sync_latency(&self) -> Duration {
         Duration::ZERO
     }
+    /// Whether a simulated disk completes no sync now. A real one blocks instead.
+    fn is_hung(&self) -> bool {
+        false
+    }
+    /// The size and the free space of a simulated disk.
+    fn volume(&self) -> Option<crate::Volume> {
+        None
+    }
+    /// A number that changes with each start of the operating system, if that provides one.
+    fn boot(&self) -> Option<u128> {
+        None
+    }
 }
 
 /// An open file. All calls may block.
@@ -90,12 +102,17 @@ pub(crate) fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads a text file, if it exists.
-pub(crate) fn read_note(disk: &dyn Disk, name: &str) -> io::Result<Option<String>> {
+/// Reads a file, if it exists.
+pub(crate) fn read_file(disk: &dyn Disk, name: &str) -> io::Result<Option<Vec<u8>>> {
     match disk.open(name, false) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        file => Ok(Some(String::from_utf8_lossy(&read_all(&*file?)?).into_owned())),
+        file => read_all(&*file?).map(Some),
     }
+}
+
+/// Reads a text file, if it exists.
+pub(crate) fn read_note(disk: &dyn Disk, name: &str) -> io::Result<Option<String>> {
+    Ok(read_file(disk, name)?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
 
 /// Reads exactly `buf.len()` bytes.
@@ -127,4 +144,11 @@ pub(crate) fn replace(disk: &dyn Disk, name: &str, bytes: &[u8]) -> io::Result<(
 /// The directory part of a name.
 pub(crate) fn dir_of(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(dir, _)| dir)
+}
+
+/// Waits while a simulated disk hangs.
+pub(crate) async fn until_working(disk: &dyn Disk) {
+    while disk.is_hung() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
 }

@@ -105,6 +105,10 @@ struct Inner {
     /// Grows with every crash. Earlier mounts then fail.
     life: u64,
     off: bool,
+    /// The number of power losses.
+    boots: u64,
+    is_hung: bool,
+    free: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -130,6 +134,9 @@ impl SimDisk {
             counts: SimCounts::default(),
             life: 0,
             off: false,
+            boots: 0,
+            is_hung: false,
+            free: None,
         };
         Self {
             inner: Arc::new(Mutex::new(inner)),
@@ -149,6 +156,16 @@ impl SimDisk {
         let mut inner = self.inner.lock();
         inner.operations = 0;
         inner.faults = faults;
+    }
+
+    /// While the disk hangs, the syncs of the log and the test writes wait. All other calls cannot wait in simulated time, and go on.
+    pub fn set_hung(&self, is_hung: bool) {
+        self.inner.lock().is_hung = is_hung;
+    }
+
+    /// Sets the free bytes that the disk reports. `None` is plenty. Only [`SimFaults::capacity`] makes writes fail.
+    pub fn set_free(&self, free: Option<u64>) {
+        self.inner.lock().free = free;
     }
 
     /// Simulates a power loss and a restart. Synced bytes survive; others survive completely, partly or not at all.
@@ -203,6 +220,7 @@ impl SimDisk {
             contents.now.clone_from(&contents.durable);
         }
         inner.names = inner.durable_names.clone();
+        inner.boots += 1;
         inner.restart();
     }
 
@@ -264,6 +282,7 @@ impl SimDisk {
             to.pending_names = inner.pending_names.clone();
             to.files = inner.files.clone();
             to.next_file = inner.next_file;
+            to.boots = inner.boots;
         }
         copy
     }
@@ -429,6 +448,22 @@ impl Disk for Mounted {
         // All directories share one journal, as in real file systems.
         inner.settle_names();
         Ok(())
+    }
+
+    fn is_hung(&self) -> bool {
+        self.disk.inner.lock().is_hung
+    }
+
+    fn volume(&self) -> Option<crate::Volume> {
+        let size = 1 << 40;
+        Some(crate::Volume {
+            free: self.disk.inner.lock().free.unwrap_or(size),
+            size,
+        })
+    }
+
+    fn boot(&self) -> Option<u128> {
+        Some(self.disk.inner.lock().boots.into())
     }
 
     fn sync_latency(&self) -> Duration {

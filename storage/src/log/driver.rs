@@ -73,7 +73,8 @@ fn run_thread(mut writer: LogWriter) {
         }
         let mut state = shared.state.lock();
         if state.finished() {
-            return;
+            drop(state);
+            return writer.close();
         }
         if state.queue.is_empty() && !state.stopping {
             shared.work.wait(&mut state);
@@ -88,10 +89,11 @@ async fn run_task(mut writer: LogWriter) {
         while let Some(work) = writer.begin() {
             // The bytes are written but not durable: a simulated crash can happen exactly here.
             tokio::time::sleep(writer.sync_latency()).await;
+            crate::disk::until_working(&**writer.disk()).await;
             writer.finish(work);
         }
         if shared.state.lock().finished() {
-            return;
+            return writer.close();
         }
         shared.notify.notified().await;
     }

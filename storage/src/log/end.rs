@@ -25,7 +25,7 @@ const SECOND: usize = 512;
 const BODY: usize = 24;
 
 /// The synced end of the log.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, bincode::Encode, bincode::Decode)]
 pub(super) struct End {
     pub(super) seq: u64,
     /// The end of the frames in that segment.
@@ -87,7 +87,7 @@ impl End {
 #[derive(Debug)]
 pub(super) struct EndFile {
     file: Arc<dyn DiskFile>,
-    synced: End,
+    pub(super) synced: End,
     /// The offset of the slot that may be overwritten.
     spare: usize,
 }

@@ -29,12 +29,13 @@ fn ended(files: &[Vec<u8>]) -> String {
     for (seq, bytes) in (1..).zip(files) {
         disk.overwrite(&segment::name(seq), bytes.clone());
     }
-    let first = match recover(&*disk.mount(), FREE_MAX, &|_| None) {
+    let first = match recover(&*disk.mount(), FREE_MAX, &|_| None, Default::default()) {
         Ok(found) => held(&found),
         Err(error) => return error.to_string(),
     };
     disk.crash();
-    let again = recover(&*disk.mount(), FREE_MAX, &|_| None).expect("what was recovered is recovered again");
+    let again = recover(&*disk.mount(), FREE_MAX, &|_| None, Default::default())
+        .expect("what was recovered is recovered again");
     assert_eq!(held(&again), first, "after a power failure");
     let (groups, entries) = (first.lines().count(), first.matches(" at ").count());
     // Counts as letters, so that the fuzzer does not treat different numbers as different results.

@@ -3,12 +3,15 @@
 //! Invariant: an acknowledged entry is on disk. At the next start it is found again, or its loss is reported. Not here:
 //! the content of entries (`machine`), snapshots, the disk itself.
 
+pub(crate) mod bounds;
 mod driver;
 mod end;
 mod frame;
 #[cfg(feature = "fuzzing")]
 pub(crate) mod fuzzing;
 mod recovery;
+pub(crate) mod remains;
+pub(crate) mod repair;
 mod scrub;
 pub(crate) mod segment;
 mod state;
@@ -21,21 +24,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use clinch_types::fp;
+use clinch_types::{fp, limit};
 use futures_util::stream;
 use openraft::OptionalSend;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, oneshot};
 
+use self::bounds::{Bounds, BoundsFile, GroupBounds};
 use self::driver::DriverHandle;
+pub(crate) use self::recovery::Stored;
 use self::state::{Found, LogState};
 use self::writer::LogWriter;
 use crate::blocking::blocking;
 use crate::disk::Disk;
 use crate::error::Poison;
 use crate::raft::{self, Entry, IoFlushed, LogId, TypeConfig, Vote};
-use crate::{Driver, GroupId, OpenError, StorageOptions};
+use crate::{DiskCondition, Driver, GroupId, OpenError, StorageOptions};
 
 /// State shared by the readers, the groups and the writer.
 pub(crate) struct Shared {
@@ -45,6 +50,7 @@ pub(crate) struct Shared {
     /// Wakes the writer task.
     pub(crate) notify: Notify,
     pub(crate) poison: Poison,
+    pub(crate) condition: Arc<DiskCondition>,
     /// Whether the place of the directory is marked. Until then the writer leaves the signs of a copy as they are.
     pub(crate) is_placed: AtomicBool,
     /// The number of syncs, and the time that they and their writes have taken.
@@ -80,15 +86,51 @@ impl Log {
         *self.shared.syncs.lock()
     }
 
+    pub(crate) fn condition(&self) -> Arc<DiskCondition> {
+        Arc::clone(&self.shared.condition)
+    }
+
     /// Recovers the log and starts its writer.
     pub(crate) fn open(
         options: &StorageOptions,
         disk: &Arc<dyn Disk>,
         poison: Poison,
-        stored: recovery::Stored<'_>,
+        stored: Stored<'_>,
+        least: Option<&Bounds>,
     ) -> Result<Self, OpenError> {
-        let recovered = recovery::recover(&**disk, options.free_segments_max, stored)?;
-        let cache_max = options.cache_bytes as u64;
+        let least = least.map(|bounds| bounds.end).unwrap_or_default();
+        let recovered = recovery::recover(&**disk, options.free_segments_max, stored, least)?;
+        let groups = recovered.groups.iter().map(|(group, index)| {
+            let (purged, last) = (index.purged.map(Into::into), index.last_log_id().map(Into::into));
+            (
+                group.0,
+                GroupBounds {
+                    vote: index.vote.as_ref().map(crate::wire::encode_vote),
+                    purged,
+                    last,
+                },
+            )
+        });
+        let end = recovered
+            .writer
+            .end
+            .as_ref()
+            .map(|file| file.synced)
+            .unwrap_or_default();
+        let bounds = Bounds {
+            end,
+            boot: disk.boot(),
+            is_closed: false,
+            groups: groups.collect(),
+        };
+        let bounds =
+            BoundsFile::create(&**disk, bounds).map_err(OpenError::io("note the bounds of the log"))?;
+        let StorageOptions {
+            cache_bytes,
+            batch_bytes,
+            ..
+        } = *options;
+        let cache_max = limit!("storage.cache_bytes", cache_bytes) as u64;
         let mut state = LogState::new(recovered.groups, recovered.segments, cache_max);
         for (group, upto) in recovered.purges {
             let released = state::Released::new();
@@ -105,12 +147,17 @@ impl Log {
             poison,
             is_placed: AtomicBool::new(false),
             syncs: Mutex::default(),
+            condition: Arc::default(),
         });
         let writer = LogWriter::new(
             Arc::clone(&shared),
             Arc::clone(disk),
-            options.clone(),
+            StorageOptions {
+                batch_bytes: limit!("storage.batch_bytes", batch_bytes),
+                ..options.clone()
+            },
             recovered.writer,
+            bounds,
         );
         let driver = driver::start(writer, options.driver)?;
         Ok(Self {
@@ -144,6 +191,22 @@ impl Log {
             index.and_then(|g| g.vote),
             index.and_then(state::GroupIndex::last_log_id),
         )
+    }
+
+    /// Whether the log has this entry, and has not synced it yet.
+    pub(crate) fn is_queued(&self, group: GroupId, id: LogId) -> bool {
+        self.shared.state.lock().groups.get(&group).is_some_and(|index| {
+            index.term_at(id.index) == Some(raft::term_of(&id))
+                && index.slots[(id.index - index.first) as usize].place == state::Place::Queued
+        })
+    }
+
+    pub(crate) fn purged_terms(&self, group: GroupId) -> Vec<LogId> {
+        let state = self.shared.state.lock();
+        state
+            .groups
+            .get(&group)
+            .map_or_else(Vec::new, |index| index.purged_terms.clone().into())
     }
 
     /// Total size of a group's entries, in bytes.
@@ -255,9 +318,32 @@ impl Log {
         self.read(group, start, u64::MAX, self.read_bytes_max)
     }
 
+    /// The next entries after this one. Empty if the log does not have it.
+    pub(crate) fn after(&self, group: GroupId, last: Option<LogId>) -> io::Result<Vec<Entry>> {
+        let state = self.shared.state.lock();
+        let has_last = |index: &state::GroupIndex| {
+            index.purged == last || last.is_some_and(|id| index.term_at(id.index) == Some(raft::term_of(&id)))
+        };
+        if !state.groups.get(&group).is_some_and(has_last) {
+            return Ok(Vec::new());
+        }
+        let found = state.read(
+            group,
+            last.map_or(0, |id| id.index + 1),
+            u64::MAX,
+            self.read_bytes_max,
+        );
+        drop(state);
+        self.load(group, found)
+    }
+
     fn read(&self, group: GroupId, start: u64, end: u64, bytes_max: u64) -> io::Result<Vec<Entry>> {
         self.shared.poison.check()?;
         let found = self.shared.state.lock().read(group, start, end, bytes_max);
+        self.load(group, found)
+    }
+
+    fn load(&self, group: GroupId, found: Vec<Found>) -> io::Result<Vec<Entry>> {
         found
             .into_iter()
             .map(|found| match found {

@@ -100,8 +100,13 @@ impl Scan {
     }
 }
 
-/// Recovers the log and removes its torn tail. Keeps at most `free_max` segments for reuse.
-pub(super) fn recover(disk: &dyn Disk, free_max: usize, stored: Stored<'_>) -> Result<Recovered, OpenError> {
+/// Recovers the log and removes its torn tail. Keeps at most `free_max` segments for reuse. It must reach `least`, too.
+pub(super) fn recover(
+    disk: &dyn Disk,
+    free_max: usize,
+    stored: Stored<'_>,
+    least: End,
+) -> Result<Recovered, OpenError> {
     let listed = disk.list(segment::DIR).map_err(OpenError::io("list the log"))?;
     let mut free: VecDeque<String> = listed
         .iter()
@@ -116,7 +121,9 @@ pub(super) fn recover(disk: &dyn Disk, free_max: usize, stored: Stored<'_>) -> R
         disk.sync_dir(segment::DIR)
             .map_err(OpenError::io("sync the log's folder"))?;
     }
-    let synced = End::read(disk, next_seq - 1).map_err(OpenError::io("read the end of the log"))?;
+    let synced = End::read(disk, next_seq - 1)
+        .map_err(OpenError::io("read the end of the log"))?
+        .max(least);
     drop_torn_creation(disk, &mut seqs, synced)?;
     if seqs.last().copied().unwrap_or(0) < synced.seq {
         return Err(synced.not_reached(0));
@@ -172,7 +179,9 @@ fn read(disk: &dyn Disk, seqs: &[u64], synced: End, stored: Option<Stored<'_>>) 
             return Err(synced.not_reached(found.end as u64));
         }
         replay.segment(seq, &found)?;
-        segments.insert(seq, Live::new(Arc::new(Segment { seq, file }), found.end as u64));
+        let mut live = Live::new(Arc::new(Segment { seq, file }), found.end as u64);
+        live.dropped = found.damaged.iter().map(|at| *at as u64).collect();
+        segments.insert(seq, live);
         // From here on only the end of the segment is needed.
         found.bytes = Vec::new();
         prev = Some((seq, found));

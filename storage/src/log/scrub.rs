@@ -6,8 +6,8 @@
 use std::io;
 
 use super::frame::{self, HEADER};
-use super::segment::{self, Segment};
-use super::state::Op;
+use super::segment;
+use super::state::{Live, Op};
 use crate::disk::{Disk, read_exact_at};
 use crate::wire::le_u32;
 use crate::{Storage, metric_names};
@@ -29,6 +29,16 @@ impl Storage {
             .collect()
     }
 
+    /// A segment in use in which [`Self::scrub_log`] has found damage.
+    pub fn damaged_log_file(&self) -> Option<String> {
+        let state = self.core.log.shared.state.lock();
+        state
+            .segments
+            .iter()
+            .find(|(_, live)| live.is_damaged)
+            .map(|(seq, _)| segment::name(*seq))
+    }
+
     /// Checks the next frames of a segment, beginning with offset 0. Returns the next offset, or `None` when nothing is left to check.
     /// Damage is logged and counted once.
     pub fn scrub_log(&self, seq: u64, offset: u64) -> Option<u64> {
@@ -37,10 +47,7 @@ impl Storage {
         if offset >= live.synced || live.is_damaged {
             return None;
         }
-        let error = match self
-            .core
-            .blocking(|| check(&*self.core.disk, &live.segment, offset, live.synced))
-        {
+        let error = match self.core.blocking(|| check(&*self.core.disk, &live, offset)) {
             Ok(next) => return Some(next),
             Err(error) => error,
         };
@@ -56,7 +63,8 @@ impl Storage {
     }
 }
 
-fn check(disk: &dyn Disk, segment: &Segment, offset: u64, end: u64) -> io::Result<u64> {
+fn check(disk: &dyn Disk, live: &Live, offset: u64) -> io::Result<u64> {
+    let (segment, end) = (&live.segment, live.synced);
     // The open file outlives its name. Other errors, such as a lack of file descriptors, say nothing about it.
     if let Err(error) = disk.open(&segment::name(segment.seq), false)
         && error.kind() == io::ErrorKind::NotFound
@@ -65,6 +73,9 @@ fn check(disk: &dyn Disk, segment: &Segment, offset: u64, end: u64) -> io::Resul
     }
     let mut head = [0; HEADER];
     read_exact_at(&*segment.file, offset, &mut head)?;
+    if live.dropped.contains(&offset) {
+        return Ok(offset + u64::from(le_u32(&head, 0)).max(1));
+    }
     let mut bytes = vec![0; PAGE.max(le_u32(&head, 0).into()).min(end - offset) as usize];
     read_exact_at(&*segment.file, offset, &mut bytes)?;
     let (seed, mut at) = (frame::seed(segment.seq), 0);

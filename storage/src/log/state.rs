@@ -20,6 +20,8 @@ use crate::wire::payload_len;
 const ENTRY_MAX: usize = 256 << 20;
 /// Approximate memory of an entry in the cache, in addition to its bytes.
 const CACHED_COST: u64 = 128;
+/// Maximum length of [`GroupIndex::purged_terms`].
+const TERMS_MAX: usize = 256;
 
 /// An operation that the writer must write to disk.
 pub(crate) enum Op {
@@ -109,6 +111,8 @@ pub(crate) struct GroupIndex {
     /// The bodies of the last slots.
     pub(crate) bodies: VecDeque<Body>,
     pub(crate) bytes: u64,
+    /// The first of each term among the entries that this process has purged.
+    pub(crate) purged_terms: VecDeque<LogId>,
 }
 
 impl GroupIndex {
@@ -193,6 +197,8 @@ pub(crate) struct Live {
     pub(crate) synced: u64,
     /// Whether the scrub has reported it.
     pub(crate) is_damaged: bool,
+    /// The offsets of damaged entries that recovery has dropped.
+    pub(crate) dropped: Vec<u64>,
 }
 
 impl Live {
@@ -202,6 +208,7 @@ impl Live {
             entries: 0,
             synced,
             is_damaged: false,
+            dropped: Vec::new(),
         }
     }
 }
@@ -333,8 +340,21 @@ impl LogState {
             return;
         }
         let mut released = Released::new();
+        // A snapshot also replaces entries that were never committed.
+        let are_committed = index.covers(upto);
         while !index.slots.is_empty() && index.first <= upto.index {
             let slot = index.slots.pop_front().expect("checked to be there");
+            if are_committed
+                && index
+                    .purged_terms
+                    .back()
+                    .is_none_or(|last| term_of(last) != slot.term)
+            {
+                if index.purged_terms.len() == TERMS_MAX {
+                    index.purged_terms.pop_front();
+                }
+                index.purged_terms.push_back(log_id(slot.term, index.first));
+            }
             index.first += 1;
             if index.bodies.len() > index.slots.len() {
                 index.bodies.pop_front();

@@ -14,6 +14,7 @@ use bincode::{Decode, Encode};
 use clinch_types::{codec, fp, planted};
 
 use super::Shared;
+use super::bounds::BoundsFile;
 use super::end::{End, EndFile};
 use super::frame::{self, HEADER, Head, Kind};
 use super::segment::{self, Segment};
@@ -166,6 +167,7 @@ pub(crate) struct LogWriter {
     disk: Arc<dyn Disk>,
     options: StorageOptions,
     state: WriterState,
+    bounds: BoundsFile,
     buf: Vec<u8>,
     /// The position of the last frame in `buf`.
     last_frame: usize,
@@ -176,17 +178,19 @@ pub(crate) struct LogWriter {
 }
 
 impl LogWriter {
-    pub(crate) fn new(
+    pub(super) fn new(
         shared: Arc<Shared>,
         disk: Arc<dyn Disk>,
         options: StorageOptions,
         state: WriterState,
+        bounds: BoundsFile,
     ) -> Self {
         Self {
             shared,
             disk,
             options,
             state,
+            bounds,
             buf: Vec::new(),
             last_frame: 0,
             only_head: false,
@@ -219,6 +223,7 @@ impl LogWriter {
             result: Ok(()),
             began: tokio::time::Instant::now(),
         };
+        *self.shared.condition.syncing.lock() = Some(work.began);
         work.result = self
             .shared
             .poison
@@ -239,6 +244,7 @@ impl LogWriter {
             self.note_end()?;
             Ok(synced)
         });
+        *self.shared.condition.syncing.lock() = None;
         fp!("log.after_sync");
         match &synced {
             Err(error) => drop(
@@ -469,6 +475,7 @@ impl LogWriter {
             }
             let seq = current.segment.seq;
             frame::close(&mut self.buf, at, frame::seed(seq), self.state.next_batch, head);
+            self.bounds.bounds.note(head, &self.buf[at + HEADER..]);
             self.last_frame = at;
             self.only_head = false;
             return Ok((seq, current.pos + at as u64, (self.buf.len() - at) as u64));
@@ -607,12 +614,21 @@ impl LogWriter {
 
     /// Records, after a sync, how far the log reaches.
     fn note_end(&mut self) -> io::Result<()> {
-        match (self.state.current.as_ref().map(Current::end), &mut self.state.end) {
-            (None, _) => {}
-            (Some(end), Some(file)) => file.advance(end)?,
-            (Some(end), None) => self.state.end = Some(EndFile::create(&*self.disk, end)?),
+        let Some(end) = self.state.current.as_ref().map(Current::end) else {
+            return Ok(());
+        };
+        match &mut self.state.end {
+            Some(file) => file.advance(end)?,
+            None => self.state.end = Some(EndFile::create(&*self.disk, end)?),
         }
-        Ok(())
+        self.bounds.bounds.end = end;
+        self.bounds.write()
+    }
+
+    /// Records that nothing more is written in this run.
+    pub(crate) fn close(mut self) {
+        self.bounds.bounds.is_closed = true;
+        let _like_a_crash = self.shared.poison.check().and_then(|()| self.bounds.write());
     }
 
     /// Writes the proof, for recovery, that the last batch was synced. Without it, damage in that batch would look like

@@ -101,13 +101,8 @@ impl Cell {
 
     /// A snapshot of the state that the last checkpoint left in the store.
     fn snapshot(self: &Arc<Self>, state: &mut State) -> Snapshot {
-        let durable = if planted!("purge-early") {
-            &state.applied
-        } else {
-            &state.flushed
-        };
         let meta = SnapshotMeta {
-            last_log_id: durable.log_id,
+            last_log_id: state.flushed.log_id,
             last_membership: state.flushed.membership.clone(),
         };
         let source = SnapshotSource::new(Arc::clone(self), state, meta.clone());
@@ -205,7 +200,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
                     let current = state.applied == state.flushed;
                     let too_much =
                         state.overlay.keys() > INLINE_CHECKPOINT_KEYS && state.flushed.log_id.is_some();
-                    if current || too_much || planted!("purge-early") {
+                    if current || too_much {
                         return Ok(cell.snapshot(&mut state));
                     }
                 }

@@ -7,6 +7,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use clinch_types::{fp, limit};
 use tokio::sync::Notify;
 
 use crate::error::Poison;
@@ -33,7 +34,12 @@ impl Waiting {
 
     /// Whether a checkpoint should begin, so that it ends before the limit is reached.
     pub(crate) fn is_half_full(&self) -> bool {
-        self.bytes() >= self.max / 2
+        self.bytes() >= self.max() / 2
+    }
+
+    fn max(&self) -> u64 {
+        let most = usize::try_from(self.max).unwrap_or(usize::MAX);
+        limit!("storage.waiting_bytes", most) as u64
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -57,10 +63,11 @@ impl Waiting {
     pub(crate) async fn room(&self, poison: &Poison) -> io::Result<()> {
         loop {
             let less = self.less.notified();
-            if self.bytes.load(Ordering::Relaxed) < self.max {
+            if self.bytes.load(Ordering::Relaxed) < self.max() {
                 return Ok(());
             }
             poison.check()?;
+            fp!("machine.backlog_full");
             // Check again in either case.
             let _elapsed = tokio::time::timeout(LOOK, less).await;
         }

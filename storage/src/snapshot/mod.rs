@@ -296,15 +296,6 @@ pub(crate) fn recover(core: &Core) -> Result<Vec<GroupId>, OpenError> {
     Ok(redone)
 }
 
-/// Removes all received snapshots and their markers. Durable on return.
-pub(crate) fn remove_all(disk: &dyn disk::Disk) -> io::Result<()> {
-    for name in disk.list(DIR)? {
-        disk.remove(&format!("{DIR}/{name}"))?;
-        disk.sync_dir(DIR)?;
-    }
-    Ok(())
-}
-
 fn redo(core: &Core, group: GroupId) -> Result<(), OpenError> {
     let name = marker_name(group);
     let failed = |source| OpenError::Io {
@@ -313,12 +304,17 @@ fn redo(core: &Core, group: GroupId) -> Result<(), OpenError> {
     };
     let file = core.disk.open(&name, false).map_err(failed)?;
     let bytes = disk::read_all(&*file).map_err(failed)?;
-    let damaged = || OpenError::damaged(&name, 0, "the marker of an install is not readable");
-    let (crc, body) = bytes.split_first_chunk::<4>().ok_or_else(damaged)?;
-    if u32::from_le_bytes(*crc) != crc32c::crc32c(body) {
-        return Err(damaged());
-    }
-    let (received, meta) = read_marker(body).map_err(|_| damaged())?;
+    let checked = bytes
+        .split_first_chunk::<4>()
+        .filter(|(crc, body)| u32::from_le_bytes(**crc) == crc32c::crc32c(body));
+    let Some((received, meta)) = checked.and_then(|(_, body)| read_marker(body).ok()) else {
+        // An install deletes the applied index first, and writes it last. So a state that has one is complete.
+        tracing::error!(%group, "the marker of a snapshot being installed is damaged: a peer sends the snapshot again");
+        if core.store.get(&keys::applied(group)).map_err(failed)?.is_none() {
+            delete_group(&*core.store, group).map_err(failed)?;
+        }
+        return Ok(());
+    };
     let cell = Cell::new(
         group,
         core.options.driver,

@@ -264,6 +264,8 @@ async fn damage_in_an_older_segment_and_a_lost_segment_are_reported() {
     drop((log, storage));
     tokio::task::yield_now().await;
     disk.kill();
+    // With them, a frame that is no entry could be replaced.
+    disk.mount().remove("log.bounds").unwrap();
     let second = "log/0000000000000002.seg";
     let bytes = disk.read(second).unwrap();
     for frame in frames(&bytes) {
@@ -413,8 +415,7 @@ async fn damage_of_entries_that_the_store_has_loses_nothing() {
                 let (harmed, mut bytes) = (disk.image(), whole.clone());
                 bytes[if is_body { frame.end - 1 } else { frame.start }] ^= 1;
                 harmed.overwrite(&name, bytes);
-                // A frame without its header may have been a vote, which only the head of a later segment repeats.
-                let is_harmless = frame.index < 58 && (is_body || seq < 4);
+                let is_harmless = frame.index < 58;
                 for _start in 0..2 {
                     let opened = with_store(&harmed);
                     assert_eq!(opened.is_ok(), is_harmless, "entry {}, {is_body}", frame.index);
@@ -455,4 +456,36 @@ async fn the_scrub_saves_the_votes_of_a_damaged_segment() {
             (Some(vote(4)), Some(log_id(1, 59)))
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_logs_with_damage_at_different_entries_complete_each_other() {
+    let (disk, storage, all) = stored(10).await;
+    storage.note_replicated(true).unwrap();
+    storage.mark_layout_7().unwrap();
+    let last = log_id(1, 59);
+    let [one, other] = [2, 3].map(|seq| {
+        let harmed = disk.image();
+        harmed.overwrite(&format!("log/{seq:016}.seg"), Vec::new());
+        let storage = with_store(&harmed).unwrap();
+        assert_eq!(storage.lacking_entries(), [(A, last)].into());
+        assert!(!storage.has_lost_log() && !storage.may_lack_more());
+        assert_eq!(
+            storage.node_meta_get("lost-log").unwrap(),
+            [1],
+            "release 0.1.1 reads this"
+        );
+        assert_eq!(
+            storage.node_meta_get("lacking-entries").unwrap(),
+            b"\x01\x01\x01\x01\x3b\0\x0dlog.damaged-1"
+        );
+        storage
+    });
+    for source in [&one, &other].repeat(10) {
+        let found = source.entries_between(A, other.last_entry(A), last).unwrap();
+        if !found.is_empty() {
+            other.restore_entries(A, found).await.unwrap();
+        }
+    }
+    assert_eq!(log_of(&other, A).await, (all[10..].to_vec(), Some(vote(4))));
 }

@@ -254,6 +254,19 @@ async fn facts_about_the_node_are_durable_and_their_damage_is_reported() {
     assert_eq!(storage.node_meta_get("cluster").as_deref(), Some(&b"c"[..]));
     let mut bytes = disk.read("node.meta").unwrap();
     bytes[9] ^= 1;
+    for content in [Some(bytes.clone()), Some(Vec::new()), None] {
+        match content {
+            Some(bytes) => disk.overwrite("node.meta", bytes),
+            None => disk.mount().remove("node.meta").unwrap(),
+        }
+        let storage = open(Driver::Task, disk.mount(), Arc::new(MemStore::new())).unwrap();
+        assert_eq!(
+            storage.node_meta_get("id").as_deref(),
+            Some(&b"8"[..]),
+            "its copy stands in"
+        );
+    }
+    disk.overwrite("node.meta.copy", bytes.clone());
     disk.overwrite("node.meta", bytes);
     let error = open(Driver::Task, disk.mount(), Arc::new(MemStore::new())).unwrap_err();
     assert!(

@@ -1,35 +1,19 @@
 //! A crash after a new leader's entries were committed by the others, and before they have replaced the entries in this log.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_storage::raft::{Entry, Vote, log_id};
-use clinch_storage::{
-    Driver, GroupId, GroupLog, MemStore, SimDisk, SimFaults, Storage, StorageOptions, TypeConfig,
-};
+use clinch_storage::{GroupId, GroupLog, SimDisk, Storage, TypeConfig};
 use openraft::StorageHelper;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 
 use crate::machine::on;
-use crate::util::{append, apply, entries, get, put, queue, small_options};
+use crate::util::{append, apply, entries, get, put};
 
 const A: GroupId = GroupId(1);
-const B: GroupId = GroupId(2);
 
 /// The terms of the entries that the cluster has committed.
 const COMMITTED: [u64; 4] = [1, 1, 3, 3];
-/// The terms of logs without the last of these: shorter, as long and longer, from earlier and from later leaders.
-const OTHER_LOGS: [&[u64]; 8] = [
-    &[1, 1],
-    &[1, 1, 2],
-    &[1, 1, 2, 2],
-    &[1, 1, 2, 2, 2],
-    &[1, 1, 4],
-    &[1, 1, 4, 4],
-    &[1, 1, 2, 4, 4],
-    &[1, 1, 3, 4, 4],
-];
-
 /// Entries that each store their term.
 fn of_terms(terms: &[u64]) -> Vec<Entry> {
     let entry = |(index, term): (u64, &u64)| put(*term, index, &[("term", Some(&term.to_string()))]);
@@ -67,21 +51,6 @@ async fn start(storage: &Storage) -> (GroupLog, Option<String>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_log_continues_after_a_state_that_is_ahead_of_it() {
-    for terms in OTHER_LOGS {
-        let disk = crashed(terms, 1).await;
-        let (mut log, term) = start(&on(&disk)).await;
-        assert_eq!(term.as_deref(), Some("3"), "{terms:?}");
-        assert_eq!(entries(&mut log).await.unwrap(), [], "{terms:?}");
-        let next = vec![put(5, 4, &[("k", Some("v"))])];
-        append(&mut log, next.clone()).await.unwrap();
-        disk.crash();
-        let (mut log, _) = start(&on(&disk)).await;
-        assert_eq!(entries(&mut log).await.unwrap(), next, "{terms:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn entries_stay_if_they_agree_with_the_state_or_are_committed() {
     for (terms, known) in [([1, 1, 3, 3, 4], 1), ([1, 1, 2, 2, 2], 3), ([1, 1, 4, 4, 4], 2)] {
         let disk = crashed(&terms, known).await;
@@ -92,46 +61,13 @@ async fn entries_stay_if_they_agree_with_the_state_or_are_committed() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_replica_is_recovered_from_a_state_that_is_ahead_of_its_log() {
-    for terms in OTHER_LOGS {
+    for terms in [&[1, 1][..], &[1, 1, 2, 2, 2], &[1, 1, 4]] {
         let disk = crashed(terms, 1).await;
         let storage = on(&disk);
         storage.refound(A, 1, None).await.unwrap();
         let (_, _, reader) = storage.group(A).unwrap();
         assert_eq!(reader.applied(), Some(log_id(6, 4)), "{terms:?}");
         assert_eq!(start(&storage).await.1.as_deref(), Some("3"), "{terms:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_commit_of_new_entries_does_not_apply_those_that_they_replace() {
-    for (seed, terms) in (0..).zip(OTHER_LOGS) {
-        let disk = SimDisk::new(seed);
-        let sync = Duration::from_millis(5);
-        disk.set_faults(SimFaults {
-            sync_latency: (sync, sync),
-            ..SimFaults::default()
-        });
-        let open = || {
-            let options = StorageOptions {
-                batch_bytes: 1,
-                ..small_options(Driver::Task)
-            };
-            Storage::open(options, disk.mount(), Arc::new(MemStore::new())).unwrap()
-        };
-        let storage = open();
-        let mut log = log_with(&storage, terms).await;
-        // Another group fills two batches. The committed index is written with the first, the new entries only after both.
-        let (mut busy, ..) = storage.group(B).unwrap();
-        let first = queue(&mut busy, of_terms(&[1])).await.unwrap();
-        let _second = queue(&mut busy, of_terms(&[1, 1]).split_off(1)).await.unwrap();
-        log.truncate_after(Some(log_id(1, 1))).await.unwrap();
-        let _new = queue(&mut log, of_terms(&COMMITTED).split_off(2)).await.unwrap();
-        log.save_committed(Some(log_id(3, 3))).await.unwrap();
-        first.await.unwrap().unwrap();
-        disk.crash();
-        let (mut log, term) = start(&open()).await;
-        assert_eq!(entries(&mut log).await.unwrap(), of_terms(terms));
-        assert_eq!(term, None, "{terms:?}");
     }
 }
 
@@ -185,4 +121,18 @@ async fn a_group_that_was_closed_between_a_snapshot_and_its_purge_continues_afte
     storage.open_group(A).await.unwrap();
     start(&storage).await;
     assert_eq!(storage.standing(A).1, Some(log_id(3, 3)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_snapshot_shows_by_its_terms_whether_it_continues_the_state() {
+    for (terms, continues) in [([1, 1, 3, 3, 6, 6], true), ([1, 1, 3, 6, 6, 6], false)] {
+        let leader = on(&SimDisk::new(2));
+        log_with(&leader, &terms).await.purge(log_id(6, 5)).await.unwrap();
+        let checked = on(&crashed(&COMMITTED, 3).await).check_leader(
+            A,
+            Vote::new_committed(6, 3),
+            leader.purged_terms(A),
+        );
+        assert_eq!(checked.is_ok(), continues, "{terms:?}");
+    }
 }

@@ -121,7 +121,7 @@ impl Doubts {
             // Read after `acknowledged`, so that the report never contains an acknowledgement of an entry that this
             // node lacks.
             let (vote, last) = storage.standing(GroupId(group));
-            let (last, gate) = (last.map(at), self.gate(group));
+            let (last, gate) = (last.map(at), self.gate_by_reports(group));
             let voters = match replica {
                 Some(replica) => voters(replica).await,
                 None => None,
@@ -134,7 +134,7 @@ impl Doubts {
                 },
                 voters,
                 acknowledged: acknowledged.map(at),
-                is_doubted: gate != Gate::Open,
+                is_doubted: self.has(GroupId(group)),
             };
             groups.insert(group, standing);
         }
@@ -176,7 +176,7 @@ impl Doubts {
         testimony.incarnation >= incarnation
             || groups.any(|(group, theirs)| {
                 let (vote, last) = self.inner.storage.standing(GroupId(*group));
-                let (vote, last) = (vote.map(Ballot::of), last.map(at));
+                let (vote, last) = (vote.map(Ballot::of), last.map(at).max(self.lacking(*group)));
                 super::proof::is_proof(self.inner.node.0, vote, last, node.0, theirs)
             })
     }
@@ -294,6 +294,7 @@ pub async fn ask_all(
     for (node, (_, testimony)) in &answers {
         doubts.note(*node, testimony)?;
     }
+    Box::pin(super::lacking::fetch(dispatcher, transport, seeds)).await?;
     Ok(Asked {
         is_outdated,
         silent,

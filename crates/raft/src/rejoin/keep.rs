@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clinch_storage::GroupId;
-use clinch_storage::raft::{LeaderId, Vote, log_id};
+use clinch_storage::raft::{LeaderId, NO_NODE, Vote, log_id};
 use clinch_transport::Transport;
 use clinch_types::NodeId;
 use openraft::raft::VoteRequest;
@@ -22,8 +22,6 @@ const ROUND: Duration = Duration::from_millis(200);
 /// Once in this many rounds, nodes that have already reported are asked again, to keep them informed about this node. A round takes more
 /// than a second while a node is missing, and the others forget after five.
 const TOLD_EVERY: u32 = 3;
-/// An id that no node has. A replica that has voted for it votes for no candidate in that term.
-const NO_NODE: u64 = u64::MAX;
 
 /// Asks the nodes that have not reported, and updates what each replica may do, until no replica is in doubt.
 ///
@@ -66,7 +64,7 @@ pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
         }
         let left = open
             .iter()
-            .filter(|(group, ..)| doubts.gate(*group) != Gate::Open);
+            .filter(|(group, ..)| doubts.gate_by_reports(*group) != Gate::Open);
         doubts.say(left.count(), &doubts.missing(&open), &outdated);
         tokio::time::sleep(ROUND).await;
     }
@@ -105,7 +103,7 @@ impl Doubts {
         if hearing == Hearing::default() {
             tracing::warn!(
                 group = %GroupId(group),
-                "this node alone has the group, and its data directory is a copy: what was written after the copy was made is lost"
+                "this node alone has the group, and its data directory is a copy or was damaged: later writes are lost"
             );
         }
         let doubted: Vec<u64> = hearing.doubted().collect();

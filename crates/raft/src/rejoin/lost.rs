@@ -111,7 +111,7 @@ impl Doubts {
     }
 
     /// The nodes that may know something about the groups of this one.
-    fn witnesses(&self) -> BTreeSet<u64> {
+    pub(super) fn witnesses(&self) -> BTreeSet<u64> {
         let mut nodes = self.inner.lost.borrow().nodes.clone();
         if let Ok(Some(state)) = stored_state(&self.inner.storage) {
             nodes.extend(state.nodes.keys().map(|node| node.0));
@@ -221,15 +221,16 @@ pub(super) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
             .filter(|group| doubts.gate(**group) != Gate::Open)
             .count();
         let silent = reports.values().filter(|reports| is_waiting(reports)).count();
-        doubts.put_explanation((left > 0).then(|| sentence(me, left, silent)));
+        doubts.explain((left > 0).then(|| sentence(me, left, silent)));
         tokio::time::sleep(if open.is_empty() { IDLE } else { ROUND }).await;
     }
     Ok(())
 }
 
 fn sentence(node: u64, left: usize, silent: usize) -> String {
-    let what =
-        format!("node {node} does not vote with {left} of its replicas, because its disk was replaced");
+    let what = format!(
+        "node {node} does not vote with {left} of its replicas, because its disk was replaced or its log was damaged"
+    );
     if silent == 0 {
         format!("{what}: it is getting its data")
     } else {

@@ -12,6 +12,7 @@
 mod ask;
 mod hearing;
 mod keep;
+pub(crate) mod lacking;
 mod lost;
 mod proof;
 #[cfg(test)]
@@ -114,6 +115,8 @@ struct Inner {
     lost: watch::Sender<Lost>,
     /// Contains only the groups in doubt.
     gates: RwLock<BTreeMap<u32, Gate>>,
+    /// The former last entry of each group whose damaged log has lost it.
+    lacking: RwLock<BTreeMap<GroupId, LogId>>,
     /// Whether all replicas are open that the cluster state places on this node. Set only when the control group is not
     /// in doubt, because the cluster state may be old otherwise.
     are_opened: AtomicBool,
@@ -131,6 +134,10 @@ impl Doubts {
     /// # Errors
     /// When the disk fails.
     pub fn open(storage: &Storage, node: NodeId, is_copy: bool) -> anyhow::Result<Self> {
+        if storage.has_lost_log() {
+            // The stricter rules for a lost disk replace them.
+            storage.node_meta_put(KEY, &codec::encode(&Kept::default())?)?;
+        }
         let kept = Kept::read(storage)?;
         let lost = Lost::read(storage)?;
         let groups = kept.groups.keys().copied().chain(lost.groups());
@@ -142,6 +149,7 @@ impl Doubts {
                 kept: Mutex::new(kept),
                 lost: watch::channel(lost).0,
                 gates: RwLock::new(gates),
+                lacking: RwLock::new(storage.lacking_entries()),
                 are_opened: AtomicBool::new(false),
                 opened: watch::channel(()).0,
                 said: watch::channel(None).0,
@@ -150,6 +158,9 @@ impl Doubts {
         };
         if is_copy {
             doubts.doubt_all("its data directory is a copy, or was restored from one")?;
+        }
+        if storage.may_lack_more() {
+            lacking::doubt_bounds(&doubts)?;
         }
         // Only after the doubts are on disk. Otherwise the next start would not detect the copy.
         storage.mark_place()?;
@@ -209,6 +220,18 @@ impl Doubts {
 
     /// What the replica of a group may do.
     pub(crate) fn gate(&self, group: u32) -> Gate {
+        match (self.gate_by_reports(group), self.lacking(group)) {
+            (Gate::Open, Some(last)) => Gate::Votes(Some(last)),
+            (Gate::Votes(heard), last) => Gate::Votes(heard.max(last)),
+            (gate, _) => gate,
+        }
+    }
+
+    fn lacking(&self, group: u32) -> Option<At> {
+        self.inner.lacking.read().get(&GroupId(group)).copied().map(at)
+    }
+
+    fn gate_by_reports(&self, group: u32) -> Gate {
         self.inner.gates.read().get(&group).copied().unwrap_or(Gate::Open)
     }
 
@@ -282,7 +305,7 @@ impl Doubts {
     /// # Errors
     /// When the disk fails.
     pub fn stored(storage: &Storage) -> anyhow::Result<BTreeSet<GroupId>> {
-        if storage.is_copy()? {
+        if storage.is_copy()? || storage.has_lost_log() || storage.may_lack_more() {
             return Ok(storage.groups().into_iter().collect());
         }
         let (kept, lost) = (Kept::read(storage)?, Lost::read(storage)?);
@@ -291,6 +314,7 @@ impl Doubts {
             .into_keys()
             .chain(lost.groups())
             .map(GroupId)
+            .chain(storage.lacking_entries().into_keys())
             .collect())
     }
 
@@ -300,6 +324,7 @@ impl Doubts {
     /// When the disk fails.
     pub fn delete(storage: &Storage) -> anyhow::Result<()> {
         storage.node_meta_put(KEY, &codec::encode(&Kept::default())?)?;
+        storage.forget_log_losses(|_| false)?;
         Lost::delete(storage)
     }
 
@@ -319,7 +344,20 @@ impl Doubts {
             let reason = self.inner.kept.lock().reason.clone();
             sentence(self.inner.node, groups, &reason, missing, outdated)
         });
-        self.put_explanation(text);
+        self.explain(text);
+    }
+
+    /// The same for a doubt that rests on reports. Its end does not delete the explanation of an open replica that lacks entries.
+    fn explain(&self, text: Option<String>) {
+        let is_other = self
+            .inner
+            .said
+            .borrow()
+            .as_ref()
+            .is_some_and(|said| said.ends_with(lacking::REMEDY));
+        if text.is_some() || !is_other {
+            self.put_explanation(text);
+        }
     }
 
     /// Updates the explanation, and logs it if it has changed.
@@ -351,8 +389,14 @@ pub async fn recover(
         refused.send_replace(Some(reason));
         anyhow::Ok(())
     };
+    let lacking = async {
+        if let Some(reason) = lacking::keep(&dispatcher, &transport).await? {
+            refused.send_replace(Some(reason));
+        }
+        anyhow::Ok(())
+    };
     let lost = lost::keep(&dispatcher, &transport);
-    if let Err(error) = tokio::try_join!(keep(&dispatcher, &transport), lost, late) {
+    if let Err(error) = tokio::try_join!(keep(&dispatcher, &transport), lost, late, lacking) {
         // The store has failed, which ends the node.
         tracing::error!(%error, "the store has failed: replicas in doubt cannot rejoin their groups");
     }

@@ -8,6 +8,7 @@
 
 pub(crate) mod callers;
 pub(crate) mod crowd;
+pub(crate) mod failed_sends;
 pub(crate) mod listeners;
 pub(crate) mod orders;
 mod repeating;

@@ -106,15 +106,16 @@ impl Groups {
         sim.wait(machine, read_groups(disk))?
     }
 
-    /// A19: a node does not delete the data of a shard while the cluster state counts it among the voters. `wiped` is a node that
-    /// has lost its disk.
+    /// A19: a node does not delete the data of a shard while the cluster state counts it among the voters. Nodes
+    /// that have lost their disk or have damaged files are excused.
     pub(in crate::sim) fn look(
         &mut self,
         sim: &mut Simulation,
-        wiped: Option<usize>,
+        nemesis: &Nemesis,
         broken: &mut Vec<Broken>,
     ) -> anyhow::Result<()> {
-        self.seen.retain(|(node, _)| Some(*node) != wiped);
+        let is_excused = |node| nemesis.wiped() == Some(node) || nemesis.damaged().contains(&(node + 1));
+        self.seen.retain(|(node, _)| !is_excused(*node));
         for node in 0..sim.len() {
             let (Some(running), Some(view)) = (sim.node(node), sim.status(node)) else {
                 self.missed.retain(|(other, _), _| *other != node);
@@ -130,7 +131,7 @@ impl Groups {
                 let Some(id) = shard["id"].as_u64() else { continue };
                 let place = (node, id);
                 let votes = ids(&shard["voters"]).contains(&(node as u64 + 1));
-                if open.contains(&id) && wiped != Some(node) {
+                if open.contains(&id) && !is_excused(node) {
                     self.seen.insert(place);
                 }
                 if open.contains(&id) || !votes || !self.seen.contains(&place) {

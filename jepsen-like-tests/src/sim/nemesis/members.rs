@@ -85,7 +85,11 @@ impl Nemesis {
     fn may_remove(&self, sim: &Simulation, node: usize) -> bool {
         // A removal that was given up may still take effect.
         let is_small = Self::count_near(sim) <= self.asked.len() + STAY_MIN;
-        self.removal.is_none() && self.wiped.is_none() && !is_small && !sim.is_far(node)
+        self.removal.is_none()
+            && self.wiped.is_none()
+            && self.damaged.is_empty()
+            && !is_small
+            && !sim.is_far(node)
     }
 
     /// Decides whether a node whose power was cut at a place never comes back. Then it is removed.

@@ -3,7 +3,9 @@
 //! Invariants: after [`Nemesis::heal`] there are no faults, and every node runs. Each event is recorded in the history,
 //! and counted only when it really happens.
 
+mod damage;
 mod disks;
+mod lasting;
 mod links;
 mod members;
 mod operator;
@@ -11,7 +13,7 @@ mod regions;
 mod splits;
 mod wipes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use clinch::simulate::{LinkRule, Machine, MachineClock, Simulation};
@@ -46,13 +48,8 @@ enum Undo {
     HandBack(ShardId, usize),
     /// Also a second part: the machine with the failed disk loses power.
     Darken(usize),
-}
-
-/// The original content of a damaged file.
-struct Rot {
-    node: usize,
-    name: String,
-    bytes: Vec<u8>,
+    Unhang(usize),
+    FreeSpace(usize),
 }
 
 /// An owner that is handing its shard over, and will be cut off as soon as it has named its successor.
@@ -81,12 +78,14 @@ pub(super) struct Nemesis {
     /// Stopped nodes, each with the time of its restart.
     down: BTreeMap<usize, Duration>,
     disks: Vec<SimFaults>,
-    rot: Option<Rot>,
-    /// Whether the damaged node is getting lost states from other nodes.
-    is_rebuilding: bool,
+    /// The nodes with damaged files, until they are repaired, and whether each is getting lost states from other nodes.
+    damaged: BTreeMap<usize, bool>,
+    /// Damage that waits for a moment at which the cluster survives it.
+    due: VecDeque<(Fault, usize)>,
     /// An older copy of each node's state store.
     copies: BTreeMap<usize, Vec<u8>>,
     copy_at: Duration,
+    has_lasting_disk: bool,
     /// Nodes that have never been started.
     spares: Vec<usize>,
     /// The node that is being drained.
@@ -131,6 +130,10 @@ impl Nemesis {
                 fired.count(Fault::ClockDrift);
             }
         }
+        fired.add(
+            Fault::SmallLimits.name(),
+            plan.faults.contains(&Fault::SmallLimits).into(),
+        );
         let mut disks = vec![SimFaults::default(); nodes];
         for (node, faults) in disks.iter_mut().enumerate() {
             faults.sync_latency = (Duration::from_micros(100), Duration::from_millis(2));
@@ -141,6 +144,8 @@ impl Nemesis {
         }
         Self {
             next: sim.now() + plan.gap.0,
+            has_lasting_disk: plan.faults.contains(&Fault::LastingDisk)
+                && !super::run::grows(sim.seed(), &plan),
             plan,
             rng,
             recorder: crew.calls.recorder.clone(),
@@ -153,8 +158,8 @@ impl Nemesis {
             undos: 0,
             down: BTreeMap::new(),
             disks,
-            rot: None,
-            is_rebuilding: false,
+            damaged: BTreeMap::new(),
+            due: VecDeque::new(),
             copies: BTreeMap::new(),
             copy_at: Duration::ZERO,
             spares: (0..nodes).filter(|node| !sim.is_on(*node)).collect(),
@@ -183,6 +188,7 @@ impl Nemesis {
         self.bury(sim);
         self.part(sim);
         self.copy_states(sim);
+        self.damage_if_due(sim);
         self.go_on_removing(sim);
         self.go_on_replacing(sim);
         self.furthest_ms = clocks(sim)
@@ -224,7 +230,7 @@ impl Nemesis {
                 self.restart_within(sim, node, 2000);
             }
         }
-        self.look_at_rot(sim);
+        self.look_at_repairs(sim);
         for node in 0..sim.len() {
             let Some(reason) = sim.failure(node) else { continue };
             if self.down.contains_key(&node) || self.bury_removed(sim, node, &reason) {
@@ -331,11 +337,21 @@ impl Nemesis {
                 self.arm(sim, node);
                 None
             }
-            Fault::SlowSync | Fault::FailingSync | Fault::FullDisk => {
+            Fault::SlowSync
+            | Fault::FailingSync
+            | Fault::FullDisk
+            | Fault::HungDisk
+            | Fault::LowSpace
+            | Fault::SlowVotes => {
                 self.trouble_disk(sim, fault, node);
                 Some(format!("node {}", node + 1))
             }
-            Fault::BitRot | Fault::StateRot | Fault::StateBack => self.rot(sim, fault, node),
+            Fault::BitRot | Fault::StateRot | Fault::StateBack | Fault::LogCut | Fault::TwoDamaged => {
+                self.due.push_back((fault, node));
+                None
+            }
+            Fault::Deposed => self.depose(sim),
+            Fault::ClockAtStart => self.start_with_wrong_clock(sim, running),
             Fault::Zombie => self.zombie(sim),
             Fault::Join => match self.spares.pop() {
                 Some(spare) => {
@@ -355,18 +371,7 @@ impl Nemesis {
             | Fault::Ring
             | Fault::OneWay
             | Fault::ClientCut => self.partition(sim, fault, node),
-            Fault::Delay => {
-                let rule = LinkRule {
-                    delay_us: (20_000, 250_000),
-                    ..self.plan.links
-                };
-                let links = self.links_of(sim, node);
-                for (from, to) in &links {
-                    sim.world().set_link(*from, *to, Some(rule));
-                }
-                self.later(sim, 200..4000, Undo::Calm(links));
-                Some(format!("node {}", node + 1))
-            }
+            Fault::Delay => Some(self.delay(sim, node)),
             Fault::Pause => {
                 let time = Duration::from_millis(self.rng.random_range(300..4000));
                 sim.pause(node, time);
@@ -388,6 +393,8 @@ impl Nemesis {
             | Fault::ClockDrift
             | Fault::LyingSync
             | Fault::Restore
+            | Fault::SmallLimits
+            | Fault::LastingDisk
             | Fault::Backup => None,
         }
     }
@@ -396,6 +403,44 @@ impl Nemesis {
         let by = self.rng.random_range(-120_000..120_000);
         sim.jump_clock(node, by);
         format!("node {} by {by} ms", node + 1)
+    }
+
+    fn delay(&mut self, sim: &mut Simulation, node: usize) -> String {
+        let rule = LinkRule {
+            delay_us: (20_000, 250_000),
+            ..self.plan.links
+        };
+        let links = self.links_of(sim, node);
+        for (from, to) in &links {
+            sim.world().set_link(*from, *to, Some(rule));
+        }
+        self.later(sim, 200..4000, Undo::Calm(links));
+        format!("node {}", node + 1)
+    }
+
+    fn depose(&mut self, sim: &mut Simulation) -> Option<String> {
+        let (_, owner) = self.draw_owner(sim)?;
+        let others = (0..sim.len()).filter(|other| *other != owner);
+        let links: Vec<_> = others
+            .map(|other| (sim.machine(owner), sim.machine(other)))
+            .collect();
+        for (from, to) in &links {
+            sim.world().cut(*from, *to);
+        }
+        self.later(sim, 700..1500, Undo::Join(links));
+        Some(format!("node {}", owner + 1))
+    }
+
+    /// It is the same node throughout a run, so that this fault leaves most clocks right.
+    fn start_with_wrong_clock(&mut self, sim: &mut Simulation, running: &[usize]) -> Option<String> {
+        let node = Some((sim.seed() % 3) as usize).filter(|node| running.contains(node))?;
+        let are_all_off = self.rng.random_bool(0.25);
+        for other in running.iter().filter(|other| are_all_off || **other == node) {
+            self.end_node(sim, *other, false);
+        }
+        let by = self.rng.random_range(-600_000..600_000) - clocks(sim)[node].skew_ms();
+        sim.jump_clock(node, by);
+        Some(format!("node {} by {by} ms", node + 1))
     }
 
     /// Cuts the power of a node at a named place in the code.
@@ -446,6 +491,8 @@ impl Nemesis {
                 change(&mut self.disks[node]);
                 self.set_disk(sim, node);
             }
+            Undo::Unhang(node) => sim.disk(node).set_hung(false),
+            Undo::FreeSpace(node) => sim.disk(node).set_free(None),
             Undo::Deafen(node) => self.deafen(sim, node),
             Undo::Darken(node) => {
                 if sim.is_on(node) && !self.down.contains_key(&node) {
@@ -495,6 +542,8 @@ impl Nemesis {
             sim.world().resume(machine);
             sim.world().set_rate(machine, 1.0);
             self.disks[node] = SimFaults::default();
+            sim.disk(node).set_hung(false);
+            sim.disk(node).set_free(None);
             self.set_disk(sim, node);
         }
         self.give_up_removal();

@@ -56,7 +56,7 @@ impl Nemesis {
             .filter(knows_removals)
             .max_by_key(|view| view["version"].as_u64());
         let is_calm = self.removed_at.is_none_or(|at| sim.now() > at + AFTER_REMOVAL);
-        let is_alone = self.wiped.is_none() && self.removal.is_none() && self.rot.is_none();
+        let is_alone = self.wiped.is_none() && self.removal.is_none() && self.damaged.is_empty();
         is_alone && is_calm && view.is_some_and(|view| others_have_all(&view, node))
     }
 

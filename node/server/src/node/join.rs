@@ -120,7 +120,8 @@ pub(crate) async fn join_cluster(
     let is_founder = config.cluster.bootstrap && identity.cluster.is_none();
     work.spawn_until_stop(rivals.clone().keep_claiming(heartbeat));
     work.spawn_until_stop(rivals.clone().end_if_claimed(is_founder, clock.clone()));
-    if config.cluster.bootstrap && control.state().is_none() && !doubts.is_returning() {
+    let has_lost_entries = doubts.is_returning() || storage.lacking_entries().contains_key(&GroupId::CONTROL);
+    if config.cluster.bootstrap && control.state().is_none() && !has_lost_entries {
         let mut state = first_state(config, cluster, record.clone(), clock.wall())?;
         if tuning.cluster.await_restore {
             state = state.apply(Command::Restore(RestoreCommand::Await))?;
@@ -243,7 +244,7 @@ async fn join_empty(
     Ok(reply)
 }
 
-/// Returns to the cluster after a damaged log was set aside. It is the same disk, so no operator has to agree.
+/// Returns to the cluster with a log that may have lost anything. It is the same disk, so no operator has to agree.
 async fn join_without_log(
     config: &NodeConfig,
     cluster: ClusterId,
@@ -261,16 +262,9 @@ async fn join_without_log(
         .await?
         .state;
     doubts.forget_all(&state)?;
-    parts.storage.forget_lost_log()?;
+    parts.storage.forget_log_losses(|_| false)?;
     set_routes(&parts.transport, &state);
     Ok(state)
-}
-
-/// Whether each group of a node keeps its majority without it.
-fn is_replicated(state: &ClusterState, me: NodeId) -> bool {
-    let mut held = state.shards.values().filter(|at| at.holds(me));
-    let nodes = state.real_nodes().filter(|node| !node.state.is_gone()).count();
-    state.is_placed() && nodes >= 3 && held.all(|at| at.actual.len() >= 3)
 }
 
 /// Reports to the cluster that this node has its data again, after its disk was replaced.
@@ -441,7 +435,10 @@ async fn follow_routes(
             parts
                 .transport
                 .set_far(&state.outside(region).map(|node| node.id).collect());
-            let noted = parts.storage.note_replicated(is_replicated(&state, parts.node));
+            let has_peers = state
+                .real_nodes()
+                .any(|node| node.id != parts.node && !node.state.is_gone());
+            let noted = parts.storage.note_replicated(has_peers);
             if let Err(error) = keep_addresses(&parts.storage, parts.node, &state).and_then(|()| Ok(noted?)) {
                 // The failure also poisons the store, which ends the node.
                 crate::error!(%error, "the addresses of the other nodes cannot be kept");

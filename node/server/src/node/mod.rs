@@ -153,16 +153,12 @@ impl Node {
         let (storage, driver) = open_storage(&config, tuning, platform.store).await?;
         let mut identity = Identity::load(&storage, config.node, &rng)?;
         recover::remind(&storage);
-        let restarted = !storage.groups().is_empty();
+        let restarted = !storage.groups().is_empty() && !storage.has_lost_log();
         let is_copy = storage.is_copy()?;
         if is_copy {
             identity.outrun(&storage, &*clock)?;
         }
         let has_lost_log = storage.has_lost_log();
-        if has_lost_log {
-            // The stricter rules for a lost disk replace them.
-            Doubts::delete(&storage)?;
-        }
         let health = Health::new(config.node, agreed, storage.condition().clone());
         let doubts = Doubts::open(&storage, config.node, is_copy)?;
         let (certificate, from_files) = match platform.identity {

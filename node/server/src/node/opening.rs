@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use clinch_storage::{Driver, FileDisk, FileStore, OpenError, Storage, StorageOptions, Volume};
+use clinch_storage::{Driver, FileDisk, FileStore, Storage, StorageOptions, Volume};
 use clinch_types::WallMs;
 use tokio::sync::oneshot;
 
@@ -27,6 +27,7 @@ pub(super) async fn open_storage(
     if let Some(PlatformStore { disk, state, options }) = given {
         let driver = options.driver;
         let storage = Storage::open(options, disk, state).with_context(|| name(config))?;
+        storage.watch_simulated_disk(tuning.storage.reserve_mib << 20);
         return Ok((storage, driver));
     }
     let (config, tuning, span) = (config.clone(), tuning.clone(), tracing::Span::current());
@@ -47,19 +48,12 @@ pub(super) fn last_written(config: &NodeConfig) -> Option<WallMs> {
     Some(WallMs(0).after(changed.duration_since(std::time::UNIX_EPOCH).ok()?))
 }
 
-/// As [`open_files`], for a node that starts: sets a damaged log aside where that is safe, and watches the disk.
+/// As [`open_files`], for a node that starts: also watches the disk.
 fn open_to_serve(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Storage> {
     // For the threads of the storage in a program without the commands, which do this for the whole process.
     Folder::Data.create_files_for_owner(&config.data_dir);
     check_free_space(config)?;
-    let storage = open_files(config, tuning).or_else(|error| {
-        if !matches!(error.downcast_ref(), Some(OpenError::Damaged { .. })) {
-            return Err(error);
-        }
-        let set_aside = Storage::set_log_aside(&FileDisk::open(&config.data_dir)?, error.downcast()?);
-        set_aside.with_context(|| name(config))?;
-        open_files(config, tuning)
-    })?;
+    let storage = open_files(config, tuning)?;
     storage
         .watch_disk(&config.data_dir, reserve_bytes(config, tuning))
         .with_context(|| name(config))?;

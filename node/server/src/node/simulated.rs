@@ -6,9 +6,11 @@ use std::ops::Bound;
 use bytes::Bytes;
 use clinch_gateway::Backend;
 use clinch_membership::NodeChange;
+use clinch_storage::GroupId;
 use clinch_types::{NodeId, ShardId};
+use openraft::async_runtime::WatchReceiver as _;
 
-use super::Node;
+use super::{Node, Parts};
 use crate::driver::ShardMsg;
 
 /// Buffer of a pipe of [`Node::dial`], in bytes: about as much as the buffers of a socket.
@@ -117,6 +119,55 @@ impl Node {
                 placed.is_none_or(|placement| placement.actual.contains(&self.id))
             }
         })
+    }
+
+    /// Whether each replica that votes here is open, has all that it has acknowledged, and is one of at least three.
+    #[doc(hidden)]
+    pub fn is_whole(&self) -> bool {
+        let Parts {
+            raft,
+            control,
+            dispatcher,
+            ..
+        } = &self.parts;
+        let is_whole = |group| raft.is_open(group) && !raft.doubts().has(group);
+        // An older cluster state may lack shards.
+        let state = control.state().filter(|state| {
+            state
+                .nodes
+                .get(&self.id)
+                .is_some_and(|me| me.incarnation == dispatcher.incarnation())
+        });
+        let members = control
+            .group()
+            .raft
+            .metrics()
+            .borrow_watched()
+            .committed_membership_config
+            .clone();
+        members
+            .membership()
+            .get_joint_config()
+            .iter()
+            .all(|voters| voters.len() >= 3)
+            && is_whole(GroupId::CONTROL)
+            && !raft.doubts().is_returning()
+            && state.is_some_and(|state| {
+                state.shards.iter().all(|(shard, at)| {
+                    !at.actual.is_empty()
+                        && (!at.holds(self.id) || at.actual.len() >= 3 && is_whole(GroupId::shard(*shard)))
+                })
+            })
+    }
+
+    /// Whether this node could replace the log and the state store of another one after a power loss, in the groups that both have open.
+    #[doc(hidden)]
+    pub fn has_all_of(&self, other: &Self) -> bool {
+        let (own, theirs) = (&self.parts.storage, &other.parts.storage);
+        let groups = theirs.groups().into_iter();
+        groups
+            .filter(|group| self.parts.raft.is_open(*group) && other.parts.raft.is_open(*group))
+            .all(|group| own.has_all_of(theirs, group))
     }
 
     /// Drains a node of the cluster, or ends its drain. A refusal has no effect.

@@ -28,9 +28,11 @@ const OF_NODE: [&str; 12] = [
 ];
 
 /// Those of the files of a node, without a number at their end.
-const EXTENSIONS: [&str; 9] = [
+const EXTENSIONS: [&str; 11] = [
     "a",
     "b",
+    "bounds",
+    "copy",
     "damaged-",
     "is-damaged",
     "new",

@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use clinch_storage::{Backlog, Driver, Space, Storage};
-use clinch_types::planted;
 use tokio::sync::{mpsc, oneshot};
 
 use super::purge::Purges;
@@ -62,10 +61,7 @@ pub(crate) fn start(
                     // The loop ends when the task below ends and drops the sender.
                     let mut rhythm = Rhythm::new(every);
                     while wait(&stop_rx, &worker, rhythm.look) {
-                        let is_early = worker.condition().space() > Space::Ample
-                            && worker.backlog().written >= EARLY_BYTES
-                            || worker.is_backlog_large();
-                        if (rhythm.due(worker.backlog(), worker.log_presses()) || is_early)
+                        if (rhythm.due(worker.backlog(), worker.log_presses()) || is_early(&worker))
                             && !take(&worker, &done_tx)
                         {
                             break;
@@ -91,11 +87,15 @@ pub(crate) fn start(
                 let _gone = gone_tx;
                 let mut rhythm = Rhythm::new(every);
                 loop {
-                    tokio::time::sleep(rhythm.look).await;
-                    if planted!("purge-early") {
-                        let _full = done_tx.try_send(());
+                    for _ in 0..STEPS {
+                        tokio::time::sleep(rhythm.look / STEPS).await;
+                        if worker.is_backlog_large() {
+                            break;
+                        }
                     }
-                    if rhythm.due(worker.backlog(), worker.log_presses()) && !take(&worker, &done_tx) {
+                    if (rhythm.due(worker.backlog(), worker.log_presses()) || is_early(&worker))
+                        && !take(&worker, &done_tx)
+                    {
                         return;
                     }
                 }
@@ -104,6 +104,12 @@ pub(crate) fn start(
         }
     }
     Ok(Checkpoints { gone })
+}
+
+/// Whether the disk or the memory needs a checkpoint before its time.
+fn is_early(storage: &Storage) -> bool {
+    storage.condition().space() > Space::Ample && storage.backlog().written >= EARLY_BYTES
+        || storage.is_backlog_large()
 }
 
 /// Waits for the next check, or until the writes that wait come near their limit. Returns `false` when the node stops.

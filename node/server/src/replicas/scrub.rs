@@ -13,7 +13,7 @@ use super::LocalReplicas;
 use crate::telemetry::metric_names::SCRUB_PASSES;
 
 /// Pause before each pass. The start has just verified everything.
-const PAUSE: Duration = Duration::from_secs(60);
+const PAUSE_S: usize = 60;
 /// After each page, the scrub pauses at least this many times longer than the page took.
 const PAUSE_PER_WORK: u32 = 49;
 /// Most passes between two checks of the files. Each writes a copy of them.
@@ -25,7 +25,10 @@ pub(super) async fn run(replicas: Arc<LocalReplicas>) {
         return;
     }
     for pass in 1_u64.. {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(Duration::from_secs(
+            clinch_types::limit!("scrub.pause_s", PAUSE_S) as u64,
+        ))
+        .await;
         // A failure stops the node, which logs the reason.
         if (pass.is_power_of_two() || pass.is_multiple_of(FILES_EVERY))
             && replicas.parts.storage.check_files().is_err()

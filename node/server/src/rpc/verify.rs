@@ -45,6 +45,8 @@ pub(crate) struct Answer {
 struct Read {
     /// `None` after its end.
     walk: Option<Walk>,
+    /// The segments of the log that are still to be read, each with its next offset. The control group, which each node has, reads them.
+    log: Vec<(u64, u64)>,
     bytes: u64,
     used: Instant,
 }
@@ -105,8 +107,15 @@ impl Verifier {
         if known.is_none() {
             self.storage.check_files()?;
         }
-        let (mut walk, mut bytes) =
-            known.map_or_else(|| (Some(reader.walk()), 0), |read| (read.walk, read.bytes));
+        let segments = self
+            .storage
+            .log_segments()
+            .into_iter()
+            .filter(|_| reader.group() == GroupId::CONTROL);
+        let (mut walk, mut log, mut bytes) = known.map_or_else(
+            || (Some(reader.walk()), segments.map(|seq| (seq, 0)).collect(), 0),
+            |read| (read.walk, read.log, read.bytes),
+        );
         while let Some(open) = walk.as_mut().filter(|_| Instant::now() < until) {
             let begun = Instant::now();
             let page = open.page()?;
@@ -118,12 +127,23 @@ impl Verifier {
             // Calls get at least half of the time.
             tokio::time::sleep(begun.elapsed()).await;
         }
-        let (is_read, mut reads) = (walk.is_none(), self.reads.lock());
+        while let Some((seq, offset)) = log.pop_if(|_| Instant::now() < until) {
+            let begun = Instant::now();
+            log.extend(self.storage.scrub_log(seq, offset).map(|next| (seq, next)));
+            if let Some(file) = self.storage.damaged_log_file() {
+                return Err(io::Error::other(format!(
+                    "its file {file} is damaged: check the disk, and restart the node, which repairs its log"
+                )));
+            }
+            tokio::time::sleep(begun.elapsed()).await;
+        }
+        let (is_read, mut reads) = (walk.is_none() && log.is_empty(), self.reads.lock());
         reads.retain(|_, read| read.used.elapsed() < KEPT);
         reads.insert(
             key,
             Read {
                 walk,
+                log,
                 bytes,
                 used: Instant::now(),
             },

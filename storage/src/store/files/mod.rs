@@ -159,13 +159,6 @@ impl FileStore {
         self.folder.finish_copy(self.engine, copy).map(drop)
     }
 
-    /// Renames the database of a directory, if it has one.
-    pub(crate) fn set_aside_in(disk: &FileDisk) -> io::Result<()> {
-        let folder = Folder::new(disk, 0);
-        folder.clean_up()?;
-        Engine::found_in(disk.dir()).map_or(Ok(()), |_| folder.set_aside().map(drop))
-    }
-
     /// Replaces the database by the complete copy that [`Shrinking`] has made. Returns how long readers had to wait.
     fn switch_to_copy(&self) -> io::Result<Duration> {
         self.database()?.flush()?;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use clinch_storage::BatchBuilder;
-use clinch_storage::raft::{Entry, EntryPayload, log_id};
+use clinch_storage::raft::{Entry, EntryPayload, LogId, log_id};
 use rand::Rng as _;
 use rand::rngs::SmallRng;
 
@@ -19,6 +19,8 @@ pub(super) struct Cluster {
     pub(super) committed: usize,
     /// The logs of earlier leaders. A later leader may continue any that has the committed entries.
     former: Vec<Vec<Entry>>,
+    /// The entry before each one.
+    pub(super) before: BTreeMap<LogId, Option<LogId>>,
     /// The write of each entry, by term and index.
     writes: BTreeMap<(u64, u64), (Bytes, Option<Bytes>)>,
 }
@@ -48,6 +50,8 @@ impl Cluster {
                 None => batch.delete(&key),
             }
             self.writes.insert((term, index), (key, value));
+            self.before
+                .insert(log_id(term, index), self.log.last().map(|entry| entry.log_id));
             self.log.push(Entry {
                 log_id: log_id(term, index),
                 payload: EntryPayload::Normal(batch.finish()),

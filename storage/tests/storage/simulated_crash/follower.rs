@@ -274,6 +274,41 @@ impl Follower {
         Ok(())
     }
 
+    /// Checks the group in a storage that has repaired a copy of the log.
+    pub(super) async fn check_repair(&mut self, storage: &Storage) {
+        self.settle();
+        let (mut log, mut machine, reader) = storage.open_group(self.id).await.unwrap();
+        let mut helper = StorageHelper::<TypeConfig, _, _>::new(&mut log, &mut machine).with_id(1);
+        let vote = helper
+            .get_initial_state()
+            .await
+            .unwrap()
+            .vote_ref()
+            .leader_id
+            .term;
+        assert!(
+            reader.applied() >= self.checkpointed,
+            "the repair has changed the state"
+        );
+        let mut last = log.get_log_state().await.unwrap().last_purged_log_id;
+        for entry in entries(&mut log).await.unwrap() {
+            assert!(self.written.contains(&entry), "an entry was never written");
+            assert_eq!(
+                self.cluster.before[&entry.log_id],
+                last.replace(entry.log_id),
+                "no leader had this log"
+            );
+        }
+        let claimed = last.max(storage.lacking_entries().get(&self.id).copied());
+        let is_covered =
+            |image: &Image| image.vote == vote && image.entries.last().copied().or(image.purged) <= claimed;
+        assert!(
+            storage.has_lost_log() || self.history[self.certain..].iter().any(is_covered),
+            "the replica votes with term {vote} and entry {claimed:?}, and has acknowledged {:?}",
+            self.history[self.certain]
+        );
+    }
+
     /// Checks that the state is a prefix of the committed entries. Returns whether it is whole.
     pub(super) fn check_state(&mut self) -> io::Result<bool> {
         let count = self.applied.next_index() as usize;

@@ -4,6 +4,8 @@
 //! - A whole state equals a prefix of the committed entries.
 //! - Whatever an opening reports survives a power cut at that moment.
 //! - After damage, each acknowledged vote and entry is there, or the opening reports the damage.
+//! - A node with peers then repairs its log: it has a leader's entries, and knows its vote and its former last entry, or says that it does not.
+//! - A state store that is older than the log allows counts as lost.
 //!
 //! `CLINCH_SEED` is the seed of the first history, and `CLINCH_HISTORIES` their number.
 //! Not here: faults between nodes (`jepsen-like-tests`).
@@ -18,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_storage::{DiskStore, Driver, GroupId, OpenError, SimDisk, SimFaults, Storage, StorageOptions};
+use openraft::storage::RaftLogStorage as _;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -28,13 +31,16 @@ use crate::util::small_options;
 const HISTORIES: u64 = 500;
 
 /// Rare conditions that [`HISTORIES`] histories must reach.
-const CONDITIONS: [&str; 6] = [
+const CONDITIONS: [&str; 9] = [
     "entries replaced",
     "opened with unsynced entries",
     "opened with a fuzzy state",
     "state ahead of the log",
     "damage reported",
     "damage survived",
+    "repaired with known losses",
+    "repaired with unknown losses",
+    "older store refused",
 ];
 
 thread_local! {
@@ -66,10 +72,12 @@ enum Step {
     Crash,
     /// A crash, after which one file of the log has a flipped bit, or is cut, empty or gone.
     Damage,
+    /// Opens a copy of the disk with the state store of the last such step.
+    OlderStore,
 }
 
 /// Each history draws the weight of each step up to this number.
-const WEIGHTS: [(Step, u32); 12] = [
+const WEIGHTS: [(Step, u32); 13] = [
     (Step::Append, 16),
     (Step::Elect, 3),
     (Step::Replace, 10),
@@ -82,6 +90,7 @@ const WEIGHTS: [(Step, u32); 12] = [
     (Step::Doom, 2),
     (Step::Crash, 5),
     (Step::Damage, 2),
+    (Step::OlderStore, 2),
 ];
 
 struct World {
@@ -90,6 +99,7 @@ struct World {
     options: StorageOptions,
     storage: Storage,
     groups: Vec<Follower>,
+    older_store: Vec<u8>,
     is_doomed: bool,
     /// Whether the log may have damage that an opening has survived.
     is_damaged: bool,
@@ -125,6 +135,7 @@ impl World {
             rng,
             disk,
             options,
+            older_store: Vec::new(),
             is_doomed: false,
             is_damaged: false,
         }
@@ -217,6 +228,7 @@ impl World {
                     ..slow()
                 });
             }
+            Step::OlderStore => self.start_with_older_store().await,
             Step::Crash | Step::Damage => {}
         }
         Ok(())
@@ -230,7 +242,11 @@ impl World {
             self.disk.kill();
         }
         self.is_doomed = false;
-        let survivor = if damage { self.start_damaged(power) } else { None };
+        let survivor = if damage {
+            self.start_damaged(power).await
+        } else {
+            None
+        };
         self.storage = match survivor.map_or_else(|| start(&self.disk, &self.options), Ok) {
             Err(OpenError::Damaged { .. }) if self.is_damaged => return None,
             opened => opened.expect("a crash is not damage"),
@@ -249,8 +265,61 @@ impl World {
         Some(())
     }
 
+    async fn start_with_older_store(&mut self) {
+        let (copy, now) = (self.disk.image(), self.disk.read("state.map").unwrap());
+        copy.overwrite("state.map", std::mem::replace(&mut self.older_store, now));
+        let storage = match start(&copy, &self.options) {
+            Err(OpenError::Damaged { .. }) if self.is_damaged => return,
+            opened => opened.expect("the log is intact"),
+        };
+        for group in storage.groups() {
+            let (mut log, _, reader) = storage.group(group).unwrap();
+            if reader.stats().applied
+                < log
+                    .get_log_state()
+                    .await
+                    .unwrap()
+                    .last_purged_log_id
+                    .map(|id| id.index)
+            {
+                reach("older store refused");
+                assert!(
+                    storage.needs_rebuild().contains(&group),
+                    "the state lacks purged entries"
+                );
+            }
+        }
+    }
+
+    /// Starts on a copy of the damaged disk as a node with peers. The first attempt may be interrupted.
+    async fn start_with_peers(&mut self) {
+        let (copy, member) = (self.disk.image(), SimDisk::new(0));
+        start(&member, &self.options)
+            .unwrap()
+            .note_replicated(true)
+            .unwrap();
+        copy.overwrite("node.meta", member.read("node.meta").unwrap());
+        copy.overwrite("layout", b"7".to_vec());
+        let store = Arc::new(DiskStore::open(copy.mount()).unwrap());
+        copy.set_faults(SimFaults {
+            power_fails_after: Some(self.rng.random_range(0..150)),
+            ..slow()
+        });
+        drop(Storage::open(self.options.clone(), copy.mount(), store));
+        copy.kill();
+        let storage = start(&copy, &self.options).expect("the log is repaired");
+        reach(if storage.has_lost_log() {
+            "repaired with unknown losses"
+        } else {
+            "repaired with known losses"
+        });
+        for group in &mut self.groups {
+            group.check_repair(&storage).await;
+        }
+    }
+
     /// Damages a file and starts. If that reports the damage, the disk is put back, so that the history goes on.
-    fn start_damaged(&mut self, after_power_loss: bool) -> Option<Storage> {
+    async fn start_damaged(&mut self, after_power_loss: bool) -> Option<Storage> {
         let (intact, mounted) = (self.disk.image(), self.disk.mount());
         let name = format!("log/{}", mounted.list("log").unwrap().choose(&mut self.rng)?);
         let mut bytes = self.disk.read(&name).filter(|bytes| !bytes.is_empty())?;
@@ -268,6 +337,7 @@ impl World {
         match start(&self.disk, &self.options) {
             Err(OpenError::Damaged { .. }) => {
                 reach("damage reported");
+                self.start_with_peers().await;
                 self.disk.put_back(&intact);
                 None
             }
@@ -321,8 +391,17 @@ fn planted_bugs_of_the_storage_are_found() {
         "reopen-without-sync",
         "log-end-ignored",
         "truncation-forgotten",
+        "no-sync",
+        "vote-forgotten",
+        "damage-ignored",
+        "purge-early",
+        "checkpoint-not-flushed",
+        "old-state-accepted",
+        "sync-not-repeated",
+        "stale-bounds-trusted",
     ] {
         clinch_types::probe::plant(Some(bug));
-        assert!(first_failure(20 * HISTORIES).is_some(), "{bug} is not found");
+        let seed = first_failure(20 * HISTORIES).unwrap_or_else(|| panic!("{bug} is not found"));
+        println!("{bug} is found with seed {seed}");
     }
 }
