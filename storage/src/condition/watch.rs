@@ -37,7 +37,7 @@ const PEAK: &str = "peak-bytes";
 /// A file system, in bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Volume {
-    /// What this process can still use.
+    /// What this process can still use. At most 1 MiB for each free inode.
     pub free: u64,
     /// 0 if the file system does not say.
     pub size: u64,
@@ -65,8 +65,12 @@ impl Volume {
         let found = unsafe { found.assume_init() };
         let bytes =
             |blocks| u64::try_from(u128::from(blocks) * u128::from(found.f_frsize)).unwrap_or(u64::MAX);
+        // Some file systems have no fixed number of inodes.
+        let by_inodes = (found.f_files > 0)
+            .then(|| u64::try_from(u128::from(found.f_favail) << 20).ok())
+            .flatten();
         Ok(Self {
-            free: bytes(found.f_bavail),
+            free: bytes(found.f_bavail).min(by_inodes.unwrap_or(u64::MAX)),
             size: bytes(found.f_blocks),
         })
     }
