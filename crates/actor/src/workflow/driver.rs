@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use clinch_types::{Reaction, WallMs, planted};
+use clinch_types::{Reaction, WallMs, code, group, planted};
 
 use super::Workflow;
 use super::control::{self, BUSY_AHEAD, PARKED_AHEAD};
@@ -248,6 +248,12 @@ impl Driver {
                 let has_update = change.update.is_some();
                 let outcome = match self.commit(&run, head, change, due).await {
                     Ok(()) => Ok(()),
+                    // A parked run would wait for an hour, although room may return in seconds.
+                    Err(Halt::Failed(error))
+                        if error.is("storage", code::FULL) || error.is(group::NAMESPACE, code::FULL) =>
+                    {
+                        return Err(error.into());
+                    }
                     // The update has used up its closure. The next replay makes a new one.
                     Err(Halt::Failed(error)) if has_update && error.delays_work() => return Err(error.into()),
                     Err(Halt::Failed(error))
