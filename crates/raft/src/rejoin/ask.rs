@@ -124,7 +124,7 @@ impl Doubts {
             // Read after `acknowledged`, so that the report never contains an acknowledgement of an entry that this
             // node lacks.
             let (vote, last) = storage.standing(GroupId(group));
-            let (last, gate) = (last.map(at), self.gate(group));
+            let (last, gate) = (last.map(at), self.gate_by_reports(group));
             let voters = match replica {
                 Some(replica) => voters(replica).await,
                 None => None,
@@ -137,7 +137,7 @@ impl Doubts {
                 },
                 voters,
                 acknowledged: acknowledged.map(at),
-                is_doubted: gate != Gate::Open,
+                is_doubted: self.has(GroupId(group)),
             };
             groups.insert(group, standing);
         }
@@ -188,7 +188,7 @@ impl Doubts {
         testimony.incarnation >= incarnation
             || groups.any(|(group, theirs)| {
                 let (vote, last) = self.inner.storage.standing(GroupId(*group));
-                let (vote, last) = (vote.map(Ballot::of), last.map(at));
+                let (vote, last) = (vote.map(Ballot::of), last.map(at).max(self.lacking(*group)));
                 // Two replicas that were given up would still be a majority of what they take for the group.
                 let is_refounded = theirs
                     .last
@@ -326,6 +326,7 @@ pub async fn ask_all(
             is_outdated = true;
         }
     }
+    Box::pin(super::lacking::fetch(dispatcher, transport, seeds)).await?;
     Ok(Asked {
         is_outdated,
         known: answers

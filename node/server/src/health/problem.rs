@@ -79,7 +79,7 @@ impl Problem {
                 free >> 20,
                 reserve >> 20
             ),
-            "delete actors or a namespace, or enlarge the disk",
+            "delete actors or a namespace, or enlarge the disk. If `df` shows more space, it lacks inodes (`df -i`)",
         )
     }
 
