@@ -55,6 +55,9 @@ pub struct RealArgs {
     /// The nodes' program: `clinch`, or one that calls `clinch::cli::main_with`; default: this one
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
+    /// `clinch` of the last release; in two rounds of five, the nodes with odd ids run it
+    #[arg(long, value_name = "PATH")]
+    released: Option<PathBuf>,
     /// Only these faults, separated by commas; default: all
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
@@ -78,6 +81,7 @@ fn minutes(text: &str) -> Result<Duration, String> {
 struct Run {
     seed: u64,
     program: Program,
+    released: Option<Program>,
     wiring: Wiring,
     payments: PaymentArgs,
     faults: Vec<Fault>,
@@ -93,6 +97,11 @@ impl RealArgs {
     /// When the run cannot be made on this machine, or is interrupted.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let program = Program::of(self.program.as_deref())?;
+        let released = self
+            .released
+            .as_deref()
+            .map(|path| Program::of(Some(path)))
+            .transpose()?;
         let wiring = Wiring::enter(self.network)?;
         let seed = self.seed.unwrap_or_else(|| rand::random::<u32>().into());
         let dir = folder(self.dir.as_deref(), seed)?;
@@ -122,6 +131,7 @@ impl RealArgs {
         let mut run = Run {
             seed,
             program,
+            released,
             wiring,
             faults,
             payments: self.payments,
@@ -170,7 +180,11 @@ impl Run {
             self.rounds += 1;
             let dir = dir.join(format!("round-{}", self.rounds));
             let seed = self.seed.wrapping_mul(1000).wrapping_add(self.rounds);
-            let site = Site::start(&dir, &self.program, self.wiring, library.clone()).await;
+            let released = self
+                .released
+                .clone()
+                .filter(|_| [1, 3].contains(&(self.rounds % 5)));
+            let site = Site::start(&dir, (&self.program, released), self.wiring, library.clone()).await;
             let site = site
                 .with_context(|| format!("the cluster does not start; its logs are in {}", dir.display()))?;
             let clock = clock.clone();
@@ -201,7 +215,7 @@ impl Run {
         time: Duration,
     ) -> anyhow::Result<Duration> {
         let payments = self.payments.start(site, &self.program.path).await?;
-        let mut clients = Clients::start(site, calls, self.program.has_test_actors, payments, seed).await?;
+        let mut clients = Clients::start(site, calls, site.has_own_program(), payments, seed).await?;
         let nemesis = Nemesis::new(site, &clients, calls, seed);
         let begun = Instant::now();
         let faults = async {

@@ -101,6 +101,8 @@ pub(super) struct Site {
     /// The budget of nodes that start from now on. 0 is the default.
     pub(super) memory_mib: Mutex<u64>,
     program: Program,
+    /// The program of the nodes with odd ids, if it is another one. Node 1 creates the cluster, so that has the earlier layout.
+    released: Option<Program>,
     library: Option<PathBuf>,
     last: Mutex<u64>,
 }
@@ -131,7 +133,7 @@ impl Site {
     /// Starts three nodes, and waits until they are ready.
     pub(super) async fn start(
         dir: &Path,
-        program: &Program,
+        (program, released): (&Program, Option<Program>),
         wiring: Wiring,
         library: Option<PathBuf>,
     ) -> anyhow::Result<Self> {
@@ -150,6 +152,7 @@ impl Site {
             members: Members::default(),
             memory_mib: Mutex::new(0),
             program: program.clone(),
+            released,
             library,
             last: Mutex::new(0),
         };
@@ -179,7 +182,7 @@ impl Site {
 
     /// Whether all nodes run this program, with its actors and its commands.
     pub(super) fn has_own_program(&self) -> bool {
-        self.program.has_test_actors
+        self.program.has_test_actors && self.released.is_none()
     }
 
     /// All members.
@@ -246,8 +249,16 @@ impl Site {
         );
         let budget = Some(*self.memory_mib.lock()).filter(|mib| *mib > 0);
         words.extend(budget.map(|mib| format!("CLINCH_MEMORY_MIB={mib}")));
-        let program = quoted(&self.program.path);
-        words.push(match self.program.has_test_actors {
+        let Program {
+            path,
+            has_test_actors,
+        } = self
+            .released
+            .as_ref()
+            .filter(|_| node.0 % 2 == 1)
+            .unwrap_or(&self.program);
+        let program = quoted(path);
+        words.push(match has_test_actors {
             true => format!("{SERVE}=1 {program} \"$@\""),
             false => format!("{program} \"$@\" --example-actors"),
         });

@@ -59,25 +59,7 @@ pub(crate) async fn join_cluster(
     refused: &watch::Sender<Option<String>>,
     health: &Arc<Health>,
 ) -> anyhow::Result<Control> {
-    let mut record = NodeRecord {
-        id: config.node,
-        storage_id: identity.storage_id,
-        incarnation: identity.incarnation,
-        address: config.advertised(),
-        gateway: config.gateway_url(),
-        zone: config.zone.clone(),
-        region: config.region,
-        code_version: config.code_version,
-        capacity: config.capacity,
-        state: NodeState::Up,
-        actor_types: registry
-            .types()
-            .map(|t| t.name())
-            .chain([clinch_types::hosted::PREFIX])
-            .chain(clinch_membership::KNOWS_LAYOUTS)
-            .map(str::to_owned)
-            .collect(),
-    };
+    let mut record = own_record(config, identity, registry);
     let mut known = None;
     let cluster = match identity.cluster {
         Some(cluster) if storage.has_lost_log() => {
@@ -165,6 +147,28 @@ fn first_state(
     Ok(state
         .apply(Command::Join { record })?
         .apply(Command::set_layout(clinch_membership::LAYOUT_NEWEST, now))?)
+}
+
+fn own_record(config: &NodeConfig, identity: &Identity, registry: &Registry) -> NodeRecord {
+    NodeRecord {
+        id: config.node,
+        storage_id: identity.storage_id,
+        incarnation: identity.incarnation,
+        address: config.advertised(),
+        gateway: config.gateway_url(),
+        zone: config.zone.clone(),
+        region: config.region,
+        code_version: config.code_version,
+        capacity: config.capacity,
+        state: NodeState::Up,
+        actor_types: registry
+            .types()
+            .map(|t| t.name())
+            .chain([clinch_types::hosted::PREFIX])
+            .chain(clinch_membership::KNOWS_LAYOUTS)
+            .map(str::to_owned)
+            .collect(),
+    }
 }
 
 /// Gives the first node of a new cluster the id of that cluster.
