@@ -27,6 +27,14 @@ function tagCall(headers, handler) {
   return tag;
 }
 
+/** @type {(ready: Promise<unknown>, signal?: AbortSignal) => Promise<unknown>} */
+const untilAborted = (ready, signal) => !signal ? ready : new Promise((resolve, reject) => {
+  const abort = () => reject(signal.reason);
+  if (signal.aborted) abort();
+  signal.addEventListener("abort", abort);
+  ready.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
+});
+
 export function wrapFetch() {
   if (typeof globalThis.fetch !== "function") return;
   globalThis.fetch = new Proxy(globalThis.fetch, {
@@ -41,10 +49,10 @@ export function wrapFetch() {
       const copies = ready || isOfClient ? copyRequest(input, init) : args;
       if (isOfClient) request.tag = tagCall(copies[1].headers, handler);
       // The later parts of a streamed body wait at the socket. RivetKit's client also streams whole bodies.
-      const pass = { isOpen: !init?.duplex || /\/gateway\/[^/]+\/(action|queue)\//.test(input) };
+      const pass = { isOpen: !(init?.duplex || input?.body) || /\/gateway\/[^/]+\/(action|queue)\//.test(input?.url ?? input) };
       const start = async () => admitted.run(pass, () => Reflect.apply(fetch, self, copies));
       handler?.requests.add(request);
-      return (ready ? ready.then(start) : start()).finally(() => {
+      return (ready ? untilAborted(ready, init?.signal ?? input?.signal).then(start) : start()).finally(() => {
         pass.isOpen = false;
         handler?.requests.delete(request);
       });
@@ -114,8 +122,9 @@ export function wrapHttp({ Agent, ClientRequest }) {
   // The server may close an idle connection during the wait, so a request takes one only afterwards.
   wrap(Agent, "addRequest", (agent, call, [message]) => {
     // Agents for proxies make their own sockets, and tell HTTPS by the call stack.
-    const mayReuse = agent.createSocket === Agent.prototype.createSocket && Object.keys(agent.freeSockets ?? {}).length > 0;
-    const ready = mayReuse && beforeRequest({ callsActor: false });
+    const isOrdinary = agent.createSocket === Agent.prototype.createSocket;
+    // With `Expect`, the constructor has queued the head already.
+    const ready = isOrdinary && (message.headersSent || Object.keys(agent.freeSockets ?? {}).length > 0) && beforeRequest({ callsActor: false });
     if (!ready) return call();
     // A request reports its error when it gets its socket.
     void ready.catch((error) => message.destroy(error)).then(call).catch((error) => message.emit("error", error));

@@ -1,8 +1,9 @@
 // Passes `node:net`, `node:tls` and `node:http2` through the gate, and with them database drivers, `undici` and `ws`.
 
+import { Buffer } from "node:buffer";
 import { createRequire, syncBuiltinESMExports } from "node:module";
 import process from "node:process";
-import { admitted } from "./handler.mjs";
+import { admitted, handlers } from "./handler.mjs";
 import { tails, writeLater } from "./requests.mjs";
 import { beforeWrite } from "./senders.mjs";
 import { wrap } from "./wrap.mjs";
@@ -14,9 +15,12 @@ import { wrap } from "./wrap.mjs";
  */
 function wrapWrites(Stream) {
   wrap(Stream, "_write _writev", (stream, call, args) => {
-    const isExempt = stream._httpMessage || stream._isStdio || stream.isTTY || admitted.getStore()?.isOpen;
+    // A request has passed the gate already. A response of the program's own server has not.
+    const isFreeHttp = stream._httpMessage && !(stream._httpMessage.writeHead && handlers.getStore());
+    const isExempt = isFreeHttp || stream._isStdio || stream.isTTY || admitted.getStore()?.isOpen;
     const ready = !isExempt && beforeWrite();
     if (!ready) return call();
+    if (Buffer.isBuffer(args[0])) args[0] = Buffer.from(args[0]);
     const write = () => {
       // In some runtimes, these methods call each other.
       const pass = { isOpen: true };
@@ -26,7 +30,12 @@ function wrapWrites(Stream) {
     writeLater(stream, ready, write, args.at(-1));
   });
   // Without the gate, a write before it would have left.
-  wrap(Stream, "_destroy", (stream, call, [error]) => (error ? call() : afterWrites(stream, call)));
+  wrap(Stream, "_destroy", (stream, call, [error]) => {
+    if (error) return call();
+    const rest = tails.has(stream) && stream.remoteAddress ? [...(stream.writableBuffer ?? [])] : [];
+    if (rest.length > 0) writeLater(stream, beforeWrite(), () => admitted.run({ isOpen: true }, () => stream._writev(rest, () => {})), () => {});
+    return afterWrites(stream, call);
+  });
 }
 
 /** @type {(channel: object, call: () => unknown) => unknown} */
