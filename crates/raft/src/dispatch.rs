@@ -321,10 +321,8 @@ impl RaftDispatcher {
         }
         if inbound.kind == kinds::TERMS {
             let ids = self.inner.storage.purged_terms(group).into_iter();
-            return respond(
-                inbound,
-                &ids.map(|id| (term_of(&id), id.index)).collect::<Vec<_>>(),
-            );
+            let ids: Vec<_> = ids.map(|id| (term_of(&id), id.index)).collect();
+            return respond(inbound, &ids);
         }
         self.inner.heard.note(node);
         let Some(replica) = self.replica(group) else {

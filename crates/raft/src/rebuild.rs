@@ -13,7 +13,7 @@ use clinch_storage::messages::Message;
 use clinch_storage::raft::{LogId, SnapshotMeta};
 use clinch_storage::{GroupId, SnapshotData};
 use clinch_transport::{Class, OutStream, PeerId, RefusalCode, TransportError};
-use clinch_types::{NodeId, codec};
+use clinch_types::{NodeId, codec, fp};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::storage::RaftStateMachine as _;
 use parking_lot::Mutex;
@@ -98,6 +98,7 @@ pub async fn rebuild(
                 Ok((from, meta, data)) => {
                     let (_, mut machine, _) = parts.storage.group(group)?;
                     machine.install_snapshot(&meta, data).await?;
+                    fp!("group.state_rebuilt");
                     tracing::info!(%group, %from, "this node has got the state of a group");
                     return Ok(());
                 }

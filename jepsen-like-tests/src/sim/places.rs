@@ -72,7 +72,7 @@ pub(super) const SELDOM: [&str; 16] = [
 ];
 
 /// Every place in the product.
-pub(super) const ALL: [&str; 63] = [
+pub(super) const ALL: [&str; 64] = [
     "append.disk_full",
     "append.log_full",
     "checkpoint.after_write",
@@ -84,6 +84,7 @@ pub(super) const ALL: [&str; 63] = [
     "group.first_append",
     "group.reopened",
     "group.state_ahead_of_log",
+    "group.state_rebuilt",
     "group.usual_timeouts",
     "life.erase",
     "log.after_sync",

@@ -14,12 +14,12 @@ const CONDITIONS: [&str; 11] = [
     "append.log_full",
     "group.reopened",
     "group.state_ahead_of_log",
+    "group.state_rebuilt",
     "group.usual_timeouts",
     "log.repaired",
     "log.truncate",
     "machine.backlog_full",
     "send-failed",
-    "state-rebuilt",
     "two-damaged",
 ];
 /// Each needs one hit for so many seeds: 100 in 300.

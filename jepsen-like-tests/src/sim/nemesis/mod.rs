@@ -134,6 +134,11 @@ impl Nemesis {
             Fault::SmallLimits.name(),
             plan.faults.contains(&Fault::SmallLimits).into(),
         );
+        // Among many other faults, the moments for it are rare. So it waits for them from the beginning.
+        let due = (0..2)
+            .filter(|_| plan.faults.contains(&Fault::TwoDamaged))
+            .map(|node| (Fault::TwoDamaged, node))
+            .collect();
         let mut disks = vec![SimFaults::default(); nodes];
         for (node, faults) in disks.iter_mut().enumerate() {
             faults.sync_latency = (Duration::from_micros(100), Duration::from_millis(2));
@@ -159,7 +164,7 @@ impl Nemesis {
             down: BTreeMap::new(),
             disks,
             damaged: BTreeMap::new(),
-            due: VecDeque::new(),
+            due,
             copies: BTreeMap::new(),
             copy_at: Duration::ZERO,
             spares: (0..nodes).filter(|node| !sim.is_on(*node)).collect(),

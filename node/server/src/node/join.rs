@@ -122,8 +122,7 @@ pub(crate) async fn join_cluster(
     let is_founder = config.cluster.bootstrap && identity.cluster.is_none();
     work.spawn_until_stop(rivals.clone().keep_claiming(heartbeat));
     work.spawn_until_stop(rivals.clone().end_if_claimed(is_founder, clock.clone()));
-    let has_lost_entries = doubts.is_returning() || storage.lacking_entries().contains_key(&GroupId::CONTROL);
-    if config.cluster.bootstrap && control.state().is_none() && !has_lost_entries {
+    if config.cluster.bootstrap && control.state().is_none() && !has_lost_state(parts) {
         let mut state = first_state(config, cluster, record.clone(), clock.wall())?;
         if tuning.cluster.await_restore {
             state = state.apply(Command::Restore(RestoreCommand::Await))?;
@@ -149,6 +148,12 @@ pub(crate) async fn join_cluster(
         refused.send_replace(Some(format!("{error:#}")));
     });
     Ok(control)
+}
+
+/// Whether this node may have had a cluster state that it has lost with its disk or its log.
+fn has_lost_state(parts: &GroupParts) -> bool {
+    parts.dispatcher.doubts().is_returning()
+        || parts.storage.lacking_entries().contains_key(&GroupId::CONTROL)
 }
 
 /// The state with which a new cluster begins. It has the newest layout.
