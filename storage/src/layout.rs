@@ -113,11 +113,20 @@ pub(crate) fn write_copy(disk: &dyn Disk) -> io::Result<()> {
     }
 }
 
-/// Restores a file that was cut, emptied or deleted.
+/// Restores a file that was cut, emptied or deleted, or has a flipped bit.
 pub(crate) fn restore(disk: &dyn Disk) -> io::Result<()> {
     let text = disk::read_note(disk, FILE)?.unwrap_or_default();
     let copy = disk::read_note(disk, COPY)?.unwrap_or_default();
-    if copy == text || !copy.starts_with(text.trim_end_matches('\0')) || !is_known(&copy) {
+    let flipped: u32 = text
+        .bytes()
+        .zip(copy.bytes())
+        .map(|(one, other)| (one ^ other).count_ones())
+        .sum();
+    let may_be_later =
+        text.starts_with(|c: char| c.is_ascii_digit()) && text.bytes().next() > copy.bytes().next();
+    let is_garbled = text.contains(char::REPLACEMENT_CHARACTER)
+        || flipped == 1 && text.len() == copy.len() && !may_be_later && !is_known(&text);
+    if copy == text || !(is_garbled || copy.starts_with(text.trim_end_matches('\0'))) || !is_known(&copy) {
         return Ok(());
     }
     tracing::warn!("the file {FILE} is damaged or missing: restoring it from {COPY}. Check the disk");

@@ -15,7 +15,7 @@ use crate::disk::Disk;
 use crate::error::Poison;
 use crate::log::bounds::Bounds;
 use crate::log::remains::Remains;
-use crate::log::repair::{Certainty, Repair, is_within};
+use crate::log::repair::{Certainty, Repair, is_within, knows_end};
 use crate::log::{Log, Stored, segment};
 use crate::node_meta::NodeMeta;
 use crate::raft::{Entry, LogId};
@@ -27,6 +27,8 @@ const HAS_PEERS: &str = "is-replicated";
 /// Set with any loss. Release 0.1.1 does not know [`LACKING`], and goes on as after the loss of its disk.
 const LOST_LOG: &str = "lost-log";
 const LACKING: &str = "lacking-entries";
+/// Set while [`LOST_LOG`] only keeps that release from voting with a log whose files are being replaced.
+const REPLACING: &str = "replacing-log";
 const YES: &[u8] = &[1];
 
 /// What a repaired log lacks, if that is known.
@@ -36,7 +38,7 @@ struct Lacking {
     groups: BTreeMap<u32, LogIdWire>,
     /// Whether the other voters have to confirm that nothing else is missing.
     must_ask: bool,
-    /// The folder with the damaged segments.
+    /// The folders with the damaged segments, the newest first, with a blank between them.
     aside: String,
 }
 
@@ -80,18 +82,31 @@ pub(crate) fn open(
     stored: Stored<'_>,
 ) -> Result<Log, OpenError> {
     let failed = || OpenError::io("repair the log");
+    if meta.is_from_earlier_release {
+        Repair::abandon(&**disk).map_err(failed())?;
+    }
     Repair::finish(&**disk).map_err(failed())?;
+    end_replacement(&**disk, meta, !meta.is_from_earlier_release).map_err(failed())?;
     let is_copy = place::is_copy(&**disk).map_err(OpenError::io("read the place"))?;
     let bounds = Bounds::read(&**disk).map_err(OpenError::io("read the bounds of the log"))?;
     let bounds = bounds.filter(|_| !meta.is_from_earlier_release);
     // The replicas of a copy ask their peers in any case.
     let is_relied_on = is_noted(meta, HAS_PEERS) && !is_loss_unknown(meta) && !is_copy;
     let files = disk.list(segment::DIR).map_err(OpenError::io("list the log"))?;
-    let opened = if is_relied_on && files.iter().all(|name| segment::seq_of(name).is_none()) {
+    let had_segments = is_relied_on
+        || !is_copy && !is_noted(meta, HAS_PEERS) && bounds.as_ref().is_some_and(Bounds::has_segment);
+    let lacks_bounds = is_relied_on && bounds.is_none() && !meta.is_from_earlier_release;
+    let opened = if had_segments && files.iter().all(|name| segment::seq_of(name).is_none()) {
         Err(OpenError::damaged(
             segment::DIR,
             0,
             "all its segments are missing",
+        ))
+    } else if lacks_bounds && !knows_end(&**disk).map_err(failed())? {
+        Err(OpenError::damaged(
+            segment::DIR,
+            0,
+            "both records of its end are lost",
         ))
     } else {
         Log::open(
@@ -126,6 +141,9 @@ fn repair(
     let aside = &repair.aside;
     if repair.certainty == Certainty::Proven && repair.lacking.is_empty() {
         tracing::warn!(%damage, aside, "the log is damaged, but no vote or needed entry is lost: writing it anew. Check the disk");
+        if is_noted(meta, HAS_PEERS) && !is_noted(meta, LOST_LOG) {
+            meta.put_all(disk, &[(LOST_LOG, YES), (REPLACING, YES)])?;
+        }
     } else if !is_noted(meta, HAS_PEERS) || !layout::is_7(disk)? {
         // The releases of earlier layouts would not read the record.
         return Repair::discard(disk).map(|()| false);
@@ -133,22 +151,35 @@ fn repair(
         tracing::error!(
             %damage, aside,
             "the log is damaged, and it is unknown what it has lost: this node keeps its data, but waits for a majority of intact nodes. \
-             If there is none, stop all nodes and run `clinch shard recover`. Check the disk"
+             If there is none, run `clinch shard recover-quorum`, or `clinch shard recover` to go on with this node. Check the disk"
         );
         Lacking::default().write(disk, meta, true)?;
     } else {
         tracing::error!(%damage, aside, groups = repair.lacking.len(), "the log is damaged: fetching the missing entries from peers. Check the disk");
         let mut lacking = Lacking::read(meta);
+        lacking.aside = match lacking.groups.is_empty() {
+            true => aside.clone(),
+            false => format!("{aside} {}", lacking.aside),
+        };
         for (group, last) in &repair.lacking {
             let known = lacking.groups.entry(group.0).or_insert((*last).into());
             *known = LogId::from(*known).max(*last).into();
         }
         lacking.must_ask |= repair.certainty == Certainty::Likely;
-        lacking.aside.clone_from(aside);
         lacking.write(disk, meta, false)?;
     }
     metrics::counter!(metric_names::REPAIRS).increment(1);
-    repair.commit(disk).map(|()| true)
+    repair.commit(disk)?;
+    end_replacement(disk, meta, true).map(|()| true)
+}
+
+/// Deletes the note of [`REPLACING`]. An earlier release that has taken it for a loss has not finished the repair.
+fn end_replacement(disk: &dyn Disk, meta: &mut NodeMeta, is_finished: bool) -> io::Result<()> {
+    if !is_noted(meta, REPLACING) {
+        return Ok(());
+    }
+    let is_lost = !is_finished && is_noted(meta, LOST_LOG);
+    meta.put_all(disk, &[(REPLACING, &[0]), (LOST_LOG, &[is_lost.into()])])
 }
 
 impl Storage {
@@ -188,7 +219,7 @@ impl Storage {
     pub fn forget_log_losses(&self, keep: impl Fn(GroupId) -> bool) -> io::Result<()> {
         self.core.poison.check()?;
         // Closes its files.
-        *self.core.remains.lock() = None;
+        self.core.remains.lock().clear();
         let mut meta = self.core.meta.lock();
         let mut lacking = Lacking {
             must_ask: false,
@@ -215,15 +246,17 @@ impl Storage {
     ) -> io::Result<Vec<Entry>> {
         let core = &self.core;
         let (mut entries, lacking) = (core.log.after(group, after)?, Lacking::read(&core.meta.lock()));
-        if entries.is_empty() && lacking.groups.contains_key(&group.0) {
+        for aside in lacking.aside.split(' ') {
+            if !entries.is_empty() || !lacking.groups.contains_key(&group.0) {
+                break;
+            }
             entries = core.blocking(|| {
                 let mut known = core.remains.lock();
-                let remains = match &mut *known {
-                    Some(remains) => remains,
-                    none => none.insert(Remains::read(&*core.disk, &lacking.aside, None)?),
-                };
+                if !known.contains_key(aside) {
+                    known.insert(aside.to_owned(), Remains::read(&*core.disk, aside, None)?);
+                }
                 let mut bytes = 0;
-                let page = remains
+                let page = known[aside]
                     .after(group, after)
                     .map_while(Result::ok)
                     .enumerate()

@@ -41,9 +41,21 @@ fn read(disk: &dyn Disk, name: &str) -> Result<Option<Values>, OpenError> {
     codec::decode(body).map(Some).map_err(|e| damaged(e.to_string()))
 }
 
+fn writes(values: &Values) -> u64 {
+    values
+        .get(WRITES)
+        .and_then(|bytes| bytes[..].try_into().ok())
+        .map_or(0, u64::from_le_bytes)
+}
+
 impl NodeMeta {
     pub(crate) fn open(disk: &dyn Disk) -> Result<Self, OpenError> {
-        match (read(disk, NAME), read(disk, COPY).ok().flatten()) {
+        let copy = read(disk, COPY).ok().flatten();
+        // An interrupted write leaves the copy ahead by one.
+        let is_current = |values: &Values| {
+            copy.as_ref().map_or(0, writes) <= writes(values) + 1 || !values.contains_key(WRITES)
+        };
+        match (read(disk, NAME).map(|values| values.filter(is_current)), copy) {
             (Ok(None) | Err(OpenError::Damaged { .. }), Some(values)) => {
                 tracing::warn!("{NAME} is damaged or missing: restoring it from {COPY}. Check the disk");
                 let mut meta = Self {
@@ -80,11 +92,10 @@ impl NodeMeta {
                 .iter()
                 .map(|(key, value)| ((*key).to_owned(), value.to_vec())),
         );
-        let writes = self
-            .get(WRITES)
-            .and_then(|bytes| bytes.try_into().ok())
-            .map_or(0, u64::from_le_bytes);
-        values.insert(WRITES.to_owned(), writes.wrapping_add(1).to_le_bytes().to_vec());
+        values.insert(
+            WRITES.to_owned(),
+            writes(&self.values).wrapping_add(1).to_le_bytes().to_vec(),
+        );
         let body = codec::encode(&values).map_err(io::Error::other)?;
         let mut bytes = crc32c::crc32c(&body).to_le_bytes().to_vec();
         bytes.extend_from_slice(&body);

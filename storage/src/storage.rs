@@ -53,7 +53,7 @@ pub(crate) struct Core {
     cells: Mutex<BTreeMap<GroupId, Arc<Cell>>>,
     pub(crate) meta: Mutex<NodeMeta>,
     /// The damaged segments that a repair has set aside, once they are read.
-    pub(crate) remains: Mutex<Option<Remains>>,
+    pub(crate) remains: Mutex<BTreeMap<String, Remains>>,
     /// The layout of the directory, as far as this run knows it.
     pub(crate) layout: Mutex<Layout>,
     pub(crate) regions_mark: RegionsMark,
@@ -178,8 +178,11 @@ impl Storage {
         layout::write_copy(&*disk).map_err(OpenError::io("copy the layout"))?;
         let layout = Layout::read(&*disk).map_err(OpenError::io("read the layout"))?;
         let has_layout_7 = layout::is_7(&*disk).map_err(OpenError::io("read the layout"))?;
-        // A store that cannot be read replaces no entries.
+        // Asked only if the log is damaged. A store that is damaged, too, replaces no entries.
+        let sound = Mutex::new(BTreeMap::new());
         let stored = |group| {
+            let verify = || !options.verify || startup::read_group(&*store, group).is_ok();
+            sound.lock().entry(group).or_insert_with(verify).then_some(())?;
             Applied::decode_with(&store.get(&keys::applied(group)).ok()??)
                 .ok()?
                 .0

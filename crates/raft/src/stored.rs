@@ -35,8 +35,8 @@ pub fn read_state(reader: &GroupReader) -> anyhow::Result<Option<ClusterState>> 
 /// addresses from the last call of [`keep_addresses`].
 pub fn known_addresses(storage: &Storage, me: NodeId, seeds: &[String]) -> BTreeSet<String> {
     let known = match stored_state(storage) {
-        Ok(state) => state.as_ref().map(|state| others(state, me)).unwrap_or_default(),
-        Err(_) => kept_addresses(storage),
+        Ok(Some(state)) => others(&state, me),
+        Ok(None) | Err(_) => kept_addresses(storage),
     };
     known.into_iter().chain(seeds.iter().cloned()).collect()
 }

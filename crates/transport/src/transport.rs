@@ -215,6 +215,11 @@ impl Transport {
         self.node(node).is_some_and(|peer| peer.up().is_some())
     }
 
+    /// The nodes of which an address is known.
+    pub fn routed(&self) -> Vec<NodeId> {
+        self.shared.nodes.read().keys().copied().collect()
+    }
+
     /// The nodes to which this process has an open connection, with their addresses.
     pub fn connected(&self) -> BTreeMap<NodeId, String> {
         let nodes = self.shared.nodes.read().clone().into_iter();

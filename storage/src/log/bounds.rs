@@ -48,6 +48,10 @@ impl Bounds {
         Ok(disk::read_file(disk, NAME)?.and_then(|bytes| Self::from_bytes(&bytes)))
     }
 
+    pub(crate) fn has_segment(&self) -> bool {
+        self.end.seq > 0
+    }
+
     /// Follows a frame of the log.
     pub(super) fn note(&mut self, head: Head, body: &[u8]) {
         let (group, id) = (self.groups.entry(head.group.0), log_id(head.term, head.index));

@@ -62,6 +62,11 @@ impl Repair {
             .max(synced.seq)
             .max(bounds.map_or(0, |bounds| bounds.end.seq));
         let continued = remains.continued.take().filter(|_| has_end);
+        // Only the mark of the last sync follows the bounds of a closed log. Otherwise they are of an earlier run.
+        let reached = remains.end.max((synced.seq, synced.pos));
+        let bounds = bounds.filter(|Bounds { is_closed, end, .. }| {
+            !is_closed || reached <= (end.seq, end.pos + frame::HEADER as u64)
+        });
         let (certainty, bounds) = match bounds.filter(|bounds| {
             planted!("stale-bounds-trusted")
                 || bounds.is_closed
@@ -98,6 +103,16 @@ impl Repair {
         Self::finish(disk)
     }
 
+    /// Gives up a repair that was interrupted before an earlier release has continued the log.
+    pub(crate) fn abandon(disk: &dyn Disk) -> io::Result<()> {
+        for name in disk.list(DIR)?.iter().filter(|name| name.starts_with(READY)) {
+            // It has nothing but copies from the old segments.
+            disk.remove(&format!("{DIR}/{name}"))?;
+            disk.sync_dir(DIR)?;
+        }
+        Ok(())
+    }
+
     /// Puts a complete new segment in the place of the others, if there is one.
     pub(crate) fn finish(disk: &dyn Disk) -> io::Result<()> {
         let names = disk.list(DIR)?;
@@ -121,6 +136,11 @@ impl Repair {
         disk.rename(&format!("{DIR}/{ready}"), &segment::name(seq))?;
         disk.sync_dir(DIR)
     }
+}
+
+/// Whether `log/end` can be read.
+pub(crate) fn knows_end(disk: &dyn Disk) -> io::Result<bool> {
+    Ok(End::read(disk, 0)?.len > 0)
 }
 
 /// Whether a log that ends with `last` can have this entry.

@@ -462,7 +462,7 @@ async fn the_scrub_saves_the_votes_of_a_damaged_segment() {
 async fn two_logs_with_damage_at_different_entries_complete_each_other() {
     let (disk, storage, all) = stored(10).await;
     storage.note_replicated(true).unwrap();
-    storage.mark_layout_7().unwrap();
+    storage.mark_layout(7).unwrap();
     let last = log_id(1, 59);
     let [one, other] = [2, 3].map(|seq| {
         let harmed = disk.image();
@@ -488,4 +488,42 @@ async fn two_logs_with_damage_at_different_entries_complete_each_other() {
         }
     }
     assert_eq!(log_of(&other, A).await, (all[10..].to_vec(), Some(vote(4))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_log_whose_own_records_are_lost_or_old_counts_as_lost() {
+    let (disk, storage, _) = stored(10).await;
+    storage.note_replicated(true).unwrap();
+    storage.mark_layout(7).unwrap();
+    let closed = storage.closed();
+    drop(storage);
+    closed.await;
+    let (old, storage) = (disk.read("log.bounds").unwrap(), with_store(&disk).unwrap());
+    storage.group(A).unwrap().0.save_vote(&vote(5)).await.unwrap();
+
+    let emptied = disk.image();
+    emptied.overwrite("log/end", Vec::new());
+    emptied.overwrite("log.bounds", Vec::new());
+    assert!(with_store(&emptied).unwrap().has_lost_log());
+
+    let newest = disk
+        .names()
+        .into_iter()
+        .filter(|name| name.starts_with("log/0"))
+        .max()
+        .unwrap();
+    let stale = disk.image();
+    stale.overwrite("log.bounds", old);
+    stale.overwrite(&newest, Vec::new());
+    assert!(with_store(&stale).unwrap().has_lost_log());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_peers_does_not_start_without_its_log() {
+    let (disk, _storage, _) = stored(10).await;
+    let harmed = disk.image();
+    for name in disk.names().iter().filter(|name| name.starts_with("log/")) {
+        harmed.mount().remove(name).unwrap();
+    }
+    assert!(matches!(with_store(&harmed), Err(OpenError::Damaged { .. })));
 }

@@ -21,7 +21,7 @@ use super::{Doubts, Gate};
 use crate::Replica;
 use crate::remains::INDEX_GAP;
 use crate::{RaftDispatcher, kinds, respond};
-use crate::{known_addresses, stored_state};
+use crate::{kept_addresses, known_addresses, stored_state};
 
 /// Timeout of one request.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -89,7 +89,13 @@ impl Doubts {
         }
         let state = stored_state(&self.inner.storage).ok()?;
         let expected: BTreeSet<u64> = match state {
-            None => BTreeSet::new(),
+            None if kept_addresses(&self.inner.storage).is_empty() => BTreeSet::new(),
+            // The cluster state is lost with the log. The first report names the voters.
+            None => Some(replica.transport.routed())
+                .filter(|nodes| !nodes.is_empty())?
+                .iter()
+                .map(|node| node.0)
+                .collect(),
             Some(state) if group == GroupId::CONTROL.0 => state.nodes.keys().map(|node| node.0).collect(),
             Some(state) => {
                 let placed = state

@@ -172,19 +172,20 @@ pub(crate) async fn end_if_removed(
     let reason = |state: &ClusterState| {
         let record = state.nodes.get(&node)?;
         if record.state.is_gone() {
-            return Some((Barred::Removed, "was removed from the cluster"));
+            return Some((
+                Barred::Removed,
+                "was removed from the cluster. Its data directory is not needed any more",
+            ));
         }
         // A node with a new disk first receives older states, which name the old disk and an earlier start.
         let is_replaced = record.storage_id != storage_id && record.incarnation >= incarnation;
-        is_replaced.then_some((Barred::Refused, "takes part with another disk from now on"))
+        is_replaced.then_some((Barred::Refused, "takes part with another disk from now on, or has lost `node.meta`. Keep this data directory until `clinch verify` passes"))
     };
     loop {
         let found = states.borrow_and_update().as_deref().and_then(reason);
         if let Some((barred, reason)) = found {
             control.bar(barred);
-            refused.send_replace(Some(format!(
-                "node {node} {reason}. Its data directory is not needed any more"
-            )));
+            refused.send_replace(Some(format!("node {node} {reason}")));
             return;
         }
         if states.changed().await.is_err() {

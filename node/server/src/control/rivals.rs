@@ -62,7 +62,8 @@ fn remedy(node: NodeId) -> String {
 fn without_data(node: NodeId) -> String {
     format!(
         "node {node} runs without its data: if its disk is not mounted, stop it and mount the disk. If the disk is lost, `clinch \
-         replace-disk {node}` lets the node in with an empty one. If most disks are lost, only `clinch shard recover` helps"
+         replace-disk {node}` lets the node in with an empty one. If it reports a damaged log, keep its files. If most disks are lost or \
+         damaged, run `clinch shard recover-quorum`"
     )
 }
 
