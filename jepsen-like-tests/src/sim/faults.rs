@@ -113,7 +113,7 @@ pub enum Fault {
     HungDisk,
     /// One disk, or each, has less free space than its reserve.
     LowSpace,
-    /// A node is killed while all disks sync too slowly for the usual election timeouts.
+    /// An owner is paused while all disks sync too slowly for the usual election timeouts.
     SlowVotes,
     /// An owner is cut off just long enough for another one to replace its last entries.
     Deposed,
@@ -360,6 +360,8 @@ fn draw_faults(rng: &mut StdRng, is_changing: bool) -> BTreeSet<Fault> {
         // Alone, because with other faults calls may fail for other reasons.
         0 if !is_changing => return [Fault::RegionCut, Fault::RegionOneWay].into(),
         1 if !is_changing => return Fault::OF_IDLE_OWNERS.into(),
+        // Without restarts, which end the longer timeouts before their time.
+        2..5 if !is_changing => return [Fault::SlowVotes, Fault::Deposed, Fault::LowSpace].into(),
         _ => {}
     }
     // From a few faults to most of them.

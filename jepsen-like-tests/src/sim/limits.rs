@@ -32,7 +32,7 @@ pub(super) fn lower(seed: u64, are_small: bool) -> ProposerConfig {
         "storage.log_bytes" if are_small => (8 * SMALL_SEGMENT as usize) << (seed % 2),
         "storage.waiting_bytes" if are_small => 2048 << (seed / 2 % 6),
         "storage.log_bytes" | "storage.waiting_bytes" => usize::MAX,
-        "slow_votes.kept_s" => highest(seed, name).min(4),
+        "slow_votes.kept_s" => 1 + (seed % 2) as usize,
         _ => highest(seed, name),
     })));
     let usual = ProposerConfig::default();

@@ -68,9 +68,11 @@ impl Nemesis {
                 for node in 0..sim.len() {
                     self.disks[node].sync_latency = (Duration::from_millis(210), Duration::from_millis(300));
                     self.set_disk(sim, node);
-                    self.later(sim, 4000..6000, Undo::Disk(node, calm_sync));
+                    self.later(sim, 6000..8000, Undo::Disk(node, calm_sync));
                 }
-                self.end_node(sim, node, true);
+                // Unlike a restart, a pause lets the owner keep the timeouts of its groups.
+                let owner = self.draw_owner(sim).map_or(node, |(_, owner)| owner);
+                sim.pause(owner, Duration::from_secs(1));
             }
             _ => {}
         }
