@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clinch_storage::GroupId;
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::Instant;
 
 use crate::RaftDispatcher;
@@ -41,6 +42,18 @@ impl Progress {
 }
 
 impl RaftDispatcher {
+    /// Whether this node leads a group.
+    pub fn leads(&self, group: GroupId) -> bool {
+        self.replica(group)
+            .is_some_and(|replica| replica.raft.is_leader())
+    }
+
+    /// Whether the replica of a group is open, and knows that it has no vote.
+    pub fn is_learner(&self, group: GroupId) -> bool {
+        self.replica(group)
+            .is_some_and(|replica| replica.raft.server_metrics().borrow_watched().state.is_learner())
+    }
+
     /// Whether the replica of a group is open, may vote, and has nearly all that is committed.
     pub fn keeps_up(&self, group: GroupId) -> bool {
         self.replica(group).is_some_and(|replica| {

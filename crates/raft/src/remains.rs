@@ -2,7 +2,7 @@
 //!
 //! Invariant: the group continues far above every index and term that its lost replicas may have reached. So other replicas, backups
 //! and copies read all its data again, and no version of an actor is used twice.
-//! Not here: which groups are recovered, and from which node (`clinch-server`, `recovery`).
+//! Not here: which groups are recovered, and from which node (`clinch-server`, `api::recovery`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -13,7 +13,6 @@ mod images;
 mod memory;
 mod node;
 mod platform;
-mod recovery;
 mod replicas;
 mod rpc;
 #[cfg(feature = "simulate")]

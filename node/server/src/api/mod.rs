@@ -14,6 +14,7 @@ mod listing;
 #[doc(hidden)]
 pub mod model;
 mod overview;
+mod recovery;
 mod regions;
 mod routes;
 pub(crate) mod scoped;
@@ -70,7 +71,7 @@ const OTHERS_MAX: Duration = Duration::from_secs(3);
 pub(crate) const NAMESPACES_MAX: usize = 10_000;
 
 /// The error for a request that cannot be carried out as it is.
-pub(crate) fn invalid(text: String) -> ActorError {
+fn invalid(text: String) -> ActorError {
     ActorError::new("validation", "invalid_input", text)
 }
 

@@ -7,7 +7,7 @@ use clinch_gateway::Route;
 
 use super::access::limits;
 use super::backup::setting;
-use super::{NodeBackend, find, images, import, overview, scoped, sends, verify};
+use super::{NodeBackend, find, images, import, overview, recovery, scoped, sends, verify};
 
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
 macro_rules! row {
@@ -31,8 +31,8 @@ pub(super) fn rows() -> Vec<Route> {
         row!("POST /cluster/sends/retry", sends::retry).parameters(sends::PARAMETERS),
         row!("POST /cluster/sends/drop", sends::delete).parameters(sends::PARAMETERS),
         row!("GET /cluster/shards/{shard}/verification", verify::step).parameters(&["cursor"]),
-        row!("GET /cluster/recovery", crate::recovery::look),
-        row!("POST /cluster/recovery", crate::recovery::recover),
+        row!("GET /cluster/recovery", recovery::look),
+        row!("POST /cluster/recovery", recovery::recover),
         row!("GET /cluster/limits/{namespace}", limits::show),
         row!("PUT /cluster/limits/{namespace}", limits::set),
         row!("DELETE /cluster/limits/{namespace}", limits::remove),

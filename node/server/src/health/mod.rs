@@ -33,7 +33,6 @@ pub(crate) use self::problem::{Problem, ProblemKind};
 use self::replicas::Lasting;
 pub(crate) use self::room::ShardRoom;
 use self::usage::Usage;
-use crate::control::Control;
 
 /// Interval between two rounds of questions, and their timeout.
 const ROUND: Duration = Duration::from_secs(1);
@@ -146,11 +145,15 @@ impl Health {
     }
 
     /// Answers `kinds::HEALTH`.
-    pub(crate) fn answer(&self, inbound: Inbound, groups: Option<(&Control, &RaftDispatcher)>) {
-        let state = groups.and_then(|(control, _)| control.state());
-        let behind = groups.map_or(vec![GroupId::CONTROL], |(control, raft)| {
-            self.behind(control, raft)
-        });
+    pub(crate) fn answer(
+        &self,
+        inbound: Inbound,
+        state: Option<&ClusterState>,
+        raft: Option<&RaftDispatcher>,
+    ) {
+        let behind = state
+            .zip(raft)
+            .map_or(vec![GroupId::CONTROL], |(state, raft)| self.behind(state, raft));
         let reaches = self.peers.lock().reached().map(|(node, _)| node).collect();
         let report = Report {
             system_ms: self.clock.system_ms(),
@@ -162,7 +165,7 @@ impl Health {
             your_start: inbound
                 .from
                 .node()
-                .and_then(|node| state.as_ref()?.nodes.get(&node))
+                .and_then(|node| state?.nodes.get(&node))
                 .map(Start::of),
             reaches,
             problems: self.problems(self.me),
@@ -174,10 +177,10 @@ impl Health {
     }
 
     /// Asks the nodes of this region, for as long as the node runs.
-    pub(crate) async fn watch(self: Arc<Self>, control: Control, parts: GroupParts) {
+    pub(crate) async fn watch(self: Arc<Self>, states: States, parts: GroupParts) {
         let transport = &parts.transport;
         loop {
-            let (begun, state) = (Instant::now(), control.state());
+            let (begun, state) = (Instant::now(), states.borrow().clone());
             if let Some((state, me)) = state
                 .as_ref()
                 .and_then(|state| Some((state, state.nodes.get(&self.me)?)))
@@ -188,14 +191,14 @@ impl Health {
                 let near: Vec<NodeId> = near.map(|node| node.id).collect();
                 self.peers.lock().near = near.iter().copied().collect();
                 // The control leader replaces the replicas of all regions.
-                let leads = control.leader() == Some(self.me) && self.clock.is_checked();
+                let leads = parts.dispatcher.leads(GroupId::CONTROL) && self.clock.is_checked();
                 let far = state
                     .outside(me.region)
                     .filter(|node| leads && node.state.is_reachable());
                 let asked = Vec::from_iter(far.map(|node| node.id).chain(near));
                 join_all(asked.into_iter().map(|node| self.ask(transport, node, ROUND))).await;
                 self.compare_clocks(true);
-                self.find_problems(self.replica_problem(&control, &parts));
+                self.find_problems(self.replica_problem(state, &parts));
             }
             tokio::time::sleep_until(
                 begun

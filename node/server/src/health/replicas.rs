@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use clinch_membership::ClusterState;
 use clinch_raft::{GroupParts, RaftDispatcher};
 use clinch_storage::{GroupId, Space};
 use clinch_types::NodeId;
 use tokio::time::Instant;
 
 use super::{Health, Problem, ProblemKind, ROUND};
-use crate::control::Control;
 
 /// Each election and each start leaves replicas behind for a moment. After this time, it is a problem.
 const BEHIND_AFTER: Duration = Duration::from_secs(5);
@@ -42,13 +42,9 @@ impl Health {
     }
 
     /// The groups in which this node has a vote, and could not confirm a write.
-    pub(crate) fn behind(&self, control: &Control, raft: &RaftDispatcher) -> Vec<GroupId> {
-        let (state, takes_no_writes) = (control.state(), self.takes_no_writes());
-        let shards = state
-            .iter()
-            .flat_map(|state| &state.shards)
-            .filter(|(_, at)| at.votes_on(self.me));
-        let votes = state.is_none() || control.voters().iter().any(|set| set.contains(&self.me));
+    pub(crate) fn behind(&self, state: &ClusterState, raft: &RaftDispatcher) -> Vec<GroupId> {
+        let (takes_no_writes, votes) = (self.takes_no_writes(), !raft.is_learner(GroupId::CONTROL));
+        let shards = state.shards.iter().filter(|(_, at)| at.votes_on(self.me));
         let groups = shards
             .map(|(shard, _)| GroupId::shard(*shard))
             .chain(votes.then_some(GroupId::CONTROL));
@@ -58,11 +54,11 @@ impl Health {
     }
 
     /// The problem of replicas that stay behind. A group without a leader is no problem of this node.
-    pub(super) fn replica_problem(&self, control: &Control, parts: &GroupParts) -> Option<Problem> {
+    pub(super) fn replica_problem(&self, state: &ClusterState, parts: &GroupParts) -> Option<Problem> {
         self.full_log.lock().note(parts.storage.log_is_full());
         let raft = &parts.dispatcher;
         let silent = raft.silent(self.me, Duration::from_millis(parts.config.heartbeat_ms));
-        let mut groups = self.behind(control, raft);
+        let mut groups = self.behind(state, raft);
         groups.retain(|group| !silent.contains(&group.0) || raft.doubts().has(*group));
         let mut lasting = self.stays_behind.lock();
         lasting.note(!groups.is_empty());
@@ -95,14 +91,14 @@ impl Health {
     pub(crate) fn check_confirms(
         &self,
         node: NodeId,
-        control: &Control,
+        state: &ClusterState,
         raft: &RaftDispatcher,
     ) -> Result<(), String> {
         if let Some(problem) = self.lasting_problem(node) {
             return Err(problem.found);
         }
         let behind = if node == self.me {
-            self.behind(control, raft).first().copied()
+            self.behind(state, raft).first().copied()
         } else {
             let peers = self.peers.lock();
             let answer = peers

@@ -262,7 +262,7 @@ impl Node {
         .await?;
         dispatcher.put_incarnation(identity.incarnation);
         dispatcher.put_control(control.clone());
-        work.spawn_until_stop(health.clone().watch(control.clone(), parts.clone()));
+        work.spawn_until_stop(health.clone().watch(control.watch(), parts.clone()));
         let (disk, start) = (identity.storage_id, identity.incarnation);
         work.spawn_until_stop(end_if_removed(control.clone(), disk, start, refused.clone()));
         let own = Start {

@@ -9,6 +9,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod copies;
 mod members;
 pub(crate) mod purge;
+pub(crate) mod recovery;
 mod reopen;
 mod scrub;
 pub(crate) mod sizes;
@@ -93,7 +94,7 @@ impl LocalReplicas {
         replicas.spawn(scrub::run);
         replicas.spawn(usage::run);
         let requests = replicas.dispatcher.recovery_requests();
-        replicas.spawn(|this| async move { crate::recovery::replica::serve(&this, requests).await });
+        replicas.spawn(|this| async move { recovery::serve(&this, requests).await });
     }
 
     fn spawn<F: Future<Output = ()> + Send + 'static>(self: &Arc<Self>, task: impl FnOnce(Arc<Self>) -> F) {

@@ -410,9 +410,9 @@ impl Handler for Dispatcher {
                 _ => refuse_while_starting(inbound),
             },
             kinds::HEALTH => {
-                let parts = self.parts.load();
+                let state = self.control().and_then(|control| control.state());
                 self.health
-                    .answer(inbound, parts.control.as_ref().zip(parts.raft.as_ref()));
+                    .answer(inbound, state.as_deref(), self.parts.load().raft.as_ref());
             }
             kinds::RECOVER => match &self.parts.load().recovery {
                 // A request that is dropped is refused.

@@ -46,7 +46,7 @@ type Reports = BTreeMap<NodeId, Result<NodeReport, Missing>>;
 
 /// What a node keeps for the overview.
 pub(crate) struct Overview {
-    pub(crate) dispatcher: Arc<Dispatcher>,
+    pub(super) dispatcher: Arc<Dispatcher>,
     /// Locked while the nodes are asked, so that many pages cost as much as one.
     last: tokio::sync::Mutex<Option<(Instant, Value)>>,
     /// `None` for an actor that is destroyed.

@@ -346,10 +346,7 @@ impl NodeBackend {
             .voters_nearby(state)
             .find_map(|node| match self.leaving.has(node) {
                 true => Some(format!("node {} is stopping or has stopped", node.id)),
-                false => self
-                    .health
-                    .check_confirms(node.id, &self.control, &self.raft)
-                    .err(),
+                false => self.health.check_confirms(node.id, state, &self.raft).err(),
             });
         let mut voters = self
             .control

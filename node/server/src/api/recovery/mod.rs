@@ -4,7 +4,6 @@
 //! Not here: the recovery of a whole cluster from one stopped node (`node::recover`).
 
 mod plan;
-pub(crate) mod replica;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,10 +19,10 @@ use futures_util::future::try_join_all;
 use serde::Deserialize;
 
 use self::plan::{Stuck, judge};
-use self::replica::{Report, Request};
 use crate::api::model::{RecoveredGroup, Recovery};
 use crate::api::{NodeBackend, invalid};
 use crate::control::{CHANGE_MAX, nodes_that};
+use crate::replicas::recovery::{Report, Request};
 
 /// Timeouts of a report, and of the recovery of one group, which includes a checkpoint.
 const LOOK_MAX: Duration = Duration::from_secs(5);

@@ -10,15 +10,15 @@ use clinch_transport::{Inbound, Refusal, RefusalCode};
 use clinch_types::codec::{self, Decode, Encode};
 use clinch_types::{NodeId, ShardId};
 
+use super::LocalReplicas;
 use crate::control::refound_control;
-use crate::replicas::LocalReplicas;
 
 /// A node that has sent a message within this time is not lost.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
 /// The body of `kinds::RECOVER`. The answer is always a [`Report`].
 #[derive(Debug, Encode, Decode)]
-pub(super) enum Request {
+pub(crate) enum Request {
     Look,
     /// No process that these nodes have had so far counts any more.
     GiveUp(BTreeSet<NodeId>),
@@ -32,9 +32,9 @@ pub(super) enum Request {
 
 /// What a node has, and which nodes it hears.
 #[derive(Debug, Encode, Decode)]
-pub(super) struct Report {
-    pub(super) groups: BTreeMap<u32, Remains>,
-    pub(super) heard: BTreeSet<NodeId>,
+pub(crate) struct Report {
+    pub(crate) groups: BTreeMap<u32, Remains>,
+    pub(crate) heard: BTreeSet<NodeId>,
 }
 
 /// Answers the requests, one at a time.
