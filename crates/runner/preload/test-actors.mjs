@@ -1,6 +1,9 @@
 // The actors of test.mjs. A line that begins with `at ` tells the test how far an actor has come.
 
+import { once } from "node:events";
 import { existsSync } from "node:fs";
+import http from "node:http";
+import net from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import { inspect, types } from "node:util";
 import { actor, queue, setup, UserError } from "rivetkit";
@@ -73,6 +76,18 @@ async function inTransaction(c, kind, body) {
   return result;
 }
 
+/** Runs each job in the async context of the one before it. */
+function inQueue(c, job) {
+  const jobs = (c.vars.jobs ??= []);
+  return new Promise((resolve, reject) => {
+    const run = () => job().then(resolve, reject).then(() => (jobs.shift(), jobs[0]?.()));
+    if (jobs.push(run) === 1) run();
+  });
+}
+
+/** A connection that all actors share. */
+let shared;
+
 const probe = actor({
   state: { count: 0 },
   createVars: () => ({ chunks: 0 }),
@@ -130,7 +145,8 @@ const probe = actor({
       c.vars.callee = callee(c).connect();
       await c.vars.callee.read();
     },
-    callConnected: (c) => c.vars.callee.visit(),
+    // An open connection answers pings, and each such write keeps all running calls from being repeated.
+    callConnected: (c) => c.vars.callee.visit().finally(() => c.vars.callee.dispose()),
     callInTransaction: (c) => c.db.transaction(async () => change(c) && callee(c).visit()),
     async callInOwnTransaction(c) {
       await c.db.execute("BEGIN");
@@ -151,6 +167,52 @@ const probe = actor({
       });
     },
     callBack: (c, kind, action) => inTransaction(c, kind, () => change(c) && callee(c).callCaller(action).catch((error) => error.code)),
+    dial: async (_, port) => void (await once((shared = net.connect(port, "127.0.0.1")), "connect")),
+    async write(c, text) {
+      change(c);
+      await new Promise((resolve) => (shared.write(text, resolve), at(c, "write")));
+    },
+    writeAndDestroy(c) {
+      change(c);
+      const buffer = Buffer.alloc(1);
+      for (const letter of "abc") shared.write(buffer.fill(letter));
+      shared.destroy();
+    },
+    async pings() {
+      for (let i = 0; i < 20; i++) await Promise.all([once(shared, "data"), shared.write("."), delay(5)]);
+    },
+    tick: (c, isOn) => void (isOn ? (c.vars.timer = setInterval(() => change(c), 2)) : clearInterval(c.vars.timer)),
+    async requestFlags(c) {
+      change(c);
+      const request = http.request(`${process.env.RIVET_ENDPOINT}/outside/${c.key[0]}`, { method: "POST" });
+      const seen = [];
+      for (const step of [() => request.write({}), () => request.write("a"), () => request.end("b")]) {
+        try {
+          step();
+          seen.push([request.headersSent, request.writableEnded]);
+        } catch (error) {
+          seen.push(error.code);
+        }
+      }
+      (await once(request, "response"))[0].resume();
+      return seen;
+    },
+    fetchBriefly: (c) => change(c) && fetch(`${process.env.RIVET_ENDPOINT}/outside/none`, { signal: AbortSignal.timeout(50) }).catch((error) => at(c, error.name)),
+    book: (c, n, fails) =>
+      inQueue(c, async () => {
+        await c.db.execute("BEGIN");
+        at(c, "transaction");
+        await c.db.execute(`CREATE TABLE t${n} (n)`);
+        while (fails && c.vars.jobs.length < 2) await delay(10);
+        if (!fails) await delay(7000);
+        await c.db.execute(fails ? "ROLLBACK" : "COMMIT");
+        if (fails) throw new UserError("sold out");
+      }),
+    async webhookInSecondTransaction(c, url) {
+      const first = c.db.transaction(async () => change(c));
+      return (await Promise.all([first, c.db.transaction(async () => (await fetch(url)).json())]))[1];
+    },
+    webhookAfterChange: (c, url) => c.db.transaction(async () => change(c) && (await fetch(url)).json(), { timeout: 7000 }),
     select: async (c) => (await c.db.execute("SELECT 7 AS n"))[0].n,
     holdTransaction: (c) => c.db.transaction(() => (at(c, "transaction"), new Promise(() => {}))),
     fetchAndDie: (c) => outside(c).then(() => awaitKill(c)),

@@ -43,6 +43,17 @@ const connections = {
   net: async (c) => once((notesOf(c).out = net.connect(RELAY_PORT, "127.0.0.1")), "connect"),
   http2: async (c) => once((notesOf(c).out = connectHttp2(`http://127.0.0.1:${RELAY_PORT + 1}`)), "connect"),
   webSocket: async (c) => once((notesOf(c).out = new WebSocket(urlOf(c, "").replace("http", "ws"))), "open"),
+  async upload(c) {
+    const body = new ReadableStream({ start: (out) => (notesOf(c).out = out).enqueue(Buffer.from("open")) });
+    notesOf(c).response = fetch(new Request(`${process.env.RIVET_ENDPOINT}/upload/${c.key[0]}`, { method: "POST", body, duplex: "half" }));
+  },
+  async response(c) {
+    const server = http.createServer().listen(0, "127.0.0.1");
+    await once(server, "listening");
+    console.log(`serves ${c.key[0]} ${/** @type {net.AddressInfo} */ (server.address()).port}`);
+    [, notesOf(c).out] = await once(server, "request");
+    notesOf(c).out.on("close", () => server.close());
+  },
 };
 
 /** @type {Record<string, Step>} */
@@ -61,6 +72,16 @@ const outputs = {
       if (request.on("error", reject).write(value)) request.end();
       else request.once("drain", () => request.end());
     }),
+  async expect(c, value) {
+    const request = http.request(urlOf(c, value), { agent: false, method: "PUT", headers: { expect: "100-continue" } });
+    (await once(request.end(), "response"))[0].resume();
+  },
+  async upload(c, value) {
+    notesOf(c).out.enqueue(Buffer.from(value));
+    notesOf(c).out.close();
+    await notesOf(c).response;
+  },
+  response: (c, value) => new Promise((resolve) => notesOf(c).out.end(value, () => resolve(undefined))),
   undici: async (c, value) => void (await (await undici.request(urlOf(c, value))).body.text()),
   async net(c, value) {
     notesOf(c).out.write(`GET /outside/${c.key[0]}?${value} HTTP/1.0\r\n\r\n`);
@@ -81,17 +102,25 @@ const outputs = {
   message: async (c, value) => void (await witnessOf(c).send("seen", `${c.key[0]} ${value}`)),
 };
 
-/** @type {(c: Context, sql?: unknown) => Promise<() => unknown>} Waits until the test holds the actor's commits, and makes the change. Returns what sends the output. */
-async function makeChange(c, sql) {
-  const [, change, output] = c.key[0].split(".");
+/** @type {(c: Context) => Promise<void>} Waits until the test holds the actor's commits. */
+async function untilHeld(c) {
+  const output = c.key[0].split(".")[2];
   await connections[output]?.(c);
   console.log(`ready ${c.key[0]} ${c.actorId}`);
   await new Promise((go) => (notesOf(c).go = go));
+}
+
+/** @type {(c: Context, sql?: unknown) => Promise<() => unknown>} Makes the change, and returns what sends the output. */
+async function changeNow(c, sql) {
+  const [, change, output] = c.key[0].split(".");
   console.log(`changes ${c.key[0]} now`);
   setTimeout(() => notesOf(c).commit?.(), 6000);
   const value = await changes[change](c, sql);
   return () => outputs[output](c, `${value}`);
 }
+
+/** @type {typeof changeNow} */
+const makeChange = (c, sql) => untilHeld(c).then(() => changeNow(c, sql));
 
 /** @type {(c: Context, sql?: unknown) => Promise<any>} */
 const act = async (c, sql) => (await makeChange(c, sql))();
@@ -126,6 +155,29 @@ const contexts = {
   manualTransaction: (c) => manually(c, () => act(c)),
   beforeTransaction: async (c) => c.db.transaction(await makeChange(c)),
   beforeManualTransaction: async (c) => manually(c, await makeChange(c)),
+  async betweenTransactions(c) {
+    const outside = slot();
+    let second;
+    const first = c.db.transaction(() => ((second = outside(() => c.db.transaction(() => sent))), untilHeld(c)));
+    /** @type {Promise<unknown>} */
+    const sent = first.then(async () => (await changeNow(c))());
+    await sent;
+    return second;
+  },
+  async whileTransactionWaits(c) {
+    // After this one, the next needs no commit of its own.
+    await c.db.transaction(() => untilHeld(c));
+    const result = c.db.transaction(() => sent);
+    const sent = changeNow(c).then((send) => send());
+    return result;
+  },
+  // The transaction awaits work that its call has started outside of it.
+  besideOwnTransaction(c) {
+    const outside = slot();
+    return c.db.transaction(() => outside(() => act(c)));
+  },
+  queueOfRunningCall: async (c) => notesOf(c).slot(await makeChange(c)).finally(notesOf(c).leave),
+  queueOfTimer: (c) => void setTimeout(() => slotsOfNoActor.pop()?.(() => act(c)), 300),
   sharedQueue: (c) => notesOf(c).slot(() => act(c)),
   beforeSharedQueue: async (c) => notesOf(c).slot(await makeChange(c)),
   queueOfNoActor: (c) => slotsOfNoActor.pop()?.(() => act(c)),
@@ -226,6 +278,10 @@ setup({
       actions: {
         see: (_, text) => console.log(`seen ${text}`),
         readBack: async (/** @type {Context} */ c, key) => console.log(`seen ${key} ${await c.client().subject.getOrCreate([key]).read()}`),
+        stay: (_, key) => new Promise((leave) => {
+          Object.assign(notesOf({ key: [key] }), { slot: slot(), leave });
+          console.log(`stays ${key} now`);
+        }),
         occupy: (_, key) => void (notesOf({ key: [key] }).slot = slot()),
       },
     }),

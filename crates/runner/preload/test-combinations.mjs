@@ -20,8 +20,8 @@ const EARLY_MS = 400;
 const OTHERS_MS = 2000;
 
 const CHANGES = ["state", "kept", "kv", "sql", "schedule", "queue", "nothing", "unawaitedSql"];
-const SOCKETS = ["net", "webSocket", "undici", "http2"];
-const REQUESTS = ["fetch", "post", "http", "call", "message", "readBack", ...SOCKETS];
+const SOCKETS = ["net", "webSocket", "undici", "http2", "response"];
+const REQUESTS = ["fetch", "post", "http", "expect", "upload", "call", "message", "readBack", ...SOCKETS];
 const OUTPUTS = ["reply", "error", "event", "send", "chunk", "socket", "print", ...REQUESTS];
 
 const FIRST_START = ["onMigrate", "createState", "onCreate", "createVars", "onWake"];
@@ -34,7 +34,9 @@ const ADMISSIONS = ["onBeforeConnect", "createConnState", "onConnect"];
 const REPEATABLE = [...ACTIONS, ...ADMISSIONS, "onBeforeActionResponse"];
 const BACKGROUND = ["onDisconnect", "onWebSocket", "listener", "onStateChange", "timer", "scheduled", "run", "step"];
 const BESIDE = ["besideTransaction", "queueBesideTransaction"];
-const CONTEXTS = [...REPEATABLE, ...BESIDE, "queueOfIdleActor", ...TRANSACTIONS, "onRequest", ...BACKGROUND, ...WITHOUT_CLIENTS];
+/** These get one request and one write to a socket. */
+const NARROW = [...BESIDE, "betweenTransactions", "whileTransactionWaits", "besideOwnTransaction", "queueOfRunningCall", "queueOfTimer"];
+const CONTEXTS = [...REPEATABLE, ...NARROW, "queueOfIdleActor", ...TRANSACTIONS, "onRequest", ...BACKGROUND, ...WITHOUT_CLIENTS];
 
 /** @param {Combination} combination */
 function isPossible({ context, change, output }) {
@@ -42,7 +44,8 @@ function isPossible({ context, change, output }) {
   if (change === "unawaitedSql") return context === "action" && ["reply", "event"].includes(output);
   if (output === "print") return context === "action" && change === "state";
   if (output === "readBack") return TRANSACTIONS.includes(context) && isOfState;
-  if (BESIDE.includes(context)) return change === "state" && ["post", "net"].includes(output);
+  if (output === "expect" || output === "upload") return context === "action" && change === "state";
+  if (NARROW.includes(context)) return change === "state" && ["post", "net"].includes(output);
   if (context === "queueOfIdleActor") return change === "kept" && output === "post";
   // The opening of its WebSocket has made the mark.
   if (change === "nothing") return REPEATABLE.includes(context) && REQUESTS.includes(output) && output !== "webSocket";
@@ -65,13 +68,19 @@ function isPossible({ context, change, output }) {
  * @returns {"not" | "for 2 s" | "until the commit"}
  */
 function howItWaits({ context, change, output }) {
-  if (output === "print" || (RUNTIME?.endsWith("bun") && ["undici", "http2"].includes(output))) return "not";
+  // The statement is awaited, and so is its commit.
+  if (change === "sql" && ![...TRANSACTIONS, ...FIRST_START].includes(context)) return "until the commit";
+  const unseen = ["print", ...(RUNTIME ? ["upload", "response"] : []), ...(RUNTIME?.endsWith("bun") ? ["undici", "http2"] : [])];
+  // The transaction itself waits for the commit.
+  if (unseen.includes(output) && !/^before.*Transaction$/.test(context)) return "not";
   if (change === "unawaitedSql" && output !== "reply") return "not";
   if (!REQUESTS.includes(output)) return "until the commit";
-  if (TRANSACTIONS.includes(context)) return "not";
+  if (TRANSACTIONS.includes(context) || context === "besideOwnTransaction") return "not";
   if (context === "queueBesideTransaction" || (context === "besideTransaction" && SOCKETS.includes(output))) return "not";
   if (context === "onDestroy" && ["state", "kept"].includes(change)) return "not";
   if (context === "queueOfIdleActor") return "not";
+  if (context === "queueOfNoActor" && output === "response") return "not";
+  if (["queueOfRunningCall", "queueOfTimer"].includes(context)) return SOCKETS.includes(output) ? "not" : "for 2 s";
   const namesItsActor = context === "sharedQueue" && !["kept", "nothing"].includes(change);
   return QUEUES.includes(context) && !namesItsActor ? "for 2 s" : "until the commit";
 }
@@ -106,6 +115,7 @@ async function listen(handle, key, output) {
     await nextMessage(socket);
     return { arrival: nextMessage(socket), close: () => socket.close() };
   }
+  if (output === "response") return { arrival: printed("serves", key).then(async (port) => (await fetch(`http://127.0.0.1:${port}`)).text()) };
   if (["call", "message", "print", "readBack"].includes(output)) return { arrival: printed("seen", key) };
   return REQUESTS.includes(output) ? { arrival: once(relay, `outside ${key}`) } : undefined;
 }
@@ -138,13 +148,15 @@ async function observe(combination, runner, kind) {
   const handle = type.getOrCreate([key]);
   if (!FIRST_START.includes(context)) await handle.open();
   if (BESIDE.includes(context)) await handle.openTransaction();
-  if (/queue/i.test(context)) await client.witness.getOrCreate([kind]).occupy(key);
+  if (context === "queueOfRunningCall") await Promise.race([printed("stays", key), client.witness.getOrCreate([kind]).stay(key)]);
+  else if (/queue/i.test(context)) await client.witness.getOrCreate([kind]).occupy(key);
   const listener = await listen(handle, key, output);
   const ready = printed("ready", key);
+  const uploading = output === "upload" && once(relay, `upload ${key}`);
   const entered = entries[context]?.(handle, key) ?? type.getOrCreate([key], { params: { acts: true } }).begin();
   const answer = entered.catch((error) => `error ${error.message}`);
   const arrival = listener?.arrival ?? answer;
-  const id = await ready;
+  const [id] = await Promise.all([ready, uploading]);
   // The control: on a plain runner, these come although nothing is committed.
   const isControl = ["state", "kept", "nothing"].includes(change) && ["action", "timer", "listener", ...QUEUES].includes(context);
   if (kind === "durable" || isControl) relay.hold(id);
@@ -157,7 +169,7 @@ async function observe(combination, runner, kind) {
       const isHidden = wait === "until the commit" && REQUESTS.includes(output) && change !== "nothing";
       const first = await Promise.race([arrival.then((value) => `came early: ${value}`), delay(EARLY_MS + (isHidden ? OTHERS_MS : 0), "waited")]);
       assert.equal(first, "waited");
-      if (wait === "for 2 s" && !["nothing", "sql"].includes(change)) await limited(arrival, 20_000, () => "the output still waits");
+      if (wait === "for 2 s" && change !== "nothing") await limited(arrival, 20_000, () => "the output still waits");
     }
   } finally {
     relay.release(id);
@@ -174,7 +186,7 @@ const nameOf = ({ context, change, output }) => `${context}: ${change}, then ${o
 const combinations = CONTEXTS.flatMap((context, row) =>
   OUTPUTS.flatMap((output, column) => {
     // All sockets wait in one place, so each context gets one kind.
-    if (!process.argv[2] && ![...BESIDE, "action"].includes(context) && SOCKETS.includes(output) && output !== SOCKETS[row % SOCKETS.length]) return [];
+    if (!process.argv[2] && ![...NARROW, "action", "queueOfNoActor"].includes(context) && SOCKETS.includes(output) && output !== SOCKETS[row % SOCKETS.length]) return [];
     const all = CHANGES.map((change) => ({ context, change, output })).filter(isPossible);
     return process.argv[2] || context === "action" ? all : all.filter((_, index) => index === (row + column) % all.length);
   }),

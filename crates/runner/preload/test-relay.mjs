@@ -71,6 +71,13 @@ export class Relay extends EventEmitter {
   /** @type {(request: any, response: any) => void} */
   #passRequest(request, response) {
     const { url: path, method, headers } = request;
+    // Reports the first two parts of a body.
+    if (path.startsWith("/upload/")) {
+      return void request.on("end", () => response.end()).once("data", () => {
+        this.emit(`upload ${path.split("/")[2]}`);
+        request.once("data", (/** @type {Buffer} */ part) => this.emit(`outside ${path.split("/")[2]}`, `${part}`));
+      });
+    }
     if (path.startsWith("/outside/")) {
       const [name, query = ""] = path.slice("/outside/".length).split("?");
       const body = text(request).catch(() => "broken").finally(() => response.end());

@@ -9,6 +9,8 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import fs from "node:fs";
+import http from "node:http";
+import net from "node:net";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
 import {
@@ -236,7 +238,68 @@ for (let round = 2; VERSION === "2.3.11" && round <= 12; round++) {
 
 // ---- What the preload must not cost or break ----
 
+async function portOf(server) {
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return server.address().port;
+}
+
+/** Connects the runner's shared socket to this test. */
+async function dial(handle) {
+  const server = net.createServer();
+  const [[socket]] = await Promise.all([once(server, "connection"), handle.dial(await portOf(server))]);
+  return socket.setEncoding("utf8").on("error", ignore);
+}
+
+/** The URL of a server that reads from an actor before it answers. */
+async function webhookOf(handle) {
+  return `http://127.0.0.1:${await portOf(http.createServer(async (_, response) => response.end(`${await handle.read().catch(ignore)}`)))}`;
+}
+
 const behaviour = {
+  async "held writes to a socket keep their bytes, and leave before its destruction"(key) {
+    const { handle } = await open("probe", key);
+    const [parts] = await Promise.all([(await dial(handle)).toArray(), handle.writeAndDestroy()]);
+    assert.equal(parts.join(""), "abc");
+  },
+  async "held writes to a shared socket each wait for their own actor"(key) {
+    const actors = await Promise.all([open("probe", `${key}-a`), open("probe", `${key}-b`)]);
+    const socket = await dial(actors[0].handle);
+    for (const one of actors) {
+      relay.hold(one.id);
+      await Promise.race([reaches("write", one.key), one.handle.write(one.key)]);
+    }
+    for (const one of actors) {
+      relay.release(one.id);
+      await once(socket, "readable");
+      await delay(EARLY_MS);
+      assert.equal(socket.read(), one.key);
+    }
+  },
+  async "writes to a socket cost an unrelated actor no commit"(key) {
+    const [other, { handle }] = await Promise.all([open("probe", `${key}-other`), open("probe", key)]);
+    const socket = await dial(handle);
+    socket.pipe(socket);
+    await other.handle.tick(true);
+    const before = relay.commits(other.id);
+    await handle.pings();
+    const commits = relay.commits(other.id) - before;
+    await other.handle.tick(false);
+    assert.ok(commits < 3, `${commits} commits`);
+  },
+  async "a held request has its flags, and refuses a wrong chunk"(key) {
+    const { handle } = await open("probe", key);
+    const [[body], seen] = await Promise.all([once(relay, `outside ${key}`), handle.requestFlags()]);
+    assert.deepEqual([await body, ...seen], ["ab", "ERR_INVALID_ARG_TYPE", [true, false], [true, true]]);
+  },
+  async "a held request can be aborted"(key) {
+    const { handle, id } = await open("probe", key);
+    relay.hold(id);
+    await Promise.all([reaches("TimeoutError", key).then(() => relay.release(id)), handle.fetchBriefly()]);
+  },
+  async "the webhook of a transaction reads the change of the transaction before it"(key) {
+    const { handle } = await open("probe", key);
+    assert.equal(await handle.webhookInSecondTransaction(await webhookOf(handle)), 1);
+  },
   async "reads commit nothing"(key) {
     const { handle, id } = await open("probe", key);
     await handle.change();
@@ -311,22 +374,6 @@ const behaviour = {
       assert.equal(await handle.readBack(kind), index + 1);
     }
   },
-  async "a callback of a transaction may read and fetch, and fails soon if it writes"(key) {
-    await Promise.all(["managed", "manual"].map(async (kind) => {
-      const { handle } = await openWithCallee(key + kind);
-      assert.equal(await handle.callBack(kind, "fetchOnly"), undefined);
-      if (kind === "manual") assert.equal(await handle.callBack(kind, "select"), 7);
-      assert.equal(await handle.callBack(kind, "change"), "transaction_blocks_output");
-    }));
-  },
-  async "a reply that waits for a slow transaction is logged, and arrives"(key) {
-    await Promise.all(["managed", "with state", "manual"].map(async (kind, index) => {
-      const { handle } = await openWithCallee(key + index);
-      const logged = line((text) => text.includes("may be waiting for it"));
-      assert.equal(await handle.readBackSlowly(kind), 1);
-      await logged;
-    }));
-  },
   async "an actor that cannot commit delays the requests of others once"(key) {
     const [stuck, { handle }] = await Promise.all([open("probe", `${key}-stuck`), open("probe", key)]);
     relay.hold(stuck.id);
@@ -363,6 +410,37 @@ const behaviour = {
     const logged = line((text) => text.includes(id) && text.includes("more than 64 MiB"));
     await Promise.all([logged, assert.rejects(handle.flood())]);
     await handle.read();
+  },
+};
+
+/** These wait for seconds, so they run side by side. */
+const slowBehaviour = {
+  async "an error does not roll back the slow next job of a queue"(key) {
+    const { handle } = await open("probe", key);
+    await Promise.all([reaches("transaction", key).then(() => handle.book(2)), assert.rejects(handle.book(1, true), { message: "sold out" })]);
+    assert.deepEqual(await handle.keysAndTables(), [[], [{ name: "t2" }]]);
+  },
+  async "a webhook that needs a commit is logged, and its transaction times out"(key) {
+    const { handle, id } = await open("probe", key);
+    const logged = line((text) => text.includes(id) && text.includes("may be waiting for it"));
+    await Promise.all([logged, assert.rejects(handle.webhookAfterChange(await webhookOf(handle)))]);
+    assert.equal(await handle.read(), 1);
+  },
+  async "a callback of a transaction may read and fetch, and fails soon if it writes"(key) {
+    await Promise.all(["managed", "manual"].map(async (kind) => {
+      const { handle } = await openWithCallee(key + kind);
+      assert.equal(await handle.callBack(kind, "fetchOnly"), undefined);
+      if (kind === "manual") assert.equal(await handle.callBack(kind, "select"), 7);
+      assert.equal(await handle.callBack(kind, "change"), "transaction_blocks_output");
+    }));
+  },
+  async "a reply that waits for a slow transaction is logged, and arrives"(key) {
+    await Promise.all(["managed", "with state", "manual"].map(async (kind, index) => {
+      const { handle, id } = await openWithCallee(key + index);
+      const logged = line((text) => text.includes(id) && text.includes("may be waiting for it"));
+      assert.equal(await handle.readBackSlowly(kind), 1);
+      await logged;
+    }));
   },
 };
 
@@ -705,6 +783,7 @@ async function main() {
   await testAll("durable, waits", { ...outputs, ...outputsThatRivetKitHolds }, waitsForCommit);
   // One after the other: some of them block the runner, and RivetKit gives the others only 5 s to connect.
   for (const [name, body] of Object.entries(behaviour)) await testAll("durable", { [name]: body }, (run, key) => run(key));
+  await testAll("durable", slowBehaviour, (run, key) => run(key));
   await testAll("durable, not after a refusal", Object.fromEntries(refused), neverComes);
   await testKills("durable, after a kill", { ...kills, ...(await comparePrograms(plainRuns)) }, durable, PRELOAD);
 }

@@ -7,7 +7,7 @@ import { MARK_PATH } from "./marks.mjs";
 import { SCHEDULE } from "./own-sql.mjs";
 import { adopt, gateOf } from "./ownership.mjs";
 import { restoreReceipts, settle, untilSettled } from "./receipts.mjs";
-import { activeGates } from "./senders.mjs";
+import { activeGates, calledGates } from "./senders.mjs";
 import { features, refuseVersion } from "./versions.mjs";
 import { words } from "./wrap.mjs";
 /** @import { Callback, Native } from "./wrap.mjs" */
@@ -34,6 +34,7 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
     if (gate.transactions.current) gate.transactions.noteCause(handler, payload);
     if (isOfCall && !payload.scheduledFire) handler.call = ++gate.marks.calls;
     if (gate.ctx) activeGates.add(gate);
+    if (gate.ctx && handler.call) calledGates.add(gate);
     adopt(payload.conn, gate);
     adopt(payload.ws, gate);
     if (payload.responseBodyStream && !features.streams) refuseVersion("its native module lacks HttpResponseBodyStream");

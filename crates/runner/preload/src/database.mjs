@@ -24,6 +24,8 @@ const STATEMENTS_AT_ONCE = 64;
  * A transaction that a statement has begun. RivetKit itself guards those of `db.transaction`.
  * @typedef {object} Transaction
  * @property {Handler} owner
+ * @property {Handler[]} others Those whose job it may be: a queue runs a job in the async context of an earlier one.
+ * @property {number} [stepsAtError] Its statements by the time that its owner threw.
  * @property {Span} span
  * @property {() => void} end
  * @property {number} idleSeconds
@@ -74,7 +76,9 @@ export class Database {
   runScript(script, run) {
     const handler = this.#caller(script.onlyReads);
     const { transactions } = this.gate;
-    const span = script.begins && !this.isInTransaction && !transactions.of(handlers.getStore()) ? transactions.prepare(true) : undefined;
+    const opener = handlers.getStore();
+    const isNew = script.begins && !this.isInTransaction && !handler.beginning && !transactions.of(opener);
+    const span = isNew ? transactions.prepare(true) : undefined;
     if (span?.prepared) {
       handler.beginning = span.prepared.catch(() => {});
       void handler.beginning.then(() => (handler.beginning = undefined));
@@ -182,12 +186,27 @@ export class Database {
   }
 
   /**
-   * Rolls back what a handler that has thrown leaves open.
+   * Rolls back what a handler that has thrown leaves open, unless another may still end it.
    * @param {Handler} handler
    */
   async abort(handler) {
+    const steps = this.#transaction?.owner === handler ? this.#transaction.span.steps : 0;
     await handler.statements;
-    if (this.#transaction?.owner === handler) await this.#rollBack(this.#transaction, "its handler has thrown");
+    const transaction = this.#transaction;
+    if (transaction?.owner !== handler) return;
+    if (this.#possibleOwners(transaction).length > 0) transaction.stepsAtError = steps;
+    else await this.#rollBack(transaction, "its handler has thrown");
+  }
+
+  /** The handlers that wait for the connection. */
+  get #blocked() {
+    return [...this.#waiting.map(({ handler }) => handler), ...this.gate.transactions.waiting];
+  }
+
+  /** @param {Transaction} transaction */
+  #possibleOwners({ others }) {
+    const blocked = new Set(this.#blocked);
+    return others.filter((other) => other.isRunning && !blocked.has(other));
   }
 
   /** The actor has stopped. What waits gets its error from RivetKit. */
@@ -241,20 +260,24 @@ export class Database {
       this.#transaction = undefined;
       span.end();
     };
-    this.#transaction = { owner, span, end, idleSeconds: 0, isAwaited: false, hasOutput: false };
+    const others = owner.hadTransaction || !owner.isRunning ? [...this.gate.handlers] : [];
+    owner.hadTransaction = true;
+    this.#transaction = { owner, others, span, end, idleSeconds: 0, isAwaited: false, hasOutput: false };
     transactions.open(span);
   }
 
   #checkIdle() {
     const transaction = this.#transaction;
     if (!transaction || this.#running > 0) return;
-    if (!transaction.isAwaited && !this.gate.isHolding && this.#waiting.length === 0) return;
-    const blocksCallback = this.#waiting.some(({ handler }) => this.gate.transactions.isCallback(handler));
-    const limit = blocksCallback ? STALL_S : transaction.owner.isRunning ? IDLE_TRANSACTION_S : LEFT_TRANSACTION_S;
+    if (!transaction.isAwaited && !this.gate.isHolding && this.#blocked.length === 0) return;
+    const blocksCallback = this.#blocked.some((handler) => this.gate.transactions.isCallback(handler));
+    const isInUse = transaction.owner.isRunning || this.#possibleOwners(transaction).some(({ isLasting }) => !isLasting);
+    const limit = blocksCallback ? STALL_S : isInUse ? IDLE_TRANSACTION_S : LEFT_TRANSACTION_S;
     if (++transaction.idleSeconds <= limit) return;
     const reason = `it had no statement for ${limit} s while other work waited`;
     // Its owner may have taken later writes for committed.
-    if (transaction.hasOutput || transaction.owner.isLasting) this.gate.fail("it has left an SQL transaction open");
+    const hasGoneOn = transaction.span.steps > (transaction.stepsAtError ?? Infinity);
+    if (hasGoneOn || transaction.hasOutput || transaction.owner.isLasting) this.gate.fail("it has left an SQL transaction open");
     void this.#rollBack(transaction, reason);
   }
 

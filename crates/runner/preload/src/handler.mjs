@@ -26,6 +26,8 @@ export class Handler {
   otherGate;
   /** @type {Promise<unknown> | undefined} What its `BEGIN` waits for, and so its later statements. */
   beginning;
+  /** Whether a statement has begun a transaction in its async context. */
+  hadTransaction = false;
 
   /** @type {{ span: Span, edits: number } | undefined} The transaction whose request has caused it, and the edits of the actor by then. */
   callbackOf;
@@ -40,5 +42,5 @@ export class Handler {
 /** @type {AsyncLocalStorage<Handler | undefined>} */
 export const handlers = new AsyncLocalStorage();
 
-/** @type {AsyncLocalStorage<{ isOpen: boolean }>} Set while something that has passed the gate writes to its socket. */
+/** @type {AsyncLocalStorage<{ isOpen: boolean, isFetch?: boolean }>} Set while something that has passed the gate writes to its socket. */
 export const admitted = new AsyncLocalStorage();

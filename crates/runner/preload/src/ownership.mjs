@@ -2,7 +2,7 @@
 
 import { Gate } from "./gate.mjs";
 import { Handler, handlers } from "./handler.mjs";
-import { activeGates, noteUse } from "./senders.mjs";
+import { dropGate, noteUse } from "./senders.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
@@ -22,7 +22,7 @@ export function gateOf(ctx, isStart = false) {
   const memory = ctx.runtimeState();
   let gate = gates.get(memory);
   if (!gate || (isStart && gate.phase !== "starting")) {
-    if (gate) activeGates.delete(gate);
+    if (gate) dropGate(gate);
     gate = new Gate(ctx, memory);
     gates.set(memory, gate);
   }
@@ -61,7 +61,7 @@ export function wrapOwnership({ ActorContext, WebSocket }) {
     const gate = gateOf(ctx);
     call();
     gate.end();
-    activeGates.delete(gate);
+    dropGate(gate);
     gates.set(ctx.runtimeState(), gate);
   });
   wrap(WebSocket, "setEventCallback", (socket, call, args) => {

@@ -1,6 +1,8 @@
 // Passes `fetch`, `node:http`, `node:https` and calls to other actors through the gate.
 
+import { Buffer } from "node:buffer";
 import { createRequire } from "node:module";
+import { types } from "node:util";
 import { admitted, handlers } from "./handler.mjs";
 import { sizeOf } from "./outputs.mjs";
 import { activeGates, beforeRequest, beforeWrite } from "./senders.mjs";
@@ -49,7 +51,7 @@ export function wrapFetch() {
       const copies = ready || isOfClient ? copyRequest(input, init) : args;
       if (isOfClient) request.tag = tagCall(copies[1].headers, handler);
       // The later parts of a streamed body wait at the socket. RivetKit's client also streams whole bodies.
-      const pass = { isOpen: !(init?.duplex || input?.body) || /\/gateway\/[^/]+\/(action|queue)\//.test(input?.url ?? input) };
+      const pass = { isFetch: true, isOpen: !(init?.duplex || input?.body) || /\/gateway\/[^/]+\/(action|queue)\//.test(input?.url ?? input) };
       const start = async () => admitted.run(pass, () => Reflect.apply(fetch, self, copies));
       handler?.requests.add(request);
       return (ready ? untilAborted(ready, init?.signal ?? input?.signal).then(start) : start()).finally(() => {
@@ -95,6 +97,9 @@ function copyOf(value) {
   return value?.constructor === Object ? { ...value } : value;
 }
 
+/** @type {(chunk: unknown) => unknown} Its writer may reuse a buffer. */
+export const copyChunk = (chunk) => (chunk instanceof Uint8Array ? Buffer.from(chunk) : chunk);
+
 /** @type {WeakMap<object, Promise<unknown>>} The last thing that waits, for each socket and request. */
 export const tails = new WeakMap();
 
@@ -124,7 +129,7 @@ export function wrapHttp({ Agent, ClientRequest }) {
     // Agents for proxies make their own sockets, and tell HTTPS by the call stack.
     const isOrdinary = agent.createSocket === Agent.prototype.createSocket;
     // With `Expect`, the constructor has queued the head already.
-    const ready = isOrdinary && (message.headersSent || Object.keys(agent.freeSockets ?? {}).length > 0) && beforeRequest({ callsActor: false });
+    const ready = isOrdinary && (Boolean(message.headersSent) || Object.keys(agent.freeSockets ?? {}).length > 0) && beforeRequest({ callsActor: false });
     if (!ready) return call();
     // A request reports its error when it gets its socket.
     void ready.catch((error) => message.destroy(error)).then(call).catch((error) => message.emit("error", error));
@@ -133,8 +138,12 @@ export function wrapHttp({ Agent, ClientRequest }) {
   /** @type {object | undefined} In some runtimes, these methods call each other. */
   let writing;
   for (const name of words("end flushHeaders write")) {
-    wrap(ClientRequest, name, (message, call) => {
-      if (writing === message) return call();
+    wrap(ClientRequest, name, (message, call, args) => {
+      const [chunk] = args;
+      const hasChunk = name === "write" || (name === "end" && chunk && typeof chunk !== "function");
+      // For anything else, it throws before it sends.
+      const isValid = !hasChunk || typeof chunk === "string" || ArrayBuffer.isView(chunk) || types.isAnyArrayBuffer(chunk);
+      if (writing === message || !isValid) return call();
       const write = () => {
         writing = message;
         try {
@@ -152,6 +161,12 @@ export function wrapHttp({ Agent, ClientRequest }) {
       }
       const ready = beforeRequest(request);
       if (!ready && !tails.has(message)) return write();
+      if (hasChunk) args[0] = copyChunk(chunk);
+      // The program sees the request as written, and the runtime as it is.
+      for (const flag of name === "end" ? ["headersSent", "writableEnded"] : ["headersSent"]) {
+        const get = () => writing !== message || Reflect.get(ClientRequest.prototype, flag, message);
+        if (!Object.hasOwn(message, flag)) Object.defineProperty(message, flag, { get, configurable: true });
+      }
       // A source that was told to pause waits for this event.
       const resume = () => write() === true && !tails.has(message) && message.emit("drain");
       writeLater(message, ready, resume, (error) => message.destroy(error));

@@ -2,7 +2,8 @@
 //
 // The async context may name the wrong actor or none: a job of a shared queue runs in that of the
 // job before it. So a request waits for every actor of this process that owes a commit. It waits
-// without a limit only for those that are known to take part.
+// without a limit only for those that are known to take part. A database driver writes too often for that:
+// a write to a socket trusts the context of a running handler, and otherwise waits for the actors that have a call.
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { handlers } from "./handler.mjs";
@@ -14,10 +15,13 @@ const OTHERS_MS = 2000;
 
 /** @type {Set<Gate>} The actors that have a running call, or were used since they last owed nothing. */
 export const activeGates = new Set();
+/** @type {Set<Gate>} Those that have had a running call since the last look. */
+export const calledGates = new Set();
 /** @type {WeakSet<Gate>} Those that have used up that time. They delay nobody until their commit ends. */
 const lateGates = new WeakSet();
-/** @type {Promise<unknown> | undefined} Shared by the requests of one turn of the event loop. */
-let nextRound;
+/** @typedef {"all" | "called"} Scope For which other actors an output waits. */
+/** @type {{ [scope in Scope]?: Promise<unknown> }} Shared by the requests of one turn of the event loop. */
+const nextRounds = {};
 
 /**
  * Notes that the running code uses an actor.
@@ -30,6 +34,12 @@ export function noteUse(gate) {
   if (handler && handler.gate !== gate) handler.otherGate = gate;
 }
 
+/** @param {Gate} gate That of a generation that has ended. */
+export function dropGate(gate) {
+  activeGates.delete(gate);
+  calledGates.delete(gate);
+}
+
 /**
  * What a request of the running code must wait for, if anything.
  * @param {Outgoing} request
@@ -37,24 +47,27 @@ export function noteUse(gate) {
  */
 export function beforeRequest(request, bytes = 0) {
   const handler = handlers.getStore();
-  return withOthers(handler, handler && ownWait(handler, request, bytes));
+  return withOthers(handler, handler && ownWait(handler, request, bytes), "all");
 }
 
 /** The same for a write to a socket. Handlers share those, so it must not wait for a transaction, which may need the socket too. */
-export function beforeWrite() {
+export function beforeWrite(isFetch = false) {
   const handler = handlers.getStore();
-  if (!handler || !(handler.gate.ctx || handler.isRunning)) return withOthers(handler, undefined);
+  const scope = isFetch ? "all" : handler?.isRunning ? undefined : "called";
+  if (!handler || !(handler.gate.ctx || handler.isRunning)) return withOthers(handler, undefined, scope);
   const span = handler.gate.transactions.of(handler);
-  return withOthers(handler, span ? span.prepared : unlessInTransaction(handler.gate, handler.call));
+  return withOthers(handler, span ? span.prepared : unlessInTransaction(handler.gate, handler.call), scope);
 }
 
 /**
  * @param {Handler | undefined} handler
  * @param {Promise<unknown> | undefined} own
+ * @param {Scope | undefined} scope
  */
-function withOthers(handler, own) {
+function withOthers(handler, own, scope) {
   const waits = [own, handler && otherWait(handler)];
-  if (activeGates.size > (handler && activeGates.has(handler.gate) ? 1 : 0)) waits.push((nextRound ??= handlers.run(undefined, runRound)));
+  const hasOthers = scope === "called" ? calledGates.size > 0 : activeGates.size > (handler && activeGates.has(handler.gate) ? 1 : 0);
+  if (scope && hasOthers) waits.push((nextRounds[scope] ??= handlers.run(undefined, runRound, scope)));
   return waits.some(Boolean) ? Promise.all(waits) : undefined;
 }
 
@@ -75,6 +88,7 @@ function ownWait(handler, { callsActor }, bytes) {
   const call = callsActor && gate.phase === "running" && !transactions.current ? ++marks.calls : Math.max(handler.call, marks.lastRunning);
   if (transactions.includes(handler)) return marks.extendTo(call);
   const wait = gate.confirm(call, bytes);
+  if (wait) transactions.heldRequests++;
   return wait && transactions.watch(wait, handler, false);
 }
 
@@ -102,6 +116,7 @@ function unlessInTransaction(gate, ownCall = 0) {
   const mark = () => (gate.phase === "starting" || marks.cover(call) ? undefined : marks.extendTo(call));
   if (current) return mark();
   const wait = gate.confirm(call);
+  if (wait) gate.transactions.heldRequests++;
   return wait && new Promise((resolve, reject) => {
     const stop = () => void (onOpen.delete(stop) && resolve(mark()));
     onOpen.add(stop);
@@ -109,14 +124,19 @@ function unlessInTransaction(gate, ownCall = 0) {
   });
 }
 
-/** Waits for what all actors owe. One that cannot commit fails no request of another. */
-async function runRound() {
+/**
+ * Waits for what the actors owe. One that cannot commit fails no request of another.
+ * @param {Scope} scope
+ */
+async function runRound(scope) {
   await nextTurn();
-  nextRound = undefined;
+  nextRounds[scope] = undefined;
   /** @type {Map<Gate, Promise<unknown>>} */
   const waits = new Map();
-  for (const gate of [...activeGates]) {
-    if (lateGates.has(gate)) continue;
+  for (const gate of [...(scope === "all" ? activeGates : calledGates)]) {
+    const isOutside = scope === "called" && gate.marks.lastRunning === 0;
+    if (isOutside) calledGates.delete(gate);
+    if (isOutside || lateGates.has(gate)) continue;
     const wait = !gate.failure && !gate.isSettled(gate.marks.lastRunning) && unlessInTransaction(gate);
     if (wait) waits.set(gate, wait.catch(() => activeGates.delete(gate)).then(() => waits.delete(gate) && lateGates.delete(gate)));
     else if (!gate.transactions.current && gate.marks.lastRunning === 0 && (gate.phase !== "starting" || gate.handlers.size === 0)) activeGates.delete(gate);

@@ -1,39 +1,65 @@
 // Passes `node:net`, `node:tls` and `node:http2` through the gate, and with them database drivers, `undici` and `ws`.
 
-import { Buffer } from "node:buffer";
 import { createRequire, syncBuiltinESMExports } from "node:module";
 import process from "node:process";
 import { admitted, handlers } from "./handler.mjs";
-import { tails, writeLater } from "./requests.mjs";
+import { copyChunk, tails, writeLater } from "./requests.mjs";
 import { beforeWrite } from "./senders.mjs";
 import { wrap } from "./wrap.mjs";
+/** @import { Handler } from "./handler.mjs" */
 /** @import { Native } from "./wrap.mjs" */
+
+/** @type {WeakMap<object, Set<Handler | undefined>>} Whose writes a stream has buffered. It passes them on in another async context. */
+const bufferedWriters = new WeakMap();
+
+/**
+ * What the data that a stream now passes on must wait for, if anything.
+ * @param {Native} stream
+ */
+function beforeFlush(stream) {
+  const [writers, pass, message] = [bufferedWriters.get(stream) ?? [handlers.getStore()], admitted.getStore(), stream._httpMessage];
+  bufferedWriters.delete(stream);
+  // A request has passed the gate already.
+  if ((message && !message.writeHead) || stream._isStdio || stream.isTTY || pass?.isOpen) return undefined;
+  // A response outside of any actor may be that of a serverless runner to its node.
+  const waits = [...writers].map((writer) => (writer || !message) && handlers.run(writer, beforeWrite, pass?.isFetch));
+  return waits.some(Boolean) ? Promise.all(waits) : undefined;
+}
 
 /**
  * Holds the writes of a stream. It has one at a time, and buffers the others itself.
  * @param {Native} Stream
  */
 function wrapWrites(Stream) {
+  wrap(Stream, "end write", (stream, call, args) => {
+    if (stream.writableLength > 0 || stream.writableCorked > 0 || tails.has(stream)) {
+      bufferedWriters.set(stream, (bufferedWriters.get(stream) ?? new Set()).add(handlers.getStore()));
+    } else bufferedWriters.delete(stream);
+    if (tails.has(stream)) args[0] = copyChunk(args[0]);
+    return call();
+  });
   wrap(Stream, "_write _writev", (stream, call, args) => {
-    // A request has passed the gate already. A response of the program's own server has not.
-    const isFreeHttp = stream._httpMessage && !(stream._httpMessage.writeHead && handlers.getStore());
-    const isExempt = isFreeHttp || stream._isStdio || stream.isTTY || admitted.getStore()?.isOpen;
-    const ready = !isExempt && beforeWrite();
+    const ready = beforeFlush(stream);
     if (!ready) return call();
-    if (Buffer.isBuffer(args[0])) args[0] = Buffer.from(args[0]);
+    if (Array.isArray(args[0])) for (const part of args[0]) part.chunk = copyChunk(part.chunk);
+    else args[0] = copyChunk(args[0]);
+    // In some runtimes, these methods call each other. But the callback starts the next write, which must wait again.
+    const [pass, done] = [{ ...admitted.getStore(), isOpen: true }, args.pop()];
+    args.push((/** @type {unknown} */ error) => {
+      pass.isOpen = false;
+      done(error);
+    });
     const write = () => {
-      // In some runtimes, these methods call each other.
-      const pass = { isOpen: true };
       admitted.run(pass, call);
       pass.isOpen = false;
     };
-    writeLater(stream, ready, write, args.at(-1));
+    writeLater(stream, ready, write, done);
   });
   // Without the gate, a write before it would have left.
   wrap(Stream, "_destroy", (stream, call, [error]) => {
     if (error) return call();
     const rest = tails.has(stream) && stream.remoteAddress ? [...(stream.writableBuffer ?? [])] : [];
-    if (rest.length > 0) writeLater(stream, beforeWrite(), () => admitted.run({ isOpen: true }, () => stream._writev(rest, () => {})), () => {});
+    if (rest.length > 0) writeLater(stream, beforeFlush(stream), () => admitted.run({ isOpen: true }, () => stream._writev(rest, () => {})), () => {});
     return afterWrites(stream, call);
   });
 }

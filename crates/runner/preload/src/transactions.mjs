@@ -4,6 +4,7 @@
 // run again. Nothing can be committed while it is open, so its requests wait for nothing else.
 // Nor does a callback that such a request has caused, if it only reads.
 
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { errorForCaller } from "./errors.mjs";
 import { handlers } from "./handler.mjs";
 /** @import { Gate } from "./gate.mjs" */
@@ -12,11 +13,17 @@ import { handlers } from "./handler.mjs";
 
 /** The wait of an output for an idle transaction is logged after this time. A callback then fails. */
 export const STALL_S = 5;
+/** How often new requests may put off the beginning of a transaction. */
+const DELAYS_MAX = 4;
 
 /** The time from the program's wish for a transaction to its end. */
 export class Span {
   /** @type {Handler | undefined | null} The async context in which it began, or `null` during its commit. */
   opener = handlers.getStore();
+  /** Until then, the requests of its handler wait like any others. */
+  hasBegun = true;
+  /** @type {Promise<unknown> | undefined} The commit of the changes before it. */
+  prepared;
   /** Whether it may have rows of which no event must tell yet. */
   hasWritten = false;
   /** Counts its finished statements. */
@@ -28,12 +35,10 @@ export class Span {
 
   /**
    * @param {boolean} isManual Whether a statement begins it, and not `db.transaction`.
-   * @param {Promise<unknown> | undefined} prepared
    * @param {() => void} onEnd
    */
-  constructor(isManual, prepared, onEnd) {
+  constructor(isManual, onEnd) {
     this.isManual = isManual;
-    this.prepared = prepared;
     this.ended = new Promise((resolve) => (this.end = () => resolve(onEnd())));
   }
 
@@ -65,6 +70,10 @@ export class Transactions {
   onOpen = new Set();
   /** @type {Set<Span>} */
   #spans = new Set();
+  /** @type {Promise<unknown> | undefined} The end of the last one that was asked for. */
+  #lastEnd;
+  /** Counts the requests that have had to wait for a commit. */
+  heldRequests = 0;
 
   /** @param {Gate} gate */
   constructor(gate) {
@@ -72,16 +81,21 @@ export class Transactions {
   }
 
   /**
-   * The oldest transaction that a handler has open, or waits for.
+   * The transaction that a handler has begun.
    * @param {Handler | undefined} handler
    */
   of(handler) {
-    for (const span of this.#spans) if (span.opener === handler) return span;
+    for (const span of this.#spans) if (span.hasBegun && span.opener === handler) return span;
     return undefined;
   }
 
+  /** The handlers whose transactions have not begun yet. */
+  get waiting() {
+    return [...this.#spans].filter(({ hasBegun }) => !hasBegun).map(({ opener }) => opener ?? undefined);
+  }
+
   /**
-   * Begins to commit what the actor owes. The transaction must wait for `prepared`.
+   * Queues a transaction, which must wait for `prepared`. In RivetKit's own queue, no save could come between two.
    * @param {boolean} isManual
    */
   prepare(isManual) {
@@ -89,15 +103,38 @@ export class Transactions {
     // RivetKit runs the migrations in a transaction at each start, before anything has changed.
     if (gate.isMigrating) return this.add(isManual);
     gate.loadState();
-    return this.add(isManual, gate.confirm(gate.marks.calls));
+    const { calls } = gate.marks;
+    const isQueued = this.#spans.size > 0;
+    const first = isQueued ? Promise.all([this.#lastEnd, this.current?.ended]).then(() => nextTurn()).then(() => gate.confirm(calls)) : gate.confirm(calls);
+    const span = this.add(isManual);
+    this.#lastEnd = span.ended;
+    if (first || !isManual) span.prepared = this.#begin(span, first);
+    return span;
   }
 
   /**
-   * @param {boolean} isManual
-   * @param {Promise<unknown>} [prepared]
+   * Lets the requests that come meanwhile have their commit first, because the transaction may await them.
+   * @param {Span} span
+   * @param {Promise<unknown> | undefined} first
    */
-  add(isManual, prepared) {
-    const span = new Span(isManual, prepared, () => {
+  async #begin(span, first) {
+    let seen = this.heldRequests;
+    span.hasBegun = false;
+    try {
+      await (first ?? nextTurn());
+      for (let delays = 1; !span.hasBegun && seen !== this.heldRequests; delays++) {
+        [seen, span.hasBegun] = [this.heldRequests, delays === DELAYS_MAX];
+        await this.gate.confirm(this.gate.marks.calls);
+      }
+      span.prepared = undefined;
+    } finally {
+      span.hasBegun = true;
+    }
+  }
+
+  /** @param {boolean} isManual */
+  add(isManual) {
+    const span = new Span(isManual, () => {
       this.#spans.delete(span);
       if (this.current === span) this.current = undefined;
     });
@@ -148,7 +185,7 @@ export class Transactions {
 
   /**
    * Logs the wait of a reply or a request if the open transaction seems to need that output: it
-   * awaits another actor, which may have called back, or something in this process, such as a rate limiter.
+   * awaits a request, which may have called back, or something in this process, such as a rate limiter.
    * The wait goes on, because the transaction may only be slow. That of its own callback fails.
    * @param {Promise<unknown>} wait
    * @param {Handler} handler
@@ -156,7 +193,7 @@ export class Transactions {
    */
   watch(wait, handler, isReply) {
     // A call that begins later cannot have caused this reply.
-    const causes = isReply ? this.current?.requests.filter(({ callsActor }) => callsActor) : undefined;
+    const causes = isReply ? this.current?.requests.filter(({ callsActor }) => callsActor || !this.isCallback(handler)) : undefined;
     if (isReply && !causes?.length) return wait;
     let [span, steps, seconds] = [this.current, this.current?.steps, 0];
     /** @type {(error: Error) => void} */
