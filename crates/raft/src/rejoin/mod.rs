@@ -123,6 +123,8 @@ struct Inner {
     are_opened: AtomicBool,
     /// Whether the node has a new address, and has not reached enough voters yet.
     may_be_clone: AtomicBool,
+    /// See [`Doubts::until_may_join`].
+    joins_at: Mutex<Instant>,
     /// Changes whenever a replica stops being in doubt.
     opened: watch::Sender<()>,
     /// The explanation for operators. `None` when no replica is in doubt.
@@ -158,6 +160,7 @@ impl Doubts {
                 said: watch::channel(None).0,
                 others: Mutex::default(),
                 may_be_clone: AtomicBool::new(false),
+                joins_at: Mutex::new(Instant::now()),
             }),
         };
         if is_copy {

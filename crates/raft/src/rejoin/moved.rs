@@ -11,6 +11,7 @@ use clinch_storage::GroupId;
 use clinch_transport::{Class, Transport};
 use clinch_types::{NodeId, codec};
 use futures_util::future::join_all;
+use tokio::time::Instant;
 
 use super::ask::{ANSWER_MAX, Testimony, ask_at};
 use super::hearing::{Hearing, Stage, Voters};
@@ -23,6 +24,8 @@ pub(super) const REASON: &str =
     "it has a new address, as a clone would (set `cluster.trust-new-address` if no other copy of it can run)";
 /// Interval and timeout of the search for other nodes.
 const ROUND: Duration = Duration::from_millis(500);
+/// Longer than the start and than one round of [`too_few_answer`].
+const JOIN_DELAY: Duration = Duration::from_secs(10);
 
 impl Doubts {
     /// Puts all replicas in doubt if the last start had another address, unless the operator trusts the new one. Returns whether they
@@ -51,7 +54,20 @@ impl Doubts {
         }
         let may_be_clone = has_moved || !is_trusted && kept.reason == REASON;
         self.inner.may_be_clone.store(may_be_clone, Ordering::Relaxed);
+        self.delay_join(may_be_clone);
         Ok(may_be_clone)
+    }
+
+    fn delay_join(&self, is_delayed: bool) {
+        *self.inner.joins_at.lock() = Instant::now() + JOIN_DELAY * u32::from(is_delayed);
+    }
+
+    /// Waits while this node has moved and cannot vote, and the others have a leader without it. They may owe that to its original,
+    /// which would end at its admission.
+    pub async fn until_may_join(&self) {
+        while *self.inner.joins_at.lock() > Instant::now() {
+            tokio::time::sleep(ROUND).await;
+        }
     }
 }
 
@@ -89,6 +105,27 @@ pub(super) async fn too_few_answer(
         asked.extend(next);
     }
     let waits = hearing.stage(me, voters) == Stage::Silent;
+    let ask = |node: &u64| {
+        transport.call(
+            NodeId(*node),
+            Class::Control,
+            kinds::SILENT,
+            Bytes::new(),
+            ANSWER_MAX,
+        )
+    };
+    let answers = join_all(
+        asked
+            .iter()
+            .filter(|node| waits && hearing.of(**node).is_some())
+            .map(ask),
+    )
+    .await;
+    let mut silent = answers
+        .iter()
+        .flatten()
+        .flat_map(|bytes| codec::decode::<Vec<u32>>(bytes));
+    doubts.delay_join(silent.any(|groups| !groups.contains(&control)));
     may_be_clone.store(waits, Ordering::Relaxed);
     waits.then(|| hearing.missing(me, voters))
 }

@@ -278,6 +278,7 @@ impl<'a> Nemesis<'a> {
         let fault = self.one_of(vec![
             Fault::Kill,
             Fault::Kill,
+            Fault::Restart,
             Fault::Pause,
             Fault::Cut,
             Fault::OneWay,

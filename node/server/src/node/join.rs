@@ -362,6 +362,7 @@ impl Presence {
     /// # Errors
     /// When the cluster refuses the node.
     async fn report(&self, is_new: bool) -> anyhow::Result<Infallible> {
+        self.raft.doubts().until_may_join().await;
         if !is_new && let Err(refusal) = self.announce(EndsBy::AnyRefusal).await {
             // Members that have lost their data and belong to another cluster now must not end the node that has the data.
             if !self.is_recovered && !self.rivals.exist().await {
