@@ -65,6 +65,7 @@ fn node_meta(body: &[u8]) -> String {
         Err(error) => return error.to_string(),
     };
     meta.put_all(&*disk, &[("seen", b"yes")]).expect("a sound disk");
+    meta.is_from_earlier_release = false;
     let again = NodeMeta::open(&*disk).expect("what was read can be written, and read again");
     assert_eq!(format!("{again:?}"), format!("{meta:?}"));
     "read".to_owned()
