@@ -462,15 +462,15 @@ mod tests {
 
     #[test]
     fn every_fault_but_the_lying_disk_is_in_some_seeds_and_not_in_others() {
-        let plans: Vec<Plan> = (0..200)
+        let plans: Vec<Plan> = (0..2000)
             .map(|seed| Plan::draw(&mut StdRng::seed_from_u64(seed), seed, None))
             .collect();
         for fault in Fault::ALL {
             let with = plans.iter().filter(|p| p.faults.contains(&fault)).count();
             match fault {
                 Fault::LyingSync => assert_eq!(with, 0),
-                _ if !fault.is_common() => assert!((3..100).contains(&with), "{fault}: {with} of 200"),
-                _ => assert!((40..180).contains(&with), "{fault}: {with} of 200"),
+                _ if !fault.is_common() => assert!((30..1000).contains(&with), "{fault}: {with} of 2000"),
+                _ => assert!((400..1800).contains(&with), "{fault}: {with} of 2000"),
             }
         }
         assert!(plans.iter().any(Plan::has_idle_owners) && plans.iter().any(Plan::spares_regions));
