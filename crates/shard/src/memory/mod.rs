@@ -8,14 +8,17 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use clinch_types::keyed::KeyedOp;
-use clinch_types::{ActorError, ActorId, CallOp, code, group};
+use clinch_types::{ActorError, ActorId, CallOp, CallRequest, code, group};
 use tokio::time::Instant;
 
 use crate::runtime::actors::Actors;
+use crate::sends::outbox::id_of_send;
 use crate::{Activation, Context};
 
 /// Actors that a shard may always have awake. Something else may have taken the memory for good.
 pub(crate) const AWAKE_MIN: usize = 2;
+/// Further places for the targets of sends and schedules, within the budget and above it.
+const SPARE_PLACES: (usize, usize) = (24, 6);
 /// The pause after a search for idle actors, for each awake one.
 const SEARCH_PAUSE: Duration = Duration::from_micros(2);
 
@@ -59,6 +62,11 @@ pub fn needs_memory(op: &CallOp) -> bool {
                 | CallOp::Resolve
         ),
     }
+}
+
+/// Whether a committed turn has sent this request.
+pub fn is_send(request: &CallRequest) -> bool {
+    id_of_send(request).is_some()
 }
 
 /// The error of a call that has waited in vain.
@@ -112,6 +120,15 @@ impl EarlySleep {
     /// The actors that may be awake at [`Pressure::Full`]. Caches may hold that much memory for good.
     pub(crate) fn awake_max(&self) -> usize {
         self.pinned + STARTING_MIN
+    }
+
+    /// The actors that may be awake when a send or a schedule wakes one. Those in the usual places may be waiting for its effect.
+    pub(crate) fn awake_max_with_spare(&self, pressure: Pressure) -> usize {
+        match pressure {
+            Pressure::Exceeded if self.pinned >= AWAKE_MIN => AWAKE_MIN,
+            Pressure::Exceeded => AWAKE_MIN + SPARE_PLACES.1,
+            _ => self.awake_max() + SPARE_PLACES.0,
+        }
     }
 
     /// The idle actor that was used longest ago, unless that was after second `until`.

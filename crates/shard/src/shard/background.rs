@@ -92,6 +92,12 @@ impl Shard {
             self.wake_for(id, Cause::Mark);
         }
         self.continue_wakes();
+        if self.wakes.has_read()
+            && self.has_spare_room()
+            && let Some((id, causes)) = self.wakes.pop()
+        {
+            causes.into_iter().for_each(|cause| self.wake_now(id, cause));
+        }
         let now = Instant::now();
         while let Some(&(at, id)) = self.background.restarts.first()
             && at <= now

@@ -103,6 +103,14 @@ impl Shard {
         true
     }
 
+    /// Whether a send or a schedule may wake an actor although [`Shard::make_room`] has failed. Only a few may do so in a second.
+    pub fn has_spare_room(&self) -> bool {
+        self.actors.len()
+            < self
+                .early_sleep
+                .awake_max_with_spare(self.context.memory.pressure())
+    }
+
     /// Puts some actors to sleep that have been idle for so many seconds.
     fn sleep_early(&mut self, count: usize, idle: u32) {
         let now = self.clock.read();

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_shard::memory::{Pressure, needs_memory};
+use clinch_shard::memory::{Pressure, is_send, needs_memory};
 use clinch_shard::{Callee, Context, Prefetched, ReplyTo, Shard, preload_call};
 use clinch_types::{CallError, CallOp, CallRequest, Slot};
 use futures_util::StreamExt as _;
@@ -21,6 +21,8 @@ const MEMORY_LOOK: Duration = Duration::from_millis(5);
 const MEMORY_WAIT: Duration = Duration::from_secs(5);
 /// Above the budget, calls of actors wake others only while the shard has fewer awake actors than this.
 const NESTED_AWAKE_MAX: usize = 16;
+/// The pause between two sends that pass the waiting calls.
+const SEND_PAUSE: Duration = Duration::from_millis(50);
 
 /// A request, its deadline, and where its answer goes.
 pub(super) type Call = (Box<CallRequest>, Instant, ReplyTo);
@@ -37,6 +39,7 @@ pub(super) struct Waking {
     /// The number of awake actors at the last look.
     awake: usize,
     calls: usize,
+    next_send_at: Option<Instant>,
 }
 
 impl Waking {
@@ -50,6 +53,7 @@ impl Waking {
             shortage: None,
             awake: 0,
             calls: 0,
+            next_send_at: None,
         }
     }
 
@@ -139,7 +143,7 @@ impl Waking {
                 .map_or(now, |(since, _)| since);
             self.shortage = (!owner.make_room()).then_some((since, now + MEMORY_LOOK));
             if self.shortage.is_some()
-                && let Some(slot) = self.pop_nested(owner)
+                && let Some(slot) = self.pop_nested(owner).or_else(|| self.pop_send(owner, now))
             {
                 return Some((self.take(owner, slot), Prefetched::default()));
             }
@@ -161,6 +165,17 @@ impl Waking {
         }
         let is_nested = |slot: &Slot| self.lines[slot].iter().any(|(_, call)| !call.0.chain.is_empty());
         let at = self.without_memory.iter().position(is_nested)?;
+        self.without_memory.remove(at)
+    }
+
+    /// The first line with a send, if it may take a spare place.
+    fn pop_send(&mut self, owner: &Shard, now: Instant) -> Option<Slot> {
+        if self.next_send_at > Some(now) || !owner.has_spare_room() {
+            return None;
+        }
+        self.next_send_at = Some(now + SEND_PAUSE);
+        let has_send = |slot: &Slot| self.lines[slot].iter().any(|(_, call)| is_send(&call.0));
+        let at = self.without_memory.iter().position(has_send)?;
         self.without_memory.remove(at)
     }
 

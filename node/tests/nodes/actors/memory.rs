@@ -1,5 +1,7 @@
 //! A node whose memory budget is used up serves the actors that can take turns, and says why others cannot wake.
 
+use std::time::Duration;
+
 use clinch::prelude::*;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
@@ -23,6 +25,25 @@ impl Relay {
     #[action]
     async fn pass(&mut self, c: &Ctx<Self>, key: String) -> Result<i64> {
         c.get::<Counter>(key).increment(1).await
+    }
+
+    /// Stays busy until the counter has changed.
+    #[action]
+    async fn poll(&self, c: &Ctx<Self>, key: String) -> Result<()> {
+        while c.get::<Counter>(key.clone()).increment(0).await? == 0 {
+            tokio::time::sleep(Duration::from_millis(700)).await;
+        }
+        Ok(())
+    }
+
+    #[action]
+    fn send_later(&mut self, c: &Ctx<Self>, key: String) -> Result<()> {
+        c.me().send_now(key).after(Duration::from_secs(2)).map(drop)
+    }
+
+    #[action]
+    fn send_now(&mut self, c: &Ctx<Self>, key: String) -> Result<()> {
+        c.get::<Counter>(key).increment(1).send()
     }
 
     #[action]
@@ -70,6 +91,15 @@ async fn without_memory_wakes_wait_and_are_then_refused() {
             .into_future()
     });
     assert_eq!(try_join_all(relayed).await.unwrap(), [1; 8]);
+
+    // The actors in all places wait for the effect of a schedule and a send.
+    client
+        .get::<Relay>("sender")
+        .send_later("late".into())
+        .await
+        .unwrap();
+    let polls = ["a", "b"].map(|key| client.get::<Relay>(key).poll("late".into()).into_future());
+    try_join_all(polls).await.unwrap();
 
     let residents = ["a", "b"].map(|key| client.get::<Resident>(key));
     for resident in &residents {
