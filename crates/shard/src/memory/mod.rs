@@ -48,6 +48,17 @@ pub enum Pressure {
     Exceeded,
 }
 
+/// Who may wake another actor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Room {
+    /// Any work.
+    Free,
+    /// A few sends and schedules in a second.
+    Spare,
+    /// Neither.
+    None,
+}
+
 /// Whether this operation on a sleeping actor waits for memory. An operator can always inspect, move and destroy it.
 pub fn needs_memory(op: &CallOp) -> bool {
     match op {

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::{Finished, Shard};
 use crate::crashes::notes::with_crash_report;
+use crate::memory::Room;
 use crate::runtime::run::poll_measured;
 use crate::runtime::spawned::{BESIDE, beside_turn, run_beside, turn_of};
 use crate::runtime::wakes::Cause;
@@ -93,7 +94,7 @@ impl Shard {
         }
         self.continue_wakes();
         if self.wakes.has_read()
-            && self.has_spare_room()
+            && self.make_room() != Room::None
             && let Some((id, causes)) = self.wakes.pop()
         {
             causes.into_iter().for_each(|cause| self.wake_now(id, cause));
@@ -122,7 +123,7 @@ impl Shard {
     pub(super) fn wake_for(&mut self, id: ActorId, cause: Cause) {
         let waits = self.wakes.has(id)
             || !self.actors.contains(&id)
-                && (self.context.reader.is_cold() || self.wakes.has_read() || !self.make_room());
+                && (self.context.reader.is_cold() || self.wakes.has_read() || self.make_room() != Room::Free);
         match waits {
             true => self.wakes.add(id, cause),
             false => self.wake_now(id, cause),
@@ -132,7 +133,7 @@ impl Shard {
     /// Continues the wakes that wait.
     pub(super) fn continue_wakes(&mut self) {
         while self.wakes.has_read()
-            && self.make_room()
+            && self.make_room() == Room::Free
             && let Some((id, causes)) = self.wakes.pop()
         {
             causes.into_iter().for_each(|cause| self.wake_now(id, cause));

@@ -4,7 +4,7 @@ use clinch_types::planted;
 
 use super::Shard;
 use crate::Work;
-use crate::memory::{AWAKE_MIN, Pressure};
+use crate::memory::{AWAKE_MIN, Pressure, Room};
 use crate::runtime::actors::idle_second;
 
 /// Most actors that are put to sleep early at once, so that calls are served in between.
@@ -85,10 +85,10 @@ impl Shard {
     }
 
     /// Whether the node has memory for another awake actor. If memory is short, an idle actor sleeps in its place.
-    pub fn make_room(&mut self) -> bool {
+    pub fn make_room(&mut self) -> Room {
         match self.context.memory.pressure() {
             Pressure::Low => {}
-            Pressure::High if self.starting.are_many(&self.actors, self.clock.read()) => return false,
+            Pressure::High if self.starting.are_many(&self.actors, self.clock.read()) => return Room::None,
             Pressure::High => self.sleep_early(1, 0),
             pressure @ (Pressure::Full | Pressure::Exceeded) => {
                 self.sleep_early(self.actors.len() / 8, 0);
@@ -97,18 +97,14 @@ impl Shard {
                 } else {
                     AWAKE_MIN
                 };
-                return self.actors.len() < most;
+                if self.actors.len() >= self.early_sleep.awake_max_with_spare(pressure) {
+                    return Room::None;
+                } else if self.actors.len() >= most {
+                    return Room::Spare;
+                }
             }
         }
-        true
-    }
-
-    /// Whether a send or a schedule may wake an actor although [`Shard::make_room`] has failed. Only a few may do so in a second.
-    pub fn has_spare_room(&self) -> bool {
-        self.actors.len()
-            < self
-                .early_sleep
-                .awake_max_with_spare(self.context.memory.pressure())
+        Room::Free
     }
 
     /// Puts some actors to sleep that have been idle for so many seconds.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_shard::memory::{Pressure, is_send, needs_memory};
+use clinch_shard::memory::{Pressure, Room, is_send, needs_memory};
 use clinch_shard::{Callee, Context, Prefetched, ReplyTo, Shard, preload_call};
 use clinch_types::{CallError, CallOp, CallRequest, Slot};
 use futures_util::StreamExt as _;
@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-/// How often calls look for memory, and for how long no actor must have woken or fallen asleep before they are refused.
+/// How often calls look for memory, and for how long a shortage must have lasted without easing before they are refused.
 const MEMORY_LOOK: Duration = Duration::from_millis(5);
 const MEMORY_WAIT: Duration = Duration::from_secs(5);
 /// Above the budget, calls of actors wake others only while the shard has fewer awake actors than this.
@@ -36,7 +36,7 @@ pub(super) struct Waking {
     without_memory: VecDeque<Slot>,
     /// Since when there was no memory, and when to look again.
     shortage: Option<(Instant, Instant)>,
-    /// The number of awake actors at the last look.
+    /// The lowest number of awake actors during the shortage.
     awake: usize,
     calls: usize,
     next_send_at: Option<Instant>,
@@ -132,45 +132,56 @@ impl Waking {
             }
             self.without_memory.push_back(slot);
         }
-        let (slot, now) = (*self.without_memory.front()?, Instant::now());
+        self.without_memory.front()?;
+        let now = Instant::now();
         // An earlier shortage may have ended unseen.
         self.shortage.take_if(|(_, at)| *at + MEMORY_WAIT < now);
         if self.shortage.is_none_or(|(_, at)| at <= now) {
-            let has_shrunk = owner.awake_count() < std::mem::replace(&mut self.awake, owner.awake_count());
-            let since = self
-                .shortage
-                .filter(|_| !has_shrunk)
-                .map_or(now, |(since, _)| since);
-            self.shortage = (!owner.make_room()).then_some((since, now + MEMORY_LOOK));
+            let lasting = self.shortage.filter(|_| owner.awake_count() >= self.awake);
+            if lasting.is_none() {
+                self.awake = owner.awake_count();
+            }
+            let (since, room) = (lasting.map_or(now, |(since, _)| since), owner.make_room());
+            self.shortage = (room != Room::Free).then_some((since, now + MEMORY_LOOK));
             if self.shortage.is_some()
-                && let Some(slot) = self.pop_nested(owner).or_else(|| self.pop_send(owner, now))
+                && let Some(slot) = self.pop_send(room, now).or_else(|| self.pop_nested(owner))
             {
                 return Some((self.take(owner, slot), Prefetched::default()));
             }
         }
+        // Calls of actors are not refused while they pass.
+        let is_overdue = self.shortage.is_some_and(|(since, _)| now >= since + MEMORY_WAIT);
+        let is_left = |slot: &Slot| !is_overdue || !self.passes(owner, *slot);
+        let at = self.without_memory.iter().position(is_left)?;
+        let slot = self.without_memory[at];
         let found = match self.shortage.filter(|_| self.wakes(owner, slot)) {
             None => Prefetched::default(),
-            Some((since, _)) if now >= since + MEMORY_WAIT => Prefetched::WITHOUT_MEMORY,
+            Some(_) if is_overdue => Prefetched::WITHOUT_MEMORY,
             Some(_) => return None,
         };
-        self.without_memory.pop_front();
+        self.without_memory.remove(at);
         Some((self.take(owner, slot), found))
     }
 
     /// The first line for which another actor waits. That one cannot sleep, and so makes no room, until it has its answer. One such line
     /// passes at each look.
     fn pop_nested(&mut self, owner: &Shard) -> Option<Slot> {
-        if self.shard.memory.pressure() == Pressure::Exceeded && owner.awake_count() >= NESTED_AWAKE_MAX {
-            return None;
-        }
-        let is_nested = |slot: &Slot| self.lines[slot].iter().any(|(_, call)| !call.0.chain.is_empty());
-        let at = self.without_memory.iter().position(is_nested)?;
+        let at = self
+            .without_memory
+            .iter()
+            .position(|slot| self.passes(owner, *slot))?;
         self.without_memory.remove(at)
     }
 
+    /// Whether a line may pass the others, because an actor waits for one of its calls.
+    fn passes(&self, owner: &Shard, slot: Slot) -> bool {
+        self.lines[&slot].iter().any(|(_, call)| !call.0.chain.is_empty())
+            && (owner.awake_count() < NESTED_AWAKE_MAX || self.shard.memory.pressure() < Pressure::Exceeded)
+    }
+
     /// The first line with a send, if it may take a spare place.
-    fn pop_send(&mut self, owner: &Shard, now: Instant) -> Option<Slot> {
-        if self.next_send_at > Some(now) || !owner.has_spare_room() {
+    fn pop_send(&mut self, room: Room, now: Instant) -> Option<Slot> {
+        if self.next_send_at > Some(now) || room == Room::None {
             return None;
         }
         self.next_send_at = Some(now + SEND_PAUSE);
