@@ -1,7 +1,7 @@
 //! What the rows of an image file mean.
 //!
 //! Each actor begins with a row that has an empty key and its [`Identity`]. The image of a namespace has a [`Header`] before the first one.
-//! Invariant: each row that an [`Entries`] returns was decoded.
+//! Invariant: each row that an `Entries` returns was decoded.
 
 use std::io::{Read, Seek, Write};
 
