@@ -6,7 +6,7 @@ import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { buildActors } from "./actors/reference.mjs";
 import { Score, assert, unique, until } from "./lib/checks.mjs";
-import { Cluster, program } from "./lib/cluster.mjs";
+import { Cluster, program, WASM_VARIABLES } from "./lib/cluster.mjs";
 import { PART, RUNNERS } from "./versions.mjs";
 
 const CASES = join(import.meta.dirname, "../../../gateway/tests/conformance/run.mjs");
@@ -32,7 +32,8 @@ process.on("exit", () => running?.kill("SIGKILL"));
 async function start(cluster, { rivetkit, isServerless, isPlain, runtime, isWasm, isWorker }) {
 	const serverless = isServerless ? cluster.port + 9 : undefined;
 	const options = [...(serverless ? ["--serverless", `http://127.0.0.1:${serverless}/api/rivet`] : []), ...(isPlain ? ["--no-preload"] : [])];
-	await cluster.up({ rest: [...options, "--", ...program({ rivetkit, actors: "reference", serverless, runtime, isWasm, isWorker })] });
+	const variables = isWasm ? WASM_VARIABLES : {};
+	await cluster.up({ variables, rest: [...options, "--", ...program({ rivetkit, actors: "reference", serverless, runtime, isWasm, isWorker })] });
 	if (!serverless) await cluster.untilRunners(3);
 }
 

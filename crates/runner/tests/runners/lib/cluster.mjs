@@ -12,6 +12,9 @@ const CALM = ["raft.heartbeat-ms=250", "raft.election-min-ms=1000", "raft.electi
 /** The variables of the machine must not lead a runner or a command to another cluster. */
 const ENVIRONMENT = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(RIVET|RUST_BACKTRACE|CLINCH_(?!LOG$))/.test(name)));
 
+/** What the guide has users set for the WebAssembly runtime. */
+export const WASM_VARIABLES = { RIVET_ENGINE_BINARY: "no-engine" };
+
 /** With fewer shards than nodes, a cluster would split one by itself. */
 export const SHARDS = 3;
 
@@ -74,10 +77,10 @@ export class Cluster {
 	}
 
 	/** `clinch up` with three nodes. `regions` divides them, `restore` is a backup, and `rest` are further arguments, such as the command of the runners. */
-	async up({ settings = [], regions, restore, rest = [] } = {}) {
+	async up({ settings = [], regions, restore, rest = [], variables } = {}) {
 		const nodes = regions ? ["--regions", regions] : ["--nodes", 3, ...(restore ? ["--restore", restore] : ["--shards", SHARDS])];
 		const set = [...CALM, ...settings].flatMap((setting) => ["--set", setting]);
-		await this.#start(["up", ...nodes, "--base-port", this.port, "--ready-timeout", PATIENCE_MS / 1000, ...set], rest);
+		await this.#start(["up", ...nodes, "--base-port", this.port, "--ready-timeout", PATIENCE_MS / 1000, ...set], rest, variables);
 	}
 
 	/** `clinch dev`. Without the command of a runner, it has its example actors. */
@@ -85,8 +88,8 @@ export class Cluster {
 		await this.#start(["dev", "--port", this.port, "--listen-port", this.port + 1000], rest);
 	}
 
-	async #start(command, rest) {
-		const child = this.#spawn(command[0], [...command, "--dir", join(this.dir, "cluster"), "--json", ...rest], { pipe: true });
+	async #start(command, rest, variables) {
+		const child = this.#spawn(command[0], [...command, "--dir", join(this.dir, "cluster"), "--json", ...rest], { pipe: true, variables });
 		this.#supervisor = new Process(child.pid);
 		const ready = new Promise((resolve, reject) => {
 			child.on("exit", (code) => reject(new Error(`clinch ${command[0]} has ended with ${code}: see ${this.dir}`)));

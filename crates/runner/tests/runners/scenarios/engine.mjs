@@ -2,10 +2,10 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { assert, unique, until } from "../lib/checks.mjs";
-import { placeOf } from "../lib/cluster.mjs";
+import { placeOf, WASM_VARIABLES } from "../lib/cluster.mjs";
 import { AFTER_NODE_KILL } from "../lib/ledger.mjs";
 
-const WASM = { actors: "engine", isWasm: true, isPlain: true };
+const WASM = { actors: "engine", isWasm: true, isPlain: true, variables: WASM_VARIABLES };
 const ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
 
 async function start(cluster) {
