@@ -33,10 +33,11 @@ export async function buildActors({ actor, queue, UserError, load }) {
 	// A counter that remembers which call made each increment.
 	const enter = (c, id) => {
 		c.state.entries += `${id} `;
-		return { position: ++c.state.count, pid: process.pid };
+		return { position: ++c.state.count, pid: process.pid, start: c.vars.start };
 	};
 	const ledger = actor({
 		state: { count: 0, entries: "" },
+		createVars: () => ({ start: randomUUID() }),
 		actions: {
 			add: enter,
 			// On the runner with this pid, the call waits until the process has been frozen and goes on.

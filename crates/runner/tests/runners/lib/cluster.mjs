@@ -125,7 +125,7 @@ export class Cluster {
 	/** Runs a command of `clinch` that must succeed, and returns what it has printed. */
 	async command(...args) {
 		const all = [...args.map(String), "--gateway", this.gateway.url];
-		return (await promisify(execFile)(this.clinch, all, { env: ENVIRONMENT, timeout: PATIENCE_MS })).stdout;
+		return (await promisify(execFile)(this.clinch, all, { cwd: this.dir, env: ENVIRONMENT, timeout: PATIENCE_MS })).stdout;
 	}
 
 	/** What `clinch runner` says before it becomes a program that ends at once. */

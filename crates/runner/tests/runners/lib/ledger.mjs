@@ -10,7 +10,7 @@ const CALLERS_OF_AN_ACTOR = 2;
 const PAUSE_MS = 40;
 
 export class Ledger {
-	/** Each has `key`, `id` and `outcome`, and after an answer `position` and `pid`. */
+	/** Each has `key`, `id` and `outcome`, and after an answer `position`, `pid` and `start`. */
 	calls = [];
 	#callers = [];
 	#isStopped = false;

@@ -112,21 +112,24 @@ const scenarios = {
 		const frozen = await t.runner(1);
 		const ledger = t.ledger(1);
 		const [key] = ledger.keys;
-		await ledger.add(key);
-		const next = await t.runner(2);
+		const first = await ledger.add(key);
+		assert.equal(first.pid, frozen.process.pid, "the first runner");
 		const caught = ledger.add(key, "addAfterFreeze", frozen.process.pid);
 		await cluster.untilSeen(key, "waits");
 		frozen.process.signal("SIGSTOP");
+		const next = await t.runner(2);
 		await ledger.start();
 		frozen.process.signal("SIGCONT");
 		await cluster.untilSeen(key, "went on");
 		await cluster.untilRunners(2);
 		await ledger.progress();
 		await Promise.all([caught, ledger.stop()]);
-		const late = ledger.calls.slice(1).filter(({ pid }) => pid === frozen.process.pid);
-		assert.equal(late, [], "answers of the frozen runner");
+		// The runner has connected again, so the actor may have moved back to it, with a new start.
+		const late = ledger.calls.slice(1).filter(({ start }) => start === first.start);
+		assert.equal(late, [], "answers of the frozen actor");
 		// So that the state is read from the cluster, and not from the memory of a runner.
-		await next.process.end("SIGKILL");
+		await Promise.all([frozen, next].map(({ process }) => process.end("SIGKILL")));
+		await t.runner(1);
 		return await ledger.verify([UNKNOWN]);
 	},
 
