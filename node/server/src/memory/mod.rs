@@ -8,9 +8,9 @@ mod awaited;
 mod budget;
 mod system;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use clinch_seams::Tasks;
@@ -79,10 +79,12 @@ impl NodeMemory {
 
     fn watch(&self, ended: &Receiver<()>) {
         let (mut pause, mut warned) = (Duration::ZERO, None::<Instant>);
+        let limited = Once::new();
         while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             pause = LOOK;
             if self.pressure() > Pressure::Low {
                 let began = Instant::now();
+                limited.call_once(|| system::limit_free_memory((self.mib().1 << 20) / 16));
                 system::release_free_memory();
                 pause = LOOK_SHORT.max(began.elapsed() * 4);
             }

@@ -87,9 +87,47 @@ pub(super) fn release_free_memory() {
     }
 }
 
+/// Lets glibc keep at most about so many free bytes at the ends of its heaps. It has up to eight heaps for each processor, would keep up
+/// to 64 MiB in each, and `malloc_trim` shortens only the first one.
+#[allow(unsafe_code, reason = "allocators have no safe interface")]
+#[allow(unused_variables, reason = "other C libraries need nothing")]
+pub(super) fn limit_free_memory(bytes: u64) {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    {
+        // SAFETY: the call takes an integer, and touches no memory.
+        let heaps = 8 * unsafe { libc::sysconf(libc::_SC_NPROCESSORS_ONLN) }.max(1) as u64;
+        let each = (bytes / heaps).clamp(256 << 10, 64 << 20) as i32;
+        // SAFETY: glibc changes both thresholds itself while threads allocate. They only choose between ways to get and return memory.
+        unsafe {
+            libc::mallopt(libc::M_TRIM_THRESHOLD, each);
+            libc::mallopt(libc::M_MMAP_THRESHOLD, each / 2);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn memory_that_many_threads_have_freed_is_returned() {
+        const THREADS: usize = 16;
+        let fill = || drop(std::hint::black_box(vec![1_u8; 24 << 20]));
+        let (resident, all) = (Resident::open().unwrap(), std::sync::Barrier::new(THREADS));
+        // From now on, glibc takes such blocks from its heaps.
+        fill();
+        limit_free_memory(16 << 20);
+        let before = resident.bytes().unwrap();
+        std::thread::scope(|scope| {
+            for _ in 0..THREADS {
+                scope.spawn(|| (fill(), all.wait()));
+            }
+        });
+        release_free_memory();
+        let kept_mib = resident.bytes().unwrap().saturating_sub(before) >> 20;
+        assert!(kept_mib < 128, "{kept_mib} MiB");
+    }
 
     #[test]
     fn the_least_limit_of_the_machine_and_the_cgroups_counts() {
