@@ -21,7 +21,7 @@ use crate::wire::{LogIdWire, VOTE_LEN, le_u32};
 /// Outside of the log's folder, so that it outlasts the loss of that.
 const NAME: &str = "log.bounds";
 
-/// What one group may have told other replicas.
+/// Upper bounds of the votes and entries that one replica has confirmed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Encode, Decode)]
 pub(super) struct GroupBounds {
     pub(super) vote: Option<[u8; VOTE_LEN]>,

@@ -160,7 +160,7 @@ impl State {
         Trailing(cause.map(|cause| (hash_128(&[&cause.to_be_bytes()]), 0)))
     }
 
-    /// Whether a message only lets work go on, as an approval does. If it is sent again after a restore, the work is still the same.
+    /// Whether a message carries no data, such as an approval. If it is sent again after a restore, the work is still the same.
     pub(super) fn is_signal(&self, path: &str, body: &[u8]) -> bool {
         let begins_round = self.loop_of(path).is_some() && self.taken_before(path, u64::MAX).is_none();
         // `false`, `true`, `null` and `undefined`.

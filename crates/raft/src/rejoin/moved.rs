@@ -71,8 +71,8 @@ impl Doubts {
     }
 }
 
-/// The silent voters of the control group, if this node has moved and could not follow that group without them. It then fences nobody:
-/// the others may need its original for their majority.
+/// The voters of the control group that do not answer, if this node has a new address and needs them for a majority. It then does not
+/// ask the others to reject its old address: they may need the process there for their own majority.
 pub(super) async fn too_few_answer(
     dispatcher: &RaftDispatcher,
     transport: &Transport,

@@ -119,13 +119,24 @@ fn eviction_in(body: &Value) -> Eviction {
             .into_iter()
             .find_map(|place| place.get(name))
     };
-    let seconds = |name| given(name)?.as_u64()?.try_into().ok();
+    let number = |name: &str, is_valid: fn(f64) -> bool, expected: &str| {
+        let value = given(name).filter(|value| !value.is_null())?;
+        let number = value.as_f64().filter(|number| is_valid(*number));
+        if number.is_none() {
+            tracing::warn!(
+                setting = name,
+                expected,
+                "a setting of a pool is invalid, and is ignored"
+            );
+        }
+        number
+    };
+    let is_seconds = |number: f64| f64::from(number as u32) == number;
+    let seconds = |name| number(name, is_seconds, "whole seconds").map(|seconds| seconds as u32);
     Eviction {
         delay_s: seconds("actor_eviction_delay"),
         period_s: seconds("actor_eviction_period"),
-        rate: given("actor_eviction_rate")
-            .and_then(Value::as_f64)
-            .filter(|rate| *rate > 0.0),
+        rate: number("actor_eviction_rate", |rate| rate > 0.0, "a number above 0"),
     }
 }
 
