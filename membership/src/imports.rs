@@ -1,6 +1,6 @@
 //! The namespaces that are being imported. Their owners accept the records of the image, and no calls.
 //!
-//! Invariant: such a namespace lives in one region, has no copy, and is not being removed.
+//! Invariant: such a namespace has no copy, and is not being removed. Before layout 8 it lives in one region.
 //! Not here: the check that it has no actors (`clinch`), its records (`clinch-shard`).
 
 use bincode::{Decode, Encode};
@@ -10,6 +10,8 @@ use crate::{ClusterState, Rejected};
 
 /// With the name of a namespace: the fields of its [`Import`], in 16 and 8 bytes, lowest first.
 const NOTE: &str = "import/";
+/// With the name of a namespace: the region that gets its copy back after the import, in 2 bytes, lowest first.
+const COPY_NOTE: &str = "copy-after-import/";
 
 /// The import of a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -25,7 +27,7 @@ pub struct Import {
 pub struct BeginImport {
     /// The namespace.
     pub namespace: String,
-    /// The region of its actors.
+    /// The region of its actors, unless it exists and spans regions.
     pub region: RegionId,
     /// The time.
     pub now: WallMs,
@@ -54,6 +56,11 @@ impl ClusterState {
             .find_map(|(name, import)| (name == namespace).then_some(import))
     }
 
+    /// Whether a namespace exists, and may have actors in several regions.
+    pub fn spans_regions(&self, namespace: &str) -> bool {
+        self.has_regions() && self.serves_namespace(namespace) && self.pinned_to(namespace).is_none()
+    }
+
     pub(crate) fn begin_import(&mut self, begin: BeginImport) -> Result<(), Rejected> {
         let BeginImport {
             namespace: name,
@@ -74,7 +81,7 @@ impl ClusterState {
                 reason,
             })
         };
-        if self.copies.to.contains_key(&name) {
+        if self.copies.to.contains_key(&name) && !self.has_layout_8() {
             return refuse(format!(
                 "it has a copy, which `clinch namespaces set {name} --no-copy` drops"
             ));
@@ -82,19 +89,31 @@ impl ClusterState {
         if self.is_given_up(region) {
             return refuse(format!("its region {} was given up", self.name_of(region)));
         }
-        if self.has_regions() && self.serves_namespace(&name) && self.pinned_to(&name).is_none() {
-            return refuse("it spans regions. Remove it, or create it with --region".to_owned());
+        if !self.spans_regions(&name) {
+            self.create_namespace_in(name.clone(), region, now)?;
+        } else if !self.has_layout_8() {
+            return refuse("it spans regions. Run `clinch set layout 8`, or remove it".to_owned());
         }
-        self.create_namespace_in(name.clone(), region, now)?;
+        // A copy of half an import must not be promoted.
+        if let Some(copy) = self.copies.to.remove(&name) {
+            self.notes
+                .insert(format!("{COPY_NOTE}{name}"), copy.0.to_le_bytes().to_vec());
+        }
         let value = [&import.image.to_le_bytes()[..], &import.version.0.to_le_bytes()].concat();
         self.notes.insert(format!("{NOTE}{name}"), value);
         Ok(())
     }
 
-    /// Ends the import with this version, or any.
+    /// Ends the import with this version. `None` ends any, for a removal.
     pub(crate) fn end_import(&mut self, name: &str, only: Option<Version>) {
         if only.is_none() || only == self.import_of(name).map(|import| import.version) {
             self.notes.remove(&format!("{NOTE}{name}"));
+            let copy = self.notes.remove(&format!("{COPY_NOTE}{name}"));
+            let copy = copy.and_then(|copy| Some(RegionId(u16::from_le_bytes(*copy.first_chunk()?))));
+            if copy.is_some() && only.is_some() {
+                // The namespace opens even if the regions have changed meanwhile, and now allow no such copy.
+                drop(self.set_copy(name.to_owned(), copy));
+            }
         }
     }
 }

@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::Bound;
 
-use clinch_types::{ActorId, CallError, Grant, RegionId, Slot, Version, codec};
+use clinch_types::{ActorId, CallError, Grant, RegionId, Slot, Version};
 
 use super::imports::has_room;
 use super::records::{self, Last};
@@ -16,7 +16,8 @@ use super::stage::{Answer, check_room, check_type, key_taken};
 use super::{Code, Fill, Identity, Name, Part, Reply, refused, rows, versions};
 use crate::Context;
 use crate::regions::copies::Copies;
-use crate::regions::homes::GrantRecord;
+use crate::regions::homes::{put_grant, read_grant};
+use crate::regions::moves::Moves;
 use crate::sends::admin::actor_record;
 use crate::store::commit::Commit;
 use crate::store::{keyed, keys};
@@ -24,7 +25,12 @@ use crate::store::{keyed, keys};
 /// Old records that one step deletes for an actor.
 const CLEAR_MAX: usize = 64;
 
-pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Result<Answer> {
+pub(crate) fn answer(
+    shard: &mut Copies<'_>,
+    moves: &mut Moves,
+    slot: Slot,
+    step: Fill,
+) -> io::Result<Answer> {
     let (version, parts) = match step {
         Fill::Check(name, code) => return Ok(check_type(shard.context, &name, code).map(|()| Reply::Ready)),
         Fill::Highest => return Ok(Ok(Reply::Version(versions::highest_deleted(shard.commit)?))),
@@ -38,7 +44,7 @@ pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Resu
         Fill::Stop(namespace, version) => return Ok(stop(shard, &namespace, version)),
         Fill::Clear(mut step, version) => {
             return match stop(shard, &step.namespace, version) {
-                Ok(Reply::Ready) => shard.clear(&mut step).map(|()| Ok(Reply::Cleared(step))),
+                Ok(Reply::Ready) => shard.clear(&mut step, moves).map(|()| Ok(Reply::Cleared(step))),
                 other => Ok(other),
             };
         }
@@ -46,6 +52,8 @@ pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Resu
             return Ok(admit(shard, &namespace, version)
                 .map(|()| forward(shard, region, ids.into_iter().filter(|id| id.slot() == slot))));
         }
+        Fill::ReadGrants(version, names) => return read_grants(shard, version, &names),
+        Fill::WriteGrants(version, grants) => return Ok(write_grants(shard, slot, version, &grants)),
         Fill::Write(version, parts) => (version, parts),
     };
     for part in parts {
@@ -111,32 +119,79 @@ fn admit(shard: &mut Copies<'_>, namespace: &str, version: Version) -> Result<()
 
 /// A call by id goes to the region that has created the actor, or in which its caller has last found it.
 fn forward(shard: &mut Copies<'_>, region: RegionId, ids: impl Iterator<Item = ActorId>) -> Reply {
-    let record = GrantRecord {
-        cluster: shard.context.cluster,
-        grant: Grant {
-            region,
-            generation: 1,
-        },
+    let grant = Grant {
+        region,
+        generation: 1,
     };
     for id in ids {
-        shard.commit.put_encoded(
-            keys::moved_to(id),
-            codec::encode(&record),
-            "the region of an actor",
-        );
+        put_grant(shard.commit, shard.context, keys::moved_to(id), grant);
     }
     shard.commit.end(ActorId::default());
     Reply::Ready
 }
 
-fn check(shard: &mut Copies<'_>, slot: Slot, version: Version, part: &Part) -> Result<(), CallError> {
-    let (Identity { id, name, .. }, context) = (&part.actor, shard.context);
+fn read_grants(shard: &mut Copies<'_>, version: Version, names: &[Name]) -> io::Result<Answer> {
+    let mut grants = Vec::new();
+    for name in names {
+        if let Err(error) = admit(shard, &name.namespace, version) {
+            return Ok(Err(error));
+        }
+        let stored = read_grant(
+            shard.commit,
+            shard.context,
+            &keys::grant(name.slot(), name.hash()),
+        )?;
+        // The first region stores none for its own keys.
+        let own = shard.commit.id_of(name.hash())?.map(|_| Grant {
+            region: shard.context.region,
+            generation: 0,
+        });
+        grants.push(stored.or(own));
+    }
+    Ok(Ok(Reply::Grants(grants)))
+}
+
+fn write_grants(
+    shard: &mut Copies<'_>,
+    slot: Slot,
+    version: Version,
+    grants: &[(Identity, Grant)],
+) -> Answer {
+    for (actor, grant) in grants {
+        check_actor(shard, slot, version, actor)?;
+        put_grant(
+            shard.commit,
+            shard.context,
+            keys::grant(slot, actor.name.hash()),
+            *grant,
+        );
+        if grant.region != shard.context.region {
+            put_grant(shard.commit, shard.context, keys::moved_to(actor.id), *grant);
+        }
+        shard.commit.end(ActorId::default());
+    }
+    Ok(Reply::Ready)
+}
+
+fn check_actor(
+    shard: &mut Copies<'_>,
+    slot: Slot,
+    version: Version,
+    actor: &Identity,
+) -> Result<(), CallError> {
+    let Identity { id, name, .. } = actor;
     admit(shard, &name.namespace, version)?;
-    if id.slot() != slot || part.actor.place().1 != slot || version.0 >= rows::VERSION_END {
+    if id.slot() != slot || actor.place().1 != slot || version.0 >= rows::VERSION_END {
         return Err(refused(format!(
             "the id {id} or the version does not belong to {name}"
         )));
     }
+    Ok(())
+}
+
+fn check(shard: &mut Copies<'_>, slot: Slot, version: Version, part: &Part) -> Result<(), CallError> {
+    let (name, context) = (&part.actor.name, shard.context);
+    check_actor(shard, slot, version, &part.actor)?;
     for (key, value) in &part.rows {
         rows::check(name, &[], key, value).map_err(refused)?;
         super::stage::check_layout(context, name, key, value)?;

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use bincode::{Decode, Encode};
-use clinch_types::{ActorId, Key, RegionId, Slot, Version, WallMs, hosted, slot_of};
+use clinch_types::{ActorId, Grant, Key, RegionId, Slot, Version, WallMs, hosted, slot_of};
 
 use crate::DiscardStep;
 use crate::store::keys::{ActorRecord, KeyHash};
@@ -165,10 +165,12 @@ pub enum Reply {
     Code(Code),
     /// How far a deletion is.
     Cleared(DiscardStep),
-    /// A slot of each shard.
-    Slots(Vec<Slot>),
+    /// The region and a slot of each shard.
+    Slots(Vec<(RegionId, Slot)>),
     /// An earlier import with this version has closed the namespace, and may have changed it.
     Interrupted(Version),
+    /// For each key that was asked for, the newest grant that the region knows.
+    Grants(Vec<Option<Grant>>),
 }
 
 /// The versions of an actor type's data.
@@ -201,6 +203,10 @@ pub enum Fill {
     Stop(String, Version),
     /// Deletes the next records of a namespace after that → [`Reply::Cleared`].
     Clear(DiscardStep, Version),
+    /// For the import of a namespace that spans regions → the [`Reply::Grants`] of these keys.
+    ReadGrants(Version, Vec<Name>),
+    /// For such an import: the key and the id of each actor lead to the region of its grant.
+    WriteGrants(Version, Vec<(Identity, Grant)>),
 }
 
 /// Some rows of an actor. Its state is the last row of its last part.

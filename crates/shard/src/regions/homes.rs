@@ -5,16 +5,38 @@
 //! Not here: the calls that ask (`shard::regions::homes`).
 
 use std::collections::BTreeSet;
+use std::io;
 use std::ops::Bound;
 
 use bincode::{Decode, Encode};
-use clinch_types::{ClusterId, Grant, Homes, RegionId, planted};
+use clinch_types::{ClusterId, Grant, Homes, RegionId, codec, planted};
+
+use crate::Context;
+use crate::store::commit::Commit;
 
 /// A grant as stored. It counts in this cluster only: one that was recovered from the first region has no other regions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct GrantRecord {
     pub(crate) cluster: ClusterId,
     pub(crate) grant: Grant,
+}
+
+/// A grant in the store. It counts only in the cluster that has written it.
+pub(crate) fn read_grant(commit: &Commit, context: &Context, key: &[u8]) -> io::Result<Option<Grant>> {
+    let Some(bytes) = commit.get(key)? else {
+        return Ok(None);
+    };
+    let record: GrantRecord = codec::decode(&bytes).map_err(io::Error::other)?;
+    Ok((record.cluster == context.cluster).then_some(record.grant))
+}
+
+pub(crate) fn put_grant(commit: &mut Commit, context: &Context, key: Vec<u8>, grant: Grant) {
+    let cluster = context.cluster;
+    commit.put_encoded(
+        key,
+        codec::encode(&GrantRecord { cluster, grant }),
+        "the region of a key",
+    );
 }
 
 /// What a region knows about a key without an actor in it.

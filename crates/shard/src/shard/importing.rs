@@ -14,6 +14,7 @@ use crate::images::replace::Replacer;
 use crate::images::stage::{Answer, Stage};
 use crate::images::stop::Stop;
 use crate::images::{Name, Present, Reply, Step, fill, hosted, refused};
+use crate::regions::copies::Copies;
 use crate::runtime::wakes::Cause;
 use crate::store::keys::{self, KeyHash};
 use crate::store::records;
@@ -41,7 +42,12 @@ impl Shard {
     ) -> io::Result<()> {
         let answer = match target {
             Target::Id(id) if let Ok(step) = codec::decode(request) => {
-                fill::answer(&mut self.copies(), id.slot(), step)?
+                let mut copies = Copies {
+                    state: &mut self.copies,
+                    commit: &mut self.commit,
+                    context: &self.context,
+                };
+                fill::answer(&mut copies, &mut self.moves, id.slot(), step)?
             }
             Target::Key {
                 namespace, name, key, ..

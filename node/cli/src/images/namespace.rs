@@ -69,6 +69,8 @@ pub(super) struct Origin<'a> {
     pub(super) from: Option<&'a str>,
     pub(super) at: Option<WallMs>,
     pub(super) skip_damaged: bool,
+    /// Whether the image will take the place of all actors.
+    pub(super) replaces: bool,
     /// The import that has stopped the namespace, for the image that undoes it.
     pub(super) stopped: Option<Version>,
 }
@@ -107,6 +109,7 @@ pub(crate) async fn export(args: &ExportArgs) -> Outcome {
             from: args.from.as_deref(),
             at: args.at,
             skip_damaged: args.skip_damaged,
+            replaces: false,
             stopped: None,
         };
         let image = write_image(&origin, &args.common.remote, &mut new.file).await?;
@@ -139,7 +142,14 @@ pub(super) async fn write_image<F: Read + Write + Seek>(
         time::show(cut.at),
         cut.name
     ));
+    let state = ClusterState::decode(cut.state()).map_err(anyhow::Error::from)?;
     for region in left_out(&cut) {
+        if args.replaces && state.spans_regions(args.name) {
+            return Err(Failure::failed(format!(
+                "the cut lacks region {region:?}, so a restore would delete the actors there: choose another cut with --at, or use `clinch \
+                 namespaces export` and `import --replace`"
+            )));
+        }
         say(&format!(
             "the cut lacks region {region:?}, and so the image lacks the actors there"
         ));

@@ -88,6 +88,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Outcome {
         from: Some(&args.from),
         at: args.at,
         skip_damaged: args.skip_damaged,
+        replaces: true,
         stopped: None,
     };
     let image = write_image(&origin, &args.how.shared.common.remote, scratch()).await?;
@@ -238,6 +239,7 @@ impl How {
             from: None,
             at: None,
             skip_damaged: true,
+            replaces: false,
             stopped: Some(version),
         };
         write_image(&origin, &self.shared.common.remote, &mut new.file).await?;

@@ -50,8 +50,10 @@ pub enum Request {
     Stop(Closing),
     /// As [`Request::Close`], in place of the import with this version.
     Advance(Closing, Version),
-    /// → the [`Reply::Slots`] of a namespace's region, or [`Reply::Wait`] during a split.
+    /// → the [`Reply::Slots`] of a namespace's regions, or [`Reply::Wait`] during a split.
     Shards(String),
+    /// A step for one of these shards.
+    InShard((RegionId, Slot), Fill),
 }
 
 /// What the cluster must know of the image of a namespace.
@@ -80,7 +82,9 @@ impl Request {
             | Self::Stop(_)
             | Self::Advance(..)
             | Self::Open(..) => "/cluster/images/import",
-            Self::Actor { .. } | Self::Fill(..) | Self::Shards(_) => "/cluster/images/step",
+            Self::Actor { .. } | Self::Fill(..) | Self::Shards(_) | Self::InShard(..) => {
+                "/cluster/images/step"
+            }
         }
     }
 

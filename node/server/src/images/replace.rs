@@ -6,7 +6,7 @@
 use anyhow::{Result, bail};
 use clinch_shard::images::{Fill, Identity, Part, Reply};
 use clinch_shard::{Discard, DiscardStep};
-use clinch_types::{Slot, Version};
+use clinch_types::{RegionId, Slot, Version};
 use futures_util::future::try_join_all;
 
 use super::namespace::version_in;
@@ -68,8 +68,13 @@ impl<'a> Stopped<'a> {
                 .ask(self.owners)
                 .await?;
         }
-        self.in_all_shards(&[Discard::Answers, Discard::Actors, Discard::Mark])
-            .await?;
+        self.in_all_shards(&[
+            Discard::Arrivals,
+            Discard::Answers,
+            Discard::Actors,
+            Discard::Mark,
+        ])
+        .await?;
         self.advance(self.closing.image).await
     }
 
@@ -101,15 +106,15 @@ impl<'a> Stopped<'a> {
                 return Ok(());
             }
             for some in slots.chunks(SHARDS_AT_ONCE) {
-                try_join_all(some.iter().map(|slot| self.in_shard(*slot, parts))).await?;
+                try_join_all(some.iter().map(|shard| self.in_shard(*shard, parts))).await?;
             }
             done = slots;
         }
     }
 
-    async fn in_shard(&self, slot: Slot, parts: &[Discard]) -> Result<()> {
+    async fn in_shard(&self, shard: (RegionId, Slot), parts: &[Discard]) -> Result<()> {
         let (namespace, ask) = (&self.closing.namespace, |step| {
-            Request::Fill(slot, step).ask(self.owners)
+            Request::InShard(shard, step).ask(self.owners)
         });
         ask(Fill::Stop(namespace.clone(), self.version)).await?;
         for &part in parts {

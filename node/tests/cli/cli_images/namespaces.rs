@@ -112,7 +112,7 @@ fn namespace_of_a_release_is_imported_only_if_it_is_whole_and_stays_closed_until
 }
 
 #[test]
-fn namespace_of_two_regions_is_imported_into_one_and_its_actors_are_found_by_id() {
+fn namespace_of_two_regions_is_restored_or_imported_and_its_actors_are_found_by_id() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_base(2).to_string());
     let folder = dir.path().join("cluster").display().to_string();
     let mut args = vec![
@@ -152,6 +152,42 @@ fn namespace_of_two_regions_is_imported_into_one_and_its_actors_are_found_by_id(
     };
     counts_are(&site, 1);
     site.output("namespaces export acme --to acme.image", 0);
+    let regions = || {
+        ["eu", "us"].map(|region| {
+            let listed = text(
+                &site
+                    .output(
+                        &format!("actors ls counter --namespace acme --region {region} --json"),
+                        0,
+                    )
+                    .stdout,
+            )
+            .to_owned();
+            ids.each_ref().map(|id| listed.contains(id))
+        })
+    };
+    site.output("namespaces set acme --copy us", 0);
+    site.output("backup --to backup", 0);
+    counts_are(&site, 2);
+    site.output(&format!("actors move {} --region us --namespace acme", ids[0]), 0);
+    site.output(&format!("actors destroy {} --namespace acme", ids[3]), 0);
+    // The key comes to the region of the gateway.
+    assert_eq!(site.json("call counter us-us increment [9] --namespace acme"), 9);
+    site.output("namespaces restore acme --from backup --yes", 0);
+    assert_eq!(
+        regions(),
+        [[false, false, true, true], [true, true, false, false]]
+    );
+    site.output(&format!("actors move {} --region us --namespace acme", ids[3]), 0);
+    counts_are(&site, 2);
+    for key in ["eu-eu", "eu-us", "us-eu", "us-us"] {
+        assert_eq!(
+            site.json(&format!("call counter {key} getCount --namespace acme")),
+            2
+        );
+    }
+    site.fails("namespaces rm acme --yes", 1, "it has a copy");
+    site.output("namespaces set acme --no-copy", 0);
     for region in ["us", "eu"] {
         site.output("namespaces rm acme --yes", 0);
         site.fails("namespaces import acme.image", 1, "--region");

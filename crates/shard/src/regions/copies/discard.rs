@@ -41,7 +41,7 @@ pub enum Discard {
     Taken,
     /// The mark that a deletion is under way.
     Mark,
-    /// The first part for a removed namespace: its mark, and the actors that were on their way from another region.
+    /// The first part for a removed or replaced namespace: its mark, and the actors that were on their way from another region.
     Arrivals,
 }
 
@@ -75,13 +75,12 @@ impl Copies<'_> {
             // The caller may have stopped waiting.
             return drop(done.send(Err(Error::new("validation", "invalid_input", reason))));
         }
-        let deleted = match step.part {
-            Discard::Arrivals => self
-                .close_namespace(&step.namespace, moves)
-                .map(|is_done| step.is_done = is_done),
-            _ => self.discard_some(&mut step),
-        };
-        match deleted {
+        if step.part == Discard::Arrivals {
+            self.state
+                .removed
+                .mark(self.commit, self.context, &step.namespace);
+        }
+        match self.discard_some(&mut step, moves) {
             Ok(()) => {
                 let release = Release::Update {
                     done,
@@ -98,8 +97,8 @@ impl Copies<'_> {
     }
 
     /// Deletes the next records of a namespace that is stopped for an import.
-    pub(crate) fn clear(&mut self, step: &mut DiscardStep) -> io::Result<()> {
-        self.discard_some(step)?;
+    pub(crate) fn clear(&mut self, step: &mut DiscardStep, moves: &mut Moves) -> io::Result<()> {
+        self.discard_some(step, moves)?;
         if self.commit.has_pending() {
             self.commit.end(ActorId::default());
         }
@@ -137,13 +136,16 @@ impl Copies<'_> {
         ))
     }
 
-    fn discard_some(&mut self, step: &mut DiscardStep) -> io::Result<()> {
+    fn discard_some(&mut self, step: &mut DiscardStep, moves: &mut Moves) -> io::Result<()> {
         let kind = match step.part {
             Discard::Answers if RecordKind::KeyedAnswer.has(&step.after) => RecordKind::KeyedAnswer,
             Discard::Answers => RecordKind::Answer,
             Discard::Actors => RecordKind::Actor,
             Discard::Taken => RecordKind::Promoted,
-            Discard::Arrivals => return Ok(()),
+            Discard::Arrivals => {
+                step.is_done = self.delete_arrivals(&step.namespace, moves)?;
+                return Ok(());
+            }
             Discard::Mark => {
                 self.commit.delete(keys::discarded(&step.namespace));
                 step.is_done = true;

@@ -129,9 +129,8 @@ impl Copies<'_> {
         self.state.must_begin_again.is_none()
     }
 
-    /// Marks a removed namespace, and deletes the records of its actors that were on their way here. Returns whether none is left.
-    pub(super) fn close_namespace(&mut self, namespace: &str, moves: &mut Moves) -> io::Result<bool> {
-        self.state.removed.mark(self.commit, self.context, namespace);
+    /// Deletes the records of those actors of a namespace that were on their way here. Returns whether none is left.
+    pub(super) fn delete_arrivals(&mut self, namespace: &str, moves: &mut Moves) -> io::Result<bool> {
         for id in moves.incoming.keys().copied().collect::<Vec<_>>() {
             if self.commit.full() {
                 return Ok(false);

@@ -30,17 +30,21 @@ pub(crate) struct Serving<'a> {
 }
 
 impl Serving<'_> {
+    /// The error for a call, if its namespace is removed or being imported.
+    pub(crate) fn closure_of(&self, namespace: &str) -> Option<CallError> {
+        let importing = || CallError::Unavailable {
+            shard: self.context.id,
+            reason: format!("namespace {namespace:?} is being imported"),
+        };
+        self.state
+            .removal_of(namespace)
+            .or_else(|| self.state.importing.has(namespace).then(importing))
+    }
+
     /// Why this region does not serve the actors of a namespace. It is removed or being imported, or another region has promoted its copy.
     pub(crate) fn not_served(&self, namespace: &str) -> Option<CallError> {
-        if let Some(error) = self.state.removal_of(namespace) {
+        if let Some(error) = self.closure_of(namespace) {
             return Some(error);
-        }
-        if self.state.importing.has(namespace) {
-            let reason = format!("namespace {namespace:?} is being imported");
-            return Some(CallError::Unavailable {
-                shard: self.context.id,
-                reason,
-            });
         }
         let (known, me) = (&self.state.homes, self.context.region);
         // A copy may be promoted at any moment.

@@ -5,12 +5,10 @@
 
 use std::io;
 
-use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, Grant, Homing, RegionId, Slot, Target, codec, planted,
-};
+use clinch_types::{ActorError, ActorId, CallError, CallOp, Grant, Homing, RegionId, Slot, Target, planted};
 
 use crate::PendingCall;
-use crate::regions::homes::{GrantRecord, Known, Place, next_home};
+use crate::regions::homes::{Known, Place, next_home, put_grant, read_grant};
 use crate::shard::Shard;
 use crate::store::keys::{self, KeyHash};
 
@@ -182,29 +180,11 @@ impl Shard {
     }
 
     pub(in crate::shard) fn grant_of(&self, slot: Slot, hash: KeyHash) -> io::Result<Option<Grant>> {
-        self.read_grant(&keys::grant(slot, hash))
-    }
-
-    /// A grant in the store. It counts only in the cluster that has written it.
-    pub(in crate::shard) fn read_grant(&self, key: &[u8]) -> io::Result<Option<Grant>> {
-        let Some(bytes) = self.commit.get(key)? else {
-            return Ok(None);
-        };
-        let record: GrantRecord = codec::decode(&bytes).map_err(io::Error::other)?;
-        Ok((record.cluster == self.context.cluster).then_some(record.grant))
+        read_grant(&self.commit, &self.context, &keys::grant(slot, hash))
     }
 
     fn record_grant(&mut self, slot: Slot, hash: KeyHash, grant: Grant) {
-        self.put_grant(keys::grant(slot, hash), grant);
+        put_grant(&mut self.commit, &self.context, keys::grant(slot, hash), grant);
         self.commit.end(ActorId::default());
-    }
-
-    pub(in crate::shard) fn put_grant(&mut self, key: Vec<u8>, grant: Grant) {
-        let record = GrantRecord {
-            cluster: self.context.cluster,
-            grant,
-        };
-        self.commit
-            .put_encoded(key, codec::encode(&record), "the region of a key");
     }
 }

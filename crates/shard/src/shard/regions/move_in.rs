@@ -9,6 +9,7 @@ use clinch_actor::Error;
 use clinch_types::{ActorError, ActorId, CallOp, CallReply, Grant, Target, Version, codec, group, planted};
 use tokio::time::Instant;
 
+use crate::regions::homes::{put_grant, read_grant};
 use crate::regions::moves::{self, IncomingMove, MovedRecords, Reported};
 use crate::shard::Shard;
 use crate::store::keys::{self, KeyHash};
@@ -31,7 +32,10 @@ impl Shard {
                 return Ok(());
             }
         };
-        if let Some(error) = moved.namespace().and_then(|name| self.copies.removal_of(&name)) {
+        if let Some(error) = moved
+            .namespace()
+            .and_then(|name| self.serving().closure_of(&name))
+        {
             self.answer(call, Err(error));
             return Ok(());
         }
@@ -146,7 +150,12 @@ impl Shard {
             region: self.context.region,
             generation,
         };
-        self.put_grant(keys::grant(moved.slot, moved.key()), grant);
+        put_grant(
+            &mut self.commit,
+            &self.context,
+            keys::grant(moved.slot, moved.key()),
+            grant,
+        );
         self.commit.delete(keys::moved_to(id));
         // The epochs of an actor grow with each owner, also over regions.
         let epoch_offset = moved.epoch.0.saturating_add(1).saturating_sub(self.epoch.0);
@@ -186,7 +195,7 @@ impl Shard {
 
     /// The region to which an actor has moved.
     pub(in crate::shard) fn moved_to(&self, id: ActorId) -> io::Result<Option<Grant>> {
-        self.read_grant(&keys::moved_to(id))
+        read_grant(&self.commit, &self.context, &keys::moved_to(id))
     }
 
     /// The incoming actor with this key.

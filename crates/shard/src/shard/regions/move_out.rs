@@ -17,6 +17,7 @@ use clinch_types::{
 use tokio::time::Instant;
 
 use crate::connections::moves::conn_rows;
+use crate::regions::homes::put_grant;
 use crate::regions::moves::{
     self, BYTES_MAX, MoveNote, MovedRecords, OutgoingMove, ROWS_MAX, Reported, Step,
 };
@@ -389,8 +390,13 @@ impl Shard {
             region: to,
             generation: note.generation,
         };
-        self.put_grant(keys::grant(note.slot, hash), grant);
-        self.put_grant(keys::moved_to(id), grant);
+        put_grant(
+            &mut self.commit,
+            &self.context,
+            keys::grant(note.slot, hash),
+            grant,
+        );
+        put_grant(&mut self.commit, &self.context, keys::moved_to(id), grant);
         self.connections().move_conns_out(id, grant)?;
         self.context.events.end(|actor| actor == id);
         tracing::info!(actor = %id, region = %to, "an actor has moved to another region");
@@ -450,7 +456,12 @@ impl Shard {
             region: self.context.region,
             generation: note.generation,
         };
-        self.put_grant(keys::grant(note.slot, KeyHash(note.hash)), grant);
+        put_grant(
+            &mut self.commit,
+            &self.context,
+            keys::grant(note.slot, KeyHash(note.hash)),
+            grant,
+        );
         self.commit.delete(keys::move_out(id));
         self.commit.end(id);
     }

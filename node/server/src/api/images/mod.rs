@@ -3,6 +3,7 @@
 //! Invariant: this node keeps nothing between two requests.
 
 mod namespace;
+mod regions;
 
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ pub(super) async fn answer(node: &NodeBackend, http: &RouteRequest) -> Result<By
             http.audit(format!("closed={}", closing.namespace))
         }
         Request::Open(namespace, _) => http.audit(format!("opened={namespace}")),
-        Request::Fill(..) | Request::Shards(_) => {}
+        Request::Fill(..) | Request::Shards(_) | Request::InShard(..) => {}
     }
     let reply = codec::encode(&node.send(&request).await?);
     Ok(reply.map_err(|error| invalid(error.to_string()))?.into())
@@ -76,6 +77,7 @@ async fn pass_on(node: &NodeBackend, request: &Request) -> Result<Reply, CallErr
         Request::Stop(closing) => namespace::replace(node, closing, None).await,
         Request::Advance(closing, after) => namespace::replace(node, closing, Some(*after)).await,
         Request::Shards(name) => namespace::shards(node, name),
+        Request::InShard(shard, step) => namespace::in_shard(node, *shard, step).await,
         Request::Fill(slot, step) => namespace::fill(node, *slot, step).await,
         Request::Open(name, version) => namespace::open(node, name, *version).await,
     }

@@ -81,13 +81,17 @@ pub(super) fn shards(node: &NodeBackend, namespace: &str) -> Result<Reply, CallE
         state.homes(),
         home_of(&state, namespace),
     );
-    let shards = state
-        .shards
-        .keys()
-        .filter(|shard| Some(state.region_of(**shard)) == home);
+    let shards = state.shards.keys().filter(|shard| {
+        !state.is_shard_given_up(**shard) && home.is_none_or(|home| home == state.region_of(**shard))
+    });
     Ok(Reply::Slots(
         shards
-            .filter_map(|shard| homes.slots_of_shard(&routes, *shard).next())
+            .filter_map(|shard| {
+                Some((
+                    state.region_of(*shard),
+                    homes.slots_of_shard(&routes, *shard).next()?,
+                ))
+            })
             .collect(),
     ))
 }
@@ -97,7 +101,8 @@ async fn begin(node: &NodeBackend, state: &ClusterState, closing: &Closing) -> R
     let born = closing
         .region
         .filter(|region| state.has_shards_in(*region) && !state.is_given_up(*region));
-    let region = home_of(state, name).or(born).ok_or_else(|| {
+    let any = state.spans_regions(name).then(|| state.directory());
+    let region = home_of(state, name).or(born).or(any).ok_or_else(|| {
         let command = format!("clinch namespaces create {name} --region NAME");
         refusal(
             name,
@@ -170,25 +175,38 @@ fn home_of(state: &ClusterState, namespace: &str) -> Option<RegionId> {
         .or((!state.has_regions()).then(|| state.directory()))
 }
 
+fn check_import(state: &ClusterState, name: &str, version: Version) -> Result<(), CallError> {
+    let is_under_way = state
+        .import_of(name)
+        .is_some_and(|import| import.version == version);
+    is_under_way.then_some(()).ok_or_else(|| has_ended(name))
+}
+
+/// Sends a step to the owner of a shard.
+pub(super) async fn in_shard(
+    node: &NodeBackend,
+    shard: (RegionId, Slot),
+    step: &Fill,
+) -> Result<Reply, CallError> {
+    if let Fill::Stop(namespace, version)
+    | Fill::Clear(clinch_shard::DiscardStep { namespace, .. }, version) = step
+    {
+        check_import(&*node.recent_state()?, namespace, *version)?;
+    }
+    ask(node, shard, step).await
+}
+
 /// Sends a step to the owner of a slot. Tells the other regions where the actors are.
 pub(super) async fn fill(node: &NodeBackend, slot: Slot, step: &Fill) -> Result<Reply, CallError> {
     let state = node.recent_state()?;
-    let (name, version, parts) = match step {
-        Fill::Write(version, parts) => (
-            parts.first().map_or("", |part| &part.actor.name.namespace),
-            version,
-            &parts[..],
-        ),
-        Fill::Stop(namespace, version)
-        | Fill::Clear(clinch_shard::DiscardStep { namespace, .. }, version) => {
-            (&**namespace, version, &[][..])
-        }
-        _ => return ask(node, (state.directory(), slot), step).await,
+    let Fill::Write(version, parts) = step else {
+        return ask(node, (state.directory(), slot), step).await;
     };
-    if state.import_of(name).map(|import| import.version) != Some(*version) {
-        return Err(has_ended(name));
-    }
-    let home = home_of(&state, name).unwrap_or(state.directory());
+    let name = parts.first().map_or("", |part| &part.actor.name.namespace);
+    check_import(&state, name, *version)?;
+    let Some(home) = home_of(&state, name) else {
+        return Box::pin(super::regions::write(node, &state, (slot, *version), parts)).await;
+    };
     let whole = parts
         .iter()
         .filter(|part| part.rows.last().is_some_and(|(key, _)| is_state(key)));
@@ -208,7 +226,11 @@ pub(super) async fn fill(node: &NodeBackend, slot: Slot, step: &Fill) -> Result<
     ask(node, (home, slot), step).await
 }
 
-async fn ask(node: &NodeBackend, (region, slot): (RegionId, Slot), step: &Fill) -> Result<Reply, CallError> {
+pub(super) async fn ask(
+    node: &NodeBackend,
+    (region, slot): (RegionId, Slot),
+    step: &Fill,
+) -> Result<Reply, CallError> {
     let op = CallOp::Image {
         request: codec::encode(step).map_err(malformed)?,
     };
