@@ -91,8 +91,6 @@ mod guides {
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/images.md")]
     struct Images;
-    #[doc = include_str!("../../docs/guide/damaged-data.md")]
-    struct DamagedData;
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/storage.md")]
     struct Storage;
