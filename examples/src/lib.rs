@@ -38,8 +38,6 @@ mod guides {
     struct Queues;
     #[doc = include_str!("../../docs/guide/sends.md")]
     struct Sends;
-    #[doc = include_str!("../../docs/guide/dependency.md")]
-    struct Dependency;
     #[doc = include_str!("../../docs/guide/workflows.md")]
     struct Workflows;
     #[doc = include_str!("../../docs/guide/find.md")]
@@ -63,17 +61,12 @@ mod guides {
     /// Has no Rust code: `.ci/runners` runs its commands.
     #[doc = include_str!("../../docs/guide/import.md")]
     struct Import;
-    #[doc = include_str!("../../docs/guide/npm.md")]
-    struct Npm;
     #[doc = include_str!("../../docs/guide/developing.md")]
     struct Developing;
     #[doc = include_str!("../../docs/guide/workers.md")]
     struct Workers;
     #[doc = include_str!("../../docs/guide/support.md")]
     struct Support;
-    /// Has no Rust code: the documentation of `clinch::otlp` has the example.
-    #[doc = include_str!("../../docs/guide/traces.md")]
-    struct Traces;
     /// Has no Rust code: `node/tests/cli` reads such files.
     #[doc = include_str!("../../docs/guide/settings.md")]
     struct Settings;
@@ -94,6 +87,9 @@ mod guides {
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/storage.md")]
     struct Storage;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/upgrading.md")]
+    struct Upgrading;
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/health.md")]
     struct Health;
