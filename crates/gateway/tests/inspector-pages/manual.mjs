@@ -2,6 +2,7 @@
 //   BOOK=target/book/html node manual.mjs
 // CHROMIUM names the browser (/usr/bin/chromium). The last line is `N passed, N failed`; the exit status is 0 only without failures.
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { pathToFileURL } from "node:url";
 import { chromium } from "playwright-core";
 
@@ -54,6 +55,16 @@ await check("examples hide the lines that only their tests need", "docs/guide/ac
 	const example = page.locator("code.language-rust").first();
 	assert.match((await example.textContent()) ?? "", /block_on/);
 	assert.doesNotMatch(await example.innerText(), /block_on/);
+});
+
+await check("a merged page redirects, and keeps the anchor", "docs/guide/npm.html#platforms", async () => {
+	await page.waitForURL(`${book}/docs/guide/developing.html#platforms`);
+});
+
+await check("llms.txt links to the Markdown of the pages", "llms.txt", async () => {
+	const links = [...(await page.innerText("body")).matchAll(/\]\((.*)\)/g)].map((match) => match[1]);
+	assert.ok(links.includes("docs/guide/actors.md"), links.join(" "));
+	for (const link of links) assert.match(readFileSync(new URL(`${book}/${link}`), "utf8"), /^# /, link);
 });
 
 await browser.close();
