@@ -28,14 +28,11 @@ here = Path(__file__).parent
 results = json.loads((here / "comparison.json").read_text("utf-8"))
 samples = [s for s in results["samples"] if s["callers"] == CALLERS and "failure" not in s]
 
-
 def rate(system, what):
     return median(s["rate"] for s in samples if s["system"].startswith(system) and s["what"] == what)
 
-
 def text(x, y, words, attributes=""):
     return f'<text x="{x:.0f}" y="{y}" {attributes}>{escape(words)}</text>'
-
 
 most = max(rate(*bar[1:]) for bars in GROUPS.values() for bar in bars)
 y = 32
@@ -49,7 +46,8 @@ for title, bars in GROUPS.items():
         parts.append(text(LEFT - 10, y, label, 'text-anchor="end"'))
         parts.append(f'<rect x="{LEFT}" y="{y - 14}" width="{length:.1f}" height="18" fill="{colour}"/>')
         parts.append(text(LEFT + length + 6, y, f"{value:,.0f}"))
-parts.append(text(16, y + 32, f"Servers and callers share one machine: {results['machine']}. {results['date']}", 'font-size="12"'))
+machine = results["machine"].replace(" × ", " cores of an ")
+parts.append(text(16, y + 32, f"Servers and callers share {machine}. {results['date']}", 'font-size="12"'))
 
 # The background is opaque, because the theme of a page need not be that of the system.
 head = f"""<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y + 48}" font-family="sans-serif" font-size="14" fill="#1f2328" role="img">
