@@ -18,11 +18,13 @@ mod raw_http;
 pub mod stored;
 mod workflow;
 
+#[doc(hidden)]
+pub use cbor::with_sorted_maps;
 pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to_vec as encode};
 #[cfg(feature = "sql")]
 pub use clinch_sql::{limit_statement_memory, use_scratch_folder};
 pub use collections::{AsMapKey, Items, List, Map, MapKey, MapPrefix};
-pub use context::causes::cause_in;
+pub use context::causes::{cause_as_params, cause_in, take_cause};
 pub use context::conn::{Access, CLOSE_REASON_MAX, Conn, ConnHooks, ConnSeat, Frame, Visit};
 pub use context::ctx::Ctx;
 pub use context::effects::{

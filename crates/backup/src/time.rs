@@ -35,7 +35,7 @@ pub fn parse(text: &str) -> Result<WallMs, String> {
         }
     }
     let zoned = text.parse::<Zoned>().map(|zoned| zoned.timestamp());
-    let time = zoned.or_else(|_| text.parse()).ok().or_else(in_utc);
+    let time = zoned.or_else(|_| bare.parse()).ok().or_else(in_utc);
     let ms = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
     ms.map(WallMs).ok_or_else(|| {
         "write a time as in 2026-03-01T12:00:00Z or 2026-03-01T13:00+01:00; without an offset it is in UTC".to_owned()
@@ -55,6 +55,7 @@ mod tests {
             "2026-03-01T13:00+01:00",
             " 2026-03-01 12:00\r\n",
             "2026-03-01 12:00:00 UTC",
+            "2026-03-01T17:00+05:00 UTC",
             "2026-03-01T07:00[America/New_York]",
         ] {
             assert_eq!(parse(text), Ok(noon), "{text}");

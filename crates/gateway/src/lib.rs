@@ -37,6 +37,7 @@ mod limits;
 mod metric_names;
 pub mod model;
 mod resolve;
+mod restore;
 mod router;
 mod routes;
 pub mod scoped;

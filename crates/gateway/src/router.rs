@@ -311,6 +311,21 @@ fn within_limits(
 }
 
 fn to_any_actor(gateway: &Gateway, request: Request, address: Address) -> Result<Handled<'_>, HttpError> {
+    // Each call of a TypeScript actor has this header.
+    match gateway
+        .backend
+        .runners()
+        .filter(|_| request.headers().contains_key(RAY_ID))
+    {
+        Some(runners) => {
+            let (callee, answer) = (address.who.clone(), by_language(gateway, request, address)?);
+            Ok(Box::pin(crate::restore::unless_stopped(runners, callee, answer)))
+        }
+        None => by_language(gateway, request, address),
+    }
+}
+
+fn by_language(gateway: &Gateway, request: Request, address: Address) -> Result<Handled<'_>, HttpError> {
     if !hosted::may_be(gateway, &address.who) {
         return to_rust_actor(gateway, request, address);
     }

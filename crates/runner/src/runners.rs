@@ -51,6 +51,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn has_rust_type(&self, name: &str) -> bool;
     /// Whether an operator has drained this node.
     fn is_drained(&self, node: NodeId) -> bool;
+    /// Waits until this namespace, or any, is stopped for a restore. Returns those that are.
+    fn until_stopped<'a>(&'a self, namespace: Option<&'a str>) -> BoxFuture<'a, Vec<String>>;
 }
 
 /// Converts between the CBOR of Rust's calls and the protocol of RivetKit's clients.
@@ -134,6 +136,11 @@ pub(crate) enum PeerRequest {
 }
 
 impl Runners {
+    /// The cluster state, as far as it concerns runners.
+    pub fn cluster(&self) -> &dyn ClusterView {
+        &*self.cluster
+    }
+
     /// Starts the part of a node for runners. Also returns the registry with the built-in actors. `seed` is random.
     pub fn start_with(parts: Parts, registry: &Registry, seed: u128) -> (Arc<Self>, Registry) {
         let runners = Arc::new(Self {

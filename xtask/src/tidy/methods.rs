@@ -20,7 +20,7 @@ const LIMITS: [Limit; 2] = [
         name: "Shard",
         keyword: "impl",
         folder: "crates/shard/src",
-        methods: 280,
+        methods: 278,
         instead: "give the feature a type of its own, in a folder of its own",
     },
     Limit {

@@ -12,6 +12,7 @@ mod de;
 mod inside;
 mod ser;
 pub(crate) mod skipped;
+mod sorted;
 #[cfg(test)]
 mod tests;
 mod trace;
@@ -23,6 +24,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub use any::{Any, Rest};
 pub(crate) use coerce::{Coerce, CoerceError};
+pub use sorted::with_sorted_maps;
 
 use crate::Error;
 

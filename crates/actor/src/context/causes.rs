@@ -1,4 +1,4 @@
-//! The causes of the work that a turn starts: sends, queue messages, schedules and runs. Their keys for side effects come from these.
+//! The causes of the work that a turn starts: sends, calls, queue messages, schedules and runs. Their keys for side effects come from these.
 //!
 //! Invariant: a cause depends only on the cause of the turn, the name of the actor, and what is started. It has no actor id, version or
 //! present time, because a restore changes those.
@@ -6,9 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use clinch_types::{CallOp, RequestId, Target, codec, hash_128};
+use bytes::Bytes;
+use clinch_types::{CallOp, CallRequest, Consistency, RequestId, Target, codec, hash_128};
 
-use crate::{ActorMeta, Error, MessageId, Stored, Turn, derived_request};
+use crate::cbor::with_sorted_maps;
+use crate::{ActorMeta, Error, MessageId, OutgoingCall, Stored, Turn, derived_request};
 
 /// What a turn knows about causes.
 #[derive(Default)]
@@ -63,6 +65,22 @@ impl Stored {
 /// A request as a cause. `None` for a call without a request id.
 pub fn cause_in(request: RequestId) -> Option<u128> {
     (request.seq > 0).then(|| hash_128(&[&request.session.0.to_be_bytes(), &request.seq.to_be_bytes()]))
+}
+
+/// Begins the cause of a call, which travels in place of connection parameters. No CBOR begins so.
+const CAUSE: u8 = 0xff;
+
+/// The parameters of a call with this cause.
+pub fn cause_as_params(cause: RequestId) -> Option<Bytes> {
+    Some([vec![CAUSE], codec::encode(&cause).ok()?].concat().into())
+}
+
+/// Takes the cause out of a call.
+pub fn take_cause(request: &mut CallRequest) -> Option<Box<RequestId>> {
+    let cause = request
+        .params
+        .take_if(|params| request.door.is_none() && params.first() == Some(&CAUSE))?;
+    codec::decode(&cause[1..]).ok()
 }
 
 impl Turn {
@@ -122,8 +140,13 @@ impl Turn {
         self.causes(|causes| causes.base.filter(|_| causes.has_popped))
     }
 
+    /// Whether it is a firing of a single schedule that was set before layout 8.
+    pub(crate) fn fires_without_cause(&self) -> bool {
+        self.fire.as_ref().is_some_and(|fire| fire.name.is_none()) && self.own_cause().is_none()
+    }
+
     /// The cause of the next work that this turn starts.
-    pub(crate) fn cause_of(&self, work: &[&[u8]]) -> u128 {
+    pub(crate) fn cause_of(&self, work: &[&[u8]], arguments: &[u8]) -> u128 {
         let base = self
             .causes(|causes| causes.base)
             .or_else(|| cause_in(self.request_id()));
@@ -135,6 +158,7 @@ impl Turn {
             &[
                 &[&base.to_be_bytes()[..], self.what.as_bytes(), &[self.kind as u8]],
                 work,
+                &[&*with_sorted_maps(arguments)],
             ]
             .concat(),
         );
@@ -149,14 +173,39 @@ impl Turn {
     }
 
     /// As [`Turn::cause_of`]. `None` if the cluster cannot store it.
-    pub(crate) fn stored_cause_of(&self, work: &[&[u8]]) -> Option<u128> {
-        self.host.stores_causes().then(|| self.cause_of(work))
+    pub(crate) fn stored_cause_of(&self, work: &[&[u8]], arguments: &[u8]) -> Option<u128> {
+        self.host.stores_causes().then(|| self.cause_of(work, arguments))
     }
 
     /// The request id that the target of a send without an idempotency key shows. `None` if it cannot be stored.
     pub(crate) fn cause_of_send(&self, target: &Target, op: &CallOp) -> Result<Option<RequestId>, Error> {
         let other = Some(target).filter(|target| **target != Target::Id(self.actor.id));
-        let cause = self.stored_cause_of(&[b"send", &codec::encode(&(other, op)).map_err(Error::internal)?]);
+        let other = codec::encode(&other).map_err(Error::internal)?;
+        let cause = match op {
+            CallOp::Action { name, args } => {
+                self.stored_cause_of(&[b"action", &other, name.as_bytes()], args)
+            }
+            CallOp::Push { queue, body, .. } => {
+                self.stored_cause_of(&[b"push", &other, queue.as_bytes()], body)
+            }
+            keyed => self.stored_cause_of(&[&other, &codec::encode(keyed).map_err(Error::internal)?], &[]),
+        };
         Ok(cause.map(|cause| derived_request(&[&cause.to_be_bytes()])))
+    }
+
+    /// Gives an awaited call a cause as a send has, if a restore may repeat this turn.
+    pub(crate) fn add_cause(&self, call: &mut OutgoingCall) -> Result<(), Error> {
+        let is_plain = call.idempotency_key.is_none()
+            && call.params.is_none()
+            && call.door.is_none()
+            && call.consistency == Consistency::Linearizable
+            && matches!(call.op, CallOp::Action { .. } | CallOp::Push { .. });
+        // A turn without a deadline may run for months, and would count each of its calls.
+        if is_plain && self.deadline.is_some() && (self.fire.is_some() || self.own_cause().is_some()) {
+            call.params = self
+                .cause_of_send(&call.target, &call.op)?
+                .and_then(cause_as_params);
+        }
+        Ok(())
     }
 }

@@ -364,7 +364,7 @@ impl Turn {
         work(self.ledger.lock().causes.get_or_insert_default())
     }
 
-    fn own_cause(&self) -> Option<RequestId> {
+    pub(super) fn own_cause(&self) -> Option<RequestId> {
         self.ledger.lock().causes.as_ref()?.own
     }
 

@@ -572,8 +572,7 @@ impl<R> Call<R> {
         if keyed.is_some() && !is_firing && Schedules::new(&turn).get(id)?.is_some() {
             return Ok(id);
         }
-        let time = at.unwrap_or_default().0.to_be_bytes();
-        if let Some(cause) = turn.stored_cause_of(&[b"schedule", action.as_bytes(), &args, &time]) {
+        if let Some(cause) = turn.stored_cause_of(&[b"schedule", action.as_bytes()], &args) {
             turn.record(Effect::ScheduleCause(id, cause))?;
         }
         let entry = ScheduleEntry::once(
@@ -722,6 +721,7 @@ impl<R> Call<R> {
         if call.idempotency_key.is_none() {
             call.idempotency_key = crate::workflow::call_keys::of_call(&turn, &call);
         }
+        turn.add_cause(&mut call)?;
         if let Some(deadline) = turn.deadline {
             let left = deadline.saturating_duration_since(tokio::time::Instant::now());
             call.timeout = Some(call.timeout.map_or(left, |timeout| timeout.min(left)));

@@ -179,7 +179,12 @@ impl Operation {
         let turn = self.live().await;
         self.is_new = false;
         if turn.host.stores_causes() || self.record.cause.0.is_some() {
-            self.record.cause = self.run.state().carried(&self.inside(), &self.record);
+            let result = if progress == Progress::Done {
+                &value[..]
+            } else {
+                &[]
+            };
+            self.record.cause = self.run.state().carried(&self.inside(), &self.record, result);
         }
         (self.record.value, self.record.version) = (Some(value), self.run.version);
         if progress == Progress::Done {

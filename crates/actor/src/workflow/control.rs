@@ -117,7 +117,7 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
     }
     let run = number_of_run(
         turn,
-        turn.cause_of(&[b"run", name.as_bytes(), &arguments]) as u64,
+        turn.cause_of(&[b"run", name.as_bytes()], &arguments) as u64,
         before.as_ref(),
     );
     let generation = before
@@ -147,7 +147,8 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
         ended: None,
         phase: Phase::Running,
         parked: None,
-        is_cause: Trailing(turn.host.stores_causes().then_some(())),
+        // Such a schedule may have fired at layout 7, before a restore.
+        is_cause: Trailing((turn.host.stores_causes() && !turn.fires_without_cause()).then_some(())),
     };
     store(turn, name, head)?;
     turn.spawn(nudge(&turn.life, workflow));

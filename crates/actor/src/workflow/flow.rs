@@ -242,7 +242,12 @@ impl<A: Actor> Flow<A> {
             Box::pin(async move { work.await.map(|_| cbor::to_vec(&())) })
         });
         let work = Arc::new(work.into());
-        self.run.state().undos.push(Undo { name, scope, work });
+        self.run.state().undos.push(Undo {
+            name,
+            scope,
+            work,
+            step: None,
+        });
     }
 
     /// Runs `work` as a turn of the actor, exactly once: its changes and effects commit with the record of its result. An error

@@ -1,4 +1,5 @@
-//! The keys of steps. A key comes from the messages that the innermost round has taken before the step, or else from the cause of the run.
+//! The keys of steps. A key comes from the messages that the innermost round has taken before the step. Without any, it comes from the
+//! cause of the run, the number of the round, and what the round has read from the state.
 //!
 //! Invariant: the key of a step that has begun never changes. Its position decides which messages count, and the commit that takes
 //! a message records the position of each step that has begun and could see it.
@@ -10,7 +11,16 @@ use clinch_types::{Trailing, hash_128};
 
 use super::records::{Head, INSIDE, Kind, Progress, Record, UNDO};
 use super::run::{Scope, State};
+use crate::cbor::with_sorted_maps;
 use crate::{ActorMeta, Error, Stored, Turn};
+
+/// `false` as CBOR.
+const FALSE: u8 = 0xf4;
+
+/// Whether a value is `false`, `true`, `null` or `undefined`.
+fn has_no_data(value: &[u8]) -> bool {
+    matches!(value, [FALSE..=0xf7])
+}
 
 /// Tells the keys of steps from those of other work.
 #[derive(Clone, Copy)]
@@ -35,12 +45,16 @@ impl Salt {
         }
     }
 
+    fn with(self, bytes: &[u8]) -> u128 {
+        hash_128(&[&self.value.to_be_bytes(), bytes])
+    }
+
     /// That of the present round of a loop.
     pub(super) fn of_round(self, repeat: &Record) -> Self {
         match repeat.cause.0 {
             Some((carried, _)) => Self::of_cause(carried),
             None => Self {
-                value: hash_128(&[&self.value.to_be_bytes(), &repeat.count.to_be_bytes()]),
+                value: self.with(&repeat.count.to_be_bytes()),
                 ..self
             },
         }
@@ -85,7 +99,14 @@ impl Record {
         has_one
     }
 
-    /// Notes the message of a `receive`.
+    /// Notes a signal. A rejection leads to other work than an approval, but to the same each time.
+    pub(super) fn take_signal(&mut self, salt: Salt, message: &Stored) {
+        if message.cause.is_some() && message.body[..] == [FALSE] {
+            self.cause = Trailing(Some((salt.with(&[FALSE]), 0)));
+        }
+    }
+
+    /// Notes any other message of a `receive`.
     pub(super) fn take_cause(&mut self, turn: &Turn, message: &Stored) -> Result<(), Error> {
         match message.cause {
             Some(cause) => self.cause = Trailing(Some((cause, 0))),
@@ -145,26 +166,72 @@ impl State {
         seen.map(|(_, (cause, _))| *cause).reduce(u128::wrapping_add)
     }
 
+    /// The sum of what the updates and inner loops of a round have returned before a position. A loop may take its jobs from the state.
+    fn read_before(&self, path: &str, position: u64) -> Option<u128> {
+        let round = Some(self.loop_of(path)?);
+        let seen = self.history.iter().filter(|(other, record)| {
+            matches!(record.kind, Kind::Update | Kind::Repeat)
+                && record.progress == Progress::Done
+                && record.position < position
+                && self.loop_of(other) == round
+                && !self.are_apart(other, path)
+        });
+        let results =
+            seen.filter_map(|(_, record)| record.value.as_deref().filter(|value| !has_no_data(value)));
+        results
+            .map(|value| hash_128(&[&with_sorted_maps(value)]))
+            .reduce(u128::wrapping_add)
+    }
+
+    /// A step begins. The compensations just before it belong to it.
+    pub(super) fn note_compensated(&mut self, scope: &Scope, step: &str) {
+        for undo in &mut self.undos {
+            if undo.step.is_none()
+                && undo.scope.prefix == scope.prefix
+                && undo.scope.branches == scope.branches
+            {
+                undo.step = Some(step.to_owned());
+            }
+        }
+    }
+
+    /// The position of the step that this path compensates, so that later messages do not give one refund two keys.
+    fn compensated_at(&self, path: &str) -> Option<u64> {
+        let path = path.strip_prefix(UNDO)?;
+        let undo = self
+            .undos
+            .iter()
+            .find(|undo| path.strip_prefix(&undo.scope.prefix) == Some(&undo.name))?;
+        let position = self.history.get(undo.step.as_ref()?)?.position;
+        // Without its first message, one round is like another.
+        (self.loop_of(path).is_none() || self.taken_before(path, position).is_some()).then_some(position)
+    }
+
     /// The salt of an operation in this scope.
     pub(super) fn salt_at(&self, scope: &Scope, path: &str) -> Salt {
-        let position = self.history.get(path).map_or(u64::MAX, |record| record.position);
+        let own = || self.history.get(path).map_or(u64::MAX, |record| record.position);
+        let position = self.compensated_at(path).unwrap_or_else(own);
+        let from_state = || {
+            let read = scope.salt.is_cause.then(|| self.read_before(path, position))??;
+            Some(scope.salt.with(&read.to_be_bytes()))
+        };
         self.taken_before(path, position)
+            .or_else(from_state)
             .map_or(scope.salt, Salt::of_cause)
     }
 
-    /// What the round of a loop passes on to the next one. `inside` begins its paths.
-    pub(super) fn carried(&self, inside: &str, repeat: &Record) -> Trailing<(u128, u64)> {
+    /// What the round of a loop passes on to the next one, or with the `result` of the loop. `inside` begins its paths.
+    pub(super) fn carried(&self, inside: &str, repeat: &Record, result: &[u8]) -> Trailing<(u128, u64)> {
         let cause = self
             .taken_before(inside, u64::MAX)
             .or(repeat.cause.0.map(|(cause, _)| cause));
-        Trailing(cause.map(|cause| (hash_128(&[&cause.to_be_bytes()]), 0)))
+        Trailing(cause.map(|cause| (hash_128(&[&cause.to_be_bytes(), &with_sorted_maps(result)]), 0)))
     }
 
     /// Whether a message carries no data, such as an approval. If it is sent again after a restore, the work is still the same.
     pub(super) fn is_signal(&self, path: &str, body: &[u8]) -> bool {
         let begins_round = self.loop_of(path).is_some() && self.taken_before(path, u64::MAX).is_none();
-        // `false`, `true`, `null` and `undefined`.
-        matches!(body, [0xf4..=0xf7]) && !begins_round
+        has_no_data(body) && !begins_round
     }
 
     /// The steps without a record whose keys one of these writes could change. Forgets those that the commit clears.

@@ -290,12 +290,12 @@ impl Operation {
         let mut record = self.record.clone();
         (record.progress, record.ended) = (Progress::Done, Some(turn.host.now()));
         record.value = found.message.as_ref().map(|stored| stored.body.to_vec());
-        if let Some(message) = found
-            .message
-            .as_ref()
-            .filter(|message| !self.run.state().is_signal(&self.path, &message.body))
-        {
-            record.take_cause(turn, message)?;
+        match &found.message {
+            Some(message) if self.run.state().is_signal(&self.path, &message.body) => {
+                record.take_signal(self.run.state().salt_at(&self.scope, &self.path), message);
+            }
+            Some(message) => record.take_cause(turn, message)?,
+            None => {}
         }
         let mut change = Change::default();
         change.puts.push((self.path.clone(), record.clone()));

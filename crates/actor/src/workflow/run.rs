@@ -81,6 +81,8 @@ pub(super) struct Undo {
     pub(super) name: String,
     pub(super) scope: Arc<Scope>,
     pub(super) work: Arc<Mutex<StepFn<'static>>>,
+    /// The path of the next step in its branch: the one that it compensates.
+    pub(super) step: Option<String>,
 }
 
 pub(super) struct State {
@@ -233,7 +235,10 @@ impl Run {
     /// or an outer deadline continues with the unfinished ones.
     pub(super) async fn undo(self: &Arc<Self>, prefix: &str) {
         let undos = self.state().undos.clone();
-        for Undo { name, scope, work } in undos.into_iter().rev() {
+        for Undo {
+            name, scope, work, ..
+        } in undos.into_iter().rev()
+        {
             if scope.prefix.starts_with(prefix) {
                 let path = format!("{UNDO}{}{name}", scope.prefix);
                 let mut step = self.begin(scope, Kind::Undo, path).await;
@@ -288,6 +293,9 @@ impl Run {
     pub(super) async fn begin(self: &Arc<Self>, scope: Arc<Scope>, kind: Kind, path: String) -> Operation {
         let (record, is_new) = {
             let mut state = self.state();
+            if kind == Kind::Step {
+                state.note_compensated(&scope, &path);
+            }
             match state.history.get(&path) {
                 Some(record) => (record.clone(), false),
                 None => {

@@ -72,7 +72,7 @@ impl Filter {
                     {
                         true
                     }
-                    _ => compare(&stored, condition).is_some(),
+                    _ => compare(&stored, condition).is_some() && !is_misspelt(&stored, condition),
                 });
                 *fit = if is_comparable {
                     Fit::Comparable
@@ -167,6 +167,23 @@ fn holds(condition: &Condition, stored: &Shape<'_>) -> bool {
         Operator::AtLeast => order().is_some_and(Ordering::is_ge),
         Operator::Contains => matches!(stored, Shape::Text(text) if text.contains(condition.value.as_str())),
     }
+}
+
+/// Whether a number or a date in a text is ordered against one that is spelled differently, such as `1,000` or `2026-3-1`.
+fn is_misspelt(stored: &Shape<'_>, condition: &Condition) -> bool {
+    let (Shape::Text(text), value) = (stored, &condition.value) else {
+        return false;
+    };
+    let begins_with_digit = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
+    let differ = |(stored, given): (char, char)| {
+        stored != given && !(stored.is_alphanumeric() && given.is_alphanumeric())
+    };
+    !matches!(condition.operator, Operator::Equal | Operator::NotEqual)
+        && !condition.is_text
+        && value.parse::<f64>().is_err()
+        && begins_with_digit(text)
+        && begins_with_digit(value)
+        && text.chars().zip(value.chars()).any(differ)
 }
 
 /// Reads the value of the condition as the type of the stored one. `None` if it is not of that type.

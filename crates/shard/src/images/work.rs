@@ -1,6 +1,7 @@
 //! The pending work and the sends in the rows of an image, for people.
 
 use clinch_actor::stored::{arguments_text, date_text, unfinished_run};
+use clinch_types::sends::{SendStatus, UndeliveredSend};
 use clinch_types::{ActorId, RequestId, Target, Version, codec, hosted};
 
 use super::rows;
@@ -65,6 +66,16 @@ impl ListedSend {
             text: format!("{action} {} to {target}", arguments_text(&args)),
             cause: send.send().cause.0,
         })
+    }
+
+    /// A send as `clinch sends ls` lists it.
+    pub fn of_undelivered(send: &UndeliveredSend) -> Self {
+        Self {
+            number: send.id.number,
+            has_failed: send.status == SendStatus::Failed,
+            text: format!("{} to {}", send.action, send.target),
+            cause: None,
+        }
     }
 
     /// Whether both are the same send of an actor. The import of a namespace changes the number.

@@ -442,7 +442,7 @@ impl PendingCall {
 
     /// Takes the call to keep out of a request. Its target and operation stay there.
     pub(crate) fn of(request: &mut CallRequest, arrived: Instant, deadline: Instant, reply: ReplyTo) -> Self {
-        let cause = crate::sends::outbox::take_cause(request);
+        let cause = clinch_actor::take_cause(request);
         let (mut door, params) = (request.door.take(), request.params.take());
         // Calls of other actors, and of programs with a certificate of the cluster, have neither.
         let caller = (door.is_some() || params.is_some()).then(|| {

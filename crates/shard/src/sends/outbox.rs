@@ -14,8 +14,8 @@ use std::time::Duration;
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::sends::{SendId, SendStatus};
 use clinch_types::{
-    ActorError, ActorId, CallOp, CallRequest, Reaction, RequestId, Trailing, Version, WallMs, code, codec,
-    group, keyed, limit, planted,
+    ActorError, ActorId, CallOp, CallRequest, Reaction, RequestId, Trailing, Version, WallMs, code, group,
+    keyed, limit, planted,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -97,17 +97,6 @@ pub(crate) struct Attempt {
 pub(crate) fn id_of_send(request: &CallRequest) -> Option<Box<RequestId>> {
     let is_send = request.long_dedup && request.acked_below > 0 && request.acked_below == request.request.seq;
     is_send.then(|| Box::new(request.request))
-}
-
-/// Begins the cause of a send, which travels in place of connection parameters. No CBOR begins so.
-const CAUSE: u8 = 0xff;
-
-/// Takes the cause out of a send.
-pub(crate) fn take_cause(request: &mut CallRequest) -> Option<Box<RequestId>> {
-    let cause = request
-        .params
-        .take_if(|params| request.door.is_none() && params.first() == Some(&CAUSE))?;
-    codec::decode(&cause[1..]).ok()
 }
 
 impl Drop for Outbox {
@@ -320,7 +309,7 @@ impl Outbox {
             .0
             .filter(|_| !matches!(send.record.op, CallOp::Keyed(_)));
         let sent = self.context.caller.call(OutgoingCall {
-            params: cause.and_then(|cause| Some([vec![CAUSE], codec::encode(&cause).ok()?].concat().into())),
+            params: cause.and_then(clinch_actor::cause_as_params),
             timeout: Some(TRY_MAX),
             // All earlier sends have arrived, or will not be sent again. By this, the target also recognises a send.
             request: Some(OwnRequest {

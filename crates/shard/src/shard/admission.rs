@@ -52,6 +52,13 @@ fn action_for(
     Ok(index)
 }
 
+fn type_name_of(commit: &crate::store::commit::Commit, target: &Target) -> std::io::Result<Option<String>> {
+    Ok(match target {
+        Target::Key { name, .. } => Some(name.clone()),
+        Target::Id(id) => crate::sends::admin::actor_record(commit, *id)?.map(|record| record.name),
+    })
+}
+
 /// How an operation creates its actor if that does not exist. `asked` is what its target says.
 fn creation(op: &CallOp, asked: Option<CreateSpec>) -> Option<CreateSpec> {
     match op {
@@ -130,6 +137,17 @@ impl Shard {
             if let Some(id) = self.imports.replaced(&target) {
                 // The records of its idempotency keys are replaced, too.
                 self.answer(call, Err(self.importing_error(id)));
+                return Ok(());
+            }
+            if let CallOp::Action { name: action, .. } = &op
+                && call.caller.as_ref().is_some_and(|caller| !caller.is_trusted)
+                && let Some(name) = type_name_of(&self.commit, &target)?
+                && let Some(actor_type) = self.actor_type(&name)
+                && let Err(error) = action_for(&call, &*actor_type, &name, action)
+                && error.is(group::AUTH, code::FORBIDDEN)
+            {
+                // The key may have the answer that a secret token has got.
+                self.answer(call, Err(error.into()));
                 return Ok(());
             }
             match self.keys().admit(keyed, &target, &mut op, call)? {

@@ -65,8 +65,13 @@ impl Shard {
         let cause = (self.context.has_layout_8)()
             .then(|| clinch_actor::cause_in(call.cause()).unwrap_or_else(|| self.context.rng.u128()));
         let message = NewMessage {
-            cause: cause
-                .map(|cause| clinch_types::hash_128(&[&cause.to_be_bytes(), queue.as_bytes(), &body])),
+            cause: cause.map(|cause| {
+                clinch_types::hash_128(&[
+                    &cause.to_be_bytes(),
+                    queue.as_bytes(),
+                    &clinch_actor::with_sorted_maps(&body),
+                ])
+            }),
             queue,
             body,
             waiter: waits.then_some((request, call.long_dedup)),

@@ -72,6 +72,17 @@ impl Repair {
     }
 }
 
+/// A state of an earlier code version as the present one has it, because a replacement is read so. `None` if its migration fails.
+fn migrated(kind: &dyn clinch_actor::ActorType, code: u32, state: &[u8]) -> Option<Vec<u8>> {
+    let migrate = AssertUnwindSafe(|| {
+        let mut out = Vec::new();
+        kind.encode(&kind.decode(code, state).ok()?, &mut out)
+            .ok()
+            .map(|_| out)
+    });
+    (code < kind.version()).then(|| std::panic::catch_unwind(migrate).ok())??
+}
+
 impl Shard {
     /// Answers a call for an actor that did not wake, for the reason `error`. A repair is done if this shard serves the actor.
     pub(super) fn repair_or_refuse(
@@ -162,7 +173,12 @@ impl Shard {
 
     fn inspect_stored(&mut self, id: ActorId, record: &ActorRecord, call: PendingCall, why: CallError) {
         let state = match states::read(self.commit.store(), id) {
-            Ok(stored) => stored.map(|stored| stored.state),
+            Ok(stored) => stored.map(|stored| {
+                let migrated = self
+                    .actor_type(&record.name)
+                    .and_then(|kind| migrated(&*kind, stored.code, &stored.state));
+                migrated.map_or(stored.state, Into::into)
+            }),
             Err(StateError::Damaged(_)) => None,
             Err(StateError::Store(error)) => {
                 self.commit.unreadable(&error);

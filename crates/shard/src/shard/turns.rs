@@ -251,6 +251,8 @@ impl Shard {
         }
         if call.send.is_some() {
             turn.set_sent();
+        }
+        if call.long_dedup || call.cause.is_some() {
             turn.set_cause(call.cause());
         }
         if let Some(visit) = visit {

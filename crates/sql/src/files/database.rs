@@ -110,7 +110,7 @@ impl Source {
         };
         if let Some(index) = theirs.iter().enumerate().position(|one| !fits(one)) {
             return Err(failed(format!(
-                "it has run a migration {} that the actor has not: deploy the code that has written it, or drop its table {TABLE} to take the rows as they are",
+                "it has run a migration {} that the actor has not: deploy the code that has written it and let the actor wake once, or drop its table {TABLE} to take the rows as they are",
                 index + 1
             )));
         }

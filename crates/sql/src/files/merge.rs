@@ -342,6 +342,24 @@ fn create_tables(target: &Connection, new: &[Object], old: &[Object], replaces: 
     Ok(())
 }
 
+/// Prepares each kind of write to the table of a trigger. That compiles the trigger.
+fn try_trigger(sqlite: &Connection, name: &str) -> rusqlite::Result<()> {
+    const COLUMNS: &str = "SELECT own.tbl_name, columns.name FROM sqlite_schema own, pragma_table_info(own.tbl_name) columns \
+        WHERE own.type = 'trigger' AND own.name = ? AND own.tbl_name IN (SELECT name FROM sqlite_schema WHERE type = 'table')";
+    let mut columns = sqlite.prepare(COLUMNS)?;
+    let mut rows = columns.query([name])?;
+    while let Some(row) = rows.next()? {
+        let (table, column) = (
+            quoted(&row.get::<_, String>(0)?),
+            quoted(&row.get::<_, String>(1)?),
+        );
+        sqlite.prepare(&format!("INSERT INTO {table} DEFAULT VALUES"))?;
+        sqlite.prepare(&format!("UPDATE {table} SET {column} = NULL"))?;
+        sqlite.prepare(&format!("DELETE FROM {table}"))?;
+    }
+    Ok(())
+}
+
 /// Opens the result as its actor will, and tries the new objects. Returns warnings.
 fn try_out<'a>(file: &Path, new: impl Iterator<Item = &'a Object>) -> Result<Vec<String>, Error> {
     const SHADOW: &str =
@@ -353,6 +371,12 @@ fn try_out<'a>(file: &Path, new: impl Iterator<Item = &'a Object>) -> Result<Vec
         .map_err(|error| failed(format!("the actor could not open the result: {error}. {SHADOW}")))?;
     let warning = |object: &Object| {
         let (start, remedy) = match &*object.kind {
+            "trigger" => {
+                let error = object.blame(try_trigger(&sqlite, &object.name)).err()?;
+                return Some(format!(
+                    "statements will fail on {error}. Define it again without that"
+                ));
+            }
             "view" => ("SELECT * FROM", "Define it again without that"),
             "table" if object.name.to_lowercase().ends_with("_content") => ("DELETE FROM", SHADOW),
             _ => return None,

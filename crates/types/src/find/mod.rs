@@ -67,11 +67,18 @@ pub fn invalid(message: String) -> ActorError {
 impl Query {
     /// What may be mistyped, by the [`Page::fits`] of the whole search.
     pub fn warnings(&self, fits: &[Fit]) -> impl Iterator<Item = String> {
-        self.conditions.iter().chain(&self.fields).zip(fits).filter_map(|(term, fit)| match fit {
-Fit::NoPath => Some(format!("no searched actor has the path of `{term}`: check its spelling; the field `.` shows a whole state")),
-Fit::OtherType => Some(format!("`{term}` compares values of different types in each searched actor: write numbers as 1000 or 0.5, without quotes")),
-Fit::Comparable => None,
-})
+        let terms = self.conditions.iter().chain(&self.fields);
+        terms.zip(fits).filter_map(|(term, fit)| match fit {
+            Fit::NoPath => Some(format!(
+                "no searched actor has the path of `{term}`: check its spelling; the field `.` \
+                 shows a whole state"
+            )),
+            Fit::OtherType => Some(format!(
+                "`{term}` compares values of different types in each searched actor: write numbers as \
+                 1000 or 0.5, without quotes, and dates as they are stored"
+            )),
+            Fit::Comparable => None,
+        })
     }
 
     /// Checks the query, and returns its conditions and fields.

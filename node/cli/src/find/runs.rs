@@ -88,6 +88,21 @@ impl Args {
                 .await?["changed"]
                 == true
         };
+        // The summary may list only some of many runs, so the actor was asked.
+        if !is_changed && !runs.iter().any(|run| run.name == workflow) {
+            return Err(Failure::failed(visible(&format!(
+                "nothing was changed: actor {id} has no run {workflow:?} to {command}. `clinch workflows ls` names its runs"
+            )).to_string()));
+        }
+        if is_changed
+            && command == "retry"
+            && hosted.is_none()
+            && runs
+                .iter()
+                .any(|run| run.name == workflow && run.status == "failed")
+        {
+            crate::terminal::say("the run starts again from its first step, with new idempotency keys");
+        }
         print(&match (self.common.json, is_changed) {
             (true, _) => json!({ "actor_id": id, "workflow": workflow, "changed": is_changed }).to_string(),
             (false, true) => format!("{command} of {}: done", visible(workflow)),

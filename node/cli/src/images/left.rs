@@ -1,6 +1,8 @@
 //! The sends around the replacement of an actor: those of the image, which are not sent again, and those that undone turns have left.
 
+use clinch_client::percent_encode;
 use clinch_shard::images::{ListedSend, Summary};
+use clinch_types::Version;
 use clinch_types::sends::{SendId, SendsPage};
 use clinch_types::text::visible;
 use http::Method;
@@ -29,14 +31,41 @@ fn undone<'a>(image: &'a Summary, present: &'a Summary) -> impl Iterator<Item = 
     })
 }
 
+/// An actor of the image that was destroyed since, with the sends that it has left. `None` if they cannot be read, or cannot be told from
+/// those of the image.
+pub(super) async fn destroyed(gateway: &Gateway, image: &Summary) -> Option<Summary> {
+    let (mut actor, mut next) = (image.clone(), Some(String::new()));
+    actor.listed_sends.clear();
+    while let Some(cursor) = next {
+        let path = format!(
+            "/cluster/sends?from={}&cursor={}",
+            image.identity.id,
+            percent_encode(&cursor)
+        );
+        let page = gateway
+            .client
+            .ask::<SendsPage>(Method::GET, &path, None)
+            .await
+            .ok()?;
+        actor
+            .listed_sends
+            .extend(page.sends.iter().map(ListedSend::of_undelivered));
+        next = page.value.cursor;
+    }
+    // The import of a namespace gives sends far higher numbers.
+    let is_renumbered = |send: &ListedSend| send.is_after(Version(image.version.0 + (1 << 16)));
+    let is_clear = image.listed_sends.is_empty() || !actor.listed_sends.iter().any(is_renumbered);
+    is_clear.then_some(actor)
+}
+
 fn status(send: &ListedSend) -> &'static str {
     if send.has_failed { "failed" } else { "waiting" }
 }
 
 /// Lists both kinds. Returns how many the undone turns have left.
-pub(super) fn show(image: &Summary, present: Option<&Summary>, lines: &mut Lines) -> usize {
+pub(super) fn show(image: &Summary, senders: &[&Summary], lines: &mut Lines) -> usize {
     let stays = |send: &ListedSend| {
-        present.is_some_and(|now| {
+        senders.iter().any(|now| {
             now.identity.id == image.identity.id && now.listed_sends.iter().any(|other| other.is(send))
         })
     };
@@ -51,11 +80,10 @@ pub(super) fn show(image: &Summary, present: Option<&Summary>, lines: &mut Lines
             &format!("a send that was under way {fate}: {}", send.text),
         );
     }
-    let Some(present) = present else { return 0 };
-    let left = Vec::from_iter(undone(image, present));
+    let left = Vec::from_iter(senders.iter().flat_map(|sender| undone(image, sender)));
     for (id, send) in &left {
         lines.say(
-            &present.identity.name,
+            &senders[0].identity.name,
             &format!(
                 "an undone turn has left the {} send {id}: {}",
                 status(send),

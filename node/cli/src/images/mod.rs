@@ -194,7 +194,7 @@ impl<'a> NewFile<'a> {
         }
         if path.exists() {
             return Err(Failure::usage(format!(
-                "{} exists: remove it, or choose another name",
+                "{} exists: choose another name",
                 path.display()
             )));
         }

@@ -33,6 +33,8 @@ pub(super) struct Shared {
 
 /// The actors that have the keys. `None` for one whose state is damaged.
 type Present = BTreeMap<Name, Option<Summary>>;
+/// The actors of an image that were destroyed since, with the sends that they have left.
+type Destroyed = BTreeMap<Name, Summary>;
 
 pub(super) struct Import<'a> {
     pub(super) gateway: &'a Gateway,
@@ -95,13 +97,35 @@ impl<'a> Import<'a> {
                 failure(error)
             })?;
         let (work, present) = (&self.args.work, self.present(&image.actors).await?);
+        let mut destroyed = Destroyed::new();
+        for actor in image.actors.iter().filter(|_| self.options.fork_as.is_none()) {
+            let name = &actor.identity.name;
+            let is_gone = present.get(name).is_none_or(|now| {
+                now.as_ref()
+                    .is_some_and(|now| now.identity.id != actor.identity.id)
+            });
+            if is_gone && let Some(left) = left::destroyed(self.gateway, actor).await {
+                destroyed.insert(name.clone(), left);
+            }
+        }
         let (mut rows, mut all_left) = (Vec::new(), 0);
         let busy = work
             .review(self.gateway, &mut image.file, |actor, pending, lines| {
                 let name = self.options.plan(actor).0;
-                let left = left::show(actor, present.get(&name).and_then(Option::as_ref), lines);
+                let (now, gone) = (present.get(&name).and_then(Option::as_ref), destroyed.get(&name));
+                let left = left::show(actor, &Vec::from_iter(now.into_iter().chain(gone)), lines);
+                let is_read = gone.is_some()
+                    || now.is_some_and(|now| {
+                        self.options.fork_as.is_some() || now.identity.id == actor.identity.id
+                    });
                 all_left += left;
-                rows.push(row(&name, actor, present.get(&name), pending, left));
+                rows.push(row(
+                    &name,
+                    actor,
+                    present.get(&name),
+                    pending,
+                    is_read.then_some(left),
+                ));
             })
             .await?;
         if self.options.replaces {
@@ -116,7 +140,7 @@ impl<'a> Import<'a> {
                 &rows,
             ));
             say(
-                "other actors keep what the undone turns have delivered; `clinch namespaces restore` sets all actors back together",
+                "other actors keep what the undone turns have delivered; `clinch namespaces restore` restores all actors together",
             );
         }
         if all_left > 0 && !work.drop_pending_work {
@@ -131,8 +155,10 @@ impl<'a> Import<'a> {
         work.allow(busy)?;
         ask()?;
         let done = match changed {
-            Some(file) => Box::pin(self.import(Image::open(file).map_err(failure)?, present)).await?,
-            None => Box::pin(self.import(image, present)).await?,
+            Some(file) => {
+                Box::pin(self.import(Image::open(file).map_err(failure)?, present, &destroyed)).await?
+            }
+            None => Box::pin(self.import(image, present, &destroyed)).await?,
         };
         if work.paused {
             say("the actors are paused: `clinch actors resume ID` lets one go on");
@@ -154,7 +180,12 @@ impl<'a> Import<'a> {
         Ok(present)
     }
 
-    async fn import(&self, mut image: Image<impl Read + Seek>, mut present: Present) -> Outcome<Done> {
+    async fn import(
+        &self,
+        mut image: Image<impl Read + Seek>,
+        mut present: Present,
+        destroyed: &Destroyed,
+    ) -> Outcome<Done> {
         let (mut done, mut journal) = (Done::default(), None);
         if let Some(path) = &self.undo_path {
             journal = Some(Journal::create(path)?);
@@ -188,10 +219,9 @@ impl<'a> Import<'a> {
             self.show_undo(&mut done.undo, path, &done.actors, &present)?;
         }
         for (actor, (name, _)) in image.actors.iter().zip(&done.actors) {
-            if self.args.work.drop_pending_work
-                && let Some(Some(replaced)) = present.get(name)
-            {
-                left::drop_undone(self.gateway, actor, replaced).await?;
+            let senders = present.get(name).into_iter().flatten().chain(destroyed.get(name));
+            for sender in senders.filter(|_| self.args.work.drop_pending_work) {
+                left::drop_undone(self.gateway, actor, sender).await?;
             }
         }
         match (imported, done.actors.len()) {
@@ -239,14 +269,10 @@ impl<'a> Import<'a> {
             "--run-pending-work",
         ]);
         let new = imported.iter().filter(|(name, _)| !present.contains_key(name));
-        let destroy = new.map(|(name, id)| {
-            command(&[
-                "actors",
-                "destroy",
-                &id.to_string(),
-                "--namespace",
-                &name.namespace,
-            ])
+        // A paused actor does not run `on_destroy` a second time.
+        let destroy = new.flat_map(|(name, id)| {
+            ["pause", "destroy"]
+                .map(|verb| command(&["actors", verb, &id.to_string(), "--namespace", &name.namespace]))
         });
         let commands = Vec::from_iter(
             present
@@ -272,7 +298,7 @@ fn row(
     actor: &Summary,
     present: Option<&Option<Summary>>,
     pending: String,
-    left: usize,
+    left: Option<usize>,
 ) -> Vec<String> {
     let or_none = |text: String| if text.is_empty() { "none".to_owned() } else { text };
     let change = match present {
@@ -284,10 +310,9 @@ fn row(
         Some(Some(same)) => or_none(actor.changes_from(same).join(", ")),
     };
     let is_fork = *name != actor.identity.name;
-    let left = match present {
-        Some(Some(now)) if is_fork || now.identity.id == actor.identity.id => left.to_string(),
-        _ => "not read: see `clinch sends ls`".to_owned(),
-    };
+    let left = left.map_or("not read: see `clinch sends ls`".to_owned(), |left| {
+        left.to_string()
+    });
     let id = if is_fork {
         "new".to_owned()
     } else {

@@ -174,6 +174,10 @@ impl PendingWork {
                     work.iter()
                         .for_each(|one| lines.say(name, &format!("{verb}: {one}")));
                     if name.is_hosted() && !work.is_empty() {
+                        // Release 0.1.1 has imported such an actor without a flag.
+                        if sum.is_empty() && !self.is_decided() {
+                            lines.say(name, "warning: this work runs when it wakes, unless you add --drop-pending-work or --paused");
+                        }
                         sum.push(format!("schedules, messages and workflows: {}", work.len()));
                     }
                 }
@@ -191,9 +195,13 @@ impl PendingWork {
         Ok(busy)
     }
 
+    fn is_decided(&self) -> bool {
+        self.run_pending_work || self.drop_pending_work || self.paused
+    }
+
     /// Fails if there is work, and no decision.
     pub(super) fn allow(&self, busy: Listed) -> Outcome {
-        if busy.1 == 0 || self.run_pending_work || self.drop_pending_work || self.paused {
+        if busy.1 == 0 || self.is_decided() {
             return Ok(());
         }
         Err(Failure::failed(format!(

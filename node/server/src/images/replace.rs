@@ -134,3 +134,8 @@ impl<'a> Stopped<'a> {
         Ok(())
     }
 }
+
+/// Whether an import with this checksum stops or deletes the actors of its namespace.
+pub(crate) fn is_stage(image: u128) -> bool {
+    matches!(image, STOPPED | CLEARING)
+}

@@ -45,6 +45,26 @@ impl ClusterView for RunnersInCluster {
             .is_some_and(ClusterState::has_runners)
     }
 
+    fn until_stopped<'a>(&'a self, namespace: Option<&'a str>) -> BoxFuture<'a, Vec<String>> {
+        let stopped = move |state: &ClusterState| {
+            let imports = state.imports().filter(|(name, import)| {
+                crate::images::replace::is_stage(import.image) && namespace.is_none_or(|only| only == *name)
+            });
+            Some(Vec::from_iter(imports.map(|(name, _)| name.to_owned()))).filter(|names| !names.is_empty())
+        };
+        let mut states = self.control.watch();
+        Box::pin(async move {
+            loop {
+                if let Some(names) = states.borrow_and_update().as_deref().and_then(stopped) {
+                    return names;
+                }
+                if states.changed().await.is_err() {
+                    return std::future::pending().await;
+                }
+            }
+        })
+    }
+
     fn admit_runners(&self) -> BoxFuture<'_, Result<(), ActorError>> {
         let unavailable = |why: String| {
             let message = format!("the cluster cannot admit its first runner: {why}");

@@ -67,6 +67,10 @@ export async function buildActors({ actor, load }) {
 		}),
 		actions: {
 			add: (c, by) => (c.state.count += by),
+			// Calls another actor until this one is replaced.
+			feed: async (c, key) => {
+				for (;;) await c.client().desk.getOrCreate([key]).add(1);
+			},
 			plan: async (c) => Boolean([await c.schedule.after(3_600_000, "add", 7), await c.queue.send("notes", "hello")]),
 			go: async (c) => Boolean([await c.queue.send("go", true)]),
 		},

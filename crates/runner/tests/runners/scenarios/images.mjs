@@ -99,7 +99,11 @@ const scenarios = {
 
 		run("backup --to whole");
 		assert.equal(await add("a", 1), 106);
+		// Their calls belong to undone turns, and must not reach the restored actor.
+		const feeds = ["x", "y", "z"].map((key) => gateway.attempt("desk", key, "feed", "b"));
+		await until("their calls", async () => (await add("b", 0)) > 20);
 		run("namespaces restore default --from whole --yes --run-pending-work");
+		await Promise.all(feeds);
 		assert.equal([await add("a", 0), await add("b", 1)], [105, 3]);
 	},
 

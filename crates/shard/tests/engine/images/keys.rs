@@ -1,6 +1,6 @@
 //! The keys for side effects across restores: work that repeats has the same one, and other work has another.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 
@@ -38,7 +38,9 @@ async fn step(w: &Flow<Till>, name: &str, payer: &str) -> Result<()> {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Till;
+struct Till {
+    jobs: Vec<String>,
+}
 
 #[clinch::actor(name = "till")]
 impl Till {
@@ -63,6 +65,49 @@ impl Till {
                 .send()?;
         }
         Ok(())
+    }
+
+    #[action]
+    fn plan_order(&mut self, c: &Ctx<Self>) -> Result<()> {
+        c.me().order().after(10 * SECOND).map(drop)
+    }
+
+    #[action]
+    async fn order(&mut self, c: &Ctx<Self>) -> Result<()> {
+        let cart = HashMap::from_iter((0..20).map(|item| (item.to_string(), item)));
+        c.me().buy("at".into(), cart.clone()).at(c.now().after(SECOND))?;
+        c.get::<Till>("other").buy("awaited".into(), cart).await
+    }
+
+    #[action]
+    fn buy(&mut self, c: &Ctx<Self>, payer: String, _cart: HashMap<String, u32>) -> Result<()> {
+        charge(c, &payer, c.request_id())
+    }
+
+    #[action]
+    fn add_job(&mut self, payer: String) {
+        self.jobs.push(payer);
+    }
+
+    #[workflow]
+    async fn work_off(w: Flow<Self>) -> Result<()> {
+        w.receive::<()>("go").await?;
+        w.repeat("jobs", (), |w, ()| async move {
+            match w.update("next", |till, _| Ok(till.jobs.pop())).await? {
+                Some(payer) => step(&w, "charge", &payer).await.map(ControlFlow::Continue),
+                None => Ok(ControlFlow::Break(())),
+            }
+        })
+        .await
+    }
+
+    #[workflow]
+    async fn dispute(w: Flow<Self>) -> Result<()> {
+        w.on_failure("refund", |s| async move { charge(&s, "refund", s.key()) });
+        step(&w, "charge", "charge").await?;
+        let verdict = w.receive::<bool>("verdict").await?;
+        step(&w, "settle", &verdict.to_string()).await?;
+        Err(clinch::Error::user("closed", w.receive::<String>("why").await?))
     }
 
     #[hook]
@@ -211,4 +256,43 @@ async fn key_of_a_new_message_is_new_after_a_restore_at_layout_7() {
         image.import(&engine, ticket).await.unwrap();
     }
     assert_eq!(provider.counts(), [3, 3, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_passes_through_an_awaited_call_and_ignores_due_times_and_the_order_of_maps() {
+    let (engine, till, provider) = start();
+    till.plan_order().await.unwrap();
+    let image = export(&engine).await;
+    sleep(20 * SECOND).await;
+    image.import(&engine, 1).await.unwrap();
+    sleep(20 * SECOND).await;
+    assert_eq!(provider.counts(), [4, 2, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_a_round_without_a_message_comes_from_the_job_that_it_reads() {
+    let (engine, till, provider) = start();
+    till.work_off().launch().await.unwrap();
+    let image = export(&engine).await;
+    for (ticket, payer) in [(1, "ada"), (2, "bob"), (3, "ada")] {
+        image.import(&engine, ticket).await.unwrap();
+        till.add_job(payer.into()).await.unwrap();
+        till.queue("go").push(()).await.unwrap();
+        till.work_off_run().result().await.unwrap();
+    }
+    assert_eq!(provider.counts(), [3, 2, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_a_refund_follows_its_charge_and_a_rejection_has_other_keys_than_an_approval() {
+    let (engine, till, provider) = start();
+    till.dispute().launch().await.unwrap();
+    let image = export(&engine).await;
+    for (ticket, verdict) in [(1, true), (2, false), (3, false)] {
+        image.import(&engine, ticket).await.unwrap();
+        till.queue("verdict").push(verdict).await.unwrap();
+        till.queue("why").push("late").await.unwrap();
+        till.dispute_run().result().await.unwrap_err();
+    }
+    assert_eq!(provider.counts(), [7, 4, 4]);
 }
