@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 80] = [
+pub const BUGS: [Bug; 82] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -427,6 +427,20 @@ pub const BUGS: [Bug; 80] = [
         ..bug(
             "export-repeats-sends",
             "the image of a namespace has sends that had arrived at its cut",
+        )
+    },
+    Bug {
+        faults: &[Fault::NamespaceRestore],
+        ..bug(
+            "keys-without-causes",
+            "keys for side effects come from counters, ids and random numbers, as in release 0.1.1",
+        )
+    },
+    Bug {
+        faults: &[Fault::NamespaceRestore],
+        ..bug(
+            "second-restore-keeps-sends",
+            "a restore that follows an interrupted one keeps the sends of destroyed actors",
         )
     },
     Bug {

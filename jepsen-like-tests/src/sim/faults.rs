@@ -15,6 +15,8 @@ use rand::rngs::StdRng;
 
 /// In these seeds nodes always join and leave, and half of them have two regions. The report uses them.
 pub(super) const CHANGING_SEEDS: Range<u64> = 2_000_000..3_000_000;
+/// All of these seeds have the shop.
+const SHOP_SEEDS: Range<u64> = 3_000_000..4_000_000;
 
 /// The faults of a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -123,11 +125,13 @@ pub enum Fault {
     SmallLimits,
     /// One disk is hung or full when all other faults end.
     LastingDisk,
+    /// The run has a shop, and an operator sets its namespace back all the time. Each finished restore counts.
+    NamespaceRestore,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 51] = [
+    pub const ALL: [Self; 52] = [
         Self::PowerLoss,
         Self::PowerLossSeveral,
         Self::PowerLossAll,
@@ -179,6 +183,7 @@ impl Fault {
         Self::ClockAtStart,
         Self::SmallLimits,
         Self::LastingDisk,
+        Self::NamespaceRestore,
     ];
 
     /// Faults that only half of the seeds draw: most of them stop writes for seconds, and so hide other faults.
@@ -254,6 +259,7 @@ impl Fault {
             Self::ClockAtStart => "clock-at-start",
             Self::SmallLimits => "small-limits",
             Self::LastingDisk => "lasting-disk",
+            Self::NamespaceRestore => "namespace-restore",
         }
     }
 
@@ -268,6 +274,7 @@ impl Fault {
             | Self::ClockDrift
             | Self::LyingSync
             | Self::Restore
+            | Self::NamespaceRestore
             | Self::SmallLimits
             | Self::LastingDisk
             | Self::Backup => 0,
@@ -320,6 +327,7 @@ impl Fault {
                 | Self::Repeat
                 | Self::Wipe
                 | Self::Restore
+                | Self::NamespaceRestore
                 | Self::Backup
         );
         !is_special && !Self::OF_REGIONS.contains(&self) && !Self::OF_STORAGE.contains(&self)
@@ -355,13 +363,15 @@ pub(super) struct Plan {
 }
 
 /// Chooses some of the faults that a cluster survives.
-fn draw_faults(rng: &mut StdRng, is_changing: bool) -> BTreeSet<Fault> {
+fn draw_faults(rng: &mut StdRng, seed: u64) -> BTreeSet<Fault> {
+    let is_changing = CHANGING_SEEDS.contains(&seed);
+    let may_be_special = !is_changing && !SHOP_SEEDS.contains(&seed);
     match rng.random_range(0..32) {
         // Alone, because with other faults calls may fail for other reasons.
-        0 if !is_changing => return [Fault::RegionCut, Fault::RegionOneWay].into(),
-        1 if !is_changing => return Fault::OF_IDLE_OWNERS.into(),
+        0 if may_be_special => return [Fault::RegionCut, Fault::RegionOneWay].into(),
+        1 if may_be_special => return Fault::OF_IDLE_OWNERS.into(),
         // Without restarts, which end the longer timeouts before their time.
-        2..5 if !is_changing => return [Fault::SlowVotes, Fault::Deposed, Fault::LowSpace].into(),
+        2..5 if may_be_special => return [Fault::SlowVotes, Fault::Deposed, Fault::LowSpace].into(),
         _ => {}
     }
     // From a few faults to most of them.
@@ -389,15 +399,17 @@ fn draw_faults(rng: &mut StdRng, is_changing: bool) -> BTreeSet<Fault> {
     add(&Fault::OF_REGIONS, 0.03, 0.5);
     add(&[Fault::Backup], 0.1, 0.4);
     add(&[Fault::Restore], 0.125, 0.6);
+    // Not drawn, so that the other runs keep the measured rates of the planted bugs.
+    if seed.is_multiple_of(3) || SHOP_SEEDS.contains(&seed) {
+        faults.insert(Fault::NamespaceRestore);
+    }
     faults
 }
 
 impl Plan {
     /// Chooses the plan of a seed: with the given faults, or with some of all survivable ones.
     pub(super) fn draw(rng: &mut StdRng, seed: u64, only: Option<&BTreeSet<Fault>>) -> Self {
-        let faults = only
-            .cloned()
-            .unwrap_or_else(|| draw_faults(rng, CHANGING_SEEDS.contains(&seed)));
+        let faults = only.cloned().unwrap_or_else(|| draw_faults(rng, seed));
         let shortest = rng.random_range(50..800);
         let gap = (
             Duration::from_millis(shortest),
@@ -425,6 +437,11 @@ impl Plan {
     /// Whether the run has one of these faults.
     pub(super) fn has_any(&self, faults: &[Fault]) -> bool {
         faults.iter().any(|fault| self.faults.contains(fault))
+    }
+
+    /// Whether the run has the shop.
+    pub(super) fn has_shop(&self) -> bool {
+        self.faults.contains(&Fault::NamespaceRestore)
     }
 
     /// Whether the run has a second region.

@@ -26,13 +26,15 @@ fn highest(seed: u64, name: &str) -> usize {
 pub(super) const SMALL_SEGMENT: u64 = 4 << 10;
 
 /// Lowers the limits in this thread, and with `are_small` also those that slow writes down. Returns the limits of batches, which are settings.
-pub(super) fn lower(seed: u64, are_small: bool) -> ProposerConfig {
+pub(super) fn lower(seed: u64, are_small: bool, has_shop: bool) -> ProposerConfig {
     probe::lower_limits(Some(Box::new(move |name| match name {
         // As in production, the log has room for at least eight segments.
         "storage.log_bytes" if are_small => (8 * SMALL_SEGMENT as usize) << (seed % 2),
         "storage.waiting_bytes" if are_small => 2048 << (seed / 2 % 6),
         "storage.log_bytes" | "storage.waiting_bytes" => usize::MAX,
         "slow_votes.kept_s" => 1 + (seed % 2) as usize,
+        // Each restore of the shop reads all records of the cluster, and should end before the faults do.
+        "backup.page" | "discard.step" if has_shop => highest(seed, name).saturating_mul(16),
         _ => highest(seed, name),
     })));
     let usual = ProposerConfig::default();

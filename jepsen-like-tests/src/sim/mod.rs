@@ -25,6 +25,7 @@ mod promotions;
 mod rates;
 pub mod report;
 mod run;
+mod shop;
 mod sources;
 mod summary;
 mod totals;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clinch::cli::actors;
-use clinch::simulate::{Simulate as _, Simulation, entropy};
+use clinch::simulate::{Machine, Simulate as _, Simulation, entropy};
 use clinch::{RaftConfig, Registry, StorageConfig, Tuning};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -32,6 +32,7 @@ use super::laws::groups::Groups;
 use super::laws::records;
 use super::nemesis::Nemesis;
 use super::places::{Places, node_of};
+use super::shop::{self, Provider, RestoredShop};
 use super::{Broken, Summary, limits, prefix};
 use crate::actors::{
     Account, Book, Buyer, Diary, Hall, ON_PURPOSE, Order, Sender, Shop, Subject, Ticker, Witness, Worker,
@@ -104,8 +105,14 @@ fn run_here(options: &Options) -> anyhow::Result<Summary> {
     let shards = rng.random_range(1..=4);
     let plan = Plan::draw(&mut rng, options.seed, options.faults.as_ref());
     let places = Places::watch(options.place);
-    let shop = Shop::default();
-    let mut sim = cluster(&mut rng, options.seed, shards, &plan, &shop)?;
+    let (shop, provider) = (Shop::default(), Provider::default());
+    let mut sim = cluster(
+        &mut rng,
+        options.seed,
+        shards,
+        &plan,
+        registry_of(&plan, &shop, &provider),
+    )?;
     if options.trace.is_some() {
         sim.world().keep_events();
     }
@@ -118,10 +125,22 @@ fn run_here(options: &Options) -> anyhow::Result<Summary> {
         working: Arc::default(),
         suspects: Suspects::default(),
         shop,
+        provider,
+        // So a run with the shop takes about as much CPU time as one without it.
+        slowness: if plan.has_shop() { 3 } else { 1 },
         broken: Arc::default(),
     };
     let mut broken = Vec::new();
-    let recovery = live(&mut sim, &crew, plan, rng, options, &places, shards, &mut broken);
+    let recovery = match sim.settle(FORM_MAX) {
+        Ok(()) => live(&mut sim, &crew, plan, rng, options, &places, shards, &mut broken),
+        Err(error) => {
+            broken.push(Broken {
+                law: "A13 a cluster forms".into(),
+                text: format!("{error:#}"),
+            });
+            Ok(Default::default())
+        }
+    };
     let (recovery_ms, fired) = recovery.context("the simulation")?;
     broken.extend(crew.broken.lock().drain(..));
     broken.extend(panics.lock().drain(..).map(|text| Broken {
@@ -168,8 +187,23 @@ pub(super) fn registry(shop: &Shop, has_backups: bool) -> Registry {
     }
 }
 
+/// The actor types that a plan needs.
+fn registry_of(plan: &Plan, shop: &Shop, provider: &Provider) -> Registry {
+    let registry = registry(shop, plan.has_any(&[Fault::Backup, Fault::Restore]));
+    match plan.has_shop() {
+        true => shop::register(registry, provider),
+        false => registry,
+    }
+}
+
 /// Starts a cluster.
-fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan, shop: &Shop) -> anyhow::Result<Simulation> {
+fn cluster(
+    rng: &mut StdRng,
+    seed: u64,
+    shards: u32,
+    plan: &Plan,
+    registry: Registry,
+) -> anyhow::Result<Simulation> {
     // Sometimes more nodes than replicas, so that some nodes have no replica of a shard.
     let nodes = match rng.random_range(0..10) {
         0 => 5,
@@ -198,7 +232,7 @@ fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan, shop: &Shop) -
     } else {
         0
     };
-    let mut sim = registry(shop, plan.has_any(&[Fault::Backup, Fault::Restore]))
+    let mut sim = registry
         .simulate(seed)
         .nodes(founders)
         .spares(nodes - founders)
@@ -206,7 +240,7 @@ fn cluster(rng: &mut StdRng, seed: u64, shards: u32, plan: &Plan, shop: &Shop) -
         .round_trip(round_trip(seed))
         .shards(shards)
         .raft(RaftConfig::default())
-        .proposer(limits::lower(seed, are_small))
+        .proposer(limits::lower(seed, are_small, plan.has_shop()))
         .tuning(tuning)
         .storage(StorageConfig {
             checkpoint_ms: rng.random_range(100..1500),
@@ -282,7 +316,20 @@ fn manners(sim: &Simulation, crew: &Crew, plan: &Plan, rng: &mut StdRng) -> Vec<
     manners
 }
 
-/// Runs both phases. Returns the recovery time in ms, and the counts of the faults.
+/// Returns the machines of all clients.
+fn start_clients(
+    sim: &mut Simulation,
+    crew: &Crew,
+    manners: Vec<Manner>,
+    shop: Option<&RestoredShop>,
+) -> anyhow::Result<Vec<Machine>> {
+    let clients = (0..)
+        .zip(manners)
+        .map(|(number, manner)| crew.join(sim, number, manner));
+    clients.chain(shop.map(|shop| Ok(shop.machine))).collect()
+}
+
+/// Runs both phases, in a cluster that has formed. Returns the recovery time in ms, and the counts of the faults.
 #[expect(
     clippy::too_many_arguments,
     reason = "these are the parts of one run, with a single caller"
@@ -297,13 +344,6 @@ fn live(
     shards: u32,
     broken: &mut Vec<Broken>,
 ) -> anyhow::Result<(u64, super::fired::Fired)> {
-    if let Err(error) = sim.settle(FORM_MAX) {
-        broken.push(Broken {
-            law: "A13 a cluster forms".into(),
-            text: format!("{error:#}"),
-        });
-        return Ok((0, Default::default()));
-    }
     let mut callers = Callers::begin(sim, &plan)?;
     let grows = grows(options.seed, &plan);
     let moves = plan.has_any(&[Fault::Join, Fault::Wipe, Fault::Death]);
@@ -313,14 +353,17 @@ fn live(
     let mut visitors = SocketClients::draw(&mut rng, crew);
     let (has_regions, has_idle_owners) = (plan.has_regions(), plan.has_idle_owners());
     let mut sends = FailedSends::new(&plan, grows);
+    let begin = || RestoredShop::begin(sim, crew, callers.has_two_homes);
+    let shop = plan.has_shop().then(begin).transpose()?;
+    let types = registry_of(&plan, &Shop::default(), &Provider::default());
     let begin = || Backups::begin(sim, crew, callers.has_two_homes);
     let backups = plan.faults.contains(&Fault::Backup).then(begin).transpose()?;
     let mut restores = plan.faults.contains(&Fault::Restore).then(Restores::default);
     let mut nemesis = Nemesis::new(sim, plan, rng, crew, places.clone(), shards);
-    let join = |(number, manner)| crew.join(sim, number, manner);
-    nemesis.set_clients((0..).zip(manners).map(join).collect::<Result<_, _>>()?);
+    nemesis.set_clients(start_clients(sim, crew, manners, shop.as_ref())?);
     let step = |sim: &mut Simulation| {
         backups.iter().for_each(|backups| backups.tend(sim));
+        shop.iter().for_each(|shop| shop.tend(sim));
         sim.step_watched(|machine| places.running(node_of(&machines, machine)));
         places.running(None);
     };
@@ -367,12 +410,15 @@ fn live(
         }
     };
     // The laws at rest have time limits for bursts of writes.
-    limits::lower(options.seed, false);
+    limits::lower(options.seed, false, shop.is_some());
+    shop.iter()
+        .try_for_each(|shop| shop.close(sim, &mut nemesis, broken))?;
     changes_end(sim, grows, &mut nemesis, broken);
     last_calls(sim, crew, broken)?;
     orders.end(sim, &mut nemesis, broken)?;
     nemesis.fired.add("send-failed", sends.end(sim, broken));
     let restored = restores.map_or(Ok(0), |all| all.end(sim, broken))?;
+    shop.map_or(Ok(()), |shop| shop.audit(sim, &mut nemesis.fired, broken))?;
     no_call_is_forgotten(sim, broken)?;
     callers.copies.catch_up(sim, broken)?;
     at_rest(sim, &mut nemesis, &crowd, broken)?;
@@ -385,7 +431,8 @@ fn live(
     let mut fired = nemesis.fired(sim);
     fired.add(Fault::Restore.name(), restored);
     if let Some(backups) = backups.filter(|_| broken.is_empty()) {
-        fired.add(Fault::Backup.name(), backups.end(sim, &callers.copies, broken)?);
+        let cuts = backups.end(sim, &callers.copies, types, broken)?;
+        fired.add(Fault::Backup.name(), cuts);
     }
     Ok((recovery_ms, fired))
 }

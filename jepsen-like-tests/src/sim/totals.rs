@@ -9,9 +9,11 @@ use super::{Fault, Summary};
 type Figure = fn(&Summary) -> f64;
 
 /// Rare conditions that many seeds must reach: places in the code, and counters of the nemesis.
-const CONDITIONS: [&str; 11] = [
+const CONDITIONS: [&str; 17] = [
     "append.disk_full",
     "append.log_full",
+    "charge-repeated",
+    "charged-sale-undone",
     "group.reopened",
     "group.state_ahead_of_log",
     "group.state_rebuilt",
@@ -19,11 +21,17 @@ const CONDITIONS: [&str; 11] = [
     "log.repaired",
     "log.truncate",
     "machine.backlog_full",
+    "namespace-restore-continued",
+    "namespace-restore-under-faults",
+    "namespace-restore-undid-sales",
     "send-failed",
+    "send-restored",
     "two-damaged",
 ];
 /// Each needs one hit for so many seeds: 100 in 300.
 const SEEDS_PER_HIT: u64 = 3;
+/// The same for the restores of the shop. Less than a third of the seeds have it, and each has time for only a few.
+const SEEDS_PER_RESTORE: u64 = 50;
 /// Fewer seeds may miss a condition by chance.
 const SEEDS_MIN: u64 = 75;
 
@@ -91,13 +99,17 @@ impl Totals {
     /// A line for each condition that seeds which chose their own faults have reached too seldom.
     pub(super) fn too_rare(&self) -> Vec<String> {
         let seeds = self.summaries.len() as u64;
-        let least = if seeds < SEEDS_MIN {
-            0
-        } else {
-            seeds / SEEDS_PER_HIT
+        let least = |name: &str| match name.starts_with(Fault::NamespaceRestore.name()) {
+            _ if seeds < SEEDS_MIN => 0,
+            true => seeds / SEEDS_PER_RESTORE,
+            false => seeds / SEEDS_PER_HIT,
         };
-        let rare = self.conditions().into_iter().filter(|(_, hits)| *hits < least);
+        let rare = self
+            .conditions()
+            .into_iter()
+            .filter(|(name, hits)| *hits < least(name));
         rare.map(|(name, hits)| {
+            let least = least(name);
             format!("{seeds} seeds have reached the condition {name} {hits} times, and need {least}")
         })
         .collect()

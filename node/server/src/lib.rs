@@ -51,6 +51,8 @@ pub mod internal {
     pub use crate::telemetry::{events, log, log_filter};
 
     pub mod images {
+        pub use clinch_shard::images::Reply;
+
         pub use crate::images::{
             Owners, Request, export, file, import, malformed, namespace, replace, scratch, session,
         };

@@ -115,11 +115,11 @@ pub(super) fn start(turn: &Arc<Turn>, name: &str, arguments: Vec<u8>) -> Result<
         );
         return Err(Error::new(GROUP, "already_running", message));
     }
-    let run = number_of_run(
-        turn,
-        turn.cause_of(&[b"run", name.as_bytes(), &arguments]) as u64,
-        before.as_ref(),
-    );
+    let cause = match clinch_types::planted!("keys-without-causes") {
+        true => turn.host.random_u128(),
+        false => turn.cause_of(&[b"run", name.as_bytes(), &arguments]),
+    };
+    let run = number_of_run(turn, cause as u64, before.as_ref());
     let generation = before
         .as_ref()
         .filter(|before| before.run == run)

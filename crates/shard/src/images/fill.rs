@@ -35,7 +35,13 @@ pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Resu
         }
         Fill::Decode(name, row) => return Ok(decode(shard.context, &name, &row)),
         _ if !has_room(shard.commit) => return Ok(Ok(Reply::Wait)),
-        Fill::Stop(namespace, version) => return Ok(stop(shard, &namespace, version)),
+        Fill::Stop(namespace, version) => {
+            let answer = stop(shard, &namespace, version);
+            if matches!(answer, Ok(Reply::Ready)) {
+                use_up(shard.commit, version)?;
+            }
+            return Ok(answer);
+        }
         Fill::Clear(mut step, version) => {
             return match stop(shard, &step.namespace, version) {
                 Ok(Reply::Ready) => shard.clear(&mut step).map(|()| Ok(Reply::Cleared(step))),
@@ -52,12 +58,23 @@ pub(crate) fn answer(shard: &mut Copies<'_>, slot: Slot, step: Fill) -> io::Resu
         if let Err(error) = check(shard, slot, version, &part) {
             return Ok(Err(error));
         }
+        use_up(shard.commit, version)?;
         match prepare(shard.commit, &part.actor, version)? {
             Ok(Reply::Ready) => write(shard, part, version)?,
             other => return Ok(other),
         }
     }
     Ok(Ok(Reply::Ready))
+}
+
+/// Gives each later import a higher version, whatever the clock of its node shows. So it refuses the late steps of this one, and deletes its sends.
+fn use_up(commit: &mut Commit, version: Version) -> io::Result<()> {
+    let last = Version(version.0 + sends::VERSIONS);
+    if versions::highest_deleted(commit)? < last {
+        versions::note_deleted(commit, last)?;
+        commit.end(ActorId::default());
+    }
+    Ok(())
 }
 
 fn code_of(context: &Context, name: &str) -> Option<Code> {

@@ -154,11 +154,12 @@ impl Host for ShardHost {
     }
 
     fn stores_causes(&self) -> bool {
-        (self.context.has_layout_8)()
+        (self.context.has_layout_8)() && !clinch_types::planted!("keys-without-causes")
     }
 
     fn restored_at(&self, actor: ActorId) -> Result<Option<WallMs>, Error> {
         let head = crate::store::states::read_head(&self.provisional, actor).map_err(Error::internal)?;
+        let head = head.filter(|_| !clinch_types::planted!("keys-without-causes"));
         Ok(head.and_then(|head| crate::images::versions::imported_at(head.version)))
     }
 

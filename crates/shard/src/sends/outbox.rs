@@ -14,8 +14,8 @@ use std::time::Duration;
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::sends::{SendId, SendStatus};
 use clinch_types::{
-    ActorError, ActorId, CallOp, CallRequest, Reaction, RequestId, Trailing, Version, WallMs, code, codec,
-    group, keyed, limit, planted,
+    ActorError, ActorId, CallOp, CallRequest, Reaction, RequestId, Target, Trailing, Version, WallMs, code,
+    codec, group, keyed, limit, planted,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -141,11 +141,11 @@ impl Outbox {
         }
     }
 
-    /// Loads the sends that earlier owners left, except those of actors that are not `served`.
+    /// Loads the sends that earlier owners left, except those that are not `served`.
     pub(crate) fn load(
         &mut self,
         commit: &Commit,
-        served: impl Fn(ActorId) -> std::io::Result<bool>,
+        served: impl Fn(ActorId, &Target) -> std::io::Result<bool>,
     ) -> std::io::Result<()> {
         if planted!("sends-forgotten") {
             return Ok(());
@@ -155,7 +155,7 @@ impl Outbox {
                 id_in(&key)?,
                 StoredSend::from_bytes(&value).map_err(std::io::Error::other)?,
             );
-            if served(id.source)? {
+            if served(id.source, &send.record.target)? {
                 self.backlogs.add(id.source, 1);
                 self.add(id, &send);
             }

@@ -195,7 +195,7 @@ impl Shard {
             &mut self.outbox,
             Outbox::new(self.context.clone(), self.ownership, self.quiet.resumed()),
         );
-        outbox.load(&self.commit, |id| Ok(!self.serving().is_elsewhere(id)?))?;
+        outbox.load(&self.commit, |id, target| self.serving().may_send(id, target))?;
         self.outbox = outbox;
         Ok(())
     }

@@ -62,7 +62,7 @@ impl Shard {
             let error = self.explain(id, request, &error);
             return self.answer(call, Err(error));
         }
-        let cause = (self.context.has_layout_8)()
+        let cause = ((self.context.has_layout_8)() && !clinch_types::planted!("keys-without-causes"))
             .then(|| clinch_actor::cause_in(call.cause()).unwrap_or_else(|| self.context.rng.u128()));
         let message = NewMessage {
             cause: cause

@@ -12,9 +12,9 @@ use clinch::Node;
 use clinch::simulate::{Machine, Simulation};
 use clinch_backup::protocol::{self, Request};
 use clinch_backup::target::{Listed, Target};
-use clinch_backup::{Error, Gateway};
+use clinch_backup::{BackupOptions, Error, Gateway};
 use clinch_test_support::HttpRequest;
-use clinch_types::WallMs;
+use clinch_types::{Clock, WallMs};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 
 use super::chains::{CHAINS, Counts};
 use crate::actors::Step;
+use crate::sim::run::RECOVERY_MAX;
 
 /// Timeout of a request: its node may be paused.
 const ANSWER_MAX: Duration = Duration::from_secs(8);
@@ -31,9 +32,26 @@ const COMMAND_MAX: Duration = Duration::from_secs(240);
 /// One in so many parts of a restore arrives a second time, later.
 const REPEATED: u32 = 8;
 
+/// The options of `clinch backup`.
+pub(in crate::sim) fn options(clock: &dyn Clock, follows: bool, random: u64) -> BackupOptions<'_> {
+    BackupOptions {
+        follows,
+        every: Some(Duration::from_millis(150)),
+        keep: None,
+        thin: Vec::new(),
+        is_full: false,
+        without: Vec::new(),
+        bytes_per_second: 1 << 20..=32 << 20,
+        patience: RECOVERY_MAX,
+        random,
+        clock,
+        checks_time: false,
+    }
+}
+
 /// The files of a backup. Storing one takes a moment.
 #[derive(Default)]
-pub(super) struct Memory(Mutex<BTreeMap<String, Bytes>>);
+pub(in crate::sim) struct Memory(Mutex<BTreeMap<String, Bytes>>);
 
 impl fmt::Display for Memory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -120,7 +138,7 @@ struct Posted {
 }
 
 /// Passes each request to one of the nodes that run.
-pub(super) struct Gateways {
+pub(in crate::sim) struct Gateways {
     counts: Counts,
     state: Mutex<State>,
 }
@@ -134,7 +152,7 @@ struct State {
 }
 
 impl Gateways {
-    pub(super) fn new(seed: u64, counts: Counts) -> Self {
+    pub(in crate::sim) fn new(seed: u64, counts: Counts) -> Self {
         let state = State {
             rng: StdRng::seed_from_u64(seed ^ 0xbac),
             posted: VecDeque::new(),
@@ -155,8 +173,19 @@ impl Gateways {
         self.counts.each_ref().map(|count| count.load(Ordering::Relaxed))
     }
 
+    /// Posts a message to one of the nodes, as [`post`] does.
+    pub(in crate::sim) async fn exchange(&self, path: &'static str, message: Bytes) -> anyhow::Result<Bytes> {
+        let (answer, answered) = oneshot::channel();
+        self.state.lock().posted.push_back(Posted {
+            path,
+            message,
+            answer,
+        });
+        tokio::time::timeout(ANSWER_MAX, answered).await??
+    }
+
     /// Starts the requests that wait, each on the machine of its node.
-    pub(super) fn carry(&self, sim: &mut Simulation) {
+    pub(in crate::sim) fn carry(&self, sim: &mut Simulation) {
         let (now, mut state) = (sim.now(), self.state.lock());
         while let Some(posted) = state
             .posted
@@ -193,7 +222,7 @@ impl Gateways {
     }
 
     /// Runs a command to its end. `meanwhile` is called with each step.
-    pub(super) fn wait<T: Send + 'static>(
+    pub(in crate::sim) fn wait<T: Send + 'static>(
         self: Arc<Self>,
         sim: &mut Simulation,
         machine: Machine,
@@ -223,13 +252,8 @@ impl Gateway for Gateways {
     fn post(&self, path: &'static str, message: Bytes) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async move {
             let is_cut = matches!(protocol::decode(message.clone()), Ok((Request::Cut { .. }, _)));
-            let ((answer, answered), before) = (oneshot::channel(), self.counts());
-            self.state.lock().posted.push_back(Posted {
-                path,
-                message,
-                answer,
-            });
-            let answer = async { tokio::time::timeout(ANSWER_MAX, answered).await?? }.await;
+            let before = self.counts();
+            let answer = self.exchange(path, message).await;
             if is_cut {
                 self.state.lock().last_cut = Bounds(before, self.counts());
             }
@@ -238,9 +262,9 @@ impl Gateway for Gateways {
     }
 }
 
-/// Posts bytes to the gateway of a node, and returns those of its answer.
+/// Posts bytes to the gateway of a node, and returns those of its answer. After a refusal, the error is the response.
 pub(super) async fn post(node: &Node, path: &str, body: &[u8]) -> anyhow::Result<Bytes> {
     let answer = HttpRequest::post(path, body).send(node.dial()).await?;
-    ensure!(answer.status == 200, "{answer}");
+    ensure!(answer.status == 200, anyhow::Error::msg(answer));
     Ok(answer.body)
 }

@@ -5,7 +5,7 @@
 //! Not here: the laws of the restored cluster (`restored`), and of an imported namespace (`imported`).
 
 mod chains;
-mod command;
+pub(super) mod command;
 mod imported;
 mod moments;
 mod restored;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clinch::simulate::{Machine, Simulation};
-use clinch_backup::{Archive, BackupOptions, Event, Manifest, back_up, rows};
+use clinch_backup::{Archive, Event, Manifest, back_up, rows};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
@@ -24,7 +24,6 @@ use self::command::{Bounds, Gateways, Memory};
 use super::Broken;
 use super::clients::Crew;
 use super::laws::copies::Copies;
-use super::run::RECOVERY_MAX;
 use crate::actors::Step;
 
 const LAW: &str = "A32 a cut is one moment (G1, G4)";
@@ -49,19 +48,7 @@ struct Command {
 
 impl Command {
     async fn run(&self, follows: bool, random: u64) -> Result<(), clinch_backup::Error> {
-        let options = BackupOptions {
-            follows,
-            every: Some(Duration::from_millis(150)),
-            keep: None,
-            thin: Vec::new(),
-            is_full: false,
-            without: Vec::new(),
-            bytes_per_second: 1 << 20..=32 << 20,
-            patience: RECOVERY_MAX,
-            random,
-            clock: &*self.clock,
-            checks_time: false,
-        };
+        let options = command::options(&*self.clock, follows, random);
         let report = |event: Event<'_>| {
             if let Event::Stored { cut, .. } = event {
                 self.bounds.lock().insert(cut.number, self.gateways.last_cut());
@@ -108,11 +95,13 @@ impl Backups {
         self.command.gateways.carry(sim);
     }
 
-    /// Ends the command, takes a last backup, and checks all cuts. Then restores one. Returns the number of cuts.
+    /// Ends the command, takes a last backup, and checks all cuts. Then restores one in a cluster with this `registry`.
+    /// Returns the number of cuts.
     pub(super) fn end(
         self,
         sim: &mut Simulation,
         copies: &Copies,
+        registry: clinch::Registry,
         broken: &mut Vec<Broken>,
     ) -> anyhow::Result<u64> {
         self.following.inspect(JoinHandle::abort);
@@ -169,6 +158,7 @@ impl Backups {
                 cut,
                 steps,
                 copies,
+                registry,
             )?);
         }
         Ok(cuts.len() as u64)

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clinch::simulate::{Simulate as _, Simulation};
-use clinch::{Cluster, Tuning};
+use clinch::{Cluster, Registry, Tuning};
 use clinch_backup::{Manifest, RestoreOptions, restore};
 use clinch_types::Clock as _;
 use futures_util::future::try_join_all;
 
 use super::command::{Gateways, Memory, post};
-use crate::actors::{Diary, Shop, Step};
+use crate::actors::{Diary, Step};
 use crate::sim::Broken;
 use crate::sim::laws::copies::Copies;
-use crate::sim::run::{RECOVERY_MAX, registry};
+use crate::sim::run::RECOVERY_MAX;
 
 const LAW: &str = "A33 a restored cluster is its cut (G1, G2, G5, G7)";
 /// The age of the backup. Sends would be dropped after 23 hours.
@@ -32,10 +32,11 @@ pub(super) fn check(
     cut: &Manifest,
     steps: &BTreeSet<Step>,
     copies: &Copies,
+    registry: Registry,
 ) -> anyhow::Result<Vec<Broken>> {
     let mut tuning = Tuning::default();
     tuning.cluster.await_restore = true;
-    let mut sim = registry(&Shop::default(), true)
+    let mut sim = registry
         .simulate(seed ^ 0x5eed)
         .nodes([3, 1, 5, 4][usize::try_from(seed / 64 % 4)?])
         .gateways(u64::from(cut.regions.len() > 1))

@@ -54,6 +54,10 @@ pub(super) struct Crew {
     pub(super) suspects: Suspects,
     /// The service that the steps of workflows call.
     pub(super) shop: crate::actors::Shop,
+    /// The payment provider of the shop whose namespace is restored.
+    pub(super) provider: super::shop::Provider,
+    /// A factor for the pauses between calls.
+    pub(super) slowness: u64,
     /// Violations that the clients detect themselves, because the history does not show them.
     pub(super) broken: Arc<Mutex<Vec<Broken>>>,
 }
@@ -106,7 +110,7 @@ impl Crew {
                 Manner::Repeating => format!("{number}-repeating"),
                 Manner::Late { .. } => format!("{number}-late"),
             },
-            pause_ms: rng.random_range(2..60),
+            pause_ms: rng.random_range(2..60) * self.slowness,
             reads: rng.random_range(20..80),
             seen: BTreeMap::new(),
             rng,

@@ -398,6 +398,7 @@ impl Nemesis {
             | Fault::ClockDrift
             | Fault::LyingSync
             | Fault::Restore
+            | Fault::NamespaceRestore
             | Fault::SmallLimits
             | Fault::LastingDisk
             | Fault::Backup => None,

@@ -21,7 +21,7 @@ use crate::remote::{Common, Remote};
 use crate::terminal::{grouped, print, say};
 use crate::typed::Ask as _;
 use clinch_server::internal::images::Request;
-use clinch_server::internal::images::namespace::{self, NamespaceImage};
+use clinch_server::internal::images::namespace::{NamespaceCut, NamespaceImage};
 use clinch_server::internal::model::FoundPage;
 
 /// Write all actors of a namespace to a file, from the cluster or from a backup
@@ -69,8 +69,6 @@ pub(super) struct Origin<'a> {
     pub(super) from: Option<&'a str>,
     pub(super) at: Option<WallMs>,
     pub(super) skip_damaged: bool,
-    /// The import that has stopped the namespace, for the image that undoes it.
-    pub(super) stopped: Option<Version>,
 }
 
 impl Origin<'_> {
@@ -107,7 +105,6 @@ pub(crate) async fn export(args: &ExportArgs) -> Outcome {
             from: args.from.as_deref(),
             at: args.at,
             skip_damaged: args.skip_damaged,
-            stopped: None,
         };
         let image = write_image(&origin, &args.common.remote, &mut new.file).await?;
         let done = report("exported", &image, &args.common, None);
@@ -124,8 +121,23 @@ pub(crate) async fn export(args: &ExportArgs) -> Outcome {
 pub(super) async fn write_image<F: Read + Write + Seek>(
     args: &Origin<'_>,
     remote: &Remote,
-    mut file: F,
+    file: F,
 ) -> Outcome<NamespaceImage<F>> {
+    write_cut(args, &read_cut(args, remote, None).await?, file).and_then(|image| match image.totals.actors {
+        0 => Err(Failure::failed(format!(
+            "the cut has no actors in namespace {:?}: check its name, and the time",
+            args.name
+        ))),
+        _ => Ok(image),
+    })
+}
+
+/// `stopped` is the import that has stopped the namespace.
+pub(super) async fn read_cut(
+    args: &Origin<'_>,
+    remote: &Remote,
+    stopped: Option<Version>,
+) -> Outcome<NamespaceCut> {
     let folder = tempfile::tempdir()?;
     let Source { target, cut } = match &args.from {
         Some(backup) => args.source(backup).await?,
@@ -144,9 +156,17 @@ pub(super) async fn write_image<F: Read + Write + Seek>(
             "the cut lacks region {region:?}, and so the image lacks the actors there"
         ));
     }
-    let damaged = namespace::export(Archive::new(&*target), &cut, args.name, args.stopped, &mut file)
+    NamespaceCut::read(Archive::new(&*target), &cut, args.name, stopped)
         .await
-        .map_err(failure)?;
+        .map_err(failure)
+}
+
+pub(super) fn write_cut<F: Read + Write + Seek>(
+    args: &Origin<'_>,
+    cut: &NamespaceCut,
+    mut file: F,
+) -> Outcome<NamespaceImage<F>> {
+    let damaged = cut.write(&mut file).map_err(failure)?;
     if !damaged.is_empty() {
         let text = format!(
             "the state of {} is damaged, or an import was replacing it",
@@ -159,14 +179,7 @@ pub(super) async fn write_image<F: Read + Write + Seek>(
         }
         say(&format!("left out: {text}"));
     }
-    let image = NamespaceImage::open(file, |_| {}).map_err(failure)?;
-    if image.totals.actors == 0 && args.stopped.is_none() {
-        return Err(Failure::failed(format!(
-            "the cut has no actors in namespace {:?}: check its name, and the time",
-            args.name
-        )));
-    }
-    Ok(image)
+    NamespaceImage::open(file, |_| {}).map_err(failure)
 }
 
 pub(super) fn report<F>(

@@ -9,19 +9,18 @@ use std::time::Duration;
 
 use clinch_backup::time;
 use clinch_membership::DEFAULT_NAMESPACE;
-use clinch_shard::images::Identity;
-use clinch_types::{Version, WallMs};
+use clinch_types::WallMs;
 use tokio::time::Instant;
 
-use super::namespace::{Origin, report, write_image};
+use super::namespace::{Origin, read_cut, report, write_cut, write_image};
 use super::replace::Shared;
 use super::{Gateway, NewFile, confirm, failure, undo};
 use crate::commands::status_notes::counted;
 use crate::exit::{Failure, Outcome};
 use crate::terminal::{Progress, grouped, print, say};
-use clinch_server::internal::images::namespace::NamespaceImage;
-use clinch_server::internal::images::replace::Stopped;
-use clinch_server::internal::images::{Request, scratch};
+use clinch_server::internal::images::namespace::{NamespaceCut, NamespaceImage};
+use clinch_server::internal::images::replace::{self, Reached};
+use clinch_server::internal::images::scratch;
 
 /// Time between two updates of the progress.
 const SHOW_EVERY: Duration = Duration::from_secs(2);
@@ -88,7 +87,6 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Outcome {
         from: Some(&args.from),
         at: args.at,
         skip_damaged: args.skip_damaged,
-        stopped: None,
     };
     let image = write_image(&origin, &args.how.shared.common.remote, scratch()).await?;
     args.how.run(image, true, "restored").await
@@ -172,45 +170,38 @@ impl How {
             say(&format!(
                 "run the command again, or give up with `clinch namespaces {verb}`"
             ));
-            failure(error)
+            error
         };
         let version = if let Some(path) = path {
-            let stopped = Stopped::begin(gateway, image.check(gateway).await.map_err(failure)?)
-                .await
-                .map_err(failure)?;
-            let mut destroyed = Vec::new();
-            if stopped.is_intact {
-                let saved = async {
-                    stopped.settle().await.map_err(failure)?;
-                    self.save(&name, stopped.version, path).await
+            let origin = Origin {
+                name: &name,
+                from: None,
+                at: None,
+                skip_damaged: true,
+            };
+            let read = |version| {
+                say("the namespace is stopped; reading its present actors");
+                read_cut(&origin, &self.shared.common.remote, Some(version))
+            };
+            let save = |present: Option<&NamespaceCut>| {
+                match present {
+                    Some(present) => undo = Some(self.save(&origin, present, path)?),
+                    None => say(
+                        "an earlier import was interrupted, so no undo file is written: keep that of the earlier command",
+                    ),
                 }
-                .await;
-                if saved.is_err() {
-                    Request::Open(name.clone(), Some(stopped.version))
-                        .ask(gateway)
-                        .await
-                        .map_err(|error| unfinished(error.into()))?;
+                Ok(())
+            };
+            let closing = image.check(gateway).await.map_err(failure)?;
+            let emptied = Box::pin(replace::empty(gateway, closing, read, save, failure)).await;
+            emptied.map_err(|(reached, error)| match reached {
+                Reached::Closing => error,
+                Reached::Unchanged => {
                     say("nothing was changed, because the present actors could not be saved");
+                    error
                 }
-                destroyed = saved?;
-                let command = undo::command(
-                    &self.shared.common.remote,
-                    &[
-                        "namespaces",
-                        "import",
-                        &path.to_string_lossy(),
-                        "--replace",
-                        "--run-pending-work",
-                        "--yes",
-                    ],
-                );
-                say(&format!("to undo the restore:\n  {}", undo.insert(command)));
-            } else {
-                say(
-                    "an earlier import was interrupted, so no undo file is written: keep that of the earlier command",
-                );
-            }
-            stopped.clear(destroyed).await.map_err(unfinished)?
+                Reached::Unfinished => unfinished(error),
+            })?
         } else {
             image.close(gateway).await.map_err(failure)?
         };
@@ -225,26 +216,31 @@ impl How {
                 progress.update(&format!("importing: {} of {all} actors", grouped(done as u64)));
             }
         };
-        image.fill(gateway, version, show).await.map_err(unfinished)?;
+        image
+            .fill(gateway, version, show)
+            .await
+            .map_err(failure)
+            .map_err(unfinished)?;
         Ok(undo)
     }
 
-    /// Writes the image of a stopped namespace. Returns its destroyed actors that have left sends.
-    async fn save(&self, name: &str, version: Version, path: &Path) -> Outcome<Vec<Identity>> {
-        say("the namespace is stopped; saving its present actors");
-        let (mut new, mut destroyed) = (NewFile::create(path)?, Vec::new());
-        let origin = Origin {
-            name,
-            from: None,
-            at: None,
-            skip_damaged: true,
-            stopped: Some(version),
-        };
-        write_image(&origin, &self.shared.common.remote, &mut new.file).await?;
-        NamespaceImage::open(&mut new.file, |actor| {
-            destroyed.extend(actor.identity.is_destroyed().then(|| actor.identity.clone()))
-        })
-        .map_err(failure)?;
-        new.keep().map(|()| destroyed)
+    /// Writes the image of a stopped namespace. Shows and returns the command that imports it.
+    fn save(&self, origin: &Origin<'_>, present: &NamespaceCut, path: &Path) -> Outcome<String> {
+        let mut new = NewFile::create(path)?;
+        write_cut(origin, present, &mut new.file)?;
+        new.keep()?;
+        let command = undo::command(
+            &self.shared.common.remote,
+            &[
+                "namespaces",
+                "import",
+                &path.to_string_lossy(),
+                "--replace",
+                "--run-pending-work",
+                "--yes",
+            ],
+        );
+        say(&format!("to undo the restore:\n  {command}"));
+        Ok(command)
     }
 }

@@ -22,44 +22,55 @@ use super::{Closing, Owners, PART_BYTES, ROW_BYTES, Request};
 /// Requests that are under way at one time.
 const REQUESTS_MAX: usize = 8;
 
-/// Writes the image. Returns the actors that it lacks, because their state is damaged or an import was replacing them.
-/// `stopped` is the import that has closed the namespace without changing it.
-pub async fn export(
-    archive: Archive<'_>,
-    cut: &Manifest,
-    namespace: &str,
-    stopped: Option<Version>,
-    out: impl Write,
-) -> Result<Vec<Name>> {
-    let state = ClusterState::decode(cut.state())?;
-    ensure!(
-        state.import_of(namespace).map(|import| import.version) == stopped,
-        "namespace {namespace:?} was being imported at this cut: choose another one"
-    );
-    // A lost region may still have old records.
-    let is_read = |shard| {
-        state
-            .pinned_to(namespace)
-            .is_none_or(|home| home == state.region_of(shard))
-    };
-    let mut fold = Fold::of_namespace(namespace);
-    fold.is_intact = stopped.is_some();
-    fold_cut(archive, cut, is_read, &mut fold).await?;
-    let (mut image, mut last, mut damaged) = (Writer::new(out)?, None, Vec::new());
-    Header {
-        namespace: namespace.to_owned(),
-        at: cut.at,
-        highest: fold.end_namespace()?,
+/// A namespace at one cut.
+pub struct NamespaceCut {
+    header: Header,
+    pub(super) fold: Fold,
+}
+
+impl NamespaceCut {
+    /// `stopped` is the import that has closed the namespace, and changes nothing at this cut.
+    pub async fn read(
+        archive: Archive<'_>,
+        cut: &Manifest,
+        namespace: &str,
+        stopped: Option<Version>,
+    ) -> Result<Self> {
+        let state = ClusterState::decode(cut.state())?;
+        ensure!(
+            state.import_of(namespace).map(|import| import.version) == stopped,
+            "namespace {namespace:?} was being imported at this cut: choose another one"
+        );
+        // A lost region may still have old records.
+        let is_read = |shard| {
+            state
+                .pinned_to(namespace)
+                .is_none_or(|home| home == state.region_of(shard))
+        };
+        let mut fold = Fold::of_namespace(namespace);
+        fold.is_intact = stopped.is_some();
+        fold_cut(archive, cut, is_read, &mut fold).await?;
+        let header = Header {
+            namespace: namespace.to_owned(),
+            at: cut.at,
+            highest: fold.end_namespace()?,
+        };
+        Ok(Self { header, fold })
     }
-    .write(&mut image)?;
-    while let Some(actor) = fold.next_actor(last.as_ref())? {
-        if !write_actor(&mut image, &fold, &actor)? {
-            damaged.push(actor.identity.name.clone());
+
+    /// Writes the image. Returns the actors that it lacks, because their state is damaged or an import was replacing them.
+    pub fn write(&self, out: impl Write) -> Result<Vec<Name>> {
+        let (mut image, mut last, mut damaged) = (Writer::new(out)?, None, Vec::new());
+        self.header.write(&mut image)?;
+        while let Some(actor) = self.fold.next_actor(last.as_ref())? {
+            if !write_actor(&mut image, &self.fold, &actor)? {
+                damaged.push(actor.identity.name.clone());
+            }
+            last = Some(actor);
         }
-        last = Some(actor);
+        image.finish()?;
+        Ok(damaged)
     }
-    image.finish()?;
-    Ok(damaged)
 }
 
 /// What the image of a namespace has.

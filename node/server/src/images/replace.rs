@@ -1,15 +1,16 @@
 //! Stops and empties a namespace, so that an image can take the place of its actors.
 //!
 //! Invariant: the namespace stays closed throughout. Each stage is an import with its own version, so owners refuse a late step of
-//! an earlier stage.
+//! an earlier stage. The sends of destroyed actors are deleted before their targets, which tell their namespace. So a command that
+//! follows an interrupted one finds those that are left.
 
 use anyhow::{Result, bail};
-use clinch_shard::images::{Fill, Identity, Part, Reply};
+use clinch_shard::images::{Fill, Part, Reply};
 use clinch_shard::{Discard, DiscardStep};
-use clinch_types::{Slot, Version};
+use clinch_types::{Slot, Version, planted};
 use futures_util::future::try_join_all;
 
-use super::namespace::version_in;
+use super::namespace::{NamespaceCut, version_in};
 use super::{Closing, Owners, Request};
 
 /// In place of the checksum of an image: the actors are unchanged, or are being deleted.
@@ -17,18 +18,65 @@ const STOPPED: u128 = 1;
 const CLEARING: u128 = 2;
 const SHARDS_AT_ONCE: usize = 16;
 
+/// How far [`empty`] has come before an error.
+#[derive(Debug, Clone, Copy)]
+pub enum Reached {
+    /// It has asked to close the namespace.
+    Closing,
+    /// It could not save the actors, and has opened the namespace again.
+    Unchanged,
+    /// The namespace may be closed, and may lack actors.
+    Unfinished,
+}
+
+/// Stops a namespace, saves its actors, and deletes them. Returns the version for the import of the image.
+///
+/// `read` takes a cut of the namespace that the import with this version has stopped. `save` makes the undo image durable. It gets `None`
+/// if an earlier import was interrupted, because the actors are incomplete then.
+pub async fn empty<E, F: Future<Output = Result<NamespaceCut, E>>>(
+    owners: &dyn Owners,
+    closing: Closing,
+    read: impl FnOnce(Version) -> F,
+    save: impl FnOnce(Option<&NamespaceCut>) -> Result<(), E>,
+    failure: fn(anyhow::Error) -> E,
+) -> Result<Version, (Reached, E)> {
+    let unfinished = |error| (Reached::Unfinished, failure(error));
+    let mut stopped = Stopped::begin(owners, closing)
+        .await
+        .map_err(|error| (Reached::Closing, failure(error)))?;
+    if !stopped.is_intact {
+        // No late write of the earlier import may follow the cut.
+        stopped.version = stopped.advance(CLEARING).await.map_err(unfinished)?;
+    }
+    let saved = async {
+        stopped.settle().await.map_err(failure)?;
+        let present = read(stopped.version).await?;
+        save(stopped.is_intact.then_some(&present))?;
+        Ok(present)
+    };
+    match saved.await {
+        Ok(present) => stopped.clear(present).await.map_err(unfinished),
+        Err(error) if stopped.is_intact => {
+            let open = Request::Open(stopped.closing.namespace, Some(stopped.version));
+            open.ask(owners).await.map_err(|error| unfinished(error.into()))?;
+            Err((Reached::Unchanged, error))
+        }
+        Err(error) => Err((Reached::Unfinished, error)),
+    }
+}
+
 /// A namespace in which nothing runs.
-pub struct Stopped<'a> {
+struct Stopped<'a> {
     owners: &'a dyn Owners,
     closing: Closing,
-    pub version: Version,
+    version: Version,
     /// Whether it has all its actors. Otherwise an earlier import was interrupted.
-    pub is_intact: bool,
+    is_intact: bool,
 }
 
 impl<'a> Stopped<'a> {
     /// Closes the namespace. [`Stopped::settle`] must follow.
-    pub async fn begin(owners: &'a dyn Owners, closing: Closing) -> Result<Self> {
+    async fn begin(owners: &'a dyn Owners, closing: Closing) -> Result<Self> {
         let (version, is_intact) = match Request::Stop(Closing {
             image: STOPPED,
             ..closing.clone()
@@ -48,14 +96,21 @@ impl<'a> Stopped<'a> {
     }
 
     /// Returns when its last turn has ended in every shard.
-    pub async fn settle(&self) -> Result<()> {
+    async fn settle(&self) -> Result<()> {
         self.in_all_shards(&[]).await
     }
 
-    /// Deletes its actors, and the sends of these destroyed ones. Returns the version for the import of the image.
-    pub async fn clear(mut self, destroyed: Vec<Identity>) -> Result<Version> {
-        self.version = self.advance(CLEARING).await?;
-        for actor in destroyed {
+    /// Deletes its actors, and the sends of its destroyed ones. Returns the version for the import of the image.
+    async fn clear(mut self, present: NamespaceCut) -> Result<Version> {
+        if self.is_intact {
+            self.version = self.advance(CLEARING).await?;
+        }
+        let mut last = None;
+        while let Some(actor) = present.fold.next_destroyed(last)? {
+            if !self.is_intact && planted!("second-restore-keeps-sends") {
+                break;
+            }
+            last = Some(actor.id);
             let (slot, part) = (
                 actor.id.slot(),
                 Part {
@@ -68,6 +123,7 @@ impl<'a> Stopped<'a> {
                 .ask(self.owners)
                 .await?;
         }
+        drop(present);
         self.in_all_shards(&[Discard::Answers, Discard::Actors, Discard::Mark])
             .await?;
         self.advance(self.closing.image).await

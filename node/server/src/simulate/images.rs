@@ -10,7 +10,7 @@ use clinch_types::Key;
 use crate::Node;
 use crate::images::export::{self, Export, Wanted};
 use crate::images::import::{Image, Options};
-use crate::images::namespace::{self, NamespaceImage};
+use crate::images::namespace::{NamespaceCut, NamespaceImage};
 
 #[doc(hidden)]
 impl Node {
@@ -58,7 +58,9 @@ impl Node {
     /// Exports a namespace from a cut, and imports it.
     pub async fn import_namespace(&self, archive: Archive<'_>, cut: &Manifest, name: &str) -> Result<()> {
         let mut file = Cursor::new(Vec::new());
-        namespace::export(archive, cut, name, None, &mut file).await?;
+        NamespaceCut::read(archive, cut, name, None)
+            .await?
+            .write(&mut file)?;
         let mut image = NamespaceImage::open(file, |_| {})?;
         let version = image.close(self.owners_of_images()).await?;
         image.fill(self.owners_of_images(), version, |_| {}).await

@@ -63,6 +63,9 @@ pub use self::builder::{Simulate, SimulationBuilder};
 pub use self::fault_test::{FaultReport, FaultTest, TestClient};
 use self::node::SimNode;
 use crate::Node;
+/// Only for the tests of Clinch itself.
+#[doc(hidden)]
+pub use crate::internal::images as internal_images;
 
 /// Timeout in simulated time: for a cluster to become ready, and for a future of [`Simulation::run`].
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -109,6 +109,11 @@ fn namespace_of_a_release_is_imported_only_if_it_is_whole_and_stays_closed_until
         json!(["reserve", "charge"])
     );
     site.refuses("call counter paused getCount --namespace acme", 1, "is paused");
+    site.output("namespaces rm acme --yes", 0);
+    import_and_kill(&site);
+    let replaced = site.output("namespaces import image --replace --run-pending-work --yes", 0);
+    assert!(text(&replaced.stderr).contains("no undo file is written"));
+    assert_eq!(site.json("call tenant a count --namespace acme"), 1);
 }
 
 #[test]

@@ -44,6 +44,8 @@ enum Table {
     Senders,
     /// Session: the number below which its sends have arrived.
     Arrived,
+    /// Id: the identity of a destroyed actor that stores sends.
+    Destroyed,
 }
 
 impl Table {

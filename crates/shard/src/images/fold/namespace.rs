@@ -69,12 +69,37 @@ impl Fold {
                     version: Version(0),
                     source,
                 };
+                if sender.identity.is_destroyed() && self.sends_into_namespace(&sender)? {
+                    self.put(&Table::Destroyed.key(0, &[&after]), &sender.identity)?;
+                }
                 if self.renumber(&sender)? > 0 && sender.identity.is_destroyed() {
                     self.found(&sender)?;
                 }
             }
         }
         Ok(self.highest)
+    }
+
+    /// The next destroyed actor that still stores a send. That may have arrived, and then is in no image.
+    pub fn next_destroyed(&self, after: Option<ActorId>) -> io::Result<Option<Identity>> {
+        let after = after.as_ref().map_or(&[][..], |id| id.as_bytes());
+        let next = self.map.next(&Table::Destroyed.key(0, &[]), after)?;
+        next.map(|(_, actor)| decode(&actor)).transpose()
+    }
+
+    fn sends_into_namespace(&self, sender: &Folded) -> io::Result<bool> {
+        for kind in sends::KINDS {
+            let mut after = Vec::new();
+            while let Some((number, value)) = self.map.next(&sender.key(kind.prefix()), &after)? {
+                if let Some(send) = SendRow::read(&[kind.prefix(), &number].concat(), &value)
+                    && self.is_of_namespace(&sender.identity, &send)?
+                {
+                    return Ok(true);
+                }
+                after = number;
+            }
+        }
+        Ok(false)
     }
 
     /// Numbers the sends that the image keeps from 0, and deletes the others. Returns how many numbers it has used.
@@ -119,7 +144,11 @@ impl Fold {
         {
             return Ok(false);
         }
-        // Only the target tells the namespace of a destroyed actor.
+        self.is_of_namespace(sender, send)
+    }
+
+    /// Only the target tells the namespace of a destroyed actor.
+    fn is_of_namespace(&self, sender: &Identity, send: &SendRow) -> io::Result<bool> {
         match send.target() {
             _ if !sender.is_destroyed() => Ok(true),
             Target::Key { namespace, .. } => Ok(*namespace == sender.name.namespace),

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use clinch_types::{ActorError, CallError, Version, code, group};
+use clinch_types::{ActorError, CallError, Target, Version, code, group};
 
 use super::closed::Closed;
 use super::state::{Copies, CopiesState};
@@ -38,6 +38,14 @@ pub(crate) struct Importing {
 impl Importing {
     pub(crate) fn has(&self, namespace: &str) -> bool {
         self.closed.has(namespace) || self.ended.contains(namespace)
+    }
+
+    /// Whether a target may be in such a namespace. An id does not tell.
+    pub(super) fn may_have(&self, target: &Target) -> bool {
+        match target {
+            Target::Key { namespace, .. } => self.has(namespace),
+            Target::Id(_) => !self.closed.all().is_empty(),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

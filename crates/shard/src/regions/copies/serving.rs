@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
-use clinch_types::{ActorId, CallError, Grant, Homes, Homing, RegionId, codec};
+use clinch_types::{ActorId, CallError, Grant, Homes, Homing, RegionId, Target, codec};
 
 use super::promote::JUMP;
 use super::removed::is_removal;
@@ -114,6 +114,14 @@ impl Serving<'_> {
     /// Whether another region serves a sleeping actor, although its records are here.
     pub(crate) fn is_elsewhere(&self, id: ActorId) -> io::Result<bool> {
         Ok(self.refusal_of(id)?.is_some())
+    }
+
+    /// Whether this ownership delivers a stored send. An import may delete that of a destroyed actor, and an attempt would outlast that.
+    pub(crate) fn may_send(&self, source: ActorId, target: &Target) -> io::Result<bool> {
+        if self.state.importing.may_have(target) && self.commit.get(&keys::record(source))?.is_none() {
+            return Ok(false);
+        }
+        Ok(!self.is_elsewhere(source)?)
     }
 
     /// Whether the records of an actor are old: another region has promoted its copy, or its namespace is removed.
