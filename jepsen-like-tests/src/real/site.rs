@@ -214,9 +214,10 @@ impl Site {
         let (members, folder) = (self.members.lock().clone(), self.folder(node));
         let Member { is_far, place } = &members[&node];
         let address = |other: &NodeId| members[other].place.advertise.to_string();
+        // The list must not be empty. The last member has its cluster on its disk.
         let others: Vec<String> = members
             .keys()
-            .filter(|other| **other != node)
+            .filter(|other| **other != node || members.len() == 1)
             .map(address)
             .collect();
         let role = match start {

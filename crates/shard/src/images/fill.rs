@@ -41,7 +41,13 @@ pub(crate) fn answer(
         }
         Fill::Decode(name, row) => return Ok(decode(shard.context, &name, &row)),
         _ if !has_room(shard.commit) => return Ok(Ok(Reply::Wait)),
-        Fill::Stop(namespace, version) => return Ok(stop(shard, &namespace, version)),
+        Fill::Stop(namespace, version) => {
+            let answer = stop(shard, &namespace, version);
+            if matches!(answer, Ok(Reply::Ready)) {
+                use_up(shard.commit, version)?;
+            }
+            return Ok(answer);
+        }
         Fill::Clear(mut step, version) => {
             return match stop(shard, &step.namespace, version) {
                 Ok(Reply::Ready) => shard.clear(&mut step, moves).map(|()| Ok(Reply::Cleared(step))),
@@ -60,12 +66,23 @@ pub(crate) fn answer(
         if let Err(error) = check(shard, slot, version, &part) {
             return Ok(Err(error));
         }
+        use_up(shard.commit, version)?;
         match prepare(shard.commit, &part.actor, version)? {
             Ok(Reply::Ready) => write(shard, part, version)?,
             other => return Ok(other),
         }
     }
     Ok(Ok(Reply::Ready))
+}
+
+/// Gives each later import a higher version, whatever the clock of its node shows. So it refuses the late steps of this one, and deletes its sends.
+fn use_up(commit: &mut Commit, version: Version) -> io::Result<()> {
+    let last = Version(version.0 + sends::VERSIONS);
+    if versions::highest_deleted(commit)? < last {
+        versions::note_deleted(commit, last)?;
+        commit.end(ActorId::default());
+    }
+    Ok(())
 }
 
 fn code_of(context: &Context, name: &str) -> Option<Code> {
@@ -201,7 +218,8 @@ fn check(shard: &mut Copies<'_>, slot: Slot, version: Version, part: &Part) -> R
             return Err(refused(format!("a send of {name} has too high a number")));
         }
     }
-    check_room(context, &name.namespace, &part.rows)
+    // Only the disks count. The measured size of the namespace may still include its deleted actors, and a refusal would leave it closed.
+    check_room(context, "", &part.rows)
 }
 
 /// Before the first rows of an actor: deletes what has outlived its destruction, and names it.

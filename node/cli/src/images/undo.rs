@@ -27,7 +27,7 @@ use clinch_server::internal::images::scratch;
 
 const MAGIC: [u8; 8] = *b"CLINCHUN";
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(crate) struct UndoTo {
     /// File for the data that are replaced [default: undo-TIME, with an ending]
     #[arg(long, value_name = "FILE")]
@@ -35,6 +35,11 @@ pub(crate) struct UndoTo {
 }
 
 impl UndoTo {
+    /// The file of the flag, if it exists.
+    pub(super) fn existing(&self) -> Option<&Path> {
+        self.undo_to.as_deref().filter(|path| path.exists())
+    }
+
     /// A file that can be created. By default it is in this folder, or else in `TMPDIR`.
     pub(super) fn path(&self, ending: &str) -> Outcome<PathBuf> {
         let checked = |path: PathBuf| NewFile::create(&path).map(|_| Path::new(".").join(&path));

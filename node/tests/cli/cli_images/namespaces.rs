@@ -97,7 +97,11 @@ fn namespace_of_a_release_is_imported_only_if_it_is_whole_and_stays_closed_until
     assert_eq!(site.json("call counter new getCount --namespace acme"), 0);
     site.output("namespaces rm acme --yes", 0);
     import_and_kill(&site);
+    site.write("undo", b"kept");
+    let again = "namespaces import image --run-pending-work --replace --undo-to undo --dry-run";
+    site.output(again, 0);
     site.output("namespaces import image --run-pending-work", 0);
+    site.fails(again, 2, "undo exists");
     site.fails("namespaces open acme", 1, "is not being imported");
     assert_eq!(
         site.json("call counter a increment [7] --idempotency-key old --namespace acme"),
@@ -109,6 +113,11 @@ fn namespace_of_a_release_is_imported_only_if_it_is_whole_and_stays_closed_until
         json!(["reserve", "charge"])
     );
     site.refuses("call counter paused getCount --namespace acme", 1, "is paused");
+    site.output("namespaces rm acme --yes", 0);
+    import_and_kill(&site);
+    let replaced = site.output("namespaces import image --replace --run-pending-work --yes", 0);
+    assert!(text(&replaced.stderr).contains("no undo file is written"));
+    assert_eq!(site.json("call tenant a count --namespace acme"), 1);
 }
 
 #[test]

@@ -44,6 +44,8 @@ enum Table {
     Senders,
     /// Session: the number below which its sends have arrived.
     Arrived,
+    /// Id: the identity of a destroyed actor that stores sends.
+    Destroyed,
 }
 
 impl Table {
@@ -93,6 +95,8 @@ pub struct Fold {
     discarded: BTreeSet<Vec<u8>>,
     /// The namespace is closed, but the caller knows that none of its records has changed since.
     pub is_intact: bool,
+    /// Whether it has found a TypeScript actor.
+    pub has_hosted: bool,
 }
 
 /// The prefix of an actor's idempotency keys, without its letter.
@@ -133,6 +137,7 @@ impl Fold {
             slots: SlotSet::default(),
             discarded: BTreeSet::new(),
             is_intact: false,
+            has_hosted: false,
         }
     }
 
@@ -271,6 +276,7 @@ impl Fold {
             };
             new.version = Head::version_in(&state.into())?;
             self.highest = self.highest.max(new.version);
+            self.has_hosted |= new.identity.name.is_hosted();
             if self
                 .actor(&new.identity.name)?
                 .is_none_or(|old| (new.rank(), wins_ties) > (old.rank(), false))
