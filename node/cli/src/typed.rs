@@ -45,9 +45,12 @@ impl<T> Serialize for WithJson<T> {
 /// Reads the body of a successful response.
 pub(crate) fn read<T: DeserializeOwned>(json: &Value) -> Result<T, ActorError> {
     T::deserialize(json).map_err(|error| {
-let message = format!("the gateway has carried out the request, but its answer cannot be read ({error}): use the program that its node runs");
-ActorError::new(group::MESSAGE, "malformed", message)
-})
+        let message = format!(
+            "the gateway has carried out the request, but its answer cannot be read ({error}): \
+             use the program that its node runs"
+        );
+        ActorError::new(group::MESSAGE, "malformed", message)
+    })
 }
 
 /// Typed requests of a client.

@@ -121,11 +121,18 @@ impl Object {
     /// Begins or ends ignoring all writes to this table, for this connection.
     fn guard(&self, sqlite: &Connection, is_on: bool) -> Result<(), Error> {
         ["INSERT", "UPDATE", "DELETE"].into_iter().try_for_each(|write| {
-let (trigger, table) = (quoted(&format!("_clinch_{write}_{}", self.name)), quoted(&self.name));
-self.blame(sqlite.execute_batch(&match is_on {
-true => format!("CREATE TEMP TRIGGER {trigger} BEFORE {write} ON main.{table} BEGIN SELECT RAISE(IGNORE); END"),
-false => format!("DROP TRIGGER IF EXISTS temp.{trigger}"),
-}))})
+            let (trigger, table) = (
+                quoted(&format!("_clinch_{write}_{}", self.name)),
+                quoted(&self.name),
+            );
+            self.blame(sqlite.execute_batch(&match is_on {
+                true => format!(
+                    "CREATE TEMP TRIGGER {trigger} BEFORE {write} ON main.{table} \
+                     BEGIN SELECT RAISE(IGNORE); END"
+                ),
+                false => format!("DROP TRIGGER IF EXISTS temp.{trigger}"),
+            }))
+        })
     }
 
     pub(super) fn create(&self, sqlite: &Connection) -> Result<(), Error> {

@@ -86,9 +86,16 @@ fn undo_of_a_killed_import_touches_only_the_replaced_actors() {
     let site = Site::new();
     let add = |by: u32| {
         Vec::from_iter((0..40).map(|key| {
-let url = format!("{}/gateway/counter/action/increment?rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default&rvt-key={key}", site.gateway);
-serde_json::from_str::<Value>(&curl(&[&url, "-d", &json!({ "args": [by] }).to_string()]).1).unwrap()["output"].as_u64().unwrap()
-}))
+            let query = "rvt-namespace=default&rvt-method=getOrCreate&rvt-runner=default";
+            let url = format!(
+                "{}/gateway/counter/action/increment?{query}&rvt-key={key}",
+                site.gateway
+            );
+            serde_json::from_str::<Value>(&curl(&[&url, "-d", &json!({ "args": [by] }).to_string()]).1)
+                .unwrap()["output"]
+                .as_u64()
+                .unwrap()
+        }))
     };
     add(1);
     site.write("list", site.output("actors find counter --json", 0).stdout);

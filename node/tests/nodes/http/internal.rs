@@ -104,5 +104,10 @@ async fn internal_action_refuses_the_tokens_of_browsers_on_each_route() {
     tokio::time::timeout(Duration::from_secs(30), arrived)
         .await
         .unwrap();
+    for (token, status) in [("server", 200), ("browser", 403)] {
+        let call = HttpRequest::line(&format!("POST /gateway/{id}/action/deposit"));
+        let call = call.token(token).header("idempotency-key", "same").body("{}");
+        assert_eq!(fetch(gateway, call).await.0, status, "{token}");
+    }
     cluster.stop_all().await;
 }
