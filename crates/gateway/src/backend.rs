@@ -343,7 +343,7 @@ pub trait Backend: std::any::Any + Send + Sync {
         unsupported(text)
     }
 
-    /// How many bytes of a streamed response from this shard may wait in this process, if the shard is in another region.
+    /// How many bytes of a streamed response from this shard may wait in this process, if another node owns the shard.
     fn far_window(&self, _shard: ShardId) -> Option<usize> {
         None
     }

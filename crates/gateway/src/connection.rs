@@ -20,7 +20,7 @@ use axum::response::Response;
 use clinch_types::{CallError, code};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::header::{CONNECTION, HeaderValue};
+use http::header::{CONNECTION, HeaderName, HeaderValue};
 use http::{StatusCode, Version};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -48,6 +48,7 @@ use crate::state::ConnectionContext;
 /// this time a client could send its next request while the connection is closed, and would not know whether the
 /// request was executed.
 const LINGER: Duration = Duration::from_millis(500);
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// Runs the tasks of hyper (HTTP/2 streams) on the tracker, so that a stop waits for them.
 #[derive(Clone)]
@@ -124,6 +125,7 @@ enum End {
 impl Connection {
     /// Does the TLS handshake if there is to be one, and serves the connection.
     pub(crate) async fn accept(self, stream: TcpStream) {
+        let stream = WriteTimeout::of_tcp(stream, self.context.reading.clone());
         let Some(tls) = self.tls.clone() else {
             return self.run(stream).await;
         };
@@ -159,7 +161,7 @@ impl Connection {
         let service = hyper::service::service_fn(move |request| served.clone().answer(request));
         let connection = self
             .builder
-            .serve_connection_with_upgrades(TokioIo::new(WriteTimeout::new(stream)), service);
+            .serve_connection_with_upgrades(TokioIo::new(stream), service);
         tokio::pin!(connection);
         // A set polls its future only when that is woken. Otherwise each request would poll its three tokens and its timer.
         let mut ends = FuturesUnordered::from_iter([shared.end(&self.slot, self.first_request_timeout)]);
@@ -228,6 +230,9 @@ impl Shared {
         let is_h2 = request.version() == Version::HTTP_2;
         self.has_requests.store(true, Ordering::Relaxed);
         self.is_h2.store(is_h2, Ordering::Relaxed);
+        if request.headers().contains_key(FORWARDED_FOR) {
+            self.context.reading.note_proxy();
+        }
         // hyper limits only its buffer, and one read may bring more than that.
         let is_too_large = !is_h2 && head_bytes(&request) > self.max_header_bytes;
         let forwarded = self.forwarded(&request);

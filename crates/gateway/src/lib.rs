@@ -59,4 +59,5 @@ pub use limits::proxies::{Network, NetworkError};
 pub use router::{Embedded, Routes, embedded, router};
 pub use routes::rows::built_in_routes;
 pub use server::{serve, serve_behind, serve_one};
+pub use state::MemoryCheck;
 pub use table::{Route, RouteRequest};

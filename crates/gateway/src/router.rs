@@ -34,7 +34,7 @@ use crate::routes::app::AppRoutes;
 use crate::routes::rows::built_in_routes;
 use crate::routes::{inspector, node};
 use crate::scoped::caller;
-use crate::state::{ConnectionContext, Gateway};
+use crate::state::{ConnectionContext, Gateway, MemoryCheck};
 use crate::table::Table;
 use crate::{hosted, lapse, resolve, socket};
 
@@ -53,9 +53,9 @@ pub fn router(backend: Arc<dyn Backend>, config: GatewayConfig) -> Router {
     Routes::new(backend, config).router
 }
 
-fn new_gateway(backend: Arc<dyn Backend>, config: GatewayConfig) -> Arc<Gateway> {
+fn new_gateway(backend: Arc<dyn Backend>, config: GatewayConfig, memory: MemoryCheck) -> Arc<Gateway> {
     let table = Table(built_in_routes().into_iter().chain(backend.routes()).collect());
-    Arc::new(Gateway::new(backend, config, table))
+    Arc::new(Gateway::new(backend, config, table, memory))
 }
 
 /// What [`serve`](crate::serve) answers: a gateway, or any router.
@@ -72,7 +72,12 @@ pub struct Routes {
 impl Routes {
     /// The same answers as those of [`router`], at a lower cost.
     pub fn new(backend: Arc<dyn Backend>, config: GatewayConfig) -> Self {
-        let gateway = new_gateway(backend, config);
+        Self::within(Arc::new(|_| None), backend, config)
+    }
+
+    /// As [`Routes::new`], within a memory budget.
+    pub fn within(memory: MemoryCheck, backend: Arc<dyn Backend>, config: GatewayConfig) -> Self {
+        let gateway = new_gateway(backend, config, memory);
         let routed = gateway.clone();
         // A service needs fewer copies of the request than a handler of axum.
         let router = Router::new().fallback_service(tower::service_fn(move |request: Request| {
@@ -92,6 +97,15 @@ impl Routes {
     pub fn with_app(self, router: Option<Router>) -> Self {
         let app = Some(Arc::new(AppRoutes::new(router)));
         Self { app, ..self }
+    }
+
+    /// Whether the node has no memory for a connection besides the `open` ones.
+    pub(crate) fn lacks_memory(&self, open: usize) -> bool {
+        let routes = self.later.as_deref().and_then(SetOnce::get).unwrap_or(self);
+        routes
+            .gateway
+            .as_ref()
+            .is_some_and(|gateway| (gateway.memory)(open).is_some())
     }
 
     /// The routes of the program, if the request is for them.
@@ -169,6 +183,7 @@ impl Embedded {
 /// `stop`. The limits for connections and for client addresses do not hold, because the connections are those of the
 /// application.
 pub fn embedded(
+    memory: MemoryCheck,
     backend: Arc<dyn Backend>,
     config: GatewayConfig,
     stop: CancellationToken,
@@ -176,7 +191,7 @@ pub fn embedded(
 ) -> (Router, Embedded) {
     let backlogs = Backlogs::new(&config);
     let context = ConnectionContext::new(&config, stop, tracker, Client::unlimited(), backlogs);
-    let open = Arc::new(RwLock::new(Some(new_gateway(backend, config))));
+    let open = Arc::new(RwLock::new(Some(new_gateway(backend, config, memory))));
     let embedded = Embedded(open.clone());
     let router = Router::new().fallback(move |mut request: Request| {
         if ConnectionContext::is_needed_by(&request) {

@@ -21,6 +21,7 @@ use crate::config::GatewayConfig;
 use crate::connection::{Connection, Peer, TOO_MANY, TOO_MANY_OF_ADDRESS, Tracked};
 use crate::http::error::HttpError;
 use crate::http::tls::Tls;
+use crate::http::write_timeout::WriteTimeout;
 use crate::limits::backlog::Backlogs;
 use crate::limits::connection_limit::{ConnectionLimit, ConnectionSlot};
 use crate::limits::open_files::{TOO_MANY_FILES, Use, make_room};
@@ -113,6 +114,7 @@ pub async fn serve_one<S>(
         first_request_timeout: config.header_read_timeout(),
         max_header_bytes: config.max_header_bytes,
     };
+    let stream = WriteTimeout::new(stream, connection.context.reading.clone());
     connection.run(stream).await;
 }
 
@@ -209,6 +211,10 @@ impl Server {
                 self.addresses.connect(from).ok_or(TOO_MANY_OF_ADDRESS)?,
             )
         };
+        // The connection may be that of an operator or a runner, so it is not refused.
+        if self.routes.lacks_memory(self.limit.len()) {
+            drop(self.limit.evict_idlest());
+        }
         Ok(self.connection(peer, from, client, self.limit.admit().ok_or(TOO_MANY)?))
     }
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use clinch_types::MemoryShortage;
 use http::header::UPGRADE;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
@@ -16,15 +17,27 @@ use crate::config::GatewayConfig;
 use crate::http::body::Bodies;
 use crate::http::cors;
 use crate::http::error::HttpError;
+use crate::http::write_timeout::Reading;
 use crate::limits::backlog::Backlogs;
 use crate::limits::per_address::Client;
 use crate::limits::rate::OverLimit;
 use crate::metric_names::RequestMetrics;
+use crate::socket::Relays;
 use crate::table::Table;
 
 /// The server software, as responses name it.
 pub(crate) const RUNTIME: &str = "clinch";
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Says why the node has no memory for a connection besides so many open ones.
+pub type MemoryCheck = Arc<dyn Fn(usize) -> Option<MemoryShortage> + Send + Sync>;
+
+/// Why a WebSocket or a streamed body is refused.
+pub(crate) enum NoStream {
+    /// `http.max-sockets` are open.
+    Sockets(usize),
+    Memory(MemoryShortage),
+}
 
 /// The state of a gateway.
 pub(crate) struct Gateway {
@@ -34,6 +47,8 @@ pub(crate) struct Gateway {
     pub(crate) bodies: Bodies,
     pub(crate) table: Table,
     pub(crate) unknown_callers: UnknownCallers,
+    pub(crate) relays: Relays,
+    pub(crate) memory: MemoryCheck,
     /// Limits WebSockets and streamed bodies together.
     streams: Arc<Semaphore>,
     in_flight: Semaphore,
@@ -43,7 +58,12 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    pub(crate) fn new(backend: Arc<dyn Backend>, mut config: GatewayConfig, table: Table) -> Self {
+    pub(crate) fn new(
+        backend: Arc<dyn Backend>,
+        mut config: GatewayConfig,
+        table: Table,
+        memory: MemoryCheck,
+    ) -> Self {
         config.allowed_origins = cors::as_sent(&config.allowed_origins);
         Self {
             metrics: RequestMetrics::new(),
@@ -52,6 +72,8 @@ impl Gateway {
             streams: Arc::new(Semaphore::new(config.max_sockets)),
             in_flight: Semaphore::new(config.max_in_flight),
             waiting_senders: Semaphore::new(config.max_in_flight),
+            relays: Relays::default(),
+            memory,
             backend,
             config,
             table,
@@ -75,9 +97,17 @@ impl Gateway {
         })
     }
 
-    /// A permit for a WebSocket or a streamed body; `None` when `http.max-sockets` are open.
-    pub(crate) fn admit_stream(&self) -> Option<OwnedSemaphorePermit> {
-        self.streams.clone().try_acquire_owned().ok()
+    /// A permit for a WebSocket or a streamed body.
+    pub(crate) fn admit_stream(&self) -> Result<OwnedSemaphorePermit, NoStream> {
+        let max = self.config.max_sockets;
+        match (self.memory)(max - self.streams.available_permits()) {
+            Some(shortage) => Err(NoStream::Memory(shortage)),
+            None => self
+                .streams
+                .clone()
+                .try_acquire_owned()
+                .map_err(|_| NoStream::Sockets(max)),
+        }
     }
 
     /// Counts a request that is over a limit of its client, and makes the error for it.
@@ -98,6 +128,7 @@ pub(crate) struct ConnectionContext {
     pub(crate) client: Client,
     /// Unread responses and events of all connections.
     pub(crate) backlogs: Arc<Backlogs>,
+    pub(crate) reading: Arc<Reading>,
     /// Time between two pings of a WebSocket.
     pub(crate) ping: Duration,
     /// Silence after which a WebSocket counts as lost.
@@ -119,6 +150,7 @@ impl ConnectionContext {
             tracker,
             client,
             backlogs,
+            reading: Arc::default(),
             ping: config.socket_ping(),
             silence: config.socket_silence(),
             drain: config.drain_timeout(),

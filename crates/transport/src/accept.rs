@@ -23,6 +23,7 @@ use crate::metric_names::{ACCEPTS, CONNECTIONS, MALFORMED};
 use crate::profile::{self, Distance};
 use crate::shared::Shared;
 use crate::stream::InStream;
+use crate::stream_limit::Granted;
 use crate::tls::peer_of;
 use crate::{Class, PeerId};
 
@@ -299,11 +300,13 @@ async fn streams(
     connection: &quinn::Connection,
     peer: &PeerId,
 ) -> quinn::ConnectionError {
+    let mut granted = Granted::new(&shared.config);
     loop {
         tokio::select! {
             stream = connection.accept_bi() => match stream {
                 Ok((send, receive)) => {
-                    let task = serve_bidirectional(shared.clone(), connection.clone(), peer.clone(), send, receive);
+                    let counted = granted.count(connection, send.id());
+                    let task = serve_bidirectional(shared.clone(), connection.clone(), peer.clone(), send, receive, counted);
                     shared.tracker.spawn(task);
                 }
                 Err(error) => return error,
@@ -318,9 +321,18 @@ async fn streams(
     }
 }
 
-async fn serve_exchange(shared: &Shared, peer: PeerId, send: quinn::SendStream, receive: quinn::RecvStream) {
+async fn serve_exchange(
+    shared: &Shared,
+    peer: PeerId,
+    send: quinn::SendStream,
+    receive: quinn::RecvStream,
+    counted: Arc<()>,
+) {
     match timeout(PREAMBLE_TIME, exchange::accept(send, receive, peer.clone())).await {
-        Ok(Ok(inbound)) => shared.handler.exchange(inbound),
+        Ok(Ok(mut inbound)) => {
+            inbound.out.counted = Some(counted);
+            shared.handler.exchange(inbound);
+        }
         // Dropping both halves has informed the peer.
         Ok(Err(error)) => tracing::warn!(%peer, %error, "exchange refused"),
         Err(_) => tracing::warn!(%peer, "exchange refused: its header did not come in time"),
@@ -334,6 +346,7 @@ async fn serve_bidirectional(
     peer: PeerId,
     send: quinn::SendStream,
     mut receive: quinn::RecvStream,
+    counted: Arc<()>,
 ) {
     let mut preamble = [0; 2];
     match timeout(PREAMBLE_TIME, receive.read_exact(&mut preamble)).await {
@@ -342,7 +355,7 @@ async fn serve_bidirectional(
         Ok(Err(_)) | Err(_) => return,
     }
     if preamble == [STREAM_VERSION, EXCHANGE] {
-        return serve_exchange(&shared, peer, send, receive).await;
+        return serve_exchange(&shared, peer, send, receive, counted).await;
     }
     let class = match preamble {
         [STREAM_VERSION, class] => Class::ALL.get(usize::from(class)).copied(),

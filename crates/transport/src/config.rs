@@ -40,7 +40,8 @@ pub struct TransportConfig {
     pub uni_streams_max: u32,
     /// Maximum exchanges that one peer may have open to this process: raw HTTP requests in progress, including
     /// server-sent events. The peer enforces the limit by its own setting, so use the same value on all nodes. Each
-    /// exchange may use [`Self::stream_window`] bytes per direction. Default: 1024.
+    /// exchange may use [`Self::stream_window`] bytes per direction. Default: 1,048,576, so that the limits of the
+    /// gateways decide. Releases up to 0.1.1 allow 1024.
     pub exchanges_max: u32,
     /// Maximum accepted connections of clients, and the same of nodes. Default: 4096.
     pub connections_max: usize,
@@ -70,7 +71,7 @@ impl Default for TransportConfig {
             inbound_max: 16_384,
             stream_window: 256 << 10,
             uni_streams_max: 8,
-            exchanges_max: 1024,
+            exchanges_max: 1 << 20,
             connections_max: 4096,
             segmentation_offload: true,
             mtu_upper_bound: Some(1452),
@@ -172,7 +173,7 @@ impl TransportConfig {
             ("pending-max", self.pending_max as u64, 1, 1 << 20),
             ("inbound-max", self.inbound_max as u64, 1, 1 << 20),
             ("stream-window", u64::from(self.stream_window), 16 << 10, 1 << 30),
-            ("exchanges-max", u64::from(self.exchanges_max), 1, 1 << 16),
+            ("exchanges-max", u64::from(self.exchanges_max), 1, 1 << 20),
             ("connections-max", self.connections_max as u64, 1, 1 << 20),
             (
                 "mtu-upper-bound",

@@ -29,6 +29,7 @@ mod regions;
 mod shared;
 mod sockets;
 mod stream;
+mod stream_limit;
 mod tls;
 mod transport;
 

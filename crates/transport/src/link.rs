@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quinn::VarInt;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio_util::task::TaskTracker;
 
@@ -16,10 +16,8 @@ use crate::close;
 use crate::config::TransportConfig;
 use crate::lane::{CallLane, Silence};
 use crate::profile::{self, Distance};
+use crate::stream_limit::Allowed;
 use crate::{Class, PeerId};
-
-/// Clients send no kind from this one on.
-const FIRST_KIND_OF_NODES: u8 = 32;
 
 /// A connection dialled by this process, verified in both directions.
 #[derive(Debug)]
@@ -37,9 +35,7 @@ pub(crate) struct Link {
     /// The number of signs of life at the last check, and since when it has not changed.
     heard: Mutex<(u64, Instant)>,
     /// The exchanges that the peer still allows.
-    exchanges: Arc<Semaphore>,
-    /// Further ones for the work of the nodes, such as backups. The peer allows twice as many streams as exchanges.
-    reserved: Arc<Semaphore>,
+    exchanges: Allowed,
 }
 
 #[derive(Debug, Default)]
@@ -65,8 +61,7 @@ impl Link {
             state: Mutex::default(),
             lanes: [const { OnceLock::new() }; Class::ALL.len()],
             heard: Mutex::new((0, Instant::now())),
-            exchanges: Arc::new(Semaphore::new(config.exchanges_max as usize)),
-            reserved: Arc::new(Semaphore::new(config.exchanges_max as usize / 4)),
+            exchanges: Allowed::new(config),
         }
     }
 
@@ -83,11 +78,9 @@ impl Link {
         self.distance
     }
 
-    /// A permit for one more exchange, if the limit allows it.
-    pub(crate) fn exchange(&self, kind: u8) -> Option<OwnedSemaphorePermit> {
-        let take = |permits: &Arc<Semaphore>| permits.clone().try_acquire_owned().ok();
-        let reserved = (kind >= FIRST_KIND_OF_NODES).then_some(&self.reserved);
-        reserved.and_then(take).or_else(|| take(&self.exchanges))
+    /// A permit for one more exchange, or the limit that is reached.
+    pub(crate) fn exchange(&self, kind: u8) -> Result<OwnedSemaphorePermit, usize> {
+        self.exchanges.take(&self.connection, kind)
     }
 
     pub(crate) fn connection(&self) -> &quinn::Connection {

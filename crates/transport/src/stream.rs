@@ -27,6 +27,8 @@ pub struct OutStream {
     stream: quinn::SendStream,
     peer: PeerId,
     finished: bool,
+    /// Counts an accepted exchange as open.
+    pub(crate) counted: Option<std::sync::Arc<()>>,
 }
 
 impl OutStream {
@@ -38,6 +40,7 @@ impl OutStream {
             stream,
             peer,
             finished: false,
+            counted: None,
         }
     }
 

@@ -32,6 +32,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use crate::config::TransportConfig;
 use crate::identity::{SERVER_NAME, end_of, name_in};
 use crate::profile::{Distance, LinkProfile};
+use crate::stream_limit;
 use crate::{CertBundle, Class, IdentityError, PeerId};
 
 /// Contains the wire version: peers without a common version cannot connect.
@@ -89,15 +90,12 @@ fn provider() -> Arc<CryptoProvider> {
 /// Adds the settings for connections of this length.
 fn ends(config: &TransportConfig, mut ends: Ends, distance: Distance) -> io::Result<Ends> {
     let mut settings = quic(config, distance)?;
-    // Twice the peer's limit: the peer learns of ended streams in batches of an eighth of the limit.
     settings
-        .max_concurrent_bidi_streams(VarInt::from_u32(
-            Class::ALL.len() as u32 + 2 * config.exchanges_max,
-        ))
+        .max_concurrent_bidi_streams(stream_limit::streams_for(stream_limit::first(config)))
         .max_concurrent_uni_streams(VarInt::from_u32(config.uni_streams_max));
     ends.server.transport_config(Arc::new(settings));
     let mut settings = quic(config, distance)?;
-    // The acceptor opens one stream to the dialler, for its welcome.
+    // The acceptor opens one stream at a time: its welcome, and that of `stream_limit`.
     settings
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(1));
@@ -205,7 +203,7 @@ fn client_tls(
 fn quic(config: &TransportConfig, distance: Distance) -> io::Result<Quic> {
     let mut quic = Quic::default();
     let streams =
-        Class::ALL.len() as u64 + u64::from(config.uni_streams_max) + u64::from(config.exchanges_max);
+        Class::ALL.len() as u64 + u64::from(config.uni_streams_max) + u64::from(stream_limit::first(config));
     let profile = LinkProfile::new(config, distance, streams);
     quic.keep_alive_interval(Some(config.keep_alive))
         .max_idle_timeout(Some(config.idle_timeout.try_into().map_err(invalid)?))

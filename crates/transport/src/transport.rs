@@ -400,10 +400,10 @@ impl Transport {
             reason,
         };
         // Fail at once: a caller that waited for a free exchange could not tell it from a lost peer.
-        let room = link.exchange(kind).ok_or_else(|| TransportError::Overloaded {
+        let room = link.exchange(kind).map_err(|limit| TransportError::Overloaded {
             peer: Dest::Node(to),
             what: "room for streamed requests and answers",
-            limit: self.shared.config.exchanges_max as usize,
+            limit,
         })?;
         let opened = timeout_at(until, link.connection().open_bi()).await;
         let (send, receive) = opened

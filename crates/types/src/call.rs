@@ -267,6 +267,9 @@ pub enum CallOp {
         /// The step, in the format of the owners. So is the output.
         request: Vec<u8>,
     },
+    /// Begins or changes a [relay](crate::relay) of the actor with this id. The output is a [`Changed`](crate::relay::Changed) encoded
+    /// with [`codec`](crate::codec). Releases before 0.1.2 cannot read it.
+    Relay(Box<crate::relay::Change>),
 }
 
 impl CallOp {
@@ -331,6 +334,7 @@ impl CallOp {
             | Self::Push { .. }
             | Self::Poll { .. }
             | Self::Follow { .. }
+            | Self::Relay(_)
             | Self::Inspect
             | Self::ClearQueues
             | Self::Look

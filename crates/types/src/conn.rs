@@ -64,6 +64,19 @@ pub enum ConnKind {
     Once,
 }
 
+/// Why a node takes no further connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a node takes no further connection or stream, because it uses {used_mib} MiB of its memory budget of {budget_mib} MiB: raise \
+     `memory-mib`, or add nodes"
+)]
+pub struct MemoryShortage {
+    /// The memory in use.
+    pub used_mib: u64,
+    /// The budget.
+    pub budget_mib: u64,
+}
+
 /// How a call entered the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Door {

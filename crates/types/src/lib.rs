@@ -22,6 +22,7 @@ pub mod limits;
 pub mod pem;
 mod plain;
 pub mod probe;
+pub mod relay;
 mod route;
 pub mod sends;
 mod step_aside;
@@ -32,7 +33,8 @@ mod turns;
 pub use call::{CallMeta, CallOp, CallReply, CallRequest, Consistency, CreateSpec, Target, Wait};
 pub use clock::{Clock, WallMs};
 pub use conn::{
-    ConnId, ConnIdError, ConnItem, ConnKind, ConnReply, Door, HttpBody, HttpReply, HttpRequest, Polled,
+    ConnId, ConnIdError, ConnItem, ConnKind, ConnReply, Door, HttpBody, HttpReply, HttpRequest,
+    MemoryShortage, Polled,
 };
 pub use engine_error::delays_work;
 pub use error::{ActorError, CallError, Reaction, code, group};

@@ -20,6 +20,7 @@ use tokio_rustls::rustls::{self, ServerConfig};
 use x509_parser::time::ASN1Time;
 
 use super::error::HttpError;
+use super::write_timeout::WriteTimeout;
 use crate::config::GatewayConfig;
 
 /// First byte of every TLS connection. No HTTP method begins with it.
@@ -151,9 +152,9 @@ impl Tls {
 
     /// Detects from the first byte whether the client speaks TLS or plain HTTP, and does the TLS handshake. `Err` when
     /// the connection cannot be served.
-    pub(crate) async fn accept(&self, mut stream: TcpStream) -> io::Result<Accepted> {
+    pub(crate) async fn accept(&self, mut stream: WriteTimeout<TcpStream>) -> io::Result<Accepted> {
         let mut first = [0];
-        if stream.peek(&mut first).await? == 0 {
+        if stream.get_ref().peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if first[0] == HANDSHAKE {
@@ -161,7 +162,7 @@ impl Tls {
             return Ok(Accepted::Tls(Box::new(stream)));
         }
         // On an IPv6 listener, a client on this machine may have the address ::ffff:127.0.0.1.
-        if stream.peer_addr()?.ip().to_canonical().is_loopback() {
+        if stream.get_ref().peer_addr()?.ip().to_canonical().is_loopback() {
             return Ok(Accepted::Plain(stream));
         }
         let message = "Plain HTTP was sent to a port that wants https";
@@ -173,8 +174,8 @@ impl Tls {
 
 /// A connection whose protocol is known.
 pub(crate) enum Accepted {
-    Plain(TcpStream),
-    Tls(Box<tokio_rustls::server::TlsStream<TcpStream>>),
+    Plain(WriteTimeout<TcpStream>),
+    Tls(Box<tokio_rustls::server::TlsStream<WriteTimeout<TcpStream>>>),
 }
 
 /// Start and end of the time in which all certificates are valid: that of the server, and those of its authorities.

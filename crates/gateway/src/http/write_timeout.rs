@@ -6,42 +6,110 @@
 use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::Sleep;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep};
 
 /// Longest time in which a client may take nothing.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same behind a proxy. It takes nothing until its client has read a good part of its buffers, and has a timeout of its own.
+const PROXY_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time between two looks at a write that waits.
+const LOOK: Duration = Duration::from_secs(1);
 
-/// A stream whose writes time out.
+/// What the protocols on a stream know about its reader.
+#[derive(Debug, Default)]
+pub(crate) struct Reading {
+    has_read: AtomicBool,
+    is_proxy: AtomicBool,
+}
+
+impl Reading {
+    /// The client has shown that it reads.
+    pub(crate) fn note(&self) {
+        self.has_read.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn note_proxy(&self) {
+        self.is_proxy.store(true, Ordering::Relaxed);
+    }
+}
+
+/// A stream whose writes time out. It lies below TLS, so that it sees each byte and has nothing to flush.
 #[derive(Debug)]
 pub(crate) struct WriteTimeout<S> {
     stream: S,
-    /// Fires when the pending write times out.
-    deadline: Option<Pin<Box<Sleep>>>,
+    reading: Arc<Reading>,
+    /// Writes to a stream that is not reported as writable, if it has room.
+    force: fn(&S, &[IoSlice<'_>]) -> Option<usize>,
+    /// The next look at the pending write, and for how long the client has taken nothing.
+    waiting: Option<(Pin<Box<Sleep>>, Duration)>,
+}
+
+impl WriteTimeout<TcpStream> {
+    /// Linux reports a socket as writable only when a third of its buffer is free. A slow client needs minutes for that.
+    pub(crate) fn of_tcp(stream: TcpStream, reading: Arc<Reading>) -> Self {
+        Self {
+            force: |stream, bytes| rustix::io::writev(stream, bytes).ok(),
+            ..Self::new(stream, reading)
+        }
+    }
 }
 
 impl<S> WriteTimeout<S> {
-    pub(crate) fn new(stream: S) -> Self {
+    pub(crate) fn new(stream: S, reading: Arc<Reading>) -> Self {
         Self {
             stream,
-            deadline: None,
+            reading,
+            force: |_, _| None,
+            waiting: None,
         }
     }
 
-    fn bounded<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if polled.is_ready() {
-            self.deadline = None;
-            return polled;
+    pub(crate) fn get_ref(&self) -> &S {
+        &self.stream
+    }
+
+    fn bounded(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &[IoSlice<'_>],
+        mut polled: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        while polled.is_pending() {
+            // Once a write has waited, the next ones fill all room. So any later room is new.
+            if let Some(len) = self
+                .waiting
+                .as_ref()
+                .and_then(|_| (self.force)(&self.stream, bytes))
+            {
+                self.reading.note();
+                return Poll::Ready(Ok(len));
+            }
+            let (look, waited) = self
+                .waiting
+                .get_or_insert_with(|| (Box::pin(tokio::time::sleep(LOOK)), Duration::ZERO));
+            ready!(look.as_mut().poll(cx));
+            look.as_mut().reset(Instant::now() + LOOK);
+            let has_read = self.reading.has_read.swap(false, Ordering::Relaxed);
+            *waited = if has_read { Duration::ZERO } else { *waited + LOOK };
+            let max = if self.reading.is_proxy.load(Ordering::Relaxed) {
+                PROXY_TIMEOUT
+            } else {
+                WRITE_TIMEOUT
+            };
+            if *waited >= max {
+                let text = format!("the client has read nothing for {} s", max.as_secs());
+                polled = Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)));
+            }
         }
-        let deadline = self
-            .deadline
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep(WRITE_TIMEOUT)));
-        ready!(deadline.as_mut().poll(cx));
-        let text = format!("the client has read nothing for {} s", WRITE_TIMEOUT.as_secs());
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
+        self.waiting = None;
+        polled
     }
 }
 
@@ -58,7 +126,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.bounded(cx, polled)
+        self.bounded(cx, &[IoSlice::new(buf)], polled)
     }
 
     fn poll_write_vectored(
@@ -67,7 +135,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.bounded(cx, polled)
+        self.bounded(cx, bufs, polled)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -75,12 +143,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.stream).poll_flush(cx);
-        self.bounded(cx, polled)
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.stream).poll_shutdown(cx);
-        self.bounded(cx, polled)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

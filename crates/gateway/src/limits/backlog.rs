@@ -6,6 +6,7 @@
 //! Not here: how long a client may take to read anything at all (`http::write_timeout`).
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -34,6 +35,8 @@ pub(crate) struct Backlogs {
     bytes: AtomicUsize,
     next: AtomicU64,
     open: Mutex<HashMap<u64, Weak<Shared>>>,
+    /// For bytes that several connections wait for, by their address and length: how many do.
+    sharers: Mutex<HashMap<(usize, usize), usize>>,
     closed: Counter,
 }
 
@@ -44,6 +47,7 @@ impl Backlogs {
             bytes: AtomicUsize::new(0),
             next: AtomicU64::new(0),
             open: Mutex::default(),
+            sharers: Mutex::default(),
             closed: metric_names::unread(),
         })
     }
@@ -73,12 +77,20 @@ impl Backlogs {
             .filter(|connection| !connection.full.is_cancelled())
             .map(|connection| (connection.bytes.load(Ordering::Relaxed), connection))
             .collect();
-        let mut sum: usize = held.iter().map(|(bytes, _)| bytes).sum();
+        // If others share the bytes of a closed connection, its end frees less. Then this runs again.
+        let closing = open.iter().filter(|connection| connection.full.is_cancelled());
+        let closing = closing
+            .map(|connection| connection.bytes.load(Ordering::Relaxed))
+            .sum();
+        let mut sum = self.bytes.load(Ordering::Relaxed).saturating_sub(closing);
+        if sum <= self.max {
+            return;
+        }
         held.sort_unstable_by_key(|(bytes, _)| *bytes);
         while sum > self.max
-            && let Some((bytes, connection)) = held.pop()
+            && let Some((bytes @ 1.., connection)) = held.pop()
         {
-            sum -= bytes;
+            sum = sum.saturating_sub(bytes);
             connection.full.cancel();
             self.closed.increment(1);
             tracing::warn!(
@@ -105,20 +117,36 @@ struct Shared {
 impl Drop for Shared {
     fn drop(&mut self) {
         self.all.open().remove(&self.id);
+        if self.full.is_cancelled() && self.all.bytes.load(Ordering::Relaxed) > self.all.max {
+            self.all.relieve();
+        }
     }
 }
 
 impl Backlog {
     /// Counts bytes as unread until the result is dropped. This may close this connection or another.
     pub(crate) fn hold(&self, bytes: usize) -> Unread {
+        self.hold_shared(&[], bytes)
+    }
+
+    /// As [`Backlog::hold`], with `content` that other connections may wait for, too. The gateway counts that once.
+    pub(crate) fn hold_shared(&self, content: &[u8], bytes: usize) -> Unread {
         let Shared { all, bytes: own, .. } = &*self.0;
-        own.fetch_add(bytes, Ordering::Relaxed);
-        if all.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes > all.max {
+        let (shared, mut new) = ((content.as_ptr().addr(), content.len()), bytes);
+        if !content.is_empty() {
+            *all.sharers.lock().entry(shared).or_insert_with(|| {
+                new += content.len();
+                0
+            }) += 1;
+        }
+        own.fetch_add(bytes + content.len(), Ordering::Relaxed);
+        if all.bytes.fetch_add(new, Ordering::Relaxed) + new > all.max {
             all.relieve();
         }
         Unread {
             of: self.0.clone(),
             bytes,
+            shared,
         }
     }
 
@@ -145,12 +173,24 @@ impl Backlog {
 pub(crate) struct Unread {
     of: Arc<Shared>,
     bytes: usize,
+    /// The address and length of further ones, which others may share.
+    shared: (usize, usize),
 }
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        self.of.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-        self.of.all.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        let (all, len, mut freed) = (&self.of.all, self.shared.1, self.bytes);
+        if len > 0
+            && let Entry::Occupied(mut sharers) = all.sharers.lock().entry(self.shared)
+        {
+            *sharers.get_mut() -= 1;
+            if *sharers.get() == 0 {
+                sharers.remove();
+                freed += len;
+            }
+        }
+        all.bytes.fetch_sub(freed, Ordering::Relaxed);
+        self.of.bytes.fetch_sub(self.bytes + len, Ordering::Relaxed);
     }
 }
 
@@ -229,6 +269,21 @@ mod tests {
         assert_eq!(all.bytes.load(Ordering::Relaxed), 91);
         drop((most, small));
         assert_eq!(all.open().len(), 2, "one is dropped, one still has unread bytes");
+    }
+
+    #[test]
+    fn shared_bytes_count_once_and_close_their_connections_until_they_are_free() {
+        let (all, event) = (backlogs(100), [7; 90]);
+        let mut held: Vec<_> = (0..3).map(|_| all.enter().hold_shared(&event, 1)).collect();
+        assert!(held.iter().all(|unread| !unread.of.full.is_cancelled()));
+        let other = all.enter().hold(20);
+        while let Some(closed) = held.iter().position(|unread| unread.of.full.is_cancelled()) {
+            held.remove(closed);
+        }
+        assert_eq!(
+            (all.bytes.load(Ordering::Relaxed), other.of.full.is_cancelled()),
+            (20, false)
+        );
     }
 
     #[tokio::test]

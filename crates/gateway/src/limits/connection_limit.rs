@@ -89,7 +89,11 @@ impl ConnectionLimit {
         })
     }
 
-    pub(super) fn evict_idlest(&self) -> Option<OwnedSemaphorePermit> {
+    pub(crate) fn len(&self) -> usize {
+        self.open().len()
+    }
+
+    pub(crate) fn evict_idlest(&self) -> Option<OwnedSemaphorePermit> {
         let mut open = self.open();
         let latest = ms_since(self.began).checked_sub(self.idle_min.as_millis() as u64)?;
         let idle = open.iter().filter_map(|(id, connection)| {

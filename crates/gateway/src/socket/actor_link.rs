@@ -1,19 +1,26 @@
 //! The connection of a client to its actor, as the gateway keeps it: the calls that open, use and end it.
 //!
-//! The gateway polls the owner of the actor for items: events, messages, and the end of the connection.
+//! The gateway polls the owner of the actor for items: events, messages, and the end of the connection. It does so
+//! for all connections together (`relay`). An owner of a release up to 0.1.1 is polled for each.
 
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallReply, ConnId, ConnItem, ConnKind, Door, Epoch, Polled,
-    Target, codec, group, planted,
+    ActorError, ActorId, CallError, CallOp, CallReply, ConnId, ConnKind, Door, Epoch, Polled, Target, codec,
+    group, planted,
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::HeaderMap;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
+use tokio_util::task::TaskTracker;
 
+use super::item::Item;
+use super::relay::{Membership, is_unsupported};
 use super::sub_protocols::SubProtocols;
 use crate::backend::GatewayCall;
 use crate::call;
@@ -28,6 +35,8 @@ const POLL_MAX: Duration = Duration::from_secs(25);
 /// How long a client may read the items of one poll before the owner is polled again. The owner gives a connection up 5
 /// s after an empty reply, so this is well below that.
 const POLL_AGAIN: Duration = Duration::from_secs(2);
+/// How long a connection is polled alone before the same owner is asked for a relay again.
+const ALONE_MAX: Duration = Duration::from_secs(60);
 /// Pause before a failed poll is retried.
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 /// How long a connection stays open while its owner cannot be found.
@@ -52,14 +61,32 @@ pub(super) struct ActorLink {
     pub(super) conn: ConnId,
     /// The version of the last item received from the owner.
     pub(super) received: u64,
-    /// The version of the last item sent to the client.
-    sent: u64,
-    epoch: Epoch,
-    /// When the last poll was answered.
-    polled: Instant,
+    source: Source,
+    tracker: TaskTracker,
     /// Whether its token may call internal actions.
     is_trusted: bool,
 }
+
+/// Where the items of a connection come from.
+enum Source {
+    Relay(Membership),
+    Alone(Box<Alone>),
+    Ended,
+}
+
+/// The polls for one connection.
+struct Alone {
+    poll: Option<BoxFuture<'static, Called>>,
+    /// The version of the last item sent to the client.
+    sent: u64,
+    epoch: Epoch,
+    /// When to poll although the client still reads. Otherwise the owner would take the gateway for lost.
+    again: Pin<Box<Sleep>>,
+    since: Instant,
+}
+
+/// The next items of a connection; `Err` when it has ended or its owner cannot be found.
+pub(super) type Items = Result<Vec<Arc<Item>>, CallError>;
 
 /// The outcome of a call over a connection.
 pub(super) type Called = Result<CallReply, CallError>;
@@ -74,6 +101,7 @@ impl ActorLink {
         headers: &HeaderMap,
         opening: Opening,
         kind: ConnKind,
+        tracker: &TaskTracker,
     ) -> Result<Self, CallError> {
         let Address {
             who,
@@ -111,69 +139,79 @@ impl ActorLink {
             conn,
             received: 0,
             is_trusted,
-            sent: 0,
-            epoch: reply.meta.epoch,
-            polled: Instant::now(),
+            source: Source::Relay(Membership::new(
+                gateway,
+                tracker,
+                reply.meta.actor,
+                (conn, 0, reply.meta.epoch),
+            )),
+            tracker: tracker.clone(),
         })
     }
 
-    /// When to poll although the client still reads. Otherwise the owner would take the gateway for lost.
-    pub(super) fn poll_at(&self) -> Instant {
-        self.polled + POLL_AGAIN
+    /// Waits for new items. `idle`: the client has read all earlier ones. Cancel safe.
+    pub(super) fn items(&mut self, idle: bool) -> impl Future<Output = Items> {
+        poll_fn(move |cx| {
+            let mut items = ready!(self.poll_items(idle, cx))?;
+            items.retain(|item| item.version > self.received || planted!("told-again"));
+            self.received = items.last().map_or(self.received, |item| item.version);
+            Poll::Ready(Ok(items))
+        })
     }
 
-    /// The next poll, if it is time for one. `idle`: the client has read all items. If it has not, the poll asks again
-    /// for those that it has not read, so the gateway never holds more than the items of one reply.
-    pub(super) fn poll(&mut self, idle: bool) -> Option<BoxFuture<'static, Result<Polled, CallError>>> {
-        if idle {
-            self.sent = self.received;
-        }
-        (idle || self.poll_at() <= Instant::now()).then(|| self.items())
+    /// No further item is wanted.
+    pub(super) fn end_items(&mut self) {
+        self.source = Source::Ended;
     }
 
-    /// Polls until there is a reply; `Err` when the connection has ended or its owner cannot be found.
-    fn items(&self) -> BoxFuture<'static, Result<Polled, CallError>> {
-        let (conn, seen, epoch) = (self.conn, self.sent, self.epoch);
-        let poll = self.call(CallOp::Poll { conn, seen, epoch }, POLL_MAX);
-        let gateway = self.gateway.clone();
-        async move {
-            let began = Instant::now();
-            loop {
-                let error = match gateway.backend.call(poll.clone()).await {
-                    Ok(reply) => match codec::decode(&reply.output) {
-                        Ok(polled) => return Ok(polled),
-                        Err(error) => {
-                            tracing::error!(%error, "the items of a connection cannot be decoded");
-                            let message = "the items of the connection cannot be decoded";
-                            return Err(ActorError::new(group::INTERNAL, "internal_error", message).into());
-                        }
-                    },
-                    Err(error) => error,
-                };
-                if !is_transient(&error) || began.elapsed() > OWNERLESS_MAX {
-                    return Err(error);
+    fn poll_items(&mut self, idle: bool, cx: &mut Context<'_>) -> Poll<Items> {
+        let alone = match &mut self.source {
+            Source::Ended => return Poll::Pending,
+            Source::Alone(alone) => alone,
+            Source::Relay(membership) => match ready!(membership.poll(cx)) {
+                Err((error, epoch)) if is_unsupported(&error) => {
+                    self.source = Source::Alone(Box::new(Alone {
+                        poll: None,
+                        sent: self.received,
+                        epoch,
+                        again: Box::pin(tokio::time::sleep(Duration::ZERO)),
+                        since: Instant::now(),
+                    }));
+                    return self.poll_items(idle, cx);
                 }
-                tokio::time::sleep(POLL_PAUSE).await;
-            }
+                items => return Poll::Ready(items.map_err(|(error, _)| error)),
+            },
+        };
+        // While the client reads, the poll asks again for the same items, and the owner keeps the later ones.
+        if idle {
+            alone.sent = self.received;
+        } else if alone.poll.is_none() {
+            ready!(alone.again.as_mut().poll(cx));
         }
-        .boxed()
-    }
-
-    /// Takes the new items of a reply, and drops those that were received before.
-    pub(super) fn take(&mut self, polled: Polled) -> Vec<ConnItem> {
-        self.epoch = polled.epoch;
-        self.polled = Instant::now();
-        let received = self.received;
-        let items = polled
+        let (conn, seen, epoch) = (self.conn, alone.sent, alone.epoch);
+        let ask = || ask_owner(&self.gateway, self.actor, CallOp::Poll { conn, seen, epoch });
+        let reply = ready!(alone.poll.get_or_insert_with(ask).poll_unpin(cx));
+        alone.poll = None;
+        alone.again.as_mut().reset(Instant::now() + POLL_AGAIN);
+        let polled: Polled = decode(&reply?.output)?;
+        if polled.epoch != epoch || alone.since.elapsed() > ALONE_MAX {
+            let seen = polled
+                .items
+                .last()
+                .map_or(0, |(version, _)| *version)
+                .max(self.received);
+            self.source = Source::Relay(Membership::new(
+                &self.gateway,
+                &self.tracker,
+                self.actor,
+                (conn, seen, polled.epoch),
+            ));
+        }
+        Poll::Ready(Ok(polled
             .items
             .into_iter()
-            .filter(|(version, _)| *version > received || planted!("told-again"));
-        let mut new = Vec::new();
-        for (version, item) in items {
-            self.received = version;
-            new.push(item);
-        }
-        new
+            .map(|(version, item)| Item::new(version, item))
+            .collect()))
     }
 
     /// Calls an action over the connection. Actions run in the order in which this is called.
@@ -206,12 +244,39 @@ impl ActorLink {
     }
 
     /// Tells the owner that the client has disconnected.
-    pub(super) async fn leave(self) {
+    pub(super) async fn leave(mut self) {
+        self.end_items();
         let call = self.call(CallOp::Disconnect { conn: self.conn }, LEAVE_MAX);
         if let Err(error) = self.gateway.backend.call(call).await {
             tracing::info!(conn = %self.conn, %error, "the end of a connection did not reach the owner");
         }
     }
+}
+
+/// Repeats a poll or a change of a relay until it has an answer, or the owner cannot be found.
+pub(super) fn ask_owner(gateway: &Arc<Gateway>, actor: ActorId, op: CallOp) -> BoxFuture<'static, Called> {
+    let (gateway, began) = (gateway.clone(), Instant::now());
+    Box::pin(async move {
+        loop {
+            let called = gateway
+                .backend
+                .call(GatewayCall::new(Target::Id(actor), op.clone(), POLL_MAX));
+            match called.await {
+                Err(error) if is_transient(&error) && began.elapsed() <= OWNERLESS_MAX => {}
+                result => return result,
+            }
+            tokio::time::sleep(POLL_PAUSE).await;
+        }
+    })
+}
+
+/// Decodes such an answer.
+pub(super) fn decode<T: codec::Decode<()>>(bytes: &[u8]) -> Result<T, CallError> {
+    codec::decode(bytes).map_err(|error| {
+        tracing::error!(%error, "the items of a connection cannot be decoded");
+        let message = "the items of the connection cannot be decoded";
+        ActorError::new(group::INTERNAL, "internal_error", message).into()
+    })
 }
 
 /// Whether the cluster cannot serve a call now, and may do so later.

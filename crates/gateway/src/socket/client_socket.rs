@@ -1,171 +1,275 @@
 //! The socket of a client, with a queue for the frames to it.
 //!
-//! Invariant: adding a frame never waits for the client to read, so every frame counts as unread at once. Frames are
-//! sent in the order in which they were added. Nothing is read while a frame waits, so a client that does not read
-//! cannot request more. Pings are answered even while the gateway does not want the next frame, until that frame comes.
+//! Invariant: adding a frame never waits for the client to read. Frames are sent in the order in which they were added.
+//! A message of the client waits for the answers before it, so a client that does not read cannot request more. Pings and
+//! pongs are read meanwhile. An idle socket has no buffers.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::mem::MaybeUninit;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use futures_util::{SinkExt, StreamExt};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, ReadBuf};
+use tokio::time::Instant;
 use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use super::handshake::{CLOSE_MAX, Ending, Socket, close};
+use super::frame_reader::FrameReader;
+use super::frame_writer::{FrameWriter, Load};
+use super::handshake::{CLOSE_MAX, Ending, Socket};
+use crate::http::write_timeout::{Reading, WRITE_TIMEOUT};
 use crate::limits::backlog::{Backlog, Unread};
+use crate::state::ConnectionContext;
 
-/// An incomplete message is counted from twice this size on, in bytes. A connection needs more than this for itself.
-const INCOMPLETE_MIN: usize = 16 << 10;
+/// An incomplete message is counted from twice this size on, in bytes.
+const INCOMPLETE_MIN: usize = 2 << 10;
+const READ_BYTES: usize = 16 << 10;
+/// Bytes of messages that are read before the gateway wants them, to find the pongs behind them.
+const AHEAD_MAX: usize = 64 << 10;
+/// Bytes of unread items with which a client may get further ones. Owners have the same limit.
+const ITEMS_MAX: u64 = 4 << 20;
 
-/// A frame to the client, counted as unread.
-pub(super) struct Frame {
-    message: Message,
-    unread: Unread,
-}
+/// A message of the client; `None` when it has closed the connection.
+type Read = Option<Result<Message, SocketError>>;
 
 /// What has happened on a socket.
 pub(super) enum Event {
     /// All queued frames have been sent.
     Sent,
-    /// A frame of the client; `None` when the client has closed the connection.
-    Read(Option<Result<Message, SocketError>>),
+    Read(Read),
     /// The client cannot be reached any more, or has too many unread bytes.
     Gone,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Input {
+    Open,
+    /// After an error. The bytes are discarded: otherwise a client that still sends would see a reset, and not the reason.
+    Broken,
+    Ended,
+}
+
 pub(super) struct ClientSocket {
-    socket: Socket,
+    stream: TokioIo<Upgraded>,
+    reader: FrameReader,
+    writer: FrameWriter,
+    input: Input,
     backlog: Backlog,
     full: Pin<Box<WaitForCancellationFutureOwned>>,
-    queue: VecDeque<Frame>,
-    /// Counts the frame that is being written.
-    writing: Option<Unread>,
+    reading: Arc<Reading>,
     /// Counts the incomplete message of the client, with the size that is counted.
     incomplete: Option<(usize, Unread)>,
-    /// What was read while the gateway did not want a frame: the next frame, or the end of the connection.
-    ahead: Option<Option<Result<Message, SocketError>>>,
+    /// What was read before the gateway wanted it, with its size.
+    ahead: VecDeque<(Read, usize)>,
+    ahead_bytes: usize,
+    /// The first of these waits until so many answers are written.
+    waits_for: Option<u64>,
+    has_sent: bool,
 }
 
 impl ClientSocket {
-    pub(super) fn new(socket: Socket, backlog: Backlog) -> Self {
+    /// Nothing may have been read from the socket.
+    pub(super) fn new(socket: Socket, context: &ConnectionContext) -> Self {
+        let backlog = context.backlogs.enter();
         Self {
+            reader: FrameReader::new(socket.get_config().max_message_size.unwrap_or_default()),
+            stream: socket.into_inner(),
+            writer: FrameWriter::default(),
+            input: Input::Open,
             full: Box::pin(backlog.full().clone().cancelled_owned()),
-            socket,
             backlog,
-            queue: VecDeque::new(),
-            writing: None,
+            reading: context.reading.clone(),
             incomplete: None,
-            ahead: None,
+            ahead: VecDeque::new(),
+            ahead_bytes: 0,
+            waits_for: None,
+            has_sent: false,
         }
     }
 
-    /// Makes a frame that is sent later, and counts it from now on.
-    pub(super) fn frame(&self, message: Message) -> Frame {
-        Frame {
-            unread: self.backlog.hold(message.len()),
-            message,
-        }
-    }
-
-    /// Counts bytes of the client that wait elsewhere.
+    /// Counts bytes of the client, or for it, that wait elsewhere.
     pub(super) fn hold(&self, bytes: usize) -> Unread {
         self.backlog.hold(bytes)
     }
 
-    /// Adds a frame to the queue.
-    pub(super) fn push(&mut self, frame: Frame) {
-        self.queue.push_back(frame);
+    /// Adds a message that may be an answer.
+    pub(super) fn send(&mut self, message: Message) {
+        self.send_with(
+            message,
+            Load {
+                item_bytes: 0,
+                answers: 1,
+            },
+        );
     }
 
-    pub(super) fn send(&mut self, message: Message) {
-        let frame = self.frame(message);
-        self.push(frame);
+    pub(super) fn send_with(&mut self, message: Message, load: Load) {
+        self.writer.push(message, load);
     }
 
     /// Whether all frames have been sent.
     pub(super) fn is_idle(&self) -> bool {
-        self.queue.is_empty() && self.writing.is_none()
+        self.writer.is_idle()
     }
 
-    /// Sends all frames, then reads if `reads`. Cancel safe.
-    pub(super) async fn next(&mut self, reads: bool) -> Event {
-        poll_fn(|cx| {
+    /// Whether too many items wait for the client.
+    pub(super) fn is_too_slow(&self) -> bool {
+        self.writer.is_blocked && self.writer.added.item_bytes - self.writer.written.item_bytes > ITEMS_MAX
+    }
+
+    /// Sends all frames, and returns the next message if `reads`. Cancel safe.
+    pub(super) fn next(&mut self, reads: bool) -> impl Future<Output = Event> {
+        poll_fn(move |cx| self.poll_next(reads, cx))
+    }
+
+    fn poll_next(&mut self, reads: bool, cx: &mut Context<'_>) -> Poll<Event> {
+        loop {
+            if !self.is_idle()
+                && let Poll::Ready(written) = self.writer.poll(&mut self.stream, &self.backlog, cx)
+            {
+                return Poll::Ready(written.map_or(Event::Gone, |()| Event::Sent));
+            }
             if self.full.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Event::Gone);
             }
-            if !self.is_idle() {
-                return self.poll_write(cx).map(|written| match written {
-                    Ok(()) => Event::Sent,
-                    Err(_) => Event::Gone,
-                });
+            if reads && let Some(read) = self.take_ahead() {
+                if let Some(Ok(close @ Message::Close(_))) = &read {
+                    self.send(close.clone());
+                }
+                return Poll::Ready(Event::Read(read));
             }
-            loop {
-                if self.ahead.is_none() {
-                    let Poll::Ready(read) = self.socket.poll_next_unpin(cx) else {
-                        self.count_incomplete();
-                        return Poll::Pending;
-                    };
-                    // The library has queued the answer to a ping, and writes it with the next read.
-                    if let Some(Ok(Message::Ping(payload) | Message::Pong(payload))) = &read {
-                        self.socket.get_mut().received_control(payload.len());
-                    } else {
-                        self.incomplete = None;
-                        self.socket.get_mut().completed();
-                        self.ahead = Some(read);
-                    }
-                } else if reads {
-                    return Poll::Ready(Event::Read(self.ahead.take().flatten()));
-                } else {
-                    return Poll::Pending;
+            if self.input == Input::Ended || self.ahead_bytes >= AHEAD_MAX {
+                return Poll::Pending;
+            }
+            ready!(self.poll_read(cx));
+        }
+    }
+
+    fn take_ahead(&mut self) -> Option<Read> {
+        self.ahead.front()?;
+        if self.writer.written.answers < *self.waits_for.get_or_insert(self.writer.added.answers) {
+            return None;
+        }
+        let (read, bytes) = self.ahead.pop_front()?;
+        (self.waits_for, self.ahead_bytes) = (None, self.ahead_bytes - bytes);
+        if self.ahead.is_empty() {
+            self.ahead = VecDeque::new();
+        }
+        Some(read)
+    }
+
+    fn put_ahead(&mut self, read: Read) {
+        let bytes = size_of::<Read>() + read.iter().flatten().map(Message::len).sum::<usize>();
+        self.ahead_bytes += bytes;
+        self.ahead.push_back((read, bytes));
+    }
+
+    /// Reads a message, or some bytes.
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        match self.reader.next() {
+            Ok(None) => return self.poll_bytes(cx),
+            Ok(Some(Message::Ping(payload))) => self.send(Message::Pong(payload)),
+            Ok(Some(Message::Pong(_))) => {
+                if let Some(left) = self.writer.pings.checked_sub(1) {
+                    self.writer.pings = left;
+                    self.reading.note();
                 }
             }
-        })
-        .await
+            Ok(Some(message)) => {
+                let is_close = message.is_close();
+                self.incomplete = None;
+                self.put_ahead(Some(Ok(message)));
+                if is_close {
+                    self.end_input();
+                }
+            }
+            Err(error) => {
+                (self.input, self.reader, self.incomplete) = (Input::Broken, FrameReader::new(0), None);
+                self.put_ahead(Some(Err(error)));
+            }
+        }
+        Poll::Ready(())
+    }
+
+    fn poll_bytes(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.count_incomplete();
+        let mut room = [MaybeUninit::uninit(); READ_BYTES];
+        let mut bytes = ReadBuf::uninit(&mut room);
+        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut bytes));
+        if read.is_err() || bytes.filled().is_empty() {
+            self.end_input();
+        } else if self.input == Input::Open {
+            // Any byte counts, so a long message on a slow line is no silence.
+            self.has_sent = true;
+            self.reader.add(bytes.filled());
+        }
+        Poll::Ready(())
+    }
+
+    fn end_input(&mut self) {
+        self.input = Input::Ended;
+        self.put_ahead(None);
     }
 
     /// Counts the received part of a long message: a client that never completes one holds memory, too.
     fn count_incomplete(&mut self) {
-        let len = self.socket.get_ref().incomplete();
-        let counted = self
-            .incomplete
-            .as_ref()
-            .map_or(INCOMPLETE_MIN, |(counted, _)| *counted);
-        if len >= 2 * counted {
+        let len = self.reader.len();
+        if len
+            >= 2 * self
+                .incomplete
+                .as_ref()
+                .map_or(INCOMPLETE_MIN, |(counted, _)| *counted)
+        {
             self.incomplete = None;
             self.incomplete = Some((len, self.backlog.hold(len)));
         }
     }
 
-    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), SocketError>> {
-        while !self.queue.is_empty() {
-            ready!(self.socket.poll_ready_unpin(cx))?;
-            if let Some(Frame { message, unread }) = self.queue.pop_front() {
-                self.writing = Some(unread);
-                self.socket.start_send_unpin(message)?;
-            }
-        }
-        ready!(self.socket.poll_flush_unpin(cx))?;
-        self.writing = None;
-        Poll::Ready(Ok(()))
-    }
-
-    /// Whether the client was active since the last call of this.
+    /// Whether the client has sent or taken bytes since the last call of this, or may have sent some that are not read.
     pub(super) fn was_active(&mut self) -> bool {
-        self.socket.get_mut().take_seen()
+        std::mem::take(&mut self.has_sent)
+            | std::mem::take(&mut self.writer.has_moved)
+            | (self.ahead_bytes >= AHEAD_MAX)
     }
 
-    /// Closes the socket after all frames have been sent, for as long as the client goes on reading them: the last
-    /// frames of an actor may be long. When the gateway stops, it waits for [`CLOSE_MAX`] only.
+    /// Closes the socket after all frames, for as long as the client goes on reading them: the last frames of an actor
+    /// may be long. When the gateway stops, it waits for [`CLOSE_MAX`] only.
     pub(super) async fn close(mut self, ending: Ending, stop: &CancellationToken) {
-        let rest = async { while !self.is_idle() && !matches!(self.next(false).await, Event::Gone) {} };
+        self.send(Message::Close(Some(ending.into())));
+        let (mut deadline, mut pings) = (pin!(tokio::time::sleep(CLOSE_MAX)), None);
+        let closed = poll_fn(|cx| {
+            loop {
+                self.waits_for = Some(0);
+                match self.poll_next(true, cx) {
+                    Poll::Ready(Event::Gone) => return Poll::Ready(()),
+                    Poll::Ready(Event::Sent | Event::Read(_)) => {}
+                    Poll::Pending if !self.is_idle() => return Poll::Pending,
+                    Poll::Pending if self.input == Input::Ended => return Poll::Ready(()),
+                    Poll::Pending => break,
+                }
+            }
+            // A pong to a closed socket would reset the connection, and the client would lose what it has not read.
+            if pings.replace(self.writer.pings) != Some(self.writer.pings) {
+                let patience = if self.writer.pings > 0 {
+                    WRITE_TIMEOUT
+                } else {
+                    CLOSE_MAX
+                };
+                deadline.as_mut().reset(Instant::now() + patience);
+            }
+            deadline.as_mut().poll(cx)
+        });
         let too_late = async {
             stop.cancelled().await;
             tokio::time::sleep(CLOSE_MAX).await;
         };
         tokio::select! {
-            () = rest => close(self.socket, ending).await,
+            biased;
+            () = closed => {}
             () = too_late => {}
         }
     }

@@ -7,9 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::{
-    ActorError, CallError, CallOp, ConnItem, ConnKind, ConnReply, Polled, code, codec, group, limits,
-};
+use clinch_types::{ActorError, CallError, CallOp, ConnKind, ConnReply, code, codec, group, limits};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -19,16 +17,18 @@ use tokio::time::Instant;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_util::sync::CancellationToken;
 
-use super::actor_link::{ActorLink, Called, Opening, is_transient};
-use super::client_socket::{ClientSocket, Event, Frame};
+use super::actor_link::{ActorLink, Called, Items, Opening, is_transient};
+use super::client_socket::{ClientSocket, Event};
 use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, pause, send};
+use super::item::{self, encode};
 use super::keepalive::KeepAlive;
-use super::wait;
+use super::{Accepted, wait};
 use crate::call;
 use crate::codec::frames::{Dialect, Encoding, Incoming, Outgoing};
 use crate::http::error::is_refused_token;
 use crate::lapse::{self, Lapse};
+use crate::limits::backlog::Unread;
 use crate::state::{ConnectionContext, Gateway};
 
 /// Largest frame of a client, in bytes: the limit of the reference servers, which clients know.
@@ -41,34 +41,34 @@ const ACTIONS_MAX: usize = 128;
 /// response is on the way.
 const RESPONSES_MAX: Duration = Duration::from_secs(2);
 
-/// Serves one connection to its end.
-pub(super) async fn serve(
+/// Opens a connection, or refuses it.
+pub(super) async fn accept<'a>(
     gateway: &Arc<Gateway>,
     upgrade: OnUpgrade,
     headers: &HeaderMap,
     opening: Opening,
-    context: &ConnectionContext,
-) {
-    let Some(mut socket) = open(upgrade, READ_MAX).await else {
-        return;
-    };
+    context: &'a ConnectionContext,
+) -> Accepted<'a> {
+    let mut socket = open(upgrade, READ_MAX).await?;
     let encoding = match opening.protocols.encoding.as_deref() {
         None | Some("json") => Encoding::Json,
         Some("cbor") => Encoding::Cbor,
         Some("bare") => Encoding::Bare,
         Some(_) => {
             let ending = Ending::new(1003, "actor.unsupported_websocket_encoding");
-            return close(socket, ending).await;
+            close(socket, ending).await;
+            return None;
         }
     };
     let modern = call::undoes_markers(&opening.address, headers);
     let dialect = Dialect::new(encoding, modern, opening.protocols.writer());
     let lapse = lapse::of_caller(gateway, headers, &opening.address);
-    let actor = match ActorLink::open(gateway, headers, opening, ConnKind::Events).await {
+    let actor = match ActorLink::open(gateway, headers, opening, ConnKind::Events, &context.tracker).await {
         Ok(actor) => actor,
         Err(error) if is_transient(&error) => {
             tracing::info!(%error, "a connection could not be opened");
-            return close(socket, Ending::unavailable()).await;
+            close(socket, Ending::unavailable()).await;
+            return None;
         }
         Err(error) => {
             let error = error.into_actor_error();
@@ -79,11 +79,12 @@ pub(super) async fn serve(
             };
             // After a refused token the client reads the close frame only, and connects again with a new token.
             if !is_refused_token(&error)
-                && let Some(frame) = message(&dialect, frame)
+                && let Some(frame) = encode(&dialect, frame)
             {
                 send(&mut socket, frame).await;
             }
-            return close(socket, Ending::of(&error)).await;
+            close(socket, Ending::of(&error)).await;
+            return None;
         }
     };
     let (actor_id, conn_id) = (actor.actor.to_string(), actor.conn.to_string());
@@ -91,13 +92,12 @@ pub(super) async fn serve(
         actor: &actor_id,
         conn: &conn_id,
     };
-    let mut client = ClientSocket::new(socket, context.backlogs.enter());
-    if let Some(init) = message(&dialect, init) {
+    let mut client = ClientSocket::new(socket, context);
+    if let Some(init) = encode(&dialect, init) {
         client.send(init);
     }
     let mut session = Session {
         client,
-        poll: None,
         actor,
         dialect,
         actions: FuturesUnordered::new(),
@@ -106,37 +106,22 @@ pub(super) async fn serve(
         has_ended: false,
         end: None,
     };
-    let ending = session.run(lapse, context).await;
-    session.end(ending, &context.stop).await;
-}
-
-/// Encodes a frame. One with a value that is not CBOR, which is a bug of the server, is left out.
-fn message(dialect: &Dialect, frame: Outgoing<'_>) -> Option<Message> {
-    match dialect.write(frame) {
-        Ok(bytes) => Some(match dialect.encoding {
-            // Always UTF-8, because it is made of texts only.
-            Encoding::Json => Message::text(String::from_utf8_lossy(&bytes).into_owned()),
-            Encoding::Cbor | Encoding::Bare => Message::binary(bytes),
-        }),
-        Err(error) => {
-            tracing::error!(%error, "a frame cannot be encoded");
-            None
-        }
-    }
+    Some(Box::pin(async move {
+        let ending = session.run(lapse, context).await;
+        Box::pin(session.end(ending, &context.stop)).await;
+    }))
 }
 
 struct Session {
     client: ClientSocket,
     actor: ActorLink,
     dialect: Dialect,
-    /// The pending poll for items. It acknowledges the items before them.
-    poll: Option<BoxFuture<'static, Result<Polled, CallError>>>,
     /// The pending actions, with the ids of their frames.
     actions: FuturesUnordered<BoxFuture<'static, (u64, Called)>>,
     /// A pending subscription. No frame is read before it is in effect.
     subscribing: Option<BoxFuture<'static, Called>>,
     /// Responses that are held back until the events before them have come, with the version of the last of these.
-    held: Vec<(u64, Frame)>,
+    held: Vec<(u64, Message, Unread)>,
     /// The actor has ended the connection, and sends nothing more.
     has_ended: bool,
     /// How the connection ends, and how long that waits for pending actions. No frame is read any more.
@@ -145,36 +130,25 @@ struct Session {
 
 impl Session {
     /// Runs until one side ends the connection. `None` when the client cannot receive a close frame any more.
-    async fn run(&mut self, mut lapse: Lapse, context: &ConnectionContext) -> Option<Ending> {
+    async fn run(&mut self, lapse: Lapse, context: &ConnectionContext) -> Option<Ending> {
         let mut rate = FrameRate::new(context, self.actor.actor);
         let mut keepalive = KeepAlive::new(context);
+        let mut interrupts = wait::interrupts(lapse, context);
         loop {
             let end_at = self.end.as_ref().map(|(_, at)| *at);
             let is_done = self.client.is_idle() && self.actions.is_empty() && self.held.is_empty();
             if end_at.is_some() && is_done {
                 return self.end.take().map(|(ending, _)| ending);
             }
-            let polls = self.poll.is_none() && !self.has_ended;
-            if polls {
-                self.poll = self.actor.poll(self.client.is_idle());
-            }
-            let poll_at = (polls && self.poll.is_none()).then(|| self.actor.poll_at());
+            let is_idle = self.client.is_idle();
             let has_room = self.subscribing.is_none() && self.actions.len() < ACTIONS_MAX;
             let reads = rate.is_open() && has_room && end_at.is_none();
             let step = tokio::select! {
                 biased;
-                error = &mut lapse => return Some(Ending::of(&error)),
-                () = context.stop.cancelled(), if end_at.is_none() => {
-                    self.end = Some((Ending::draining(), Instant::now() + context.drain));
-                    Step::Continue
-                }
+                Some(lapsed) = interrupts.next() => lapsed.map_or_else(|| self.drain(context), Step::End),
                 () = wait::until(end_at) => return self.end.take().map(|(ending, _)| ending),
                 () = rate.wait() => Step::Continue,
-                () = wait::until(poll_at) => Step::Continue,
-                polled = wait::output_of(&mut self.poll) => {
-                    self.poll = None;
-                    self.pass_on(polled)
-                }
+                items = self.actor.items(is_idle) => self.pass_on(items),
                 Some((id, result)) = self.actions.next(), if !self.actions.is_empty() => {
                     self.respond(id, result);
                     Step::Continue
@@ -205,12 +179,19 @@ impl Session {
         }
     }
 
+    /// The gateway stops.
+    fn drain(&mut self, context: &ConnectionContext) -> Step {
+        self.end
+            .get_or_insert_with(|| (Ending::draining(), Instant::now() + context.drain));
+        Step::Continue
+    }
+
     /// Executes a frame of the client.
     fn execute(&mut self, read: Message) -> Step {
         let bytes = match &read {
             Message::Text(text) => text.as_bytes(),
             Message::Binary(bytes) => bytes.as_ref(),
-            // The library answers a close frame with the next read, which ends the loop.
+            // The socket answers a close frame with the next read, which ends the loop.
             Message::Ping(_) | Message::Pong(_) | Message::Frame(_) | Message::Close(_) => {
                 return Step::Continue;
             }
@@ -248,38 +229,27 @@ impl Session {
     }
 
     /// Passes the items of the actor on to the client, and the responses that waited for them.
-    fn pass_on(&mut self, polled: Result<Polled, CallError>) -> Step {
-        let polled = match polled {
-            Ok(polled) => polled,
+    fn pass_on(&mut self, items: Items) -> Step {
+        let items = match items {
+            Ok(items) => items,
             Err(error) if is_transient(&error) => return Step::End(Ending::unavailable()),
             Err(error) => {
                 tracing::info!(conn = %self.actor.conn, %error, "a connection has ended");
                 return Step::End(Ending::ended());
             }
         };
-        let mut end = None;
-        for item in self.actor.take(polled) {
-            match item {
-                ConnItem::Event { name, args } => {
-                    let event = Outgoing::Event {
-                        name: &name,
-                        args: &args,
-                    };
-                    if let Some(event) = message(&self.dialect, event) {
-                        self.client.send(event);
-                    }
-                }
-                ConnItem::Message { .. } => {}
-                ConnItem::Close { code, reason } => end = Some(Ending::new(code, reason)),
-            }
-        }
+        let end = item::pass_on(&items, &mut self.client, Some(&self.dialect));
         let received = self.actor.received;
-        let ready = |(after, _): &mut (u64, Frame)| *after <= received || end.is_some();
-        for (_, frame) in self.held.extract_if(.., ready) {
-            self.client.push(frame);
+        let ready = |(after, ..): &mut (u64, _, _)| *after <= received || end.is_some();
+        for (_, frame, _) in self.held.extract_if(.., ready) {
+            self.client.send(frame);
+        }
+        if self.held.is_empty() {
+            self.held = Vec::new();
         }
         if let Some(end) = end {
             self.has_ended = true;
+            self.actor.end_items();
             self.end = Some((end, Instant::now() + RESPONSES_MAX));
         }
         Step::Continue
@@ -295,7 +265,7 @@ impl Session {
         });
         let failed = |error: &ActorError| {
             let action = Some(id);
-            message(&self.dialect, Outgoing::Error { error, action })
+            encode(&self.dialect, Outgoing::Error { error, action })
         };
         let (after, frame) = match &reply {
             Ok(reply) => {
@@ -303,7 +273,7 @@ impl Session {
                     id,
                     output: &reply.output,
                 };
-                (reply.after, message(&self.dialect, response))
+                (reply.after, encode(&self.dialect, response))
             }
             Err(error) => (0, failed(&error.clone().into_actor_error())),
         };
@@ -314,11 +284,11 @@ impl Session {
             ))
         });
         let Some(frame) = frame else { return };
-        let frame = self.client.frame(frame);
         if after > self.actor.received && !self.has_ended {
-            self.held.push((after, frame));
+            let unread = self.client.hold(frame.len());
+            self.held.push((after, frame, unread));
         } else {
-            self.client.push(frame);
+            self.client.send(frame);
         }
     }
 
@@ -336,7 +306,7 @@ impl Session {
             error: &error,
             action: None,
         };
-        if let Some(frame) = message(&self.dialect, refused) {
+        if let Some(frame) = encode(&self.dialect, refused) {
             self.client.send(frame);
         }
         Step::Continue

@@ -13,7 +13,6 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use tokio_tungstenite::tungstenite::{Error as SocketError, Message};
 use tokio_util::sync::CancellationToken;
 
-use super::activity::Activity;
 use crate::http::error::is_refused_token;
 use crate::http::write_timeout::WRITE_TIMEOUT;
 use crate::limits::rate::OverLimit;
@@ -26,20 +25,29 @@ pub(super) const CLOSE_MAX: Duration = Duration::from_secs(2);
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 /// Longest reason of a close frame, in bytes.
 const REASON_MAX: usize = 123;
-/// Size of the read buffer, which a socket holds while it is open. Ten thousand may be open.
-const READ_BUFFER: usize = 8 << 10;
+/// Size of the read buffer, which the socket of a client has only until it is accepted.
+const READ_BUFFER: usize = 1 << 10;
 /// Limit for the unwritten frames of a socket, in bytes. It has room for more than one message: 1 MiB of CBOR may be 7
 /// MiB as JSON.
 const WRITE_BUFFER_MAX: usize = 16 << 20;
 
 /// A WebSocket after its upgrade.
-pub(super) type Socket = WebSocketStream<Activity<TokioIo<Upgraded>>>;
+pub(super) type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// How a WebSocket is closed: the code and the reason of the close frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ending {
     code: u16,
     reason: String,
+}
+
+impl From<Ending> for CloseFrame {
+    fn from(Ending { code, reason }: Ending) -> Self {
+        Self {
+            code: CloseCode::from(code),
+            reason: reason.into(),
+        }
+    }
 }
 
 impl Ending {
@@ -102,7 +110,7 @@ pub(super) async fn open(upgrade: OnUpgrade, message_max: usize) -> Option<Socke
 
 /// As [`open`], for a socket that carries the messages of many actors.
 pub(super) async fn open_wide(upgrade: OnUpgrade, message_max: usize) -> Option<Socket> {
-    open_with(upgrade, message_max, 8 * READ_BUFFER).await
+    open_with(upgrade, message_max, 64 * READ_BUFFER).await
 }
 
 async fn open_with(upgrade: OnUpgrade, message_max: usize, read_buffer: usize) -> Option<Socket> {
@@ -119,7 +127,7 @@ async fn open_with(upgrade: OnUpgrade, message_max: usize, read_buffer: usize) -
         .max_frame_size(Some(message_max))
         .read_buffer_size(read_buffer)
         .max_write_buffer_size(WRITE_BUFFER_MAX.max(3 * message_max));
-    let stream = Activity::new(TokioIo::new(upgraded));
+    let stream = TokioIo::new(upgraded);
     Some(WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await)
 }
 
@@ -152,13 +160,8 @@ pub(super) async fn send(socket: &mut Socket, message: Message) {
 
 /// Closes a WebSocket, and waits for the client to do the same.
 pub(super) async fn close(mut socket: Socket, ending: Ending) {
-    let Ending { code, reason } = ending;
-    let frame = CloseFrame {
-        code: CloseCode::from(code),
-        reason: reason.into(),
-    };
     let end = async {
-        if socket.close(Some(frame)).await.is_err() {
+        if socket.close(Some(ending.into())).await.is_err() {
             return;
         }
         // Messages of the client are discarded until its close frame comes.

@@ -1,8 +1,11 @@
 //! The WebSocket of a client to a hosted actor. Its frames pass unchanged, in both directions.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clinch_runner::{ActorSocket, Close, Frame, SocketEvent};
+use futures_util::{FutureExt as _, StreamExt as _};
 use http::header::HeaderMap;
 use hyper::upgrade::OnUpgrade;
 use tokio_tungstenite::tungstenite::Message;
@@ -13,6 +16,7 @@ use super::client_socket::{ClientSocket, Event};
 use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, pause, refuse};
 use super::keepalive::KeepAlive;
+use super::{Accepted, item, wait};
 use crate::call::bearer;
 use crate::hosted::counting::SocketCalls;
 use crate::hosted::{Hosted, headers_for, inspector_token, path_of};
@@ -23,24 +27,27 @@ use crate::state::{ConnectionContext, Gateway};
 
 /// How long the actor may take to accept a client, with its start and the wait for a runner.
 const OPEN_MAX: Duration = Duration::from_secs(30);
+/// Messages of the actor that are taken at once.
+const READY_MAX: usize = 63;
 /// The path of RivetKit's inspector.
 pub(super) const INSPECTOR: &str = "/inspector/connect";
 
-/// Serves one socket to its end. The token of one to [`INSPECTOR`] must have been checked for that.
-pub(super) async fn serve(
-    gateway: &Gateway,
+/// Opens a socket, or refuses it. The token of one to [`INSPECTOR`] must have been checked for that.
+pub(super) async fn accept<'a>(
+    gateway: &'a Gateway,
     upgrade: OnUpgrade,
     (headers, opening): (&HeaderMap, Opening),
-    hosted: Hosted<'_>,
-    context: &ConnectionContext,
-) {
+    hosted: Hosted<'a>,
+    context: &'a ConnectionContext,
+) -> Accepted<'a> {
     let lapse = lapse_of(gateway, headers, &opening);
-    let Some(socket) = open(upgrade, hosted.runners.client_message_max()).await else {
-        return;
-    };
+    let socket = open(upgrade, hosted.runners.client_message_max()).await?;
     let (path, mut headers) = match path_of(&opening.address) {
         Ok(path) => (path, headers_for(gateway, headers, &opening.address)),
-        Err(error) => return refuse(socket, error.error(), &context.stop).await,
+        Err(error) => {
+            refuse(socket, error.error(), &context.stop).await;
+            return None;
+        }
     };
     let connected = Box::pin(async {
         if opening.address.path == INSPECTOR {
@@ -60,32 +67,74 @@ pub(super) async fn serve(
         Some(Ok(Ok(actor))) => actor,
         Some(Ok(Err(refusal))) => {
             pause(&context.stop).await;
-            return close(socket, ending_of(refusal)).await;
+            close(socket, ending_of(refusal)).await;
+            return None;
         }
         // Clients connect again only after this reason, and a runner may come later.
         Some(Err(error)) if is_transient(&error) || is_unavailable(&error) => {
-            return close(socket, Ending::unavailable()).await;
+            close(socket, Ending::unavailable()).await;
+            return None;
         }
-        Some(Err(error)) => return refuse(socket, &error.into_actor_error(), &context.stop).await,
-        None => return close(socket, Ending::draining()).await,
+        Some(Err(error)) => {
+            refuse(socket, &error.into_actor_error(), &context.stop).await;
+            return None;
+        }
+        None => {
+            close(socket, Ending::draining()).await;
+            return None;
+        }
     };
     opening
         .permit
         .into_iter()
         .for_each(|permit| permit.note_id(actor.actor()));
-    let mut client = ClientSocket::new(socket, context.backlogs.enter());
-    let encoding = opening.protocols.encoding.as_deref();
-    let calls = SocketCalls::of(gateway, &hosted, actor.actor(), (&opening.address, encoding));
-    let (ending, of_client) = run(&mut client, &mut actor, calls, lapse, context).await;
-    let to_client = async {
-        if let Some(ending) = ending {
-            client.close(ending, &context.stop).await;
+    let mut client = ClientSocket::new(socket, context);
+    let (address, encoding) = (opening.address, opening.protocols.encoding);
+    Some(Box::pin(async move {
+        let calls = SocketCalls::of(gateway, &hosted, actor.actor(), (&address, encoding.as_deref()));
+        drop((address, encoding));
+        let (ending, of_client) = run(&mut client, &mut actor, calls, lapse, context).await;
+        let to_client = Box::pin(async {
+            if let Some(ending) = ending {
+                client.close(ending, &context.stop).await;
+            }
+        });
+        tokio::join!(
+            to_client,
+            context.stop.run_until_cancelled(Box::pin(actor.close(of_client)))
+        );
+    }))
+}
+
+/// The content of a message that other clients may get, too.
+struct Shared(Arc<Frame>);
+
+impl AsRef<[u8]> for Shared {
+    fn as_ref(&self) -> &[u8] {
+        &self.0.data
+    }
+}
+
+/// Passes this event on to the client, and those that are ready behind it. They share a write. Returns the end, if it is among them.
+fn pass_on(
+    first: SocketEvent,
+    actor: &mut ActorSocket,
+    client: &mut ClientSocket,
+    calls: &mut SocketCalls<'_>,
+) -> Option<Close> {
+    let ready = std::iter::from_fn(|| actor.next().now_or_never());
+    for event in std::iter::once(first).chain(ready.take(READY_MAX)) {
+        match event {
+            SocketEvent::Message(frame) => {
+                calls.received(&frame.data);
+                let is_text = !frame.is_binary;
+                client.send(item::message_of(Bytes::from_owner(Shared(frame)), is_text));
+            }
+            SocketEvent::Room => {}
+            SocketEvent::Close(close) => return Some(close),
         }
-    };
-    tokio::join!(
-        to_client,
-        context.stop.run_until_cancelled(actor.close(of_client))
-    );
+    }
+    None
 }
 
 /// The inspector has tokens of its own, and takes them from other places.
@@ -125,11 +174,12 @@ async fn run(
     client: &mut ClientSocket,
     actor: &mut ActorSocket,
     mut calls: SocketCalls<'_>,
-    mut lapse: Lapse,
+    lapse: Lapse,
     context: &ConnectionContext,
 ) -> (Option<Ending>, Close) {
     let mut rate = FrameRate::new(context, actor.actor());
     let mut keepalive = KeepAlive::new(context);
+    let mut interrupts = wait::interrupts(lapse, context);
     let mut of_client = Close::new(1006, "the client is gone");
     // A long message counts towards the memory of the node until the runner has it.
     let mut unsent = None;
@@ -138,8 +188,7 @@ async fn run(
         let reads = actor.has_room() && rate.is_open();
         tokio::select! {
             biased;
-            error = &mut lapse => break Some(Ending::of(&error)),
-            () = context.stop.cancelled() => break Some(Ending::draining()),
+            Some(lapsed) = interrupts.next() => break Some(lapsed.unwrap_or_else(Ending::draining)),
             () = rate.wait() => {}
             event = client.next(reads) => {
                 let (data, is_binary) = match event {
@@ -159,16 +208,8 @@ async fn run(
                 actor.send(Frame { data, is_binary });
                 unsent = (!actor.has_room()).then(|| client.hold(len));
             }
-            event = actor.next() => match event {
-                SocketEvent::Message(Frame { data, is_binary }) => {
-                    calls.received(&data);
-                    client.send(match is_binary {
-                        true => Message::binary(data),
-                        false => Message::text(String::from_utf8_lossy(&data).into_owned()),
-                    });
-                }
-                SocketEvent::Room => {}
-                SocketEvent::Close(close) => break Some(ending_of(close)),
+            event = actor.next() => if let Some(close) = pass_on(event, actor, client, &mut calls) {
+                break Some(ending_of(close));
             },
             () = keepalive.due() => {
                 if !keepalive.ping(client, reads) {

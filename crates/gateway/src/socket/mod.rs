@@ -6,15 +6,18 @@
 //! Not here: the messages of a socket (`conn` for actor connections, `raw` for WebSockets that the actor serves
 //! itself, `hosted` for those of TypeScript actors, `runner` for the processes that run these).
 
-mod activity;
 mod actor_link;
 mod client_socket;
 mod conn;
 mod frame_rate;
+mod frame_reader;
+mod frame_writer;
 mod handshake;
 mod hosted;
+mod item;
 mod keepalive;
 mod raw;
+mod relay;
 mod runner;
 mod sub_protocols;
 mod wait;
@@ -25,16 +28,19 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use clinch_types::{code, group};
+use futures_util::future::BoxFuture;
 use http::header::{
     CONNECTION, HeaderName, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
     SEC_WEBSOCKET_VERSION, UPGRADE,
 };
 use http::{Method, StatusCode};
 use hyper::upgrade::OnUpgrade;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use self::actor_link::Opening;
 use self::handshake::{Ending, open, refuse, reject};
+pub(crate) use self::relay::Relays;
 #[cfg(feature = "fuzzing")]
 pub(crate) use self::sub_protocols::read_all as read_sub_protocols;
 use self::sub_protocols::{PROTOCOL, SubProtocols};
@@ -44,7 +50,7 @@ use crate::http::error::HttpError;
 use crate::limits::rate::OverLimit;
 use crate::routes::inspector::admit_socket;
 use crate::scoped::caller;
-use crate::state::{ConnectionContext, Gateway};
+use crate::state::{ConnectionContext, Gateway, NoStream};
 
 /// Whether a request asks to become a WebSocket.
 pub(crate) fn is_upgrade(request: &Request) -> bool {
@@ -87,45 +93,79 @@ pub(crate) fn accept(
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(PROTOCOL));
     }
     let upgrade = hyper::upgrade::on(&mut request);
-    let (mut parts, _) = request.into_parts();
+    let request = Box::new((request.into_parts().0, protocols, over_limit));
     let gateway = gateway.clone();
     context.tracker.clone().spawn(async move {
-        if runner::is_runner(&parts) {
-            return runner::serve(&gateway, upgrade, &parts, protocols.token.as_deref(), &context).await;
+        // The task of an open socket has room for neither the request nor the opening.
+        let admitted = Box::pin(admit(&gateway, upgrade, request, &context)).await;
+        if let Some((session, _permit)) = admitted {
+            session.await;
+            gateway.metrics.sockets.decrement(1.0);
         }
-        if let Some(over) = over_limit {
-            gateway.metrics.shed.increment(1);
-            return reject(upgrade, Ending::over_limit(&over)).await;
-        }
-        let Some(permit) = gateway.admit_stream() else {
-            gateway.metrics.shed.increment(1);
-            let limit = gateway.config.max_sockets;
-            tracing::warn!(limit, "too many WebSockets are open on this node");
-            return reject(upgrade, Ending::too_many("max-sockets", limit)).await;
-        };
-        gateway.metrics.sockets.increment(1.0);
-        serve(&gateway, upgrade, &mut parts, protocols, &context).await;
-        gateway.metrics.sockets.decrement(1.0);
-        drop(permit);
     });
     Ok(response)
 }
 
-/// Serves a socket until it is closed.
-async fn serve(
-    gateway: &Arc<Gateway>,
+/// What serves a socket until it is closed. `None` if it was refused.
+type Accepted<'a> = Option<BoxFuture<'a, ()>>;
+
+/// Checks the limits, and opens the socket of a client. That of a runner is served to its end.
+async fn admit<'a>(
+    gateway: &'a Arc<Gateway>,
+    upgrade: OnUpgrade,
+    request: Box<(http::request::Parts, SubProtocols, Option<OverLimit>)>,
+    context: &'a ConnectionContext,
+) -> Option<(BoxFuture<'a, ()>, OwnedSemaphorePermit)> {
+    let (mut parts, protocols, over_limit) = *request;
+    if runner::is_runner(&parts) {
+        Box::pin(runner::serve(
+            gateway,
+            upgrade,
+            &parts,
+            protocols.token.as_deref(),
+            context,
+        ))
+        .await;
+        return None;
+    }
+    let ending = match (over_limit, gateway.admit_stream()) {
+        (Some(over), _) => Ending::over_limit(&over),
+        (None, Err(NoStream::Sockets(limit))) => {
+            tracing::warn!(limit, "too many WebSockets are open on this node");
+            Ending::too_many("max-sockets", limit)
+        }
+        (None, Err(NoStream::Memory(shortage))) => {
+            Ending::too_many("memory-mib", shortage.budget_mib as usize)
+        }
+        (None, Ok(permit)) => {
+            gateway.metrics.sockets.increment(1.0);
+            let session = open_to_actor(gateway, upgrade, &mut parts, protocols, context).await;
+            if session.is_none() {
+                gateway.metrics.sockets.decrement(1.0);
+            }
+            return session.zip(Some(permit));
+        }
+    };
+    gateway.metrics.shed.increment(1);
+    reject(upgrade, ending).await;
+    None
+}
+
+async fn open_to_actor<'a>(
+    gateway: &'a Arc<Gateway>,
     upgrade: OnUpgrade,
     request: &mut http::request::Parts,
     protocols: SubProtocols,
-    context: &ConnectionContext,
-) {
+    context: &'a ConnectionContext,
+) -> Accepted<'a> {
     let error = match Box::pin(opening_of(gateway, request, protocols)).await {
         Ok(mut opening) if matches!(opening.address.kind(), "connect" | "websocket") => {
             match context.client.begin_request(&opening.address.who) {
                 Ok(permit) => opening.permit = permit,
                 Err(over) => {
                     gateway.metrics.shed.increment(1);
-                    return reject(upgrade, Ending::over_limit(&over)).await;
+                    reject(upgrade, Ending::over_limit(&over)).await;
+                    return None;
                 }
             }
             let (headers, Address { who, token, .. }) = (&request.headers, &opening.address);
@@ -135,7 +175,7 @@ async fn serve(
             };
             match (found, opening.address.kind()) {
                 (Ok(Some(found)), _) => {
-                    return Box::pin(hosted::serve(
+                    return Box::pin(hosted::accept(
                         gateway,
                         upgrade,
                         (headers, opening),
@@ -145,9 +185,9 @@ async fn serve(
                     .await;
                 }
                 (Ok(None), "connect") => {
-                    return conn::serve(gateway, upgrade, headers, opening, context).await;
+                    return conn::accept(gateway, upgrade, headers, opening, context).await;
                 }
-                (Ok(None), _) => return raw::serve(gateway, upgrade, headers, opening, context).await,
+                (Ok(None), _) => return raw::accept(gateway, upgrade, headers, opening, context).await,
                 (Err(error), _) => error,
             }
         }
@@ -158,7 +198,7 @@ async fn serve(
             let (headers, token) = (&request.headers, opening.protocols.inspector_token.as_deref());
             match Box::pin(admit_socket(gateway, headers, token, &opening.address)).await {
                 Ok(Some(found)) => {
-                    return Box::pin(hosted::serve(
+                    return Box::pin(hosted::accept(
                         gateway,
                         upgrade,
                         (headers, opening),
@@ -177,6 +217,7 @@ async fn serve(
     if let Some(socket) = open(upgrade, 0).await {
         refuse(socket, error.error(), &context.stop).await;
     }
+    None
 }
 
 fn no_socket(opening: &Opening) -> HttpError {

@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use clinch_types::{CallError, CallOp, ConnItem, ConnKind, Polled, limits};
+use clinch_types::{CallError, CallOp, ConnKind, limits};
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::header::HeaderMap;
 use hyper::upgrade::OnUpgrade;
@@ -16,69 +17,70 @@ use super::client_socket::{ClientSocket, Event};
 use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, refuse};
 use super::keepalive::KeepAlive;
-use super::wait;
+use super::{Accepted, item, wait};
 use crate::lapse::{self, Lapse};
 use crate::state::{ConnectionContext, Gateway};
 
-/// Serves one socket to its end.
-pub(super) async fn serve(
+/// Opens a socket, or refuses it.
+pub(super) async fn accept<'a>(
     gateway: &Arc<Gateway>,
     upgrade: OnUpgrade,
     headers: &HeaderMap,
     opening: Opening,
-    context: &ConnectionContext,
-) {
-    let Some(socket) = open(upgrade, limits::RAW_MESSAGE_MAX).await else {
-        return;
-    };
+    context: &'a ConnectionContext,
+) -> Accepted<'a> {
+    let socket = open(upgrade, limits::RAW_MESSAGE_MAX).await?;
     let lapse = lapse::of_caller(gateway, headers, &opening.address);
-    let mut actor = match ActorLink::open(gateway, headers, opening, ConnKind::Raw).await {
+    let mut actor = match ActorLink::open(gateway, headers, opening, ConnKind::Raw, &context.tracker).await {
         Ok(actor) => actor,
-        Err(error) if is_transient(&error) => return close(socket, Ending::unavailable()).await,
-        Err(error) => return refuse(socket, &error.into_actor_error(), &context.stop).await,
-    };
-    let mut client = ClientSocket::new(socket, context.backlogs.enter());
-    match run(&mut client, &mut actor, lapse, context).await {
-        Some(ending) => tokio::join!(client.close(ending, &context.stop), actor.leave()).0,
-        None => {
-            drop(client);
-            actor.leave().await;
+        Err(error) if is_transient(&error) => {
+            close(socket, Ending::unavailable()).await;
+            return None;
         }
-    }
+        Err(error) => {
+            refuse(socket, &error.into_actor_error(), &context.stop).await;
+            return None;
+        }
+    };
+    let mut client = ClientSocket::new(socket, context);
+    Some(Box::pin(async move {
+        let ending = run(&mut client, &mut actor, lapse, context).await;
+        let close = Box::pin(async move {
+            if let Some(ending) = ending {
+                client.close(ending, &context.stop).await;
+            }
+        });
+        let end = Box::pin(futures_util::future::join(close, actor.leave()));
+        end.await;
+    }))
 }
 
 /// Runs until one side ends the connection. `None` when the client cannot receive a close frame any more.
 async fn run(
     client: &mut ClientSocket,
     actor: &mut ActorLink,
-    mut lapse: Lapse,
+    lapse: Lapse,
     context: &ConnectionContext,
 ) -> Option<Ending> {
     let mut rate = FrameRate::new(context, actor.actor);
     let mut keepalive = KeepAlive::new(context);
-    let mut poll = None;
+    let mut interrupts = wait::interrupts(lapse, context);
     let mut sending: Option<BoxFuture<'static, Called>> = None;
     // The actor has ended the connection before a message of the client. The next poll brings the reason.
     let mut has_ended = false;
     loop {
-        let polls = poll.is_none();
-        if polls {
-            poll = actor.poll(client.is_idle());
-        }
-        let poll_at = (polls && poll.is_none()).then(|| actor.poll_at());
+        let is_idle = client.is_idle();
         let reads = sending.is_none() && rate.is_open() && !has_ended;
         tokio::select! {
             biased;
-            error = &mut lapse => return Some(Ending::of(&error)),
-            () = context.stop.cancelled() => return Some(Ending::draining()),
+            Some(lapsed) = interrupts.next() => return Some(lapsed.unwrap_or_else(Ending::draining)),
             () = rate.wait() => {}
-            () = wait::until(poll_at) => {}
-            polled = wait::output_of(&mut poll) => {
-                poll = None;
-                if let Some(ending) = pass_on(client, actor, polled) {
-                    return Some(ending);
-                }
-            }
+            items = actor.items(is_idle) => match items.map(|items| item::pass_on(&items, client, None)) {
+                Ok(None) => {}
+                Ok(ending) => return ending,
+                Err(error) if is_transient(&error) => return Some(Ending::unavailable()),
+                Err(_) => return Some(Ending::ended()),
+            },
             result = wait::output_of(&mut sending) => {
                 sending = None;
                 match result {
@@ -111,30 +113,4 @@ async fn run(
             }
         }
     }
-}
-
-/// Passes the messages of the actor on to the client. Returns how the connection ends, if it does.
-fn pass_on(
-    client: &mut ClientSocket,
-    actor: &mut ActorLink,
-    polled: Result<Polled, CallError>,
-) -> Option<Ending> {
-    let polled = match polled {
-        Ok(polled) => polled,
-        Err(error) if is_transient(&error) => return Some(Ending::unavailable()),
-        Err(_) => return Some(Ending::ended()),
-    };
-    for item in actor.take(polled) {
-        let message = match item {
-            ConnItem::Message { text: false, data } => Message::binary(data),
-            // The owner has checked that the text is UTF-8.
-            ConnItem::Message { text: true, data } => {
-                Message::text(String::from_utf8_lossy(&data).into_owned())
-            }
-            ConnItem::Event { .. } => continue,
-            ConnItem::Close { code, reason } => return Some(Ending::new(code, reason)),
-        };
-        client.send(message);
-    }
-    None
 }

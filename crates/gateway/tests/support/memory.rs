@@ -216,6 +216,7 @@ impl Memory {
             | CallOp::Restart
             | CallOp::Move { .. }
             | CallOp::Receive { .. }
+            | CallOp::Relay(_)
             | CallOp::Follow { .. } => {
                 return Err(ActorError::new(group::ACTOR, code::NOT_SUPPORTED, "there is one region").into());
             }

@@ -34,8 +34,8 @@ impl Sleepers {
 /// What happens on an [`ActorSocket`].
 #[derive(Debug)]
 pub enum SocketEvent {
-    /// A message for the client.
-    Message(Frame),
+    /// A message for the client. Other clients may share it.
+    Message(Arc<Frame>),
     /// [`ActorSocket::has_room`] may have changed.
     Room,
     /// The end.

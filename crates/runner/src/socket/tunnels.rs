@@ -1,7 +1,8 @@
 //! The requests and WebSockets of one generation: what their messages become in each direction. Pure, apart from the time and from
 //! messages to gateways that carry nothing of the actor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use clinch_types::{NodeId, planted};
@@ -9,7 +10,7 @@ use tokio::time::Instant;
 
 use super::queue::Held;
 use crate::protocol::{
-    Close, Headers, Input, Output, Protocol, Recipient, RequestHead, ResponseHead, ToRunner, TunnelId,
+    Close, Frame, Headers, Input, Output, Protocol, Recipient, RequestHead, ResponseHead, ToRunner, TunnelId,
 };
 use crate::storage::Hibernating;
 use crate::tunnel::{Down, Downlink, Share, Up, WINDOW, WINDOW_STEP};
@@ -45,6 +46,8 @@ pub(super) struct Tunnels {
     open: BTreeMap<TunnelId, Tunnel>,
     /// WebSockets from before this generation whose gateway has not resumed them yet, with what the actor has sent meanwhile.
     restored: BTreeMap<TunnelId, Vec<(Output, Share)>>,
+    /// The last different messages to clients, the newest first.
+    recent: VecDeque<Weak<Frame>>,
     /// The number of requests without a response.
     unanswered: usize,
     /// The number of writes that the runner has asked for, and of the events and chunks that it has sent. Any running call may have
@@ -93,6 +96,7 @@ impl Tunnels {
             message_max,
             open: BTreeMap::new(),
             restored: restored.iter().map(|(id, _)| (*id, Vec::new())).collect(),
+            recent: VecDeque::new(),
             unanswered: 0,
             writes: 0,
             is_stopping: false,
@@ -341,7 +345,9 @@ impl Tunnels {
                 self.effects.to_runner.push(ToRunner::Tunnel { id, index, input });
                 return drop(self.remove(id));
             }
-            (Output::Message(frame), Kind::WebSocket { .. }) => vec![Down::Message(frame)],
+            (Output::Message(frame), Kind::WebSocket { .. }) => {
+                vec![Down::Message(shared(&mut self.recent, frame))]
+            }
             (Output::Close { hibernates: true, .. }, Kind::WebSocket { hibernates: true }) => return,
             (Output::Close { close, .. }, Kind::WebSocket { .. }) => vec![Down::Close(close)],
             _ => return,
@@ -408,6 +414,21 @@ impl Tunnel {
             self.downlink.send(Down::Window(*received));
         }
     }
+}
+
+/// The copies of an event share their memory. Those of several encodings and events may alternate.
+fn shared(recent: &mut VecDeque<Weak<Frame>>, frame: Frame) -> Arc<Frame> {
+    const RECENT_MAX: usize = 16;
+    let known = recent
+        .iter()
+        .filter_map(Weak::upgrade)
+        .find(|known| **known == frame);
+    known.unwrap_or_else(|| {
+        let frame = Arc::new(frame);
+        recent.truncate(RECENT_MAX - 1);
+        recent.push_front(Arc::downgrade(&frame));
+        frame
+    })
 }
 
 /// RivetKit 2.0.33 never opens a WebSocket whose sub-protocols name no encoding.

@@ -11,10 +11,11 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes, BytesMut};
 use clinch_transport::{Exchange, InStream, InboundExchange, OutStream};
 use clinch_types::codec::{self, Decode, Encode};
-use clinch_types::{NodeId, kind, limits};
+use clinch_types::{NodeId, kind};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use super::repeats::Recent;
 use super::{Down, DownTo, Downlink, Open, TunnelId, Up, client_gone};
 use crate::directory::LIST_LASTS;
 use crate::runners::Runners;
@@ -28,6 +29,10 @@ const SILENCE_LOOK: Duration = Duration::from_millis(100);
 const LINK_MESSAGE_MAX: usize = crate::MESSAGE_MAX + (1 << 20);
 /// Bytes after which a write is not joined with further messages.
 const WRITE_BYTES: usize = 256 << 10;
+/// Messages that are taken from the queue at once.
+const BATCH_MAX: usize = 1024;
+/// The header of a gateway that reads [`Down::Repeat`]. Releases up to 0.1.1 send none, and ignore it.
+const READS_REPEATS: &[u8] = &[1];
 
 /// The links of this node's gateway.
 #[derive(Default)]
@@ -53,9 +58,12 @@ impl Links {
             if let Some(link) = slot.as_ref().filter(|link| link.tunnels.lock().is_some()) {
                 return Ok(link.clone());
             }
-            let exchange = runners
-                .transport
-                .exchange(node, kind::TUNNELS, Bytes::new(), CONNECT_MAX);
+            let exchange = runners.transport.exchange(
+                node,
+                kind::TUNNELS,
+                Bytes::from_static(READS_REPEATS),
+                CONNECT_MAX,
+            );
             let mut exchange = exchange.await.map_err(|error| error.to_string())?;
             exchange.input.read().await.map_err(|error| error.to_string())?;
             let (up, ups) = mpsc::unbounded_channel();
@@ -102,10 +110,24 @@ impl Link {
         drop(self.up.send((id, up)));
     }
 
-    fn deliver(&self, id: TunnelId, down: Down) {
+    fn deliver(&self, recent: &mut Recent, id: TunnelId, down: Down) {
         let Some(tunnels) = &mut *self.tunnels.lock() else {
             return;
         };
+        match &down {
+            Down::Message(frame) => recent.add(frame),
+            Down::Repeat { age, to } => {
+                for (_, tunnel) in to
+                    .ranges()
+                    .flat_map(|ids| tunnels.range(TunnelId(*ids.start())..=TunnelId(*ids.end())))
+                {
+                    let lost = || Down::perhaps("the node of the runner has repeated an unknown message");
+                    drop(tunnel.send(recent.get(*age).cloned().map_or_else(lost, Down::Message)));
+                }
+                return;
+            }
+            _ => {}
+        }
         let is_last = down.is_last();
         drop(tunnels.get(&id).map(|tunnel| tunnel.send(down)));
         if is_last {
@@ -131,11 +153,11 @@ impl EndsLink {
                 tokio::time::sleep(SILENCE_LOOK).await;
             }
         };
-        let (out, input) = exchange.split();
+        let ((out, input), mut recent) = (exchange.split(), Recent::default());
         tokio::select! {
             biased;
-            _ = read(input, |(id, down)| self.0.deliver(id, down)) => {}
-            _ = write(out, &mut ups, |message| message) => {}
+            _ = read(input, |(id, down)| self.0.deliver(&mut recent, id, down)) => {}
+            _ = write(out, &mut ups, |ups| (ups, ())) => {}
             () = silence => {}
         }
     }
@@ -162,7 +184,12 @@ impl Drop for Served {
 impl Runners {
     /// Serves the link of another node's gateway until it breaks.
     pub async fn serve_link(self: Arc<Self>, gateway: NodeId, exchange: InboundExchange) {
-        let InboundExchange { mut out, input, .. } = exchange;
+        let InboundExchange {
+            mut out,
+            input,
+            header,
+            ..
+        } = exchange;
         if out.write(Bytes::from_static(&[codec::FORMAT])).await.is_err() {
             return;
         }
@@ -186,11 +213,19 @@ impl Runners {
                     .for_each(|(inbox, up)| inbox.up(id, up)),
             }
         });
-        let writing = write(out, &mut downs, |(id, down, _share): (TunnelId, Down, _)| {
-            if down.is_last() {
-                served.0.lock().remove(&id);
+        let mut recent = Recent::default();
+        let writing = write(out, &mut downs, |batch| {
+            let (downs, shares): (Vec<_>, Vec<_>) = batch
+                .into_iter()
+                .map(|(id, down, share)| ((id, down), share))
+                .unzip();
+            for (id, _) in downs.iter().filter(|(_, down)| down.is_last()) {
+                served.0.lock().remove(id);
             }
-            (id, down)
+            match header.starts_with(READS_REPEATS) {
+                true => (recent.shorten(downs), shares),
+                false => (downs, shares),
+            }
         });
         tokio::select! {
             biased;
@@ -215,7 +250,7 @@ async fn read<T: Decode<()>>(mut input: InStream, mut take: impl FnMut(T)) -> Op
             );
             take(decoded.ok().filter(|(_, read)| *read == len)?.0);
             buffer.advance(size_of::<u32>() + len);
-            if len > limits::FRAME_MAX {
+            if len > 4 * WRITE_BYTES {
                 // Frees the memory of a long message.
                 buffer = BytesMut::from(&buffer[..]);
             }
@@ -223,23 +258,27 @@ async fn read<T: Decode<()>>(mut input: InStream, mut take: impl FnMut(T)) -> Op
     }
 }
 
-/// Writes messages until the stream breaks. Those that wait share a write.
-async fn write<T, M: Encode>(
+/// Writes messages until the stream breaks. Those that wait share a write. `messages_of` also returns what is held until they are written.
+async fn write<T, M: Encode, H>(
     mut out: OutStream,
     items: &mut mpsc::UnboundedReceiver<T>,
-    mut message_of: impl FnMut(T) -> M,
+    mut messages_of: impl FnMut(Vec<T>) -> (Vec<M>, H),
 ) -> Option<()> {
     loop {
-        let (mut next, mut bytes) = (Some(items.recv().await?), Vec::new());
-        while let Some(item) = next {
+        let (mut batch, mut bytes) = (Vec::new(), Vec::new());
+        if items.recv_many(&mut batch, BATCH_MAX).await == 0 {
+            return None;
+        }
+        let (messages, _held) = messages_of(batch);
+        for message in messages {
+            if bytes.len() >= WRITE_BYTES {
+                out.write(std::mem::take(&mut bytes).into()).await.ok()?;
+            }
             let at = bytes.len();
             bytes.extend_from_slice(&[0; size_of::<u32>()]);
-            codec::encode_into(&message_of(item), &mut bytes).ok()?;
+            codec::encode_into(&message, &mut bytes).ok()?;
             let (len, message) = bytes[at..].split_first_chunk_mut()?;
             *len = (message.len() as u32).to_le_bytes();
-            next = (bytes.len() < WRITE_BYTES)
-                .then(|| items.try_recv().ok())
-                .flatten();
         }
         out.write(bytes.into()).await.ok()?;
     }

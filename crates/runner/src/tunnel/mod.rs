@@ -4,12 +4,14 @@
 //! Nodes of different releases exchange these messages: add cases only at the end.
 
 mod link;
+mod repeats;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bincode::{Decode, Encode};
 use clinch_types::keyed::CallKey;
+use clinch_types::relay::Recipients;
 use clinch_types::{ActorId, CallError, NodeId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -91,12 +93,17 @@ pub(crate) enum Down {
     Opened {
         hibernates: bool,
     },
-    Message(Frame),
+    Message(Arc<Frame>),
     /// The runner has the messages up to this number.
     Ack(u16),
     Close(Close),
     /// This generation has ended, and the WebSocket stays open.
     Asleep(u32),
+    /// The [`Down::Message`] that came so many before the last one is for these tunnels, too. Only on a link that has asked for it.
+    Repeat {
+        age: u8,
+        to: Recipients,
+    },
 }
 
 impl Down {
@@ -115,6 +122,7 @@ impl Down {
             | Self::CancelBody
             | Self::Opened { .. }
             | Self::Message(_)
+            | Self::Repeat { .. }
             | Self::Ack(_) => false,
         }
     }

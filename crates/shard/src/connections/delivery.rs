@@ -4,7 +4,6 @@
 //! acknowledges them.
 //! Not here: which connections get an item (`connections`).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,7 +20,7 @@ use crate::connections::{Connections, WAITING_MAX, unknown};
 use crate::{PendingCall, ReplyTo};
 
 /// How long a poll waits for an item before it gets an empty answer.
-const HOLD: Duration = Duration::from_secs(10);
+pub(super) const HOLD: Duration = Duration::from_secs(10);
 /// After this time without a poll from its gateway, a connection counts as lost.
 pub(super) const LOST: Duration = Duration::from_secs(15);
 /// The close code that asks the client to connect again.
@@ -43,8 +42,10 @@ impl Connections<'_> {
         {
             of_actor.delivered = of_actor.delivered.max(version);
         }
-        let (mut touched, mut slow) = (BTreeSet::new(), BTreeSet::new());
+        let (mut touched, mut slow) = (Vec::new(), Vec::new());
+        let before = self.table.places.draw();
         for (item, conns) in items {
+            let place = self.table.places.draw();
             for conn in conns {
                 let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
                     continue;
@@ -52,23 +53,23 @@ impl Connections<'_> {
                 if subscriber.ends_with_close() {
                     continue;
                 }
-                if !touched.contains(&conn)
-                    && subscriber.bytes > WAITING_MAX
-                    && subscriber.phase == Phase::Open
+                if subscriber
+                    .waiting
+                    .back()
+                    .is_none_or(|(_, last, _)| *last < before)
                 {
-                    slow.insert(conn);
+                    match subscriber.bytes > WAITING_MAX && subscriber.phase == Phase::Open {
+                        true => slow.push(conn),
+                        false => touched.push(conn),
+                    }
                 }
-                touched.insert(conn);
-                subscriber.push(version, item.clone());
+                subscriber.push(version, place, item.clone());
             }
         }
-        for conn in touched {
-            if slow.contains(&conn) {
-                self.close_slow(conn);
-                self.commit.end(actor);
-            } else {
-                self.answer_poll(conn)
-            }
+        self.pass_on(touched);
+        for conn in slow {
+            self.close_slow(conn);
+            self.commit.end(actor);
         }
     }
 
@@ -96,7 +97,7 @@ impl Connections<'_> {
         self.answer_polled(actor, call, items);
     }
 
-    fn answer_polled(&mut self, actor: ActorId, call: PendingCall, items: Vec<(u64, ConnItem)>) {
+    pub(super) fn answer_polled(&mut self, actor: ActorId, call: PendingCall, items: Vec<(u64, ConnItem)>) {
         let epoch = self.epochs.of(actor);
         match codec::encode(&Polled { epoch, items }) {
             Ok(output) => {
@@ -118,10 +119,36 @@ impl Connections<'_> {
         epoch: Epoch,
         call: PendingCall,
     ) {
-        let Some(subscriber) = self.table.subscribers.get(&conn) else {
+        if self.table.relays.has(conn) {
+            return self.poll_relay(conn, (seen, sent), epoch, call);
+        }
+        if !self.table.subscribers.contains_key(&conn) {
             // The answer waits for a check of the lease: a deposed owner does not know newer connections.
             let error = unknown(conn).into();
             return self.commit.answer_after(self.commit.horizon(), call, Err(error));
+        }
+        self.resume(conn, seen, epoch);
+        let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
+            return self.answer(call, Err(unknown(conn).into()));
+        };
+        (subscriber.poll, subscriber.sent) = (Some(call), sent);
+        self.set_due(conn, Instant::now() + HOLD);
+        self.answer_poll(conn);
+    }
+
+    /// The gateway of a connection has its items up to `seen` from the owner of this epoch, and asks for the rest. That ends its
+    /// earlier poll or relay. Returns `false` if nothing is left of the connection.
+    pub(super) fn resume(&mut self, conn: ConnId, seen: u64, epoch: Epoch) -> bool {
+        if let Some((relay, _)) = self
+            .table
+            .subscribers
+            .get(&conn)
+            .and_then(|subscriber| subscriber.relay)
+        {
+            self.end_relay(relay);
+        }
+        let Some(subscriber) = self.table.subscribers.get(&conn) else {
+            return false;
         };
         let (actor, gone) = (subscriber.actor, subscriber.phase == Phase::Gone);
         let is_new = epoch != Epoch(0) && epoch != self.epochs.of(actor);
@@ -133,11 +160,15 @@ impl Connections<'_> {
         {
             subscriber.waiting.clear();
             let (code, reason) = (AGAIN, EVENTS_LOST.to_owned());
-            subscriber.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
+            subscriber.push(
+                u64::MAX,
+                self.table.places.draw(),
+                Arc::new(ConnItem::Close { code, reason }),
+            );
             self.commit.end(actor);
         }
         let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
-            return;
+            return false;
         };
         if !(planted!("told-again") && is_new) {
             subscriber.forget(seen);
@@ -145,17 +176,19 @@ impl Connections<'_> {
         // If the turn that ended the connection is not committed, the client must wait for the reason of the close.
         if gone && subscriber.has_end && subscriber.waiting.is_empty() {
             self.settle_conn(conn);
-            return self.answer(call, Err(unknown(conn).into()));
+            return false;
         }
-        // The gateway waits for one poll at a time, so the older one ends. A feed would repeat that poll after an answer, and two feeds
-        // would replace each other's polls for ever. Without an answer, the older feed gives up.
-        let was_fed = std::mem::replace(&mut subscriber.sent, sent).is_some();
-        let older = subscriber.poll.replace(call);
+        let (older, was_fed) = (subscriber.poll.take(), subscriber.sent.is_some());
+        self.end_poll(actor, older, was_fed);
+        true
+    }
+
+    /// The gateway waits for one poll at a time, so the older one ends. A feed would repeat that poll after an answer, and two feeds
+    /// would replace each other's polls for ever. Without an answer, the older feed gives up.
+    pub(super) fn end_poll(&mut self, actor: ActorId, older: Option<PendingCall>, was_fed: bool) {
         if let Some(older) = older.filter(|_| !was_fed) {
             self.answer_polled(actor, older, Vec::new());
         }
-        self.set_due(conn, Instant::now() + HOLD);
-        self.answer_poll(conn);
     }
 
     /// Whether events of the last owner may be lost: the durability of the actor type allows it.
@@ -164,7 +197,7 @@ impl Connections<'_> {
         kind.is_some_and(|kind| kind.options().durability != Durability::Replicated)
     }
 
-    fn set_due(&mut self, conn: ConnId, at: Instant) {
+    pub(super) fn set_due(&mut self, conn: ConnId, at: Instant) {
         let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
             return;
         };
@@ -176,6 +209,7 @@ impl Connections<'_> {
     /// Answers polls that have waited for long, and ends connections whose gateway is silent.
     pub(crate) fn tick_conns(&mut self) {
         let now = Instant::now();
+        self.tick_relays(now);
         while let Some(&(at, conn)) = self.table.due.first()
             && at <= now
         {
@@ -192,6 +226,7 @@ impl Connections<'_> {
                     self.set_due(conn, now + LOST.saturating_sub(HOLD));
                     self.answer_polled(actor, call, Vec::new());
                 }
+                (None, _) if subscriber.relay.is_some() => {}
                 (None, Phase::Gone) => self.settle_conn(conn),
                 (None, _) if self.table.put_off.contains(&conn) => {}
                 (None, Phase::Open | Phase::Closing(..)) => {
@@ -209,6 +244,7 @@ impl ConnectionTable {
         self.subscribers
             .values_mut()
             .filter_map(|subscriber| subscriber.poll.take())
+            .chain(self.relays.take_polls())
             .collect()
     }
 

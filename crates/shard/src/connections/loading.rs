@@ -83,7 +83,11 @@ impl Connections<'_> {
                 } else {
                     Phase::Closing(code, reason.clone())
                 };
-                subscriber.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
+                subscriber.push(
+                    u64::MAX,
+                    self.table.places.draw(),
+                    Arc::new(ConnItem::Close { code, reason }),
+                );
             }
         }
         Ok(())
@@ -102,12 +106,12 @@ impl Connections<'_> {
             of_actor.stored_bytes += value.len();
             of_actor.delivered = version;
             for emitted in items {
-                let (to, item) = (emitted.to(), Arc::new(emitted.item));
+                let (to, place, item) = (emitted.to(), self.table.places.draw(), Arc::new(emitted.item));
                 for conn in &of_actor.conns {
                     if let Some(subscriber) = self.table.subscribers.get_mut(conn)
                         && subscriber.hears(to, &item, version)
                     {
-                        subscriber.push(version, item.clone());
+                        subscriber.push(version, place, item.clone());
                     }
                 }
             }

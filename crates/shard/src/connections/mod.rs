@@ -4,7 +4,7 @@
 //! versions, and is kept until the gateway acknowledges it. What may have to be delivered again is in the store, so a new owner
 //! continues where the old one ended. A connection that cannot get all of its events is closed; none is skipped silently.
 //! Connections neither wake their actor nor keep it awake.
-//! The folder also has their table in memory (`subscribers`), their records (`records`, `loading`), the polls of gateways (`delivery`),
+//! The folder also has their table in memory (`subscribers`), their records (`records`, `loading`), the polls of gateways (`delivery`, `relays`),
 //! their part in a move (`moves`), and the listeners in this process (`events`).
 //! Not here: the turns that open, use and end connections (`shard::connection_hooks`), sockets (crate `clinch_gateway`).
 
@@ -13,6 +13,7 @@ pub(crate) mod events;
 mod loading;
 pub(crate) mod moves;
 pub(crate) mod records;
+mod relays;
 pub(crate) mod subscribers;
 
 use std::collections::BTreeSet;
@@ -230,7 +231,14 @@ impl Connections<'_> {
         if of_actor.stored.len() < STORED_TURNS_MIN && of_actor.stored_bytes < WAITING_MAX {
             return;
         }
-        let needed = |conn: &ConnId| self.table.subscribers.get(conn)?.waiting.front().map(|(v, _)| *v);
+        let needed = |conn: &ConnId| {
+            self.table
+                .subscribers
+                .get(conn)?
+                .waiting
+                .front()
+                .map(|(v, ..)| *v)
+        };
         let needed = of_actor.conns.iter().filter_map(needed).min().unwrap_or(u64::MAX);
         let mut slow = BTreeSet::new();
         loop {
@@ -253,7 +261,7 @@ impl Connections<'_> {
                 let subscriber = self.table.subscribers.get(conn);
                 subscriber
                     .and_then(|subscriber| subscriber.waiting.front())
-                    .is_some_and(|(v, _)| *v <= oldest)
+                    .is_some_and(|(v, ..)| *v <= oldest)
             };
             if oldest >= needed {
                 slow.extend(
@@ -299,8 +307,12 @@ impl Connections<'_> {
             subscriber.waiting.clear();
             subscriber.bytes = 0;
             let (code, reason) = (TOO_SLOW, reason.to_owned());
-            subscriber.push(u64::MAX, Arc::new(ConnItem::Close { code, reason }));
-            self.answer_poll(conn);
+            subscriber.push(
+                u64::MAX,
+                self.table.places.draw(),
+                Arc::new(ConnItem::Close { code, reason }),
+            );
+            self.pass_on([conn]);
         }
     }
 
@@ -434,6 +446,9 @@ impl Connections<'_> {
     fn remove_subscriber(&mut self, conn: ConnId) {
         if let Some(subscriber) = self.table.subscribers.remove(&conn) {
             self.table.due.remove(&(subscriber.due, conn));
+            if let Some((relay, number)) = subscriber.relay {
+                self.end_member(relay, number);
+            }
             if let Some(call) = subscriber.poll {
                 self.answer(call, Err(unknown(conn).into()));
             }
@@ -464,7 +479,7 @@ impl Connections<'_> {
         let first = subscriber
             .waiting
             .front()
-            .map_or(u64::MAX, |(version, _)| *version);
+            .map_or(u64::MAX, |(version, ..)| *version);
         let needed = |began, ended| {
             let emitted = of_actor.into_iter().flat_map(|of_actor| &of_actor.stored);
             emitted.map(|(version, _)| *version).any(|emitted| {

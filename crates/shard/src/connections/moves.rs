@@ -11,7 +11,7 @@ use clinch_types::{ActorId, ConnId, ConnItem, Grant};
 
 use super::delivery::AGAIN;
 use super::loading::stored;
-use super::subscribers::Deliveries;
+use super::subscribers::{Deliveries, Subscriber};
 use crate::connections::Connections;
 use crate::store::commit::Commit;
 use crate::store::kinds::{OnMove, RecordKind};
@@ -34,12 +34,15 @@ impl Connections<'_> {
         }
         for conn in self.table.by_actor.remove(&actor).unwrap_or_default().conns {
             self.seats.remove(actor, conn);
-            if let Some(poll) = self
-                .table
-                .subscribers
-                .get_mut(&conn)
-                .and_then(|subscriber| subscriber.poll.take())
-            {
+            let poll = match self.table.subscribers.get_mut(&conn) {
+                Some(&mut Subscriber {
+                    relay: Some((relay, _)),
+                    due,
+                    ..
+                }) => self.remove_relay(relay, due),
+                subscriber => subscriber.and_then(|subscriber| subscriber.poll.take()),
+            };
+            if let Some(poll) = poll {
                 self.commit
                     .answer_after(self.commit.horizon(), poll, Err(grant.refusal()));
             }

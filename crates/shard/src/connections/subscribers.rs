@@ -7,15 +7,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use clinch_actor::{Audience, ConnSeat};
-use clinch_types::{ActorId, ConnId, ConnItem, group, limit, limits};
+use clinch_types::{ActorId, ConnId, ConnItem, code, group, limit, limits};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::PendingCall;
 use crate::connections::records::ConnRecord;
+use crate::connections::relays::Relays;
+use crate::memory::Memory;
 
 /// What an item counts besides its content.
-const ITEM_BYTES: usize = 64;
+pub(super) const ITEM_BYTES: usize = 64;
 /// Bytes in one answer to a poll. A turn with more is sent alone.
 const ANSWER_BYTES: usize = 256 << 10;
 
@@ -61,6 +63,19 @@ pub(crate) struct ConnectionTable {
     pub(super) closing: Vec<ConnId>,
     /// Connections whose end is left to a later ownership.
     pub(super) put_off: BTreeSet<ConnId>,
+    pub(super) relays: Relays,
+    pub(super) places: Places,
+}
+
+/// Numbers the items in the order in which they are queued. An item has the same place in the queues of all its connections.
+#[derive(Default)]
+pub(super) struct Places(u64);
+
+impl Places {
+    pub(super) fn draw(&mut self) -> u64 {
+        self.0 += 1;
+        self.0
+    }
 }
 
 impl ConnectionTable {
@@ -97,8 +112,15 @@ impl ConnectionTable {
         self.by_actor.contains_key(&actor)
     }
 
-    /// Refuses a further connection if the actor has the maximum.
-    pub(crate) fn check_conns(&self, actor: ActorId) -> Result<(), clinch_actor::Error> {
+    /// Refuses a further connection if the actor has the maximum, or the node has no memory for it.
+    pub(crate) fn check_conns(&self, actor: ActorId, memory: &dyn Memory) -> Result<(), clinch_actor::Error> {
+        if let Some(shortage) = memory.for_connection(self.subscribers.len()) {
+            return Err(clinch_actor::Error::new(
+                group::GUARD,
+                code::OVERLOADED,
+                shortage.to_string(),
+            ));
+        }
         let of_actor = self.by_actor.get(&actor).map(|of_actor| &of_actor.conns);
         if of_actor.is_none_or(|conns| conns.len() < limits::CONNS_MAX) {
             return Ok(());
@@ -144,8 +166,12 @@ pub(crate) struct Subscriber {
     pub(super) opened: u64,
     /// By event: versions of the actor after which the client subscribed, unsubscribed, subscribed again, and so on.
     pub(super) subscriptions: BTreeMap<String, Vec<u64>>,
-    /// Items that the gateway has not acknowledged, with their versions.
-    pub(super) waiting: VecDeque<(u64, Arc<ConnItem>)>,
+    /// Items that the gateway has not acknowledged, with their versions and places.
+    pub(super) waiting: VecDeque<(u64, u64, Arc<ConnItem>)>,
+    /// Its relay, and its number there.
+    pub(super) relay: Option<(ConnId, u64)>,
+    /// The place of the last item that this relay has.
+    pub(super) relayed: u64,
     pub(super) bytes: usize,
     /// The version of the newest item.
     pub(super) last: u64,
@@ -191,7 +217,7 @@ impl Subscriber {
     pub(super) fn ends_with_close(&self) -> bool {
         self.waiting
             .back()
-            .is_some_and(|(version, _)| *version == u64::MAX)
+            .is_some_and(|(version, ..)| *version == u64::MAX)
     }
 
     /// Whether the connection is open, so that turns see it.
@@ -206,6 +232,8 @@ impl Subscriber {
             opened,
             subscriptions: BTreeMap::new(),
             waiting: VecDeque::new(),
+            relay: None,
+            relayed: 0,
             bytes: 0,
             last: 0,
             poll: None,
@@ -216,19 +244,22 @@ impl Subscriber {
         }
     }
 
-    pub(super) fn push(&mut self, version: u64, item: Arc<ConnItem>) {
+    pub(super) fn push(&mut self, version: u64, place: u64, item: Arc<ConnItem>) {
         self.bytes += size_of_item(&item);
         self.last = self.last.max(version);
         self.has_end |= matches!(*item, ConnItem::Close { .. });
-        self.waiting.push_back((version, item));
+        self.waiting.push_back((version, place, item));
     }
 
     /// The gateway has acknowledged everything up to `seen`.
     pub(super) fn forget(&mut self, seen: u64) {
-        while self.waiting.front().is_some_and(|(version, _)| *version <= seen) {
-            if let Some((_, item)) = self.waiting.pop_front() {
+        while self.waiting.front().is_some_and(|(version, ..)| *version <= seen) {
+            if let Some((.., item)) = self.waiting.pop_front() {
                 self.bytes = self.bytes.saturating_sub(size_of_item(&item));
             }
+        }
+        if self.waiting.is_empty() {
+            self.waiting.shrink_to(8);
         }
     }
 
@@ -304,7 +335,7 @@ impl Subscriber {
         let sent = self.sent.unwrap_or_default();
         let (mut page, mut bytes) = (Vec::new(), 0);
         let mut last = 0;
-        for (version, item) in &self.waiting {
+        for (version, _, item) in &self.waiting {
             if *version != last && bytes > limit!("subscribers.answer_bytes", ANSWER_BYTES) {
                 break;
             }

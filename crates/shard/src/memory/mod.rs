@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use clinch_types::keyed::KeyedOp;
-use clinch_types::{ActorError, ActorId, CallOp, CallRequest, code, group};
+use clinch_types::{ActorError, ActorId, CallOp, CallRequest, MemoryShortage, code, group};
 use tokio::time::Instant;
 
 use crate::runtime::actors::Actors;
@@ -17,6 +17,8 @@ use crate::{Activation, Context};
 
 /// Actors that a shard may always have awake. Something else may have taken the memory for good.
 pub(crate) const AWAKE_MIN: usize = 2;
+/// Connections that a gateway or a shard may always have, for the same reason.
+const CONNECTIONS_MIN: usize = 64;
 /// Further places for the targets of sends and schedules, within the budget and above it.
 const SPARE_PLACES: (usize, usize) = (24, 6);
 /// The pause after a search for idle actors, for each awake one.
@@ -33,6 +35,14 @@ pub trait Memory: Send + Sync {
 
     /// The memory in use and the budget, in MiB.
     fn mib(&self) -> (u64, u64);
+
+    /// Why there is no room for a connection or stream besides those that are `open`. The last sixteenth of the budget is left for
+    /// their messages.
+    fn for_connection(&self, open: usize) -> Option<MemoryShortage> {
+        let is_full = open >= CONNECTIONS_MIN && self.pressure() >= Pressure::Full;
+        let (used_mib, budget_mib) = is_full.then(|| self.mib())?;
+        (used_mib >= budget_mib - budget_mib / 16).then_some(MemoryShortage { used_mib, budget_mib })
+    }
 }
 
 /// How much of the budget is in use.

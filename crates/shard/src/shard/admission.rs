@@ -147,6 +147,10 @@ impl Shard {
             return Ok(());
         };
         let (op, call) = match op {
+            CallOp::Relay(change) => {
+                self.connections().change_relay(&target, *change, call);
+                return Ok(());
+            }
             CallOp::Receive { luggage: moved } => return self.begin_move_in(&moved, call),
             CallOp::Stored { request } => return self.answer_stored(&request, call),
             CallOp::Sends { request } => {

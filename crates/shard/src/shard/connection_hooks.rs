@@ -213,7 +213,7 @@ impl Shard {
 
     /// Opens a connection.
     pub(super) fn start_connect(&mut self, id: ActorId, mut call: PendingCall, seat: ConnSeat) {
-        if let Err(error) = self.connections.check_conns(id) {
+        if let Err(error) = self.connections.check_conns(id, &*self.context.memory) {
             let error = self.explain(id, call.request, &error);
             return self.answer(call, Err(error));
         }

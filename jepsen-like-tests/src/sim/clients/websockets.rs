@@ -49,7 +49,7 @@ pub(in crate::sim) struct SocketClients {
 impl SocketClients {
     /// Chooses the number of visitors. It is zero if the run has no hall.
     pub(in crate::sim) fn draw(rng: &mut StdRng, crew: &Crew) -> Self {
-        let each = rng.random_range(1..3);
+        let each = rng.random_range(2..4);
         let has_halls = crew.keys.iter().any(|key| Role::of(key) == Role::Hall);
         Self {
             each: if has_halls { each } else { 0 },
@@ -114,7 +114,13 @@ impl SocketClient {
             .cloned()
             .collect();
         while !self.stopped() && !halls.is_empty() {
-            let key = halls[self.rng.random_range(0..halls.len())].clone();
+            // The visitors of a gateway prefer one hall, so that they share a relay.
+            let hall = if self.rng.random_bool(0.6) {
+                self.node
+            } else {
+                self.rng.random_range(0..halls.len())
+            };
+            let key = halls[hall % halls.len()].clone();
             self.visit(key).await;
             let pause = self.rng.random_range(1..400);
             tokio::time::sleep(Duration::from_millis(pause)).await;

@@ -228,8 +228,9 @@ impl Backend for NodeBackend {
         Box::pin(async move {
             self.until_formed(call.timeout).await?;
             self.check_namespace(&call).await?;
-            // `Poll` needs no deduplication because it has no effect, and it may wait for long.
-            let request = matches!(call.op, CallOp::Poll { .. }).then(|| (RequestId::default(), 0));
+            // These need no deduplication because they may be repeated, and they may wait for long.
+            let request =
+                matches!(call.op, CallOp::Poll { .. } | CallOp::Relay(_)).then(|| (RequestId::default(), 0));
             tokio::select! {
                 biased;
                 answer = self.router.call(RoutedCall { request, ..routed(call) }) => answer.map_err(|error| self.explained(error)),
@@ -340,7 +341,12 @@ impl Backend for NodeBackend {
 
     fn far_window(&self, shard: ShardId) -> Option<usize> {
         let is_far = self.control.region()? != self.control.state()?.region_of(shard);
-        is_far.then_some(clinch_transport::FAR_STREAM as usize)
+        let window = if is_far {
+            clinch_transport::FAR_STREAM
+        } else {
+            clinch_transport::TransportConfig::default().stream_window
+        };
+        (self.router.owner(shard) != Some(self.node)).then_some(window as usize)
     }
 
     fn copy_of(&self, namespace: String) -> BoxFuture<'_, Result<Value, ActorError>> {

@@ -77,6 +77,11 @@ impl NodeMemory {
         Ok(memory)
     }
 
+    pub(crate) fn for_connections(self: &Arc<Self>) -> clinch_gateway::MemoryCheck {
+        let memory = self.clone();
+        Arc::new(move |open| memory.for_connection(open))
+    }
+
     fn watch(&self, ended: &Receiver<()>) {
         let (mut pause, mut warned) = (Duration::ZERO, None::<Instant>);
         while ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {

@@ -93,7 +93,11 @@ impl Listeners {
 
     /// Answers with the running node from now on.
     pub(crate) fn serve(self, node: &Node) {
-        let mut routes = Routes::new(node.parts.backend.clone(), node.http.clone());
+        let mut routes = Routes::within(
+            node.parts.memory.clone(),
+            node.parts.backend.clone(),
+            node.http.clone(),
+        );
         if let Some(make) = self.app {
             routes = routes.with_app(Some(make(node)));
         }

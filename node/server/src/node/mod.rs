@@ -116,6 +116,10 @@ struct Parts {
     backend: Arc<NodeBackend>,
     /// The gateways inside the web servers of applications.
     embedded: Mutex<Vec<clinch_gateway::Embedded>>,
+    memory: clinch_gateway::MemoryCheck,
+    /// The gateway of simulated clients.
+    #[cfg(feature = "simulate")]
+    dialled: std::sync::OnceLock<clinch_gateway::Routes>,
     storage: Storage,
     events: Arc<EventHub>,
     raft: RaftDispatcher,
@@ -183,10 +187,17 @@ impl Node {
             storage.clone(),
             health.clone(),
         );
+        // Each socket may have a poll waiting at another node. Polls must leave room for calls.
+        let requests_max = TransportConfig::default()
+            .pending_max
+            .saturating_add(config.http.max_sockets)
+            .min(1 << 20);
         let transport = Transport::start(
             TransportConfig {
                 rng_seed: simulated.then(|| rng.seed()),
                 certificate_clock: simulated.then(|| clock.clone()),
+                pending_max: requests_max,
+                inbound_max: requests_max,
                 ..TransportConfig::default()
             },
             certificate,
@@ -334,6 +345,8 @@ impl Node {
             copy_times: CopyTimes::default(),
             scrub_rate: tuning.storage.scrub_mib << 20,
         };
+        let memory = shards.memory.for_connections();
+        dispatcher.put_memory(&memory);
         let backups = Backups::start(&shards);
         shards.start();
         threads.watch(driver, &work)?;
@@ -414,6 +427,9 @@ impl Node {
             control,
             backend,
             embedded: Mutex::default(),
+            memory,
+            #[cfg(feature = "simulate")]
+            dialled: std::sync::OnceLock::new(),
             storage,
             events,
             raft,
@@ -485,8 +501,13 @@ impl Node {
     /// as the gateway's own ports. Its sockets close when the node stops. From then on it answers 503.
     pub fn router(&self) -> clinch_gateway::Router {
         let (stop, tracker) = (self.door.stop().clone(), self.door.tracker().clone());
-        let (router, gateway) =
-            clinch_gateway::embedded(self.parts.backend.clone(), self.http.clone(), stop, tracker);
+        let (router, gateway) = clinch_gateway::embedded(
+            self.parts.memory.clone(),
+            self.parts.backend.clone(),
+            self.http.clone(),
+            stop,
+            tracker,
+        );
         let mut embedded = self.parts.embedded.lock();
         embedded.retain(clinch_gateway::Embedded::is_used);
         embedded.push(gateway);
@@ -621,6 +642,9 @@ impl Node {
             control,
             backend,
             embedded,
+            memory: _,
+            #[cfg(feature = "simulate")]
+            dialled,
             events,
             raft,
             dispatcher,
@@ -628,6 +652,8 @@ impl Node {
             refused,
         } = self.parts;
         embedded.lock().iter().for_each(clinch_gateway::Embedded::close);
+        #[cfg(feature = "simulate")]
+        drop(dialled);
         checkpoints.ended().await;
         let closed = storage.closed();
         drop((

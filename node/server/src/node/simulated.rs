@@ -55,7 +55,8 @@ impl Node {
     pub fn dial(&self) -> tokio::io::DuplexStream {
         let (client, server) = tokio::io::duplex(PIPE_BYTES);
         let config = clinch_gateway::GatewayConfig::default();
-        let routes = clinch_gateway::Routes::new(self.parts.backend.clone(), config.clone());
+        let routes = || clinch_gateway::Routes::new(self.parts.backend.clone(), config.clone());
+        let routes = self.parts.dialled.get_or_init(routes).clone();
         let (stop, tracker) = (self.door.stop().clone(), self.door.tracker().clone());
         self.door.spawn(async move {
             clinch_gateway::serve_one(server, routes, &config, stop, tracker).await;

@@ -65,6 +65,8 @@ pub(crate) struct Dispatcher {
     access: Arc<AccessReport>,
     here: Here,
     removed: Removed,
+    /// Each raw HTTP request of another node has a copy.
+    raw_requests: Arc<()>,
     pub(crate) calls: NodeCalls,
     pub(crate) health: Arc<Health>,
     /// Requests read them without a lock.
@@ -80,6 +82,7 @@ struct Parts {
     router: Option<Router>,
     runners: Option<Arc<Runners>>,
     storage: Option<Storage>,
+    memory: Option<clinch_gateway::MemoryCheck>,
     verifier: Option<Arc<Verifier>>,
     copies: Option<Weak<dyn Service>>,
     backups: Option<Weak<dyn Service>>,
@@ -107,6 +110,7 @@ impl Dispatcher {
             access: Arc::default(),
             here,
             removed: Removed::read(&storage),
+            raw_requests: Arc::default(),
             calls: NodeCalls::begin(),
             health,
             parts: ArcSwap::from_pointee(Parts {
@@ -168,6 +172,10 @@ impl Dispatcher {
         let (sender, requests) = mpsc::channel(8);
         self.change(|parts| parts.recovery = Some(sender.clone()));
         requests
+    }
+
+    pub(crate) fn put_memory(&self, memory: &clinch_gateway::MemoryCheck) {
+        self.change(|parts| parts.memory = Some(memory.clone()));
     }
 
     pub(crate) fn put_raft(&self, raft: RaftDispatcher) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clinch_actor::{Body, Error};
 use clinch_client::{Answered, ExchangeFrame as Frame};
 use clinch_transport::{InStream, InboundExchange, OutStream};
-use clinch_types::{CallError, CallOp, CallRequest, HttpBody, code, codec, group};
+use clinch_types::{ActorError, CallError, CallOp, CallRequest, HttpBody, code, codec, group};
 use http_body::{Frame as BodyFrame, SizeHint};
 use tokio::sync::{Notify, oneshot};
 
@@ -32,6 +32,7 @@ pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange,
         Ok(request) => request,
         Err(refusal) => return crate::warn!(%from, reason = refusal.message, "a raw request is refused"),
     };
+    let open = dispatcher.raw_requests.clone();
     let wanted = Arc::new(Notify::new());
     let body = announced(&request).map(|length| incoming(input, length, wanted.clone()));
     let outcome = match dispatcher.forwarding_router(&request, arrival) {
@@ -46,7 +47,17 @@ pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange,
         None => {
             let (seat, outcome) = HttpSeat::new(body);
             let reply = ReplyTo::Exchange(Box::new(seat));
-            dispatcher.route(Box::new(request), deadline, reply, arrival);
+            let memory = dispatcher.parts.load().memory.clone();
+            match memory.and_then(|check| check(Arc::strong_count(&open))) {
+                // With this code, a caller whose earlier attempt may have run is still told so.
+                Some(shortage) => reply.send(Err(ActorError::new(
+                    group::ACTOR,
+                    code::OVERLOADED,
+                    shortage.to_string(),
+                )
+                .into())),
+                None => dispatcher.route(Box::new(request), deadline, reply, arrival),
+            }
             outcome
         }
     };

@@ -25,7 +25,7 @@ use crate::limits::backlog::Streamed;
 use crate::limits::connection_limit::Requests;
 use crate::limits::in_transit::InTransit;
 use crate::limits::per_actor::{self, ActorPermit};
-use crate::state::{ConnectionContext, Gateway};
+use crate::state::{ConnectionContext, Gateway, NoStream};
 
 /// Headers that an actor cannot set, because they concern the connection or the whole gateway. With
 /// `service-worker-allowed` a script of one actor could intercept the requests of a browser to all others.
@@ -100,7 +100,10 @@ pub(crate) async fn answer(
 pub(crate) fn stream_permit(gateway: &Gateway) -> Result<OwnedSemaphorePermit, HttpError> {
     let what = "room for sockets and streamed bodies";
     let permit = gateway.admit_stream();
-    permit.ok_or_else(|| HttpError::overloaded(what, gateway.config.max_sockets))
+    permit.map_err(|refusal| match refusal {
+        NoStream::Sockets(limit) => HttpError::overloaded(what, limit),
+        NoStream::Memory(shortage) => HttpError::guard(code::OVERLOADED, shortage.to_string()),
+    })
 }
 
 /// Makes the response of an actor one of the gateway. A streamed body holds `permit` until it ends.
