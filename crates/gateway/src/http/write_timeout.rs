@@ -79,7 +79,7 @@ impl<S> WriteTimeout<S> {
         &mut self,
         cx: &mut Context<'_>,
         bytes: &[IoSlice<'_>],
-        mut polled: Poll<io::Result<usize>>,
+        polled: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         while polled.is_pending() {
             // Once a write has waited, the next ones fill all room. So any later room is new.
@@ -105,7 +105,8 @@ impl<S> WriteTimeout<S> {
             };
             if *waited >= max {
                 let text = format!("the client has read nothing for {} s", max.as_secs());
-                polled = Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)));
+                look.as_mut().reset(Instant::now());
+                return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)));
             }
         }
         self.waiting = None;

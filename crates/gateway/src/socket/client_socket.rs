@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::mem::MaybeUninit;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
@@ -109,6 +109,15 @@ impl ClientSocket {
 
     pub(super) fn send_with(&mut self, message: Message, load: Load) {
         self.writer.push(message, load);
+    }
+
+    /// Writes what the socket takes now, which saves its task a round. [`ClientSocket::next`] does the rest, and reports errors.
+    pub(super) fn write_now(&mut self) {
+        let _written = self.writer.poll(
+            &mut self.stream,
+            &self.backlog,
+            &mut Context::from_waker(Waker::noop()),
+        );
     }
 
     /// Whether all frames have been sent.

@@ -134,6 +134,7 @@ fn pass_on(
             SocketEvent::Close(close) => return Some(close),
         }
     }
+    client.write_now();
     None
 }
 

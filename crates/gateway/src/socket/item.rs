@@ -89,6 +89,7 @@ pub(super) fn pass_on(
             (Content::Event { .. } | Content::Message(_), _) => {}
         }
     }
+    client.write_now();
     None
 }
 

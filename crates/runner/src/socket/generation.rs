@@ -360,11 +360,16 @@ impl Generation<'_> {
                 self.waiting.len(),
                 limits::ACTOR_QUEUE_MAX + limits::CONNS_MAX,
             ),
-            (
-                "the room for requests and connections of the actor",
-                self.tunnels.len(),
-                limits::CONNS_MAX,
-            ),
+            match (&purpose, self.tunnels.websockets()) {
+                (Purpose::WebSocket { .. }, open) => {
+                    ("the room for connections of the actor", open, limits::CONNS_MAX)
+                }
+                (_, open) => (
+                    "the room for requests of the actor",
+                    self.tunnels.len().saturating_sub(open),
+                    limits::CONNS_MAX,
+                ),
+            },
         ] {
             if count >= limit
                 && !matches!(

@@ -50,6 +50,7 @@ pub(super) struct Tunnels {
     recent: VecDeque<Weak<Frame>>,
     /// The number of requests without a response.
     unanswered: usize,
+    websockets: usize,
     /// The number of writes that the runner has asked for, and of the events and chunks that it has sent. Any running call may have
     /// caused one.
     pub(super) writes: u64,
@@ -98,6 +99,7 @@ impl Tunnels {
             restored: restored.iter().map(|(id, _)| (*id, Vec::new())).collect(),
             recent: VecDeque::new(),
             unanswered: 0,
+            websockets: 0,
             writes: 0,
             is_stopping: false,
             effects: Effects {
@@ -109,6 +111,10 @@ impl Tunnels {
 
     pub(super) fn len(&self) -> usize {
         self.open.len()
+    }
+
+    pub(super) fn websockets(&self) -> usize {
+        self.websockets
     }
 
     pub(super) fn has_unanswered(&self) -> bool {
@@ -139,6 +145,7 @@ impl Tunnels {
 
     fn insert(&mut self, downlink: Downlink, kind: Kind, first: Option<Input>) {
         let id = downlink.id();
+        self.websockets += usize::from(matches!(kind, Kind::WebSocket { .. }));
         self.effects.routes.push((id, true));
         self.effects
             .to_runner
@@ -158,6 +165,7 @@ impl Tunnels {
         self.effects.routes.push((id, false));
         let tunnel = self.open.remove(&id)?;
         self.unanswered -= usize::from(matches!(tunnel.kind, Kind::Request { .. }));
+        self.websockets -= usize::from(matches!(tunnel.kind, Kind::WebSocket { .. }));
         Some(tunnel)
     }
 
@@ -383,6 +391,7 @@ impl Tunnels {
         self.effects
             .routes
             .extend(self.restored.keys().map(|id| (*id, false)));
+        self.websockets = 0;
         for (id, tunnel) in std::mem::take(&mut self.open) {
             self.effects.routes.push((id, false));
             tunnel.downlink.send(match tunnel.kind {
