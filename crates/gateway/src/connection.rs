@@ -33,9 +33,10 @@ use tokio_util::task::TaskTracker;
 use crate::audit;
 use crate::http::drain_body;
 use crate::http::error::HttpError;
+use crate::http::short_reads::ShortReads;
 use crate::http::tls::{Accepted, Tls};
-use crate::http::write_timeout::WriteTimeout;
-use crate::limits::backlog::Backlog;
+use crate::http::write_timeout::{PROXY_TIMEOUT, STREAM_TIMEOUT, WriteTimeout};
+use crate::limits::backlog::{Backlog, Streamed};
 use crate::limits::connection_limit::{ConnectionSlot, Requests};
 use crate::limits::in_transit::InTransit;
 use crate::limits::per_address::{Addresses, Client};
@@ -112,6 +113,8 @@ struct Shared {
     has_requests: AtomicBool,
     /// Whether the last request came over HTTP/2.
     is_h2: AtomicBool,
+    /// Whether the connection no longer speaks HTTP/1.
+    has_switched: Arc<AtomicBool>,
 }
 
 /// Why a connection ends although its client has not closed it.
@@ -156,12 +159,14 @@ impl Connection {
             is_stopping: AtomicBool::new(false),
             has_requests: AtomicBool::new(false),
             is_h2: AtomicBool::new(false),
+            has_switched: Arc::default(),
         });
         let served = shared.clone();
         let service = hyper::service::service_fn(move |request| served.clone().answer(request));
-        let connection = self
-            .builder
-            .serve_connection_with_upgrades(TokioIo::new(stream), service);
+        let connection = self.builder.serve_connection_with_upgrades(
+            TokioIo::new(ShortReads::new(stream, shared.has_switched.clone())),
+            service,
+        );
         tokio::pin!(connection);
         // A set polls its future only when that is woken. Otherwise each request would poll its three tokens and its timer.
         let mut ends = FuturesUnordered::from_iter([shared.end(&self.slot, self.first_request_timeout)]);
@@ -231,7 +236,7 @@ impl Shared {
         self.has_requests.store(true, Ordering::Relaxed);
         self.is_h2.store(is_h2, Ordering::Relaxed);
         if request.headers().contains_key(FORWARDED_FOR) {
-            self.context.reading.note_proxy();
+            self.context.reading.allow(PROXY_TIMEOUT);
         }
         // hyper limits only its buffer, and one read may bring more than that.
         let is_too_large = !is_h2 && head_bytes(&request) > self.max_header_bytes;
@@ -283,6 +288,12 @@ impl Shared {
                     () = Box::pin(last_chance(&self.stop, self.context.drain)) => cut_short(),
                 },
             };
+            if is_h2 || response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                self.has_switched.store(true, Ordering::Relaxed);
+            }
+            if response.extensions().get::<Streamed>().is_some() {
+                self.context.reading.allow(STREAM_TIMEOUT);
+            }
             let mut response = self.backlog.count(response, pending);
             if let Some(far) = response.extensions_mut().remove::<InTransit>() {
                 response = response.map(|body| far.watch(body, self.backlog.clone(), &self.context.tracker));

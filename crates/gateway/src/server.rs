@@ -33,8 +33,12 @@ use crate::state::ConnectionContext;
 
 /// Concurrent streams of one HTTP/2 connection. Browsers use about a hundred.
 const H2_STREAMS_MAX: u32 = 256;
-/// Time between two pings of an HTTP/2 connection, and the longest time until the answer.
+/// Time between two pings of an HTTP/2 connection.
 const H2_PING: Duration = Duration::from_secs(20);
+/// The longest time until the answer. A slow client first reads the megabytes before the ping.
+const H2_ANSWER_MAX: Duration = Duration::from_secs(900);
+/// How often idle connections are closed while memory is short, and how many.
+const SHED: (Duration, usize) = (Duration::from_millis(500), 128);
 /// Pause after a failed accept. The usual cause is a lack of file handles, and an immediate retry would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -132,7 +136,7 @@ fn builder(config: &GatewayConfig, tracker: TaskTracker) -> Builder<Tracked> {
         .max_concurrent_streams(H2_STREAMS_MAX)
         .max_header_list_size(u32::try_from(config.max_header_bytes).unwrap_or(u32::MAX))
         .keep_alive_interval(Some(H2_PING))
-        .keep_alive_timeout(H2_PING);
+        .keep_alive_timeout(H2_ANSWER_MAX);
     builder
 }
 
@@ -154,10 +158,16 @@ struct Server {
 impl Server {
     /// Accepts connections until `stop` fires.
     async fn accept(&self, listener: TcpListener) {
+        let mut looks = tokio::time::interval(SHED.0);
+        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let accepted = tokio::select! {
                 biased;
                 () = self.stop.cancelled() => return,
+                _ = looks.tick() => {
+                    self.shed(SHED.1);
+                    continue;
+                }
                 accepted = listener.accept() => accepted,
             };
             match accepted {
@@ -172,6 +182,15 @@ impl Server {
                         () = tokio::time::sleep(ACCEPT_PAUSE) => {}
                     }
                 }
+            }
+        }
+    }
+
+    /// Closes up to so many idle connections, if memory is short.
+    fn shed(&self, count: usize) {
+        for _ in 0..count {
+            if !self.routes.lacks_memory(self.limit.len()) || self.limit.evict_idlest().is_none() {
+                return;
             }
         }
     }
@@ -212,9 +231,7 @@ impl Server {
             )
         };
         // The connection may be that of an operator or a runner, so it is not refused.
-        if self.routes.lacks_memory(self.limit.len()) {
-            drop(self.limit.evict_idlest());
-        }
+        self.shed(1);
         Ok(self.connection(peer, from, client, self.limit.admit().ok_or(TOO_MANY)?))
     }
 

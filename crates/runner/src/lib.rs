@@ -48,6 +48,7 @@ pub use protocol::{Close, Frame, Headers, bare};
 pub use runners::{ActionCodec, ClusterView, NODE_STOP_MAX, Parts, Runners};
 pub use socket::{Connecting, MESSAGE_MAX, SKIP_READY_WAIT};
 pub use storage::{DEFAULT_POOL, HostedDatabase, creation_input, import};
+pub use tunnel::WINDOW;
 
 /// What a user must know when a runner connects without the preload.
 pub const PLAIN_WARNING: &str = "a runner is not durable: a crash can lose answered changes of `c.state`. It needs the preload of \

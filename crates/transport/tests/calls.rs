@@ -517,3 +517,50 @@ async fn connections_are_reported_to_both_handlers_and_a_forgotten_node_is_not_d
         .unwrap_err();
     assert!(matches!(error, TransportError::NotSent { .. }), "{error:?}");
 }
+
+/// Keeps all exchanges open.
+#[derive(Default)]
+struct Holds(std::sync::Mutex<Vec<clinch_transport::InboundExchange>>);
+
+impl clinch_transport::Handler for Holds {
+    fn request(&self, _: clinch_transport::Inbound) {}
+
+    fn stream(&self, _: clinch_transport::InboundStream) {}
+
+    fn exchange(&self, exchange: clinch_transport::InboundExchange) {
+        self.0.lock().unwrap().push(exchange);
+    }
+}
+
+/// An acceptor with a limit of 1024 behaves as releases up to 0.1.1 do.
+#[tokio::test]
+async fn exchanges_grow_to_their_limit_if_the_peer_allows_it_and_leave_room_for_the_nodes() {
+    use clinch_types::kind;
+    let (ca, config) = (ca("test"), |exchanges_max| TransportConfig {
+        exchanges_max,
+        ..TransportConfig::default()
+    });
+    for limit in [1024, 5000] {
+        let holds = std::sync::Arc::<Holds>::default();
+        let (two, stop, _) =
+            start_with(config(limit), node(&ca, 2), Some(loopback()), holds.clone()).unwrap();
+        let one = start(config(5000), node(&ca, 1), Some(loopback()));
+        one.transport
+            .set_route(PeerId::Node(NodeId(2)), two.local_addr().unwrap().to_string());
+        let (open, mut opened) = (
+            |kind| one.transport.exchange(NodeId(2), kind, Bytes::new(), LONG),
+            Vec::new(),
+        );
+        while let Ok(exchange) = open(kind::HTTP).await {
+            opened.push(exchange);
+            while holds.0.lock().unwrap().len() + 100 < opened.len() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        }
+        assert_eq!(opened.len(), limit as usize);
+        for kind in [kind::FEED, kind::TUNNELS] {
+            open(kind).await.unwrap();
+        }
+        stop.cancel();
+    }
+}

@@ -205,3 +205,45 @@ fn keyed_operations_keep_their_bytes() {
         );
     }
 }
+
+#[test]
+fn relays_keep_their_bytes() {
+    use clinch_types::relay::{Change, Changed, Member, Recipients, Relayed};
+    let (conn, epoch) = (clinch_types::ConnId(7), clinch_types::Epoch(2));
+    let change = Change {
+        relay: Some((conn, epoch)),
+        joined: vec![Member {
+            number: 3,
+            conn,
+            seen: 4,
+            epoch,
+        }],
+        left: vec![5],
+    };
+    assert_eq!(
+        written(&CallOp::Relay(Box::new(change))),
+        [1, 29, 1, 7, 2, 1, 3, 7, 4, 2, 1, 5]
+    );
+    assert_eq!(
+        written(&Changed {
+            relay: conn,
+            ended: vec![3]
+        }),
+        [1, 7, 1, 3]
+    );
+    let to = Recipients::new(vec![9, 2, 3, 6, 9], |gap| gap == (4..=5));
+    assert_eq!(Vec::from_iter(to.ranges()), [2..=6, 9..=9, 9..=9]);
+    let item = clinch_types::ConnItem::Message {
+        text: false,
+        data: vec![8],
+    };
+    assert_eq!(
+        written(&Relayed {
+            version: 6,
+            item,
+            to,
+            completes: true
+        }),
+        [1, 6, 1, 0, 1, 8, 3, 2, 4, 3, 0, 0, 0, 1]
+    );
+}

@@ -21,6 +21,7 @@ use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
 use crate::http::flow::Flow;
 use crate::idempotency::{self, RequestKey};
+use crate::limits::in_transit::InTransit;
 use crate::limits::per_actor;
 use crate::routes::actor::raw;
 use crate::state::Gateway;
@@ -208,8 +209,8 @@ fn respond(
             )
         }
     };
-    let status = answer.status;
-    raw::response(
+    let (status, is_streamed) = (answer.status, download.is_some());
+    let mut response = raw::response(
         request,
         HttpReply {
             status,
@@ -218,5 +219,11 @@ fn respond(
         },
         download,
         permit,
-    )
+    )?;
+    if is_streamed {
+        response
+            .extensions_mut()
+            .insert(InTransit(clinch_runner::WINDOW as usize));
+    }
+    Ok(response)
 }

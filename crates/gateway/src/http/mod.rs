@@ -9,5 +9,6 @@ pub(crate) mod drain_body;
 pub(crate) mod error;
 pub(crate) mod flow;
 pub(crate) mod response;
+pub(crate) mod short_reads;
 pub(crate) mod tls;
 pub(crate) mod write_timeout;

@@ -7,7 +7,7 @@ use std::future::Future;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -17,8 +17,10 @@ use tokio::time::{Instant, Sleep};
 
 /// Longest time in which a client may take nothing.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same after a streamed response. A client's system takes nothing until some 100 KB are read.
+pub(crate) const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same behind a proxy. It takes nothing until its client has read a good part of its buffers, and has a timeout of its own.
-const PROXY_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const PROXY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time between two looks at a write that waits.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -26,7 +28,8 @@ const LOOK: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
     has_read: AtomicBool,
-    is_proxy: AtomicBool,
+    /// A longer timeout, in seconds.
+    allowed: AtomicU64,
 }
 
 impl Reading {
@@ -35,8 +38,8 @@ impl Reading {
         self.has_read.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn note_proxy(&self) {
-        self.is_proxy.store(true, Ordering::Relaxed);
+    pub(crate) fn allow(&self, timeout: Duration) {
+        self.allowed.fetch_max(timeout.as_secs(), Ordering::Relaxed);
     }
 }
 
@@ -98,11 +101,7 @@ impl<S> WriteTimeout<S> {
             look.as_mut().reset(Instant::now() + LOOK);
             let has_read = self.reading.has_read.swap(false, Ordering::Relaxed);
             *waited = if has_read { Duration::ZERO } else { *waited + LOOK };
-            let max = if self.reading.is_proxy.load(Ordering::Relaxed) {
-                PROXY_TIMEOUT
-            } else {
-                WRITE_TIMEOUT
-            };
+            let max = WRITE_TIMEOUT.max(Duration::from_secs(self.reading.allowed.load(Ordering::Relaxed)));
             if *waited >= max {
                 let text = format!("the client has read nothing for {} s", max.as_secs());
                 look.as_mut().reset(Instant::now());

@@ -1,4 +1,4 @@
-//! The bytes of a streamed response that have arrived from another node, and wait in the buffers of the transport.
+//! The bytes of a streamed response that have arrived from another node or a runner, and wait in buffers.
 //!
 //! The gateway cannot see how many they are. So a body counts with its whole window for as long as its client lags behind. A client that
 //! keeps up costs nothing: the gateway then waits for the next piece now and then.

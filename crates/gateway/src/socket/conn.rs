@@ -65,6 +65,10 @@ pub(super) async fn accept<'a>(
     let lapse = lapse::of_caller(gateway, headers, &opening.address);
     let actor = match ActorLink::open(gateway, headers, opening, ConnKind::Events, &context.tracker).await {
         Ok(actor) => actor,
+        Err(CallError::Failed(error)) if error.is(group::GUARD, code::OVERLOADED) => {
+            close(socket, Ending::no_memory()).await;
+            return None;
+        }
         Err(error) if is_transient(&error) => {
             tracing::info!(%error, "a connection could not be opened");
             close(socket, Ending::unavailable()).await;

@@ -86,6 +86,12 @@ impl Ending {
         Self::new(code, format!("{reason}#{setting}={limit}"))
     }
 
+    /// As [`Self::too_many`], for an owner that has no memory for the connection or its actor.
+    pub(super) fn no_memory() -> Self {
+        let Self { code, reason } = Self::unavailable();
+        Self::new(code, format!("{reason}#memory-mib"))
+    }
+
     /// The client is over a limit. The reason is not `guard.rate_limit`, because some clients never connect again after
     /// that.
     pub(super) fn over_limit(over: &OverLimit) -> Self {

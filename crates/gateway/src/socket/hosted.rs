@@ -191,6 +191,9 @@ async fn run(
             biased;
             Some(lapsed) = interrupts.next() => break Some(lapsed.unwrap_or_else(Ending::draining)),
             () = rate.wait() => {}
+            event = actor.next() => if let Some(close) = pass_on(event, actor, client, &mut calls) {
+                break Some(ending_of(close));
+            },
             event = client.next(reads) => {
                 let (data, is_binary) = match event {
                     Event::Read(Some(Ok(Message::Text(text)))) => (text.as_bytes().to_vec(), false),
@@ -209,9 +212,6 @@ async fn run(
                 actor.send(Frame { data, is_binary });
                 unsent = (!actor.has_room()).then(|| client.hold(len));
             }
-            event = actor.next() => if let Some(close) = pass_on(event, actor, client, &mut calls) {
-                break Some(ending_of(close));
-            },
             () = keepalive.due() => {
                 if !keepalive.ping(client, reads) {
                     break None;

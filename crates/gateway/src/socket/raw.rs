@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use clinch_types::{CallError, CallOp, ConnKind, limits};
+use clinch_types::{CallError, CallOp, ConnKind, code, group, limits};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::header::HeaderMap;
@@ -33,6 +33,10 @@ pub(super) async fn accept<'a>(
     let lapse = lapse::of_caller(gateway, headers, &opening.address);
     let mut actor = match ActorLink::open(gateway, headers, opening, ConnKind::Raw, &context.tracker).await {
         Ok(actor) => actor,
+        Err(CallError::Failed(error)) if error.is(group::GUARD, code::OVERLOADED) => {
+            close(socket, Ending::no_memory()).await;
+            return None;
+        }
         Err(error) if is_transient(&error) => {
             close(socket, Ending::unavailable()).await;
             return None;

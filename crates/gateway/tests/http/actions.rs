@@ -226,13 +226,13 @@ async fn a_body_over_64_kib_is_refused_with_its_size_and_the_limit() {
     // A body without a declared length.
     let mut chunked =
         format!("POST {path} HTTP/1.1\r\nhost: g\r\ntransfer-encoding: chunked\r\n\r\n").into_bytes();
-    for _ in 0..9 {
+    for _ in 0..8 {
         chunked.extend_from_slice(format!("2000\r\n{}\r\n", "y".repeat(8192)).as_bytes());
     }
-    chunked.extend_from_slice(b"0\r\n\r\n");
+    chunked.extend_from_slice(b"1\r\ny\r\n0\r\n\r\n");
     let answer = server.raw(&chunked).await;
     answer.is_error(400, "message/incoming_too_long");
-    answer.message_has("73728");
+    answer.message_has("at least 65537");
 }
 
 #[tokio::test]

@@ -262,3 +262,102 @@ async fn a_web_socket_whose_client_answers_no_ping_is_ended() {
             .expect("nothing of it is left");
     }
 }
+
+/// A proxy that takes up to a MiB at once, and then nothing until its client has read that, at 8 KiB a second.
+fn behind_proxy(gateway: DuplexStream) -> DuplexStream {
+    let (client, ours) = tokio::io::duplex(BETWEEN);
+    let ((mut from_client, mut to_client), (mut from_gateway, mut to_gateway)) =
+        (tokio::io::split(ours), tokio::io::split(gateway));
+    let down = async move {
+        loop {
+            let mut buffer = Vec::new();
+            let _full = timeout(
+                Duration::from_millis(10),
+                (&mut from_gateway).take(1 << 20).read_to_end(&mut buffer),
+            )
+            .await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            for piece in buffer.chunks(8 << 10) {
+                to_client.write_all(piece).await.unwrap();
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            () = down => {}
+            _reset = tokio::io::copy(&mut from_client, &mut to_gateway) => {}
+        }
+    });
+    client
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_reader_behind_a_proxy_gets_all_messages_and_the_close() {
+    let message = ConnItem::Message {
+        text: false,
+        data: vec![7; 600_000],
+    };
+    for closes in [false, true] {
+        let memory = Arc::new(Memory::default());
+        let close = closes.then(|| ConnItem::Close {
+            code: 1000,
+            reason: String::new(),
+        });
+        memory.script.lock().unwrap().items = (1..)
+            .zip(vec![message.clone(); 3].into_iter().chain(close))
+            .collect();
+        let (client, _served, _tracker) = connection_to(memory, usize::MAX);
+        let mut socket = opened(&SOCKET.replace("connect", "websocket"), behind_proxy(client)).await;
+        let mut lengths = Vec::new();
+        while lengths.len() < 3 {
+            if let Message::Binary(data) = timeout(HOUR, socket.next()).await.unwrap().unwrap().unwrap() {
+                lengths.push(data.len());
+                socket.send("the pongs come behind this".into()).await.unwrap();
+            }
+        }
+        assert_eq!(lengths, [600_000; 3]);
+        let last = timeout(HOUR, socket.next()).await.unwrap().unwrap().unwrap();
+        assert_eq!((last.is_close(), last.is_ping()), (closes, !closes));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn proxy_may_take_nothing_of_a_response_for_five_minutes() {
+    let (mut client, served, _) = connection();
+    let (begun, ask) = (
+        Instant::now(),
+        b"GET /openapi.json HTTP/1.1\r\nhost: g\r\nx-forwarded-for: 192.0.2.1\r\n\r\n",
+    );
+    client.write_all(ask).await.unwrap();
+    served.await.unwrap();
+    assert_eq!(begun.elapsed().as_secs(), 300);
+}
+
+#[tokio::test(start_paused = true)]
+async fn socket_beyond_the_memory_budget_is_refused_with_the_setting() {
+    let shortage = clinch_types::MemoryShortage {
+        used_mib: 99,
+        budget_mib: 100,
+    };
+    let check = Arc::new(move |open| (open > 0).then_some(shortage));
+    let routes = clinch_gateway::Routes::within(check, Arc::new(Memory::default()), GatewayConfig::default());
+    let mut sockets = Vec::new();
+    for expected in ["Init", "guard.service_unavailable#memory-mib=100"] {
+        let ((ours, theirs), routes) = (tokio::io::duplex(BETWEEN), routes.clone());
+        tokio::spawn(async move {
+            serve_one(
+                theirs,
+                routes,
+                &GatewayConfig::default(),
+                CancellationToken::new(),
+                TaskTracker::new(),
+            )
+            .await
+        });
+        let mut socket = opened(SOCKET, ours).await;
+        let first = socket.next().await.unwrap().unwrap().to_string();
+        assert!(first.contains(expected), "{first}");
+        sockets.push(socket);
+    }
+}

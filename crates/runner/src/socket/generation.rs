@@ -17,7 +17,7 @@ use super::{Leaving, SKIP_READY_WAIT, STOP_MAX, lost_after, probe};
 use crate::callers::start_failed;
 use crate::keyed::KeyedCall;
 use crate::protocol::{
-    Close, Event, Headers, KvOp, Protocol, SqlOp, SqliteOp, StopReason, ToRunner, TunnelId,
+    Close, Event, Headers, KvOp, Output, Protocol, SqlOp, SqliteOp, StopReason, ToRunner, TunnelId,
 };
 use crate::storage::messages::{Claimed, FencedChange};
 use crate::storage::{Hibernating, Outcome, Sqlite, Store, StoreError};
@@ -42,6 +42,8 @@ const RESUME_MAX: Duration = Duration::from_secs(5);
 const ACK_EVERY: i64 = 16;
 /// Characters of a runner's message about a failure.
 const FAILURE_MAX: usize = 1000;
+/// Messages to clients that are taken at once.
+const ROUND_MESSAGES: usize = 1024;
 
 /// How a generation has come to this socket.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -223,6 +225,20 @@ impl Generation<'_> {
     ) -> End {
         let (mut next, mut is_given_up) = (Some(first), false);
         loop {
+            // The copies of an event come in a row, and share a round.
+            let mut outputs = 0;
+            while let Some(Work::Output(id, output, share)) =
+                next.take_if(|work| matches!(work, Work::Output(_, Output::Message(_), _)))
+            {
+                self.tunnels.output(id, output, share);
+                outputs += 1;
+                next = (outputs < ROUND_MESSAGES)
+                    .then(|| works.try_recv().ok())
+                    .flatten();
+            }
+            if outputs > 0 && next.is_some() {
+                self.advance(steps).await;
+            }
             if let Some(work) = next.take()
                 && let Some(end) = self.take(work, steps).await
             {

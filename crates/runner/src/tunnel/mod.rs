@@ -23,7 +23,7 @@ use crate::socket::Inbox;
 use crate::storage::SocketId;
 
 /// Bytes that a side may send before the other has acknowledged them.
-pub(crate) const WINDOW: u64 = 1 << 20;
+pub const WINDOW: u64 = 1 << 20;
 /// Bytes after which a side acknowledges.
 pub(crate) const WINDOW_STEP: u64 = 128 << 10;
 

@@ -75,10 +75,13 @@ impl Relays {
         self.all.values_mut().filter_map(|relay| relay.poll.take())
     }
 
-    /// The id is as unique as that of the first member, and differs if a change is repeated.
+    /// The id is as unique as that of the first member, and differs for each attempt and each owner.
     fn begin(&mut self, actor: ActorId, epoch: Epoch, first: ConnId) -> ConnId {
         self.begun += 1;
-        let (id, due) = (ConnId(first.0 ^ self.begun.reverse_bits()), Instant::now() + LOST);
+        let (id, due) = (
+            ConnId(first.0 ^ u128::from(epoch.0) ^ self.begun.reverse_bits()),
+            Instant::now() + LOST,
+        );
         let relay = Relay {
             actor,
             epoch,
@@ -109,7 +112,10 @@ impl Relay {
         let mut items = batch.items.into_values().peekable();
         while let Some((version, item, mut to)) = items.next() {
             // An actor may send the same to its connections one by one.
-            while let Some((.., more)) = items.next_if(|next| next.0 == version && next.1 == item) {
+            while to.len() < self.members.len()
+                && let Some((.., more)) =
+                    items.next_if(|next| next.2.len() == 1 && next.0 == version && next.1 == item)
+            {
                 to.extend(more);
             }
             let relayed = Relayed {

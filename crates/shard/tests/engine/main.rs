@@ -20,6 +20,7 @@ mod outside_keys;
 mod queues;
 mod quiet;
 mod record_kinds;
+mod relays;
 mod repairs;
 mod repeated_schedules;
 mod rollback;

@@ -36,6 +36,7 @@ pub fn outgoing(target: Target, op: CallOp) -> OutgoingCall {
 }
 
 /// The gateway's side of a connection.
+#[derive(Clone)]
 pub struct Socket {
     /// Carries the calls of the gateway.
     way: Arc<dyn Caller>,

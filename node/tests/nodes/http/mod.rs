@@ -6,5 +6,6 @@ mod inspector_token;
 mod internal;
 mod overview;
 mod raw_http;
+mod rooms;
 mod status;
 mod streams;
