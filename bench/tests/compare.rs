@@ -42,6 +42,21 @@ fn earlier_results_are_printed_as_a_table_and_drawn() {
         "{table}"
     );
 
+    let rooms = r#""rooms": [
+        { "system": "Bun 1", "size": { "rooms": 1000, "sockets": 10 }, "figures": { "Ok": { "rate": 9000, "cpu_us": 4, "kib": 1 } } },
+        { "system": "Clinch 1", "size": { "rooms": 1000, "sockets": 10 }, "figures": { "Err": "a gap" } },
+        { "system": "Clinch 1", "size": { "rooms": 1000, "sockets": 10 },
+          "figures": { "Ok": { "rate": 8000, "cpu_us": 6, "kib": 9, "recovery_s": 2 } } }
+    ], "samples""#;
+    let (passed, table) = compare(&RESULTS.replace("\"samples\"", rooms));
+    for part in [
+        "| 1,000 × 10 | Clinch 1 | 8,000 | 6.0 | 1.5 | 9.0 | 2.0 |",
+        "store and replicate nothing",
+        "failed: a gap",
+    ] {
+        assert!(!passed && table.contains(part), "{table}");
+    }
+
     let (passed, error) = compare("{}");
     assert!(
         !passed && error.contains("has no results of `clinch-bench compare`"),

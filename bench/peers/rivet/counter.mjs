@@ -1,4 +1,4 @@
-// The counter of the bench as a RivetKit actor, attached to a running engine: node counter.mjs ENDPOINT
+// The counter and the room of the bench as RivetKit actors, attached to a running engine: node counter.mjs ENDPOINT
 import { randomBytes } from "node:crypto";
 
 process.env.RIVET_RUN_SERVICES ??= "0";
@@ -13,8 +13,15 @@ const counter = actor({
 		append: (c, bytes) => (c.state.text = (c.state.text ?? "") + randomBytes(bytes).toString("base64").slice(0, bytes)).length,
 	},
 });
+const room = actor({
+	state: { told: 0 },
+	actions: {
+		shout: (c) => c.broadcast("shouted", `so many words as somebody says at once ${String(++c.state.told).padStart(16, "0")}`),
+		told: (c) => c.state.told,
+	},
+});
 const registry = setup({
-	use: { counter },
+	use: { counter, room },
 	endpoint,
 	noWelcome: true,
 	startServices: false,

@@ -10,6 +10,7 @@ mod processes;
 mod restate;
 mod results;
 mod rivet;
+mod rooms;
 mod runners;
 mod table;
 mod valkey;
@@ -113,6 +114,11 @@ pub(crate) struct Compare {
     /// Measure actors with much data (W12), and increments of 100 B, instead of the usual runs
     #[arg(long, conflicts_with_all = ["reads", "scale"])]
     data: bool,
+    /// Measure rooms of WebSockets beside Bun and `ws`, instead of the usual runs; needs `bun`, and Node.js with npm
+    /// [default: 1x2000,1x10000,1000x10]
+    #[arg(long, conflicts_with_all = ["reads", "scale", "data", "peers", "chart", "engines"], num_args = 0..=1, value_delimiter = ',',
+          value_parser = rooms::Size::parse, default_missing_value = "1x2000,1x10000,1000x10", value_name = "ROOMSxSOCKETS,..")]
+    fan_out: Vec<rooms::Size>,
     /// Engines of Clinch's state store, with one line for each [default: the one that a node chooses]
     #[arg(long, value_delimiter = ',', value_parser = ["sled", "redb"], value_name = "ENGINE,..")]
     engines: Vec<String>,
@@ -194,6 +200,10 @@ pub(crate) async fn run(asked: Compare) -> anyhow::Result<bool> {
         Some(file) => Results::read(file)?,
         None => measure(&asked).await?,
     };
+    if !results.rooms.is_empty() {
+        print!("{}", rooms::markdown(&results));
+        return Ok(results.rooms.iter().all(|run| run.figures.is_ok()));
+    }
     print!("{}", table::markdown(&results));
     if let Some(file) = &asked.chart {
         std::fs::write(file, chart::svg(&results)).with_context(|| format!("writing {}", file.display()))?;
@@ -218,6 +228,11 @@ async fn measure(asked: &Compare) -> anyhow::Result<Results> {
     let callers = &asked.callers;
     for round in 1..=asked.rounds {
         eprintln!("round {round} of {}", asked.rounds);
+        if !asked.fan_out.is_empty() {
+            results.rooms.extend(rooms::measure(asked, &dir).await?);
+            results.write(&out)?;
+            continue;
+        }
         for peer in [Peer::Etcd, Peer::Restate, Peer::Valkey]
             .into_iter()
             .filter(|peer| wants(*peer))

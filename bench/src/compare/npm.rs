@@ -20,7 +20,7 @@ pub(super) const ARCH: &str = if cfg!(target_arch = "aarch64") {
 /// When npm is missing or fails.
 pub(super) fn install(
     dir: &Path,
-    peer: &str,
+    (peer, script): (&str, &str),
     package: &str,
     flags: &[&str],
 ) -> anyhow::Result<(PathBuf, String)> {
@@ -37,11 +37,11 @@ pub(super) fn install(
     let version = wanted["dependencies"][package].as_str().unwrap_or_default();
     let dir = dir.join(format!("{peer}-{version}"));
     std::fs::create_dir_all(&dir)?;
-    std::fs::write(dir.join("counter.mjs"), read("counter.mjs")?)?;
+    std::fs::write(dir.join(script), read(script)?)?;
     // Written at the end of an installation: one that was interrupted begins again.
     let installed = dir.join("installed.json");
     if std::fs::read_to_string(&installed).ok().as_ref() != Some(&packages) {
-        eprintln!("installing {package} {version} (about 300 MB)");
+        eprintln!("installing {package} {version} (up to 300 MB)");
         std::fs::write(dir.join("package.json"), &packages)?;
         let mut npm = Command::new("npm");
         npm.args(["install", "--no-audit", "--no-fund", "--loglevel=error"])

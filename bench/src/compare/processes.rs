@@ -19,6 +19,10 @@ const LOG_LINES: usize = 20;
 pub(super) struct Process(Child);
 
 impl Process {
+    pub(super) fn pid(&self) -> u32 {
+        self.0.id()
+    }
+
     /// Starts a program whose output goes to the file `log`.
     ///
     /// # Errors

@@ -24,7 +24,7 @@ pub(super) async fn measure(asked: &Compare, dir: &Path) -> anyhow::Result<Vec<S
     // The only install script reports the download.
     let (dir, version) = install(
         dir,
-        "restate",
+        ("restate", "counter.mjs"),
         "@restatedev/restate-server",
         &["--ignore-scripts"],
     )?;

@@ -96,6 +96,8 @@ pub(super) struct Results {
     /// For each round: the bytes that three nodes wrote for an append to a TypeScript state of 1 MB.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) append_bytes: Vec<f64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) rooms: Vec<super::rooms::Run>,
 }
 
 impl Results {
@@ -132,6 +134,7 @@ impl Results {
             samples: Vec::new(),
             pauses: None,
             append_bytes: Vec::new(),
+            rooms: Vec::new(),
         }
     }
 
@@ -302,6 +305,7 @@ pub(super) mod tests {
             samples: runs.iter().map(sample).collect(),
             pauses: None,
             append_bytes: Vec::new(),
+            rooms: Vec::new(),
         }
     }
 

@@ -47,7 +47,7 @@ impl Mode {
 pub(super) struct Rivet {
     dir: PathBuf,
     engine: PathBuf,
-    node: PathBuf,
+    pub(super) node: PathBuf,
     pub(super) version: String,
 }
 
@@ -65,7 +65,7 @@ impl Rivet {
     /// # Errors
     /// When npm is missing or fails.
     pub(super) fn install(dir: &Path) -> anyhow::Result<Self> {
-        let (dir, version) = install(dir, "rivet", "@rivetkit/engine-cli", &[])?;
+        let (dir, version) = install(dir, ("rivet", "counter.mjs"), "@rivetkit/engine-cli", &[])?;
         std::fs::write(dir.join("durable.mjs"), PRELOAD)?;
         let engine = dir.join(format!(
             "node_modules/@rivetkit/engine-cli-linux-{ARCH}-musl/rivet-engine"
