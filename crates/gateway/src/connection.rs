@@ -20,7 +20,7 @@ use axum::response::Response;
 use clinch_types::{CallError, code};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::header::{CONNECTION, HeaderValue};
+use http::header::{CONNECTION, HeaderName, HeaderValue};
 use http::{StatusCode, Version};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -33,9 +33,10 @@ use tokio_util::task::TaskTracker;
 use crate::audit;
 use crate::http::drain_body;
 use crate::http::error::HttpError;
+use crate::http::short_reads::ShortReads;
 use crate::http::tls::{Accepted, Tls};
-use crate::http::write_timeout::WriteTimeout;
-use crate::limits::backlog::Backlog;
+use crate::http::write_timeout::{PROXY_TIMEOUT, STREAM_TIMEOUT, WriteTimeout};
+use crate::limits::backlog::{Backlog, Streamed};
 use crate::limits::connection_limit::{ConnectionSlot, Requests};
 use crate::limits::in_transit::InTransit;
 use crate::limits::per_address::{Addresses, Client};
@@ -48,6 +49,7 @@ use crate::state::ConnectionContext;
 /// this time a client could send its next request while the connection is closed, and would not know whether the
 /// request was executed.
 const LINGER: Duration = Duration::from_millis(500);
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// Runs the tasks of hyper (HTTP/2 streams) on the tracker, so that a stop waits for them.
 #[derive(Clone)]
@@ -111,6 +113,8 @@ struct Shared {
     has_requests: AtomicBool,
     /// Whether the last request came over HTTP/2.
     is_h2: AtomicBool,
+    /// Whether the connection no longer speaks HTTP/1.
+    has_switched: Arc<AtomicBool>,
 }
 
 /// Why a connection ends although its client has not closed it.
@@ -124,6 +128,7 @@ enum End {
 impl Connection {
     /// Does the TLS handshake if there is to be one, and serves the connection.
     pub(crate) async fn accept(self, stream: TcpStream) {
+        let stream = WriteTimeout::of_tcp(stream, self.context.reading.clone());
         let Some(tls) = self.tls.clone() else {
             return self.run(stream).await;
         };
@@ -154,12 +159,14 @@ impl Connection {
             is_stopping: AtomicBool::new(false),
             has_requests: AtomicBool::new(false),
             is_h2: AtomicBool::new(false),
+            has_switched: Arc::default(),
         });
         let served = shared.clone();
         let service = hyper::service::service_fn(move |request| served.clone().answer(request));
-        let connection = self
-            .builder
-            .serve_connection_with_upgrades(TokioIo::new(WriteTimeout::new(stream)), service);
+        let connection = self.builder.serve_connection_with_upgrades(
+            TokioIo::new(ShortReads::new(stream, shared.has_switched.clone())),
+            service,
+        );
         tokio::pin!(connection);
         // A set polls its future only when that is woken. Otherwise each request would poll its three tokens and its timer.
         let mut ends = FuturesUnordered::from_iter([shared.end(&self.slot, self.first_request_timeout)]);
@@ -228,6 +235,9 @@ impl Shared {
         let is_h2 = request.version() == Version::HTTP_2;
         self.has_requests.store(true, Ordering::Relaxed);
         self.is_h2.store(is_h2, Ordering::Relaxed);
+        if request.headers().contains_key(FORWARDED_FOR) {
+            self.context.reading.allow(PROXY_TIMEOUT);
+        }
         // hyper limits only its buffer, and one read may bring more than that.
         let is_too_large = !is_h2 && head_bytes(&request) > self.max_header_bytes;
         let forwarded = self.forwarded(&request);
@@ -278,6 +288,12 @@ impl Shared {
                     () = Box::pin(last_chance(&self.stop, self.context.drain)) => cut_short(),
                 },
             };
+            if is_h2 || response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                self.has_switched.store(true, Ordering::Relaxed);
+            }
+            if response.extensions().get::<Streamed>().is_some() {
+                self.context.reading.allow(STREAM_TIMEOUT);
+            }
             let mut response = self.backlog.count(response, pending);
             if let Some(far) = response.extensions_mut().remove::<InTransit>() {
                 response = response.map(|body| far.watch(body, self.backlog.clone(), &self.context.tracker));
