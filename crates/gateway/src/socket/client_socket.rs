@@ -21,6 +21,7 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use super::frame_reader::FrameReader;
 use super::frame_writer::{FrameWriter, Load};
 use super::handshake::{CLOSE_MAX, Ending, Socket};
+use super::wakes::{Source, Wakes};
 use crate::http::write_timeout::{Reading, WRITE_TIMEOUT};
 use crate::limits::backlog::{Backlog, Unread};
 use crate::state::ConnectionContext;
@@ -69,6 +70,7 @@ pub(super) struct ClientSocket {
     /// The first of these waits until so many answers are written.
     waits_for: Option<u64>,
     has_sent: bool,
+    pub(super) wakes: Arc<Wakes>,
 }
 
 impl ClientSocket {
@@ -88,6 +90,7 @@ impl ClientSocket {
             ahead_bytes: 0,
             waits_for: None,
             has_sent: false,
+            wakes: Arc::default(),
         }
     }
 
@@ -142,7 +145,11 @@ impl ClientSocket {
             {
                 return Poll::Ready(written.map_or(Event::Gone, |()| Event::Sent));
             }
-            if self.full.as_mut().poll(cx).is_ready() {
+            if self
+                .wakes
+                .poll(Source::Backlog, cx, |cx| self.full.as_mut().poll(cx))
+                .is_ready()
+            {
                 return Poll::Ready(Event::Gone);
             }
             if reads && let Some(read) = self.take_ahead() {
@@ -151,7 +158,10 @@ impl ClientSocket {
                 }
                 return Poll::Ready(Event::Read(read));
             }
-            if self.input == Input::Ended || self.ahead_bytes >= AHEAD_MAX {
+            if self.input == Input::Ended
+                || self.wakes.is_pending(Source::Input)
+                || self.ahead_bytes >= AHEAD_MAX
+            {
                 return Poll::Pending;
             }
             ready!(self.poll_read(cx));
@@ -208,7 +218,9 @@ impl ClientSocket {
         self.count_incomplete();
         let mut room = [MaybeUninit::uninit(); READ_BYTES];
         let mut bytes = ReadBuf::uninit(&mut room);
-        let read = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut bytes));
+        let read = ready!(self.wakes.poll(Source::Input, cx, |cx| {
+            Pin::new(&mut self.stream).poll_read(cx, &mut bytes)
+        }));
         if read.is_err() || bytes.filled().is_empty() {
             self.end_input();
         } else if self.input == Input::Open {

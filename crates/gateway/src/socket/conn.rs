@@ -23,6 +23,7 @@ use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, pause, send};
 use super::item::{self, encode};
 use super::keepalive::KeepAlive;
+use super::wakes::Source;
 use super::{Accepted, wait};
 use crate::call;
 use crate::codec::frames::{Dialect, Encoding, Incoming, Outgoing};
@@ -137,6 +138,7 @@ impl Session {
     async fn run(&mut self, lapse: Lapse, context: &ConnectionContext) -> Option<Ending> {
         let mut rate = FrameRate::new(context, self.actor.actor);
         let mut keepalive = KeepAlive::new(context);
+        let wakes = self.client.wakes.clone();
         let mut interrupts = wait::interrupts(lapse, context);
         loop {
             let end_at = self.end.as_ref().map(|(_, at)| *at);
@@ -149,7 +151,7 @@ impl Session {
             let reads = rate.is_open() && has_room && end_at.is_none();
             let step = tokio::select! {
                 biased;
-                Some(lapsed) = interrupts.next() => lapsed.map_or_else(|| self.drain(context), Step::End),
+                Some(lapsed) = wakes.of(Source::Interrupts, interrupts.next()) => lapsed.map_or_else(|| self.drain(context), Step::End),
                 () = wait::until(end_at) => return self.end.take().map(|(ending, _)| ending),
                 () = rate.wait() => Step::Continue,
                 items = self.actor.items(is_idle) => self.pass_on(items),
@@ -170,7 +172,7 @@ impl Session {
                     Event::Read(Some(Err(error))) => return Ending::of_read(&error),
                     Event::Read(None) | Event::Gone => return None,
                 },
-                () = keepalive.due() => {
+                () = wakes.of(Source::Pings, keepalive.due()) => {
                     if !keepalive.ping(&mut self.client, reads) {
                         return None;
                     }

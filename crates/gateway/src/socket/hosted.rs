@@ -16,6 +16,7 @@ use super::client_socket::{ClientSocket, Event};
 use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, pause, refuse};
 use super::keepalive::KeepAlive;
+use super::wakes::Source;
 use super::{Accepted, item, wait};
 use crate::call::bearer;
 use crate::hosted::counting::SocketCalls;
@@ -180,6 +181,7 @@ async fn run(
 ) -> (Option<Ending>, Close) {
     let mut rate = FrameRate::new(context, actor.actor());
     let mut keepalive = KeepAlive::new(context);
+    let wakes = client.wakes.clone();
     let mut interrupts = wait::interrupts(lapse, context);
     let mut of_client = Close::new(1006, "the client is gone");
     // A long message counts towards the memory of the node until the runner has it.
@@ -189,7 +191,7 @@ async fn run(
         let reads = actor.has_room() && rate.is_open();
         tokio::select! {
             biased;
-            Some(lapsed) = interrupts.next() => break Some(lapsed.unwrap_or_else(Ending::draining)),
+            Some(lapsed) = wakes.of(Source::Interrupts, interrupts.next()) => break Some(lapsed.unwrap_or_else(Ending::draining)),
             () = rate.wait() => {}
             event = actor.next() => if let Some(close) = pass_on(event, actor, client, &mut calls) {
                 break Some(ending_of(close));
@@ -212,7 +214,7 @@ async fn run(
                 actor.send(Frame { data, is_binary });
                 unsent = (!actor.has_room()).then(|| client.hold(len));
             }
-            () = keepalive.due() => {
+            () = wakes.of(Source::Pings, keepalive.due()) => {
                 if !keepalive.ping(client, reads) {
                     break None;
                 }

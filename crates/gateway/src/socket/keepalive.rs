@@ -32,8 +32,8 @@ impl KeepAlive {
     }
 
     /// Waits until the next ping is due.
-    pub(super) async fn due(&mut self) {
-        self.pings.tick().await;
+    pub(super) fn due(&mut self) -> impl Future<Output = ()> + Unpin {
+        std::future::poll_fn(|cx| self.pings.poll_tick(cx).map(drop))
     }
 
     /// Sends a ping; `false` when the client is lost. While the socket is not read (`reads` is false), silence does not

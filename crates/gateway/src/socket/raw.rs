@@ -17,6 +17,7 @@ use super::client_socket::{ClientSocket, Event};
 use super::frame_rate::FrameRate;
 use super::handshake::{Ending, close, open, refuse};
 use super::keepalive::KeepAlive;
+use super::wakes::Source;
 use super::{Accepted, item, wait};
 use crate::lapse::{self, Lapse};
 use crate::state::{ConnectionContext, Gateway};
@@ -68,6 +69,7 @@ async fn run(
 ) -> Option<Ending> {
     let mut rate = FrameRate::new(context, actor.actor);
     let mut keepalive = KeepAlive::new(context);
+    let wakes = client.wakes.clone();
     let mut interrupts = wait::interrupts(lapse, context);
     let mut sending: Option<BoxFuture<'static, Called>> = None;
     // The actor has ended the connection before a message of the client. The next poll brings the reason.
@@ -77,7 +79,7 @@ async fn run(
         let reads = sending.is_none() && rate.is_open() && !has_ended;
         tokio::select! {
             biased;
-            Some(lapsed) = interrupts.next() => return Some(lapsed.unwrap_or_else(Ending::draining)),
+            Some(lapsed) = wakes.of(Source::Interrupts, interrupts.next()) => return Some(lapsed.unwrap_or_else(Ending::draining)),
             () = rate.wait() => {}
             items = actor.items(is_idle) => match items.map(|items| item::pass_on(&items, client, None)) {
                 Ok(None) => {}
@@ -110,7 +112,7 @@ async fn run(
                 let conn = actor.conn;
                 sending = Some(actor.run(CallOp::Message { conn, text, data }));
             }
-            () = keepalive.due() => {
+            () = wakes.of(Source::Pings, keepalive.due()) => {
                 if !keepalive.ping(client, reads) {
                     return None;
                 }

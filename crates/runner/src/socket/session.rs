@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::ActorId;
-use futures_util::{Sink, SinkExt as _, Stream, StreamExt as _};
+use futures_util::{FutureExt as _, Sink, SinkExt as _, Stream, StreamExt as _};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::MissedTickBehavior;
 
@@ -87,14 +87,58 @@ async fn ping(socket: &Socket, heard: &Heard) -> Close {
     }
 }
 
+/// RivetKit writes the copies of an event one by one. If each few were passed on at once, they would take a wake-up, a confirmation and
+/// a packet of their own.
+#[derive(Default)]
+struct Copies {
+    /// The tunnel, the length and the last bytes of the last message to a client.
+    last: (u64, usize, [u8; 16]),
+    /// How many in a row were alike, and for different clients.
+    row: u32,
+}
+
+impl Copies {
+    const ROW_MIN: u32 = 32;
+    const PAUSE: Duration = Duration::from_millis(1);
+
+    fn count(&mut self, message: &FromRunner) {
+        let row = std::mem::take(&mut self.row);
+        if let FromRunner::Tunnel(id, Output::Message(frame)) = message {
+            let this = (
+                id.0,
+                frame.data.len(),
+                frame.data.last_chunk().copied().unwrap_or_default(),
+            );
+            let last = std::mem::replace(&mut self.last, this);
+            if last.0 != this.0 && (last.1, last.2) == (this.1, this.2) {
+                self.row = row.saturating_add(1);
+            }
+        }
+    }
+
+    /// The next message of the runner. Amid copies, it pauses when the socket is empty.
+    async fn next<S: Stream + Unpin>(&mut self, messages: &mut S) -> Option<S::Item> {
+        if self.row >= Self::ROW_MIN {
+            // When the task's budget is used up, a full socket would seem empty.
+            if let Some(ready) = tokio::task::coop::unconstrained(messages.next()).now_or_never() {
+                return ready;
+            }
+            self.row = 0;
+            tokio::time::sleep(Self::PAUSE).await;
+        }
+        messages.next().await
+    }
+}
+
 async fn read(
     socket: &Arc<Socket>,
     messages: &mut (impl Stream<Item = Result<Bytes, Close>> + Unpin),
     heard: &Heard,
 ) -> Option<Close> {
     let room = Arc::new(Semaphore::new(WAITING_BYTES));
+    let mut copies = Copies::default();
     loop {
-        let bytes = match messages.next().await? {
+        let bytes = match copies.next(messages).await? {
             Ok(bytes) => bytes,
             Err(close) => return Some(close),
         };
@@ -106,6 +150,7 @@ async fn read(
                 return Some(Close::new(1011, format!("ws.invalid_packet#{error}")));
             }
         };
+        copies.count(&message);
         let cost = match &message {
             FromRunner::Events(events) => events.len() * MESSAGE_BYTES_MIN,
             FromRunner::Sql { op, .. } => bytes.len() + op.overhead(),
