@@ -121,6 +121,11 @@ impl Life {
         self.any_run(Runs::has_parked)
     }
 
+    /// Whether a run has work, and nothing would wake the actor for it.
+    pub fn has_unplanned_run(&self) -> bool {
+        self.any_run(Runs::has_unplanned)
+    }
+
     /// Registers a background task. With `hold` the actor stays awake while the task runs.
     pub fn task(self: &Arc<Self>, hold: bool) -> LifeTask {
         let rest = self.rest();

@@ -87,8 +87,12 @@ pub(super) async fn drive(turn: Arc<Turn>, workflow: Workflow, hold: LifeTask) {
             }
             _ => Ok(()),
         };
-        // This fails if the actor is destroyed or has another owner. That owner wakes it.
-        drop(driver.turn.commit_without_state(plan).await);
+        // A full disk refuses the schedule, and a slow one may outlast this task.
+        let unplanned = &life.runs().unplanned;
+        unplanned.fetch_add(1, Ordering::AcqRel);
+        if driver.turn.commit_without_state(plan).await.is_ok() {
+            unplanned.fetch_sub(1, Ordering::AcqRel);
+        }
     }
 }
 

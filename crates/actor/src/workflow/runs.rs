@@ -3,7 +3,7 @@
 //! Invariant: a driver leaves only if no turn has reported a change since it last read its head.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -19,6 +19,8 @@ use crate::{Life, Spawn, Turn};
 pub(crate) struct Runs {
     drivers: Mutex<BTreeMap<Arc<str>, Arc<Slot>>>,
     parked: Mutex<BTreeSet<Arc<str>>>,
+    /// The runs that had work as their actor fell asleep, and have no schedule to continue it.
+    pub(super) unplanned: AtomicUsize,
     /// Notified when a driver leaves.
     pub(super) left: Notify,
 }
@@ -78,6 +80,10 @@ impl Runs {
         workflows
             .iter()
             .any(|workflow| !self.running(workflow).is_empty())
+    }
+
+    pub(crate) fn has_unplanned(&self) -> bool {
+        self.unplanned.load(Ordering::Acquire) > 0
     }
 
     pub(crate) fn has_parked(&self) -> bool {

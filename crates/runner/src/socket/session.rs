@@ -42,16 +42,16 @@ pub(super) async fn run(
     let heard = Heard::default();
     let gone = || Close::new(1000, "the connection has ended");
     let close = tokio::select! {
-            biased;
-            () = socket.closed.cancelled() => gone(),
-            _ = write(sink, unsent) => gone(),
-            close = ping(socket, &heard) => close,
-            close = read(socket, messages, &heard) => close.unwrap_or_else(gone),
-            _ = Box::pin(moving::watch_other_runners(socket)) => gone(),
-            _ = Box::pin(moving::move_actors_away(socket)) => gone(),
-    never = Box::pin(moving::spread(socket)) => match never {},
-    close = Box::pin(probe::until_blocked(socket)) => close,
-        };
+        biased;
+        () = socket.closed.cancelled() => gone(),
+        _ = write(sink, unsent) => gone(),
+        close = ping(socket, &heard) => close,
+        close = read(socket, messages, &heard) => close.unwrap_or_else(gone),
+        _ = Box::pin(moving::watch_other_runners(socket)) => gone(),
+        _ = Box::pin(moving::move_actors_away(socket)) => gone(),
+        never = Box::pin(moving::spread(socket)) => match never {},
+        close = Box::pin(probe::until_blocked(socket)) => close,
+    };
     socket.state.lock().close.get_or_insert(close).clone()
 }
 

@@ -389,7 +389,14 @@ impl Shard {
             .filter(|activation| !activation.life.has_parked_run())
             .is_some_and(|activation| activation.actor_type.has_run() || activation.has_workflows());
         if runs && self.background.resting.is_none() && !self.quiet.is_on() && !self.is_held(id) {
-            self.unmark(id);
+            match self
+                .actors
+                .get(&id)
+                .is_some_and(|activation| activation.life.has_unplanned_run())
+            {
+                true => self.wake_again(id),
+                false => self.unmark(id),
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! Workflows: their operations, power cuts, changed code, and random programs.
 
 mod changes;
+mod full_disk;
 mod operations;
 mod orders;
 mod programs;
