@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clinch::prelude::*;
+use clinch::{Flow, Registry, Result};
 use clinch_engine_tests::Engine;
 use clinch_types::CallOp;
 use serde::{Deserialize, Serialize};
