@@ -68,7 +68,7 @@ const scenarios = {
 		await cluster.untilRunners(0);
 		await t.runner(1, { actors: "imported" });
 		const run = (line, ...more) => {
-			const { status, stdout, stderr } = spawnSync(cluster.clinch, [...line.split(" "), ...more, "--gateway", gateway.url], { cwd: cluster.dir, encoding: "utf8" });
+			const { status, stdout, stderr } = spawnSync(cluster.clinch, [...line.split(" "), ...more, "--gateway", gateway.url], { cwd: cluster.dir, encoding: "utf8", env: { PATH: process.env.PATH } });
 			assert.equal(status, 0, `${line}: ${stderr}`);
 			return stdout + stderr;
 		};
