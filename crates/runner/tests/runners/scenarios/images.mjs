@@ -105,6 +105,8 @@ const scenarios = {
 		run("namespaces restore default --from whole --yes --run-pending-work");
 		await Promise.all(feeds);
 		assert.equal([await add("a", 0), await add("b", 1)], [105, 3]);
+		run("namespaces restore default --from whole --yes --run-pending-work");
+		assert.equal(await add("b", 1), 3, "after a second restore");
 	},
 
 	async "an actor that was awake runs again after the import of a dump, without a call"(t) {
