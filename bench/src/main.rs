@@ -15,6 +15,7 @@ mod measure;
 mod options;
 mod report;
 mod scrape;
+mod seconds;
 mod serve;
 mod targets;
 mod usage;

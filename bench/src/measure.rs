@@ -9,6 +9,7 @@ use crate::bed::Bed;
 use crate::caller::Via;
 use crate::report::{Loop, Machine, Record, Shape, Through};
 use crate::scrape::{self, Retries};
+use crate::seconds::{Counted, Seconds};
 use crate::usage;
 
 /// The description of a run.
@@ -76,7 +77,9 @@ pub(crate) async fn run<C: Caller>(
 ) -> anyhow::Result<(Record, Done)> {
     let load_before = usage::load_average();
     let count = callers.len();
-    let load = Load::start(callers, plan)?;
+    let seconds = Seconds::new(plan);
+    let counted = callers.into_iter().map(|caller| Counted(caller, seconds.clone()));
+    let load = Load::start(counted.collect(), plan)?;
     load.warmed_up().await;
     let before = Sample::take(bed, retries).await?;
     let done = load.finish().await?;
@@ -87,6 +90,9 @@ pub(crate) async fn run<C: Caller>(
         Pace::Open(rate) => (Loop::Open, Some(rate)),
     };
     spent(&mut record, &before, &after);
+    record
+        .figures
+        .extend(seconds.slowest().map(|ops| ("slowest_second", ops as f64)));
     Ok((record, done))
 }
 

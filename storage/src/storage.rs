@@ -413,12 +413,21 @@ impl Storage {
     /// # Errors
     /// When the state store fails. The storage is then poisoned.
     pub fn checkpoint_blocking(&self) -> io::Result<()> {
+        self.checkpoint_paced(&mut |_| {})
+    }
+
+    /// As [`Storage::checkpoint_blocking`]. `after_part` gets the number of keys of each written part, and may pause.
+    ///
+    /// # Errors
+    /// As [`Storage::checkpoint_blocking`].
+    pub fn checkpoint_paced(&self, after_part: &mut dyn FnMut(usize)) -> io::Result<()> {
         let mut written = Vec::new();
         for cell in self.core.cells() {
             written.extend(checkpoint::write(
                 &cell,
                 self.core.options.checkpoint_keys,
                 &self.core.condition,
+                after_part,
             )?);
         }
         if written.is_empty() {
@@ -473,6 +482,16 @@ impl Storage {
     /// Whether half of [`StorageOptions::waiting_bytes_max`] waits for a checkpoint.
     pub fn is_backlog_large(&self) -> bool {
         self.core.waiting.is_half_full()
+    }
+
+    /// The share of [`StorageOptions::waiting_bytes_max`] that waits for a checkpoint.
+    pub fn backlog_fill(&self) -> f64 {
+        self.core.waiting.bytes() as f64 / self.core.waiting.max() as f64
+    }
+
+    /// Whether this replica knows that its group has committed this entry.
+    pub fn has_committed(&self, group: GroupId, id: LogId) -> bool {
+        self.core.log.committed(group) >= Some(id)
     }
 
     /// What waits for a checkpoint, over all groups.

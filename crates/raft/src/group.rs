@@ -23,7 +23,7 @@ use crate::{Heard, RaftConfig, Span};
 use clinch_seams::NodeRng;
 
 /// Most entries in one append. An entry is already a batch.
-const APPEND_ENTRIES: usize = 64;
+pub(crate) const APPEND_ENTRIES: usize = 64;
 
 /// One Raft group of this node.
 pub type Raft = clinch_storage::raft::Raft;
@@ -102,6 +102,7 @@ pub async fn open_group(parts: &GroupParts, id: GroupId, span: Span) -> anyhow::
         is_suspended: is_suspended.clone(),
         answered: answered.clone(),
         group: id,
+        storage: parts.storage.clone(),
         transport: parts.transport.clone(),
         rng: parts.rng.clone(),
         cluster: parts.dispatcher.cluster(),

@@ -26,6 +26,7 @@ mod remains;
 mod replica;
 mod retire;
 mod slow_votes;
+mod spare_follower;
 mod stored;
 
 use clinch_transport::{Inbound, Responder};

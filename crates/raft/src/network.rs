@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_storage::messages::{self, Appended, Candidacy, Message};
 use clinch_storage::raft::{Snapshot, Vote};
-use clinch_storage::{GroupId, SnapshotData, TypeConfig};
+use clinch_storage::{GroupId, SnapshotData, Storage, TypeConfig};
 use clinch_transport::{Class, OutStream, Transport, TransportError};
 use clinch_types::{NodeId, codec, fp, planted};
 use futures_util::Stream;
@@ -30,6 +30,7 @@ use crate::delayed_commits::commits_aboard;
 use crate::kinds;
 use crate::log_ends::LogEnds;
 use crate::message::{SnapshotHeader, frame, last_of};
+use crate::spare_follower::SpareFollower;
 use crate::{Fence, GivenUp, Heard};
 use clinch_seams::NodeRng;
 
@@ -50,6 +51,7 @@ const OPEN_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) group: GroupId,
+    pub(crate) storage: Storage,
     pub(crate) transport: Transport,
     pub(crate) rng: Arc<NodeRng>,
     /// Low half of the cluster id. It separates the groups of two clusters whose nodes have the same ids.
@@ -70,6 +72,7 @@ pub(crate) struct Peer {
     target: NodeId,
     /// Heartbeats share the class of votes, so that appends never delay them.
     class: Class,
+    spare: SpareFollower,
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
@@ -79,6 +82,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         Peer {
             network: self.clone(),
             target: NodeId(target),
+            spare: SpareFollower::default(),
             class: Class::Append,
         }
     }
@@ -87,6 +91,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         Peer {
             network: self.clone(),
             target: NodeId(target),
+            spare: SpareFollower::default(),
             class: Class::Vote,
         }
     }
@@ -217,7 +222,16 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             Class::Append => APPEND_MAX.max(option.soft_ttl()),
             Class::Vote | Class::Action | Class::Control => option.soft_ttl(),
         };
+        let sent = tokio::time::Instant::now();
         let answer = self.ask(self.class, kinds::APPEND, &rpc, ttl).await?;
+        if let (Appended::All, Some(entry)) = (&answer, rpc.entries.last())
+            && self
+                .network
+                .storage
+                .has_committed(self.network.group, entry.log_id)
+        {
+            self.spare.was_late(&rpc, sent);
+        }
         let hint = match self.class {
             Class::Append => self.network.ends.take(rpc.vote.leader_id.term, self.target),
             Class::Vote | Class::Action | Class::Control => None,
@@ -247,7 +261,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         // it.
         match self.network.group {
             GroupId::CONTROL => stream_append_sequential(self, input, option),
-            _ => stream_append_sequential(self, commits_aboard(input), option),
+            _ => {
+                let appends = self.spare.clone().pace(commits_aboard(input));
+                stream_append_sequential(self, appends, option)
+            }
         }
     }
 

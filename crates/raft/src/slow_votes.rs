@@ -54,13 +54,14 @@ impl Group {
     }
 
     async fn elections_fail(&self) {
-        let mut server = self.raft.server_metrics();
+        // The server metrics change with each append.
+        let mut votes = self.raft.watch_vote_progress();
         let (mut term, mut failed) = (self.term(), 0);
         while failed < FAILED_MAX {
-            if server.changed().await.is_err() {
+            let Ok(vote) = votes.next().await else {
                 return std::future::pending().await;
-            }
-            let before = std::mem::replace(&mut term, server.borrow_watched().vote.leader_id.term);
+            };
+            let before = std::mem::replace(&mut term, vote.map_or(0, |vote| vote.leader_id.term));
             if term != before {
                 failed = if self.has_worked(before) { 0 } else { failed + 1 };
             }

@@ -13,8 +13,8 @@ use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{
-    ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, MtuDiscoveryConfig, ServerConfig,
-    TransportConfig as Quic, VarInt,
+    AckFrequencyConfig, ClientConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig,
+    MtuDiscoveryConfig, ServerConfig, TransportConfig as Quic, VarInt,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -199,6 +199,12 @@ fn client_tls(
     Ok(tls)
 }
 
+/// Packets that a peer in the same region may leave unacknowledged. QUIC's default of one costs a packet for every other request.
+/// A higher value would stall a congestion window that losses have made small.
+const UNACKNOWLEDGED_MAX: u32 = 3;
+/// How long it may do so.
+const ACK_DELAY_MAX: Duration = Duration::from_millis(10);
+
 /// Settings of both directions.
 fn quic(config: &TransportConfig, distance: Distance) -> io::Result<Quic> {
     let mut quic = Quic::default();
@@ -219,6 +225,12 @@ fn quic(config: &TransportConfig, distance: Distance) -> io::Result<Quic> {
             discovery.upper_bound(bound);
             discovery
         }));
+    if distance == Distance::Near {
+        let mut acks = AckFrequencyConfig::default();
+        acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_MAX))
+            .max_ack_delay(Some(ACK_DELAY_MAX));
+        quic.ack_frequency_config(Some(acks));
+    }
     Ok(quic)
 }
 

@@ -6,7 +6,7 @@ mod space;
 mod watch;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -27,6 +27,7 @@ pub struct DiskCondition {
     checking: Mutex<Option<Instant>>,
     /// The beginning of the write and sync of the log that is under way.
     pub(crate) syncing: Mutex<Option<Instant>>,
+    pub(crate) shares_syncs: AtomicBool,
 }
 
 impl DiskCondition {
@@ -53,6 +54,11 @@ impl DiskCondition {
     /// The free bytes below which no data may be added.
     pub fn reserve(&self) -> u64 {
         self.reserve.load(Ordering::Relaxed)
+    }
+
+    /// Whether several groups compete for a slow disk, so that each sync waits briefly for their next batches.
+    pub fn shares_syncs(&self) -> bool {
+        self.shares_syncs.load(Ordering::Relaxed)
     }
 
     /// How long the present check, or the log, has waited for the disk.

@@ -15,6 +15,7 @@ pub(crate) mod repair;
 mod scrub;
 pub(crate) mod segment;
 mod state;
+mod sync_delay;
 mod writer;
 
 use std::fmt::{self, Debug};

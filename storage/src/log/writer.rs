@@ -1,7 +1,7 @@
 //! The log writer: takes the queued operations, writes them in one piece, syncs once, and answers in order.
 //!
 //! Invariant: no operation is answered before the sync that covers it. A segment is reused only after the operations
-//! that made it free are durable. There is no timer: a batch contains everything queued during the previous sync. After
+//! that made it free are durable. A batch contains everything that is queued when the driver begins it. After
 //! the first error nothing more is written, and all queued operations are answered with the reason.
 //! Not here: running the writer (`driver`), and the readers' view (`state`).
 
@@ -146,10 +146,10 @@ pub(crate) struct WriterState {
 
 /// The operations that [`LogWriter::begin`] wrote, and that [`LogWriter::finish`] must sync and answer.
 pub(crate) struct Work {
-    ops: Vec<Op>,
+    pub(super) ops: Vec<Op>,
     placed: Vec<Placed>,
     result: io::Result<()>,
-    began: tokio::time::Instant,
+    pub(super) began: tokio::time::Instant,
 }
 
 struct Placed {

@@ -28,8 +28,13 @@ pub(crate) struct Written {
 }
 
 /// Writes the waiting keys to the store, `keys_max` per call. `None` when nothing waits, or another operation on the
-/// group is running.
-pub(crate) fn write(cell: &Arc<Cell>, keys_max: usize, disk: &DiskCondition) -> io::Result<Option<Written>> {
+/// group is running. `after_part` gets the number of keys of each call, and may pause.
+pub(crate) fn write(
+    cell: &Arc<Cell>,
+    keys_max: usize,
+    disk: &DiskCondition,
+    after_part: &mut dyn FnMut(usize),
+) -> io::Result<Option<Written>> {
     cell.poison.check()?;
     let lacks_digest = cell.digest.is_missing();
     let (generation, old, applied) = {
@@ -51,6 +56,7 @@ pub(crate) fn write(cell: &Arc<Cell>, keys_max: usize, disk: &DiskCondition) -> 
         (keys_max, disk),
         old,
         &applied,
+        after_part,
     ))?;
     metrics::counter!(metric_names::CHECKPOINT_KEYS).increment(generation.keys() as u64);
     Ok(Some(Written {
@@ -65,6 +71,7 @@ fn write_generation(
     (keys_max, disk): (usize, &DiskCondition),
     old: Applied,
     new: &Applied,
+    after_part: &mut dyn FnMut(usize),
 ) -> io::Result<()> {
     let fuzzy_end = new.index().max(old.fuzzy_end).max(new.fuzzy_end);
     let fuzzy = Applied { fuzzy_end, ..old };
@@ -82,6 +89,7 @@ fn write_generation(
         let must_flush = writes.len() >= KEYS_PER_FLUSH && disk.space() > Space::Ample;
         if writes.len() >= keys_max || must_flush {
             write(&mut writes)?;
+            after_part(writes.len());
             writes.clear();
             if must_flush {
                 cell.store.flush()?;

@@ -217,7 +217,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
 
 impl GroupSnapshotBuilder {
     fn checkpoint(&self) -> io::Result<()> {
-        if let Some(written) = checkpoint::write(&self.cell, self.checkpoint_keys, &self.disk)? {
+        if let Some(written) = checkpoint::write(&self.cell, self.checkpoint_keys, &self.disk, &mut |_| {})? {
             self.cell.guard(self.cell.store.flush())?;
             written.finish();
         }

@@ -37,7 +37,7 @@ impl Waiting {
         self.bytes() >= self.max() / 2
     }
 
-    fn max(&self) -> u64 {
+    pub(crate) fn max(&self) -> u64 {
         let most = usize::try_from(self.max).unwrap_or(usize::MAX);
         limit!("storage.waiting_bytes", most) as u64
     }

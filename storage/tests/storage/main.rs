@@ -15,6 +15,7 @@ mod messages;
 mod openraft_suite;
 mod pages;
 mod replaced_entries;
+mod shared_syncs;
 mod simulated_crash;
 mod snapshot;
 mod util;

@@ -11,7 +11,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Shorter rounds are not worth a timer, which has a resolution of a millisecond.
-const ROUND_MIN: Duration = Duration::from_millis(2);
+const ROUND_MIN: Duration = Duration::from_millis(1);
+/// After shorter rounds a batch waits for half of the callers only. The timer would often last longer than another round.
+const ROUND_FOR_ALL: Duration = Duration::from_millis(2);
 /// Longest delay of a batch.
 const LINGER_MAX: Duration = Duration::from_millis(4);
 
@@ -45,6 +47,11 @@ impl BatchDelay {
         if self.round < ROUND_MIN {
             return;
         }
+        let released = if self.round < ROUND_FOR_ALL {
+            released / 2
+        } else {
+            released
+        };
         let batch_delay = self.round.min(LINGER_MAX);
         self.waits = Some((now + batch_delay, (turns + released).min(TURNS_ENOUGH)));
     }
@@ -87,8 +94,15 @@ mod tests {
     fn a_caller_alone_and_short_rounds_never_wait() {
         let (alone, now) = after_rounds_of(Duration::from_millis(10), 0, 1);
         assert_eq!(alone.until(now, 1), None);
-        let (short, now) = after_rounds_of(Duration::from_millis(1), 5, 7);
+        let (short, now) = after_rounds_of(Duration::from_micros(500), 5, 7);
         assert_eq!(short.until(now, 5), None);
+    }
+
+    #[test]
+    fn a_batch_waits_for_half_of_the_callers_after_rounds_of_little_more_than_a_timer() {
+        let (batch_delay, now) = after_rounds_of(Duration::from_micros(1500), 5, 7);
+        assert!(batch_delay.until(now, 7).is_some());
+        assert_eq!(batch_delay.until(now, 8), None);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod checkpoint;
+mod checkpoint_pace;
 pub(crate) mod copies;
 mod members;
 pub(crate) mod purge;
@@ -254,6 +255,7 @@ impl LocalReplicas {
             shard: Arc::new(shard),
             config: self.config.clone(),
             transport: self.parts.transport.clone(),
+            disk: self.parts.storage.condition().clone(),
             clock: self.dispatcher.health.clock.clone(),
             suspensions: self.suspensions.clone(),
             copy_times: self.copy_times.clone(),

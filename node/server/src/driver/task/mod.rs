@@ -4,6 +4,7 @@
 //! Invariant: every proposal of a [`Shard`] is fenced with the term in which this node took the shard over.
 //! Not here: the actors and their turns (`clinch-shard`).
 
+mod changes;
 mod hand_over;
 mod lease;
 mod pause;
@@ -18,8 +19,8 @@ use std::time::Duration;
 
 use clinch_client::Router;
 use clinch_shard::{Asked, Context, Finished, Held, Prefetched, ReplyTo, Shard, SlotSet};
-use clinch_storage::TypeConfig;
-use clinch_storage::raft::{CommittedLeaderId, committed_leader};
+use clinch_storage::raft::{CommittedLeaderId, Vote, committed_leader};
+use clinch_storage::{DiskCondition, TypeConfig};
 use clinch_transport::Transport;
 use clinch_types::{CallError, CallRequest, Epoch, NodeId, fp, planted};
 use openraft::ServerState;
@@ -59,6 +60,7 @@ pub(crate) struct ShardContext {
     pub(crate) shard: Arc<Context>,
     pub(crate) config: Arc<NodeConfig>,
     pub(crate) transport: Transport,
+    pub(crate) disk: Arc<DiskCondition>,
     pub(crate) clock: Arc<AgreedClock>,
     pub(crate) suspensions: Suspensions,
     pub(crate) copy_times: CopyTimes,
@@ -81,6 +83,8 @@ pub(crate) struct ShardTask {
     ended: mpsc::Receiver<Finished>,
     asked: mpsc::Receiver<Asked>,
     server: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    /// The vote for another node that leads, as of the last check of the leadership.
+    followed: Option<Vote>,
     role: Role,
     /// The pending result of the batch in flight.
     receipt: Option<Receipt>,
@@ -173,6 +177,7 @@ impl ShardTask {
             ended: ends.ended,
             asked: ends.asked,
             server,
+            followed: None,
             role: Role::Follower,
             receipt: None,
             batch_delay: BatchDelay::default(),
@@ -204,7 +209,7 @@ impl ShardTask {
     pub(crate) async fn run(mut self) {
         let stop = self.context.shard.tasks.stop().clone();
         self.await_recovery();
-        let mut data = self.raft.data_metrics();
+        let (mut data, mut votes) = (self.raft.data_metrics(), self.raft.watch_vote_progress());
         let mut messages = Vec::with_capacity(TAKE_MAX);
         // The newest turn is first.
         let mut endings = Vec::with_capacity(TAKE_MAX);
@@ -229,7 +234,7 @@ impl ShardTask {
             tokio::select! {
                 biased;
                 () = &mut stopped => break,
-                changed = self.server.changed() => {
+                changed = changes::next(&mut self.server, &mut votes, self.followed) => {
                     if changed.is_err() {
                         self.group_ended();
                         break;
@@ -349,6 +354,7 @@ impl ShardTask {
         let epoch = Epoch(vote.leader_id.term);
         // openraft names the founder of a group as its leader in term 0, before any election.
         let leader = metrics.current_leader.map(NodeId).filter(|_| epoch.0 > 0);
+        self.followed = (leader.is_some() && !is_mine).then_some(*vote);
         if leader.is_some() {
             self.successor = None;
         }

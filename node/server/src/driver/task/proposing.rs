@@ -61,7 +61,9 @@ impl ShardTask {
         let Some(waiting) = owner.waiting_batch() else {
             return Ok(None);
         };
+        // A batch that waited for callers would miss the sync that waits for it.
         if !waiting.is_full
+            && !self.context.disk.shares_syncs()
             && let Some(until) = self.batch_delay.until(Instant::now(), waiting.turns)
         {
             return Ok(Some(until));
