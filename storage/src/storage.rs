@@ -400,6 +400,7 @@ impl Storage {
                     break std::mem::take(&mut state.applied).log_id;
                 }
             }
+            cell.waiting.hurry();
             idle.await;
         };
         while !cell.guard(self.core.in_background(|| delete_some(&*cell.store, group)).await)? {}
@@ -417,17 +418,25 @@ impl Storage {
     }
 
     /// As [`Storage::checkpoint_blocking`]. `after_part` gets the number of keys of each written part, and may pause.
+    /// It is no longer called once a snapshot, a digest or a removal waits for the checkpoint.
     ///
     /// # Errors
     /// As [`Storage::checkpoint_blocking`].
     pub fn checkpoint_paced(&self, after_part: &mut dyn FnMut(usize)) -> io::Result<()> {
+        let is_urgent = &self.core.waiting.is_urgent;
+        is_urgent.store(false, Ordering::Relaxed);
+        let mut after_part = |keys| {
+            if !is_urgent.load(Ordering::Relaxed) {
+                after_part(keys);
+            }
+        };
         let mut written = Vec::new();
         for cell in self.core.cells() {
             written.extend(checkpoint::write(
                 &cell,
                 self.core.options.checkpoint_keys,
                 &self.core.condition,
-                after_part,
+                &mut after_part,
             )?);
         }
         if written.is_empty() {

@@ -20,7 +20,7 @@ use openraft::raft::AppendError;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::fast_election::Heard;
+use crate::fast_election::{Heard, stand_in_for};
 use crate::heartbeats::{SILENT_BEATS, Unheard};
 use crate::message::{SnapshotHeader, frame, last_of, split};
 use crate::rebuild::{self, Pulls};
@@ -342,7 +342,7 @@ impl RaftDispatcher {
                 }
                 kinds::VOTE | kinds::PRE_VOTE => {
                     let is_real = inbound.kind == kinds::VOTE;
-                    answer(&body, |rpc| vote(raft, gate, rpc, is_real)).await
+                    answer(&body, |rpc| vote(&replica, gate, rpc, is_real)).await
                 }
                 kinds::TRANSFER => answer(&body, |rpc| transfer(raft, gate, rpc)).await,
                 kinds::WRITE => any_leader::answer(&replica, body).await,
@@ -568,18 +568,22 @@ async fn append(
 }
 
 /// Answers a candidate that requests a vote, or asks whether it would get one (pre-vote).
-async fn vote(raft: &Raft, gate: Gate, rpc: Candidacy, is_real: bool) -> Result<VoteResponse, String> {
+async fn vote(replica: &Replica, gate: Gate, rpc: Candidacy, is_real: bool) -> Result<VoteResponse, String> {
+    let raft = &replica.raft;
     // This vote may be out of date. openraft compares it with the present one.
     let rpc = rpc.for_voter(raft.server_metrics().borrow_watched().vote);
     if !gate.votes_for(rpc.last_log_id) {
         return Err(IN_DOUBT.to_owned());
     }
-    let answer = if is_real {
-        raft.vote(rpc).await
-    } else {
-        raft.pre_vote(rpc).await
-    };
-    answer.map_err(|e| e.to_string())
+    if is_real {
+        return raft.vote(rpc).await.map_err(|e| e.to_string());
+    }
+    let (candidate, last) = (NodeId(rpc.vote.leader_id.voted_for), rpc.last_log_id);
+    let answer = raft.pre_vote(rpc).await.map_err(|e| e.to_string())?;
+    if answer.last_log_id > last && gate == Gate::Open {
+        stand_in_for(replica, candidate).await;
+    }
+    Ok(answer)
 }
 
 /// Handles the leader's request to transfer the leadership, to this replica or to another one.

@@ -119,6 +119,19 @@ async fn stand(group: u32, raft: &Raft, me: NodeId, silent: &[(NodeId, Instant)]
     true
 }
 
+/// Requests an election at once, because this replica has refused a candidate with a shorter log. A spare follower nearly always has one.
+/// Only the last voter beside leader and candidate does so: several would split the votes.
+pub(crate) async fn stand_in_for(replica: &Replica, candidate: NodeId) {
+    let metrics = replica.raft.server_metrics().borrow_watched().clone();
+    let voters = metrics.membership_config.membership().voter_ids();
+    let is_last = voters
+        .filter(|id| *id != candidate.0 && Some(*id) != metrics.current_leader)
+        .eq([metrics.id]);
+    if is_last && metrics.state == ServerState::Follower && replica.span == Span::Region {
+        let _stopped = replica.raft.trigger().elect(true).await;
+    }
+}
+
 /// The rank of this node among the remaining voters. The first one differs from group to group, so that the groups of a
 /// dead node spread over the remaining nodes.
 fn rank(group: u32, me: NodeId, leader: Option<NodeId>, voters: &[u64]) -> Option<u32> {

@@ -19,6 +19,8 @@ use crate::group::APPEND_ENTRIES;
 
 /// The time between two appends to a spare follower. Where an append takes half of it, pauses would save little.
 const INTERVAL: Duration = Duration::from_millis(10);
+/// The same in round trips. A replica that lacks more than 16 entries would not count as caught up for a hand-over.
+const ROUNDS_MAX: u32 = 8;
 /// A larger append is worth its cost, and a follower that catches up must not pause.
 const BYTES_MAX: usize = 32 << 10;
 /// Of each `CYCLE` appends, the last `UNPAUSED` follow at once. So the faster follower takes over, whichever was late first.
@@ -45,7 +47,7 @@ impl SpareFollower {
         pauses.late = (pauses.late + 1) % CYCLE;
         let should_pause =
             pauses.late < CYCLE - UNPAUSED && is_small(append) && sent.elapsed() < INTERVAL / 2;
-        pauses.until = should_pause.then(|| sent + INTERVAL);
+        pauses.until = should_pause.then(|| sent + (sent.elapsed() * ROUNDS_MAX).min(INTERVAL));
     }
 
     /// The appends of one session, with pauses. openraft reads the entries of an append only when it is asked for.
@@ -105,8 +107,8 @@ mod tests {
                 follower.was_late(&append, sent);
             }
             appends.next().await.unwrap();
-            assert!(sent.elapsed() <= INTERVAL);
-            pauses += u32::from(sent.elapsed() == INTERVAL);
+            assert!(sent.elapsed() <= INTERVAL.min(Duration::from_millis(answer_ms) * ROUNDS_MAX));
+            pauses += u32::from(sent.elapsed() > Duration::from_millis(answer_ms));
         }
         pauses
     }

@@ -200,10 +200,10 @@ fn client_tls(
 }
 
 /// Packets that a peer in the same region may leave unacknowledged. QUIC's default of one costs a packet for every other request.
-/// A higher value would stall a congestion window that losses have made small.
+/// A congestion window of no more packets, as after heavy loss, waits for [`ACK_DELAY_MAX`]. So both are low.
 const UNACKNOWLEDGED_MAX: u32 = 3;
 /// How long it may do so.
-const ACK_DELAY_MAX: Duration = Duration::from_millis(10);
+const ACK_DELAY_MAX: Duration = Duration::from_millis(5);
 
 /// Settings of both directions.
 fn quic(config: &TransportConfig, distance: Distance) -> io::Result<Quic> {

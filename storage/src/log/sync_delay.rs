@@ -49,7 +49,7 @@ impl SyncDelay {
 
     /// Whether the next sync may wait for a group.
     pub(super) fn expects_groups(&self) -> bool {
-        !self.expected.is_empty()
+        !self.expected.is_empty() && self.skips_left == 0
     }
 
     /// Until when the entries of the groups `queued` should wait. `None` if they should be written now.

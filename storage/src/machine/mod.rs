@@ -207,6 +207,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
                 state.phase != Phase::Idle
             };
             if busy {
+                cell.waiting.hurry();
                 idle.await;
             } else {
                 blocking(cell.driver, || self.checkpoint())?;

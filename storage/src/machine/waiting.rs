@@ -4,7 +4,7 @@
 //! state store. Proposers notice longer response times, and finally get `Overloaded`.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use clinch_types::{fp, limit};
@@ -21,6 +21,8 @@ pub(crate) struct Waiting {
     bytes: AtomicU64,
     max: u64,
     less: Notify,
+    /// Whether something waits for the end of the checkpoint under way.
+    pub(crate) is_urgent: AtomicBool,
 }
 
 impl Waiting {
@@ -29,7 +31,13 @@ impl Waiting {
             bytes: AtomicU64::new(0),
             max,
             less: Notify::new(),
+            is_urgent: AtomicBool::new(false),
         }
+    }
+
+    /// Ends the pauses of the checkpoint under way.
+    pub(crate) fn hurry(&self) {
+        self.is_urgent.store(true, Ordering::Relaxed);
     }
 
     /// Whether a checkpoint should begin, so that it ends before the limit is reached.

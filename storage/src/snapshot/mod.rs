@@ -121,6 +121,7 @@ pub(crate) async fn install(
                 break before;
             }
         }
+        cell.waiting.hurry();
         idle.await;
     };
     let purged = core.log.purged(cell.group);

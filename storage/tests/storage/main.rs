@@ -13,6 +13,7 @@ mod machine;
 mod memory;
 mod messages;
 mod openraft_suite;
+mod paced_checkpoint;
 mod pages;
 mod replaced_entries;
 mod shared_syncs;
