@@ -471,6 +471,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="ClinchBackupOld"}', value: 1}
 
+  - name: automatic backups never store a cut
+    interval: 5m
+    input_series:
+      - {series: 'up{job="clinch", cluster="shop", instance="a"}', values: 1x20}
+      - {series: 'clinch_ready{job="clinch", cluster="shop", instance="a"}', values: 1x20}
+      - {series: 'clinch_last_backup_timestamp_seconds{job="clinch", cluster="shop", instance="a"}', values: 0x20}
+      - {series: 'clinch_automatic_backups{job="clinch", cluster="shop", instance="a"}', values: 1x20}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: []
+      - expr: *fired
+        eval_time: 90m
+        exp_samples:
+          - {labels: '{alertname="ClinchBackupOld"}', value: 1}
+
   - name: a restored cluster is not resumed
     interval: 1m
     input_series:

@@ -171,12 +171,15 @@ groups:
           runbook: docs/guide/runbook.md#clinchcopybehind
 
       - alert: ClinchBackupOld
-        expr: time() - max by (cluster) (clinch_last_backup_timestamp_seconds > 0) > 26 * 3600
+        expr: |
+          time() - max by (cluster) (clinch_last_backup_timestamp_seconds > 0) > 26 * 3600
+          or max by (cluster) (clinch_last_backup_timestamp_seconds) == 0
+            and on (cluster) (clinch_automatic_backups == 1 and clinch_automatic_backups offset 1h == 1)
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: The newest backup is {{ $value | humanizeDuration }} old.
+          summary: '{{ if $value }}The newest backup is {{ $value | humanizeDuration }} old{{ else }}Automatic backups have stored no cut{{ end }}.'
           runbook: docs/guide/runbook.md#clinchbackupold
 
       - alert: ClinchQuiet

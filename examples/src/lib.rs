@@ -118,6 +118,9 @@ mod guides {
     #[doc = include_str!("../../docs/guide/patterns.md")]
     struct Patterns;
     /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/maintenance.md")]
+    struct Maintenance;
+    /// Has no Rust code: `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/setup.md")]
     struct Setup;
     /// Has no Rust code.

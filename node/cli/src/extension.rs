@@ -11,9 +11,15 @@ pub use super::local::ready::tail;
 pub use super::remote::{Aim, Remote, base_in};
 pub use super::terminal::{Progress, grouped, print, say, table};
 pub use clinch_server::internal::file::{setting, settings};
+pub use clinch_server::internal::input;
 pub use clinch_server::internal::open_files::raise as raise_open_files;
 pub use clinch_server::internal::signals::asked_to_end;
 pub use clinch_server::internal::usage::Usage;
+
+/// The parsers of durations.
+pub mod duration {
+    pub use crate::duration::{count, whole, within};
+}
 
 /// Further commands of a program.
 #[derive(Clone, Copy)]
@@ -53,6 +59,6 @@ impl Extension {
         let own = super::Cli::command();
         // The doc comment of added commands would replace it.
         let about = own.get_about().cloned().unwrap_or_default();
-        (self.add)(own).about(about)
+        super::help::grouped((self.add)(own).about(about))
     }
 }

@@ -8,6 +8,7 @@
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod actors;
+mod address;
 mod app;
 mod ask;
 mod backup;
@@ -16,10 +17,12 @@ mod commands;
 mod demo;
 mod deploy;
 mod doctor;
+mod duration;
 mod exit;
 #[doc(hidden)]
 pub mod extension;
 mod find;
+mod help;
 mod images;
 pub mod local;
 mod new;
@@ -50,12 +53,13 @@ use clinch_server::internal::signals::asked_to_end;
     name = "clinch",
     version = clinch_server::internal::release::VERSION,
     propagate_version = true,
-    disable_help_subcommand = true,
     after_help = "Examples:\n  \
                   clinch demo              kill nodes under load, and verify that no write is lost\n  \
                   clinch dev               run one node with example actors on http://127.0.0.1:6420\n  \
                   clinch dev -- node a.js  the same with the TypeScript actors of a program\n  \
-                  clinch up --nodes 3      run a local cluster of three processes\n\n\
+                  clinch up --nodes 3      run a local cluster of three processes\n  \
+                  clinch help actors call  explain one command\n\n\
+                  Durations are written as in 500ms, 5s, 1h30m or 7d.\n\
                   Exit codes: 0 success, 1 failure, 2 wrong usage or configuration, 3 cluster not reachable (nothing was \
                   changed), 4 this node was removed.\n\
                   CLINCH_LOG sets the log level: error, warn, info, debug or trace; also for a single part, as in \
@@ -78,6 +82,7 @@ enum Command {
     Start(start::Args),
     Config(config::Args),
     Status(status::StatusArgs),
+    Nodes(nodes::Args),
     Shards(status::ShardsArgs),
     Actors(commands::actors::Args),
     Workflows(find::workflows::Args),
@@ -88,11 +93,15 @@ enum Command {
     Runners(runners::RunnersArgs),
     Pools(runners::PoolsArgs),
     Regions(regions::Args),
+    #[command(hide = true)]
     Drain(nodes::DrainArgs),
+    #[command(hide = true)]
     Remove(nodes::RemoveArgs),
+    #[command(hide = true)]
     ReplaceDisk(nodes::ReplaceDiskArgs),
     Set(set::Args),
     Reload(commands::reload::Args),
+    #[command(hide = true)]
     Shard(shard::Args),
     Verify(commands::verify::Args),
     Backup(backup::Args),
@@ -196,12 +205,13 @@ fn run(arguments: &ArgMatches, app: App, extension: Extension) -> Outcome {
             Command::Runners(args) => runners::runners(&args).await,
             Command::Pools(args) => runners::pools(&args).await,
             Command::Regions(args) => regions::run(&args).await,
+            Command::Nodes(args) => nodes::run(&args).await,
             Command::Drain(args) => nodes::drain(&args).await,
             Command::Remove(args) => nodes::remove(&args).await,
             Command::ReplaceDisk(args) => nodes::replace_disk(&args).await,
             Command::Set(args) => set::run(&args).await,
             Command::Reload(args) => commands::reload::run(&args).await,
-            Command::Shard(args) => shard::run(&args).await,
+            Command::Shard(args) => shard::run(&args.command).await,
             Command::Backup(args) => backup::run(&args).await,
             Command::Restore(args) => backup::restore::restore(&args).await,
             Command::Resume(args) => backup::restore::resume(&args).await,
@@ -224,7 +234,8 @@ fn keep_file_owner(command: &Command) {
             return Folder::Local.create_files_for_owner(dir);
         }
         Command::Start(args) => Some(&args.config),
-        Command::Shard(args) => args.config(),
+        Command::Shard(args) => args.command.config(),
+        Command::Shards(args) => args.command.as_ref().and_then(shard::Command::config),
         _ => None,
     };
     // A pipe can be read only once. The command itself reports a wrong file.

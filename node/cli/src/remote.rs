@@ -9,6 +9,8 @@ use clinch_types::text;
 
 use super::deploy::folder::{ADMIN_TOKEN, CA, Cluster, read_token};
 use super::exit::{Failure, Outcome, ResultExt as _};
+use crate::duration;
+use clinch_server::internal::input;
 
 /// Arguments to reach the cluster.
 #[derive(Debug, clap::Args)]
@@ -21,9 +23,9 @@ pub struct Remote {
     token: Option<String>,
     #[command(flatten)]
     authority: Authority,
-    /// Seconds to wait for a response; a gateway says after 75 why a call has no answer
-    #[arg(long, value_name = "SECONDS", default_value_t = 80, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    timeout: u64,
+    /// How long to wait for a response; a gateway says after 75s why a call has no answer
+    #[arg(long, value_name = "DURATION", default_value = "80s", value_parser = duration::timeout)]
+    timeout: Duration,
     /// The client of all requests of the command.
     #[arg(skip)]
     client: OnceLock<Box<HttpClient>>,
@@ -118,7 +120,7 @@ impl Authority {
         if let Some((source, file)) =
             given.or_else(|| Some(("the CA of the cluster", aim.cluster_ca.clone()?)))
         {
-            let read = std::fs::read(&file).map_err(|error| error.to_string());
+            let read = input::read(&file, input::SETTINGS_MIB).map_err(|error| error.to_string());
             aim.trust = read
                 .and_then(|text| Trust::from_pem(&text))
                 .map_err(|why| Failure::usage(format!("{source}: {}: {why}", file.display())))?;
@@ -143,7 +145,7 @@ pub(crate) struct Common {
 impl Remote {
     /// How long the command waits for a response.
     pub fn timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout)
+        self.timeout
     }
 
     /// The flags with which another command reaches the same cluster, without any secret.

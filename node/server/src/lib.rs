@@ -45,9 +45,9 @@ pub mod internal {
     pub use crate::api::status::notes;
     pub use crate::config::{addresses, file};
     pub use crate::control::Barred;
-    pub use crate::memory::limit_statements;
+    pub use crate::memory::{cgroup_limits, limit_statements};
     pub use crate::node::{certificates, exit_deadline, listeners, recover, region_name, runners};
-    pub use crate::platform::{file_owner, open_files, release, signals, usage};
+    pub use crate::platform::{file_owner, input, open_files, release, signals, usage};
     pub use crate::telemetry::{events, log, log_filter};
 
     pub mod images {

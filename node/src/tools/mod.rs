@@ -7,7 +7,7 @@ mod faults;
 mod import;
 
 use clap::{FromArgMatches as _, Subcommand};
-use clinch::cli::extension::{Extension, ResultExt as _};
+use clinch::cli::extension::{Extension, ResultExt as _, duration, input};
 
 #[derive(Debug, Subcommand)]
 enum Tool {

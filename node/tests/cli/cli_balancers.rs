@@ -11,7 +11,7 @@ const PAGE: &str = include_str!("../../../docs/guide/balancers.md");
 const NGINX: u16 = 4;
 const HAPROXY: u16 = 5;
 
-/// The first block of the page in this language, with the addresses of this machine.
+/// The first block of the page in this language, with the addresses of this machine. Only the way to the nodes has TLS here.
 fn block(nodes: &Nodes, language: &str, port: u16) -> String {
     let (_, rest) = PAGE.split_once(&format!("```{language}\n")).unwrap();
     let mut text = rest.split("```").next().unwrap().replace("10.0.0.9", "127.0.0.1");
@@ -21,7 +21,14 @@ fn block(nodes: &Nodes, language: &str, port: u16) -> String {
             &format!("127.0.0.1:{}", nodes.port(node)),
         );
     }
-    text.replace("0.0.0.0:8080", &format!("127.0.0.1:{}", nodes.port(port)))
+    let (front, certs) = (
+        format!("127.0.0.1:{}", nodes.port(port)),
+        nodes.dir.path().join("certs"),
+    );
+    text.replace(":443 ssl crt /etc/ssl/clinch/public.pem", &front)
+        .replace("443 ssl;", &format!("{front};"))
+        .replace(" ssl_certificate", " #")
+        .replace("/etc/ssl/clinch", certs.to_str().unwrap())
 }
 
 fn installed(name: &str) -> PathBuf {
@@ -69,7 +76,12 @@ fn the_configurations_of_the_guide_pass_streams_and_lose_no_call_at_a_stop() {
         "cluster.expect-nodes = 3\n{}max-in-flight-per-actor = 1",
         block(&nodes, "toml", 0)
     );
-    let [_first, _second, mut third] = [1, 2, 3].map(|node| nodes.start(node, &settings));
+    let [_first, _second, mut third] = [1, 2, 3].map(|node| {
+        nodes.start(
+            node,
+            &format!("{settings}\ncert = 'certs/node-{node}.pem'\nkey = 'certs/node-{node}.key'"),
+        )
+    });
     (1..=3).for_each(|node| nodes.wait_for(node, "/ready", 200, ""));
     let balancers = start_balancers(&nodes, nginx, haproxy);
 

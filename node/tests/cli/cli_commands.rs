@@ -14,11 +14,11 @@ fn every_command_has_help_with_an_example() {
         &["config", "check"],
         &["status"],
         &["shards"],
-        &["drain"],
-        &["remove"],
-        &["replace-disk"],
-        &["shard", "recover"],
-        &["shard", "recover-quorum"],
+        &["nodes", "drain"],
+        &["nodes", "remove"],
+        &["nodes", "replace-disk"],
+        &["shards", "recover"],
+        &["shards", "recover-quorum"],
         &["actors", "ls"],
         &["actors", "get"],
         &["actors", "find"],
@@ -77,6 +77,38 @@ fn every_command_has_help_with_an_example() {
         );
     }
     assert!(stdout_of(&["--version"]).contains(env!("CARGO_PKG_VERSION")));
+}
+
+#[test]
+fn help_has_groups_and_hides_earlier_spellings_that_still_work() {
+    let help = stdout_of(&["help"]);
+    assert!(
+        help.contains("\nBackups:\n  backup ") && !help.contains("\n  drain "),
+        "{help}"
+    );
+    for (old, new) in [
+        ("drain", "nodes drain"),
+        ("shard split", "shards split"),
+        ("pools remove", "pools rm"),
+    ] {
+        let [old, new] = [old, new].map(|words| stdout_of(&Vec::from_iter(words.split(' ').chain(["-h"]))));
+        assert_eq!(old.lines().next(), new.lines().next());
+    }
+}
+
+#[test]
+fn a_huge_file_is_refused_before_it_is_read() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    file.as_file().set_len(3 << 30).unwrap();
+    for line in [
+        "config check",
+        "status --ca-cert",
+        "actors state a --replace",
+        "actors export --to unused --list",
+    ] {
+        let said = failure_of(&Vec::from_iter(line.split(' ').chain(file.path().to_str())), 2);
+        assert!(said.contains("3221225472 bytes, and the limit is"), "{said}");
+    }
 }
 
 #[test]

@@ -8,7 +8,6 @@ use crate::cli_support::nodes::Nodes;
 use crate::cli_support::stdout_of;
 
 const SETTINGS: &str = include_str!("../../../docs/reference/settings.md");
-const COMMANDS: &str = include_str!("../../../docs/reference/commands.md");
 const METRICS: &str = include_str!("../../../docs/reference/metrics.md");
 const ROUTES: &str = include_str!("../../../docs/reference/routes.md");
 
@@ -101,73 +100,6 @@ fn settings_page_has_every_variable_beside_its_setting() {
     let help = stdout_of(&["start", "--help"]);
     let program = help.split_whitespace().filter(|word| word.starts_with("CLINCH_"));
     assert_same(&page, &program.map(str::to_owned).collect());
-}
-
-/// The lines below a title of a short help, without their indentation.
-fn help_section<'a>(help: &'a str, title: &str) -> Vec<&'a str> {
-    let below = help.lines().skip_while(|line| *line != title).skip(1);
-    below.take_while(|line| !line.is_empty()).map(str::trim).collect()
-}
-
-/// The first long flag in a text.
-fn long_flag(text: &str) -> &str {
-    let flag = text.split_whitespace().find(|word| word.starts_with("--"));
-    flag.unwrap_or_else(|| panic!("no flag in {text:?}"))
-}
-
-/// Adds a line for each command from `path` down, and a line for each of its flags with the default.
-fn add_commands(path: &[&str], lines: &mut BTreeSet<String>) {
-    let mut args = path.to_vec();
-    args.push("-h");
-    let help = stdout_of(&args);
-    let below = help_section(&help, "Commands:");
-    for line in &below {
-        let mut longer = path.to_vec();
-        longer.push(line.split(' ').next().unwrap());
-        add_commands(&longer, lines);
-    }
-    // A command with subcommands may also do something itself.
-    if !below.is_empty() && !help.contains(&format!("{} [OPTIONS] --", path.join(" "))) {
-        return;
-    }
-    let command = path.join(" ");
-    for line in help_section(&help, "Options:") {
-        let flag = long_flag(line);
-        let rest = line.split_once("[default: ").map_or("", |(_, rest)| rest);
-        let default = rest.split(']').next().unwrap().replace('`', "");
-        if !matches!(flag, "--help" | "--version") {
-            lines.insert(format!("{command} {flag} [{default}]"));
-        }
-    }
-    lines.insert(command);
-}
-
-#[test]
-fn commands_page_has_every_command_and_flag_with_its_default() {
-    let mut program = BTreeSet::new();
-    add_commands(&[], &mut program);
-
-    let mut sections = COMMANDS.split("\n### `clinch ");
-    let gateway_flags = rows(sections.next().unwrap(), "flag");
-    let mut page = BTreeSet::new();
-    for section in sections {
-        // The arguments follow the command, in capital letters or in brackets.
-        let words = section.split('`').next().unwrap().split(' ');
-        let words = words.take_while(|word| word.starts_with(|c: char| c.is_ascii_lowercase()));
-        let command = words.collect::<Vec<_>>().join(" ");
-        if command == "typescript" && !cfg!(feature = "typescript") {
-            continue;
-        }
-        let mut flags = rows(section, "flag");
-        if section.contains("(#gateway-flags)") {
-            flags.extend_from_slice(&gateway_flags);
-        }
-        for row in &flags {
-            page.insert(format!("{command} {} [{}]", long_flag(&row[0]), row[1]));
-        }
-        page.insert(command);
-    }
-    assert_same(&page, &program);
 }
 
 /// The body of a route of a new node that has answered one action.

@@ -1,14 +1,17 @@
 //! The commands of `docs/guide/setup.md`, on hosts with a network, an `/etc` and a `/var` of their own. Scripts stand in for `ssh`, `sudo`
-//! and `systemctl`.
+//! and `systemctl`. `.ci/hosts` follows the guides under systemd itself.
 
 use std::os::unix::fs::PermissionsExt as _;
 
+use clinch::{CertBundle, NodeId, PeerId, SystemClock};
+use clinch_types::Clock as _;
 use serde_json::Value;
 
 use crate::cli_support::hosts::Hosts;
 use crate::cli_support::{CALM, PATIENCE, failure_of, run_command, stdout_of, text, wait_until};
 
 const PAGE: &str = include_str!("../../../docs/guide/setup.md");
+const MAINTENANCE: &str = include_str!("../../../docs/guide/maintenance.md");
 const UNIT: &str = include_str!("../../../deploy/packages/node.service");
 const OPERATOR: usize = 5;
 
@@ -19,6 +22,7 @@ echo clinch:x:0:0::/: >$HOST/etc/passwd
 exec unshare --mount sh -c "mount --bind $HOST/etc /etc && mount --bind $HOST/var /var && mount --bind backups /var/backups && $*""#;
 const SYSTEMCTL: &str = r#"case $1 in
 enable) [ -e $HOST/pid ] || { START </dev/null >>$HOST/log 2>&1 & echo $! >$HOST/pid; } ;;
+restart) kill -9 $(cat $HOST/pid); rm $HOST/pid; flock /var/lib/clinch/lock true ;;
 reload) kill -USR1 $(cat $HOST/pid) ;;
 esac"#;
 
@@ -72,6 +76,12 @@ impl Site {
     fn says(&self, line: &str, succeeds: bool, part: &str) {
         let (has_succeeded, said) = self.attempt(line);
         assert!(has_succeeded == succeeds && said.contains(part), "{line}: {said}");
+    }
+
+    /// Runs a line on the operator's machine.
+    #[track_caller]
+    fn ok(&self, line: &str) {
+        self.says(line, true, "");
     }
 
     fn status(&self) -> Value {
@@ -137,7 +147,9 @@ fn setup_guide_gives_a_closed_cluster_whose_backups_outlive_a_machine() {
         true,
         "token was replaced",
     );
-    site.says(&setup(2, "shop/node-2"), true, "is ready");
+    for node in 1..=2 {
+        site.says(&setup(node, &format!("shop/node-{node}")), true, "is ready");
+    }
     site.says("cat 10.0.0.2/etc/clinch/clinch.toml", true, "# mine");
     site.says(&setup(2, "old"), false, "newer bundle");
 
@@ -155,7 +167,13 @@ fn setup_guide_gives_a_closed_cluster_whose_backups_outlive_a_machine() {
     );
     let next = backup(&|backup| backup["node"] != lost);
     backup(&|backup| backup["lastCut"] != next["lastCut"]);
-    site.says("clinch set backup /proc/none", false, "cannot be written");
+    site.says(
+        "clinch set backup /proc/none --keep 4w",
+        false,
+        "cannot be written",
+    );
+    site.says("clinch set backup /proc/other", false, "cannot be written");
+    assert_eq!(site.status()["automaticBackup"]["keepS"], 28 * 86_400);
     site.says("clinch status", true, "the backup fails");
     site.says("clinch backup verify backups/shop", true, "is intact");
 
@@ -163,7 +181,7 @@ fn setup_guide_gives_a_closed_cluster_whose_backups_outlive_a_machine() {
     site.says(&format!("rm -r 10.0.0.{lost}/var"), true, "");
     site.says(
         &setup(lost, &format!("shop/node-{lost}")),
-        false,
+        true,
         &format!("replace-disk {lost}"),
     );
     wait_until("the disk is replaced", || {
@@ -197,6 +215,95 @@ fn setup_names_a_blocked_udp_port_and_a_wrong_machine() {
         "",
     );
     site.says(&setup(1, "shop/node-1"), true, "is ready");
+}
+
+#[test]
+#[ignore = "needs `ip` and permission to create network namespaces"]
+fn setup_keeps_the_changes_of_an_operator() {
+    let site = Site::new();
+    let install = &setup(1, "shop/node-1").replace("setup", "setup --no-start");
+    site.ok("clinch init shop 10.0.0.1 --days 30d --backup /var/backups/a && printf 'KEY=leaked\nURL=a\n' >shop/backup.env");
+    site.ok("for ca in added removed; do clinch cert init --dir $ca --cluster shop; done; cat removed/ca.pem >>shop/ca.pem");
+    site.ok("cp shop/certs/ca.pem own.pem && clinch init shop && ln -s 10.0.0.1/etc/clinch etc");
+    site.ok(install);
+    site.ok("echo MAIL=1 >>etc/runner.env && sed -i s/leaked/rotated/ etc/backup.env && cat own.pem added/ca.pem | tee ca >etc/certs/ca.pem");
+    site.ok("mv etc/clinch.toml etc/mine && ln -s mine etc/clinch.toml && chmod 640 etc/mine");
+    site.ok("echo Nice=1 >>10.0.0.1/etc/systemd/system/clinch.service.d/backup.conf");
+    site.ok("clinch cert issue --dir shop --node 1 --host extra.example --out shop/certs");
+    // Release 0.1.1 has written no record.
+    for before in ["rm etc/setup-record.toml", "sed -i s/=a/=b/ shop/backup.env"] {
+        site.ok(&format!(
+            "{before} && rm shop/runner-token && clinch init shop --renew --backup /var/backups/b"
+        ));
+        site.says(install, true, "runner.env keeps your changes");
+        site.ok("grep MAIL etc/runner.env && grep -f shop/runner-token etc/runner.env && grep rotated etc/backup.env");
+        site.ok("cmp ca etc/certs/ca.pem && cmp shop/certs/node-1.key etc/certs/node-1.key");
+    }
+    site.says(
+        "grep URL=b etc/backup.env && grep backups/b etc/mine && stat -c %a etc/mine",
+        true,
+        "640",
+    );
+    site.says(
+        "grep -c -e Nice -e backups/ 10.0.0.1/etc/systemd/system/*/backup.conf",
+        true,
+        "3",
+    );
+    let renewed = CertBundle::load(&site.dir.path().join("etc/certs"), &PeerId::Node(NodeId(1))).unwrap();
+    assert_eq!(renewed.hosts(), ["extra.example", "10.0.0.1"]);
+    assert!(renewed.end().0 <= SystemClock.wall().0 + 30 * 86_400_000);
+
+    site.ok("echo CLINCH_TOKEN=mine >etc/runner.env && rm shop/runner-token && clinch init shop");
+    site.ok(install);
+    site.ok("test $(cat etc/runner.env) = CLINCH_TOKEN=mine && sleep 1 && clinch cert init --dir next --cluster shop");
+    site.ok("cp next/ca.pem etc/certs/ca.pem");
+    site.says(install, false, "was removed from this machine");
+    site.says(
+        "clinch cert issue --dir shop --node 1 --out etc/certs",
+        false,
+        "has replaced",
+    );
+    let runner = "NODE_EXTRA_CA_CERTS=next/ca.pem clinch runner -- sh -c 'echo CAs: $(grep -c BEGIN $NODE_EXTRA_CA_CERTS)'";
+    site.says(runner, true, "CAs: 3");
+}
+
+#[test]
+#[ignore = "needs `ip` and permission to create network namespaces"]
+fn setup_survives_a_wrong_address_an_outdated_copy_and_a_lost_folder() {
+    let site = Site::new();
+    let all = || (2..=3).for_each(|node| site.ok(&setup(node, &format!("shop/node-{node}"))));
+    site.ok("clinch init shop 10.0.0.1 10.0.0.2");
+    site.says(&setup(2, "shop/node-2"), true, "waits for");
+    site.ok("clinch init shop --retire 1 10.0.0.3 && cp -a shop copy && clinch init copy --renew");
+    all();
+    site.says(&setup(2, "copy/node-2"), true, "is ready");
+
+    site.ok("mv shop/admin-token leaked && clinch init shop");
+    all();
+    site.ok("cmp copy/certs/node-2.key 10.0.0.2/etc/clinch/certs/node-2.key");
+    site.ok("cp -a copy grown && clinch init grown 10.0.0.4 && clinch init copy --renew");
+    site.says(&setup(2, "copy/node-2"), false, "outdated copy");
+    site.says(&setup(4, "grown/node-4"), false, "no running node accepts");
+    site.ok("cp leaked shop/admin-token && clinch init shop");
+    site.says(&setup(2, "shop/node-2"), false, "token that was replaced");
+
+    let (_, guide) = MAINTENANCE.split_once("## A lost").unwrap();
+    let lines = guide
+        .lines()
+        .filter_map(|line| line.strip_prefix("$ "))
+        .filter(|line| !line.contains("nginx"));
+    for (loss, steps) in [("rm -r shop && mv copy shop", 3), ("rm -r shop", usize::MAX)] {
+        site.ok(loss);
+        for line in lines.clone().take(steps) {
+            match line {
+                _ if line.starts_with("for n") => all(),
+                "clinch status" => wait_until("the token is reloaded", || site.attempt(line).0.then_some(())),
+                _ => site.ok(line),
+            }
+        }
+        site.says("clinch status --token $(cat leaked)", false, "unauthorized");
+    }
+    site.ok("clinch status && cmp shop/ca.pem 10.0.0.2/etc/clinch/certs/ca.pem");
 }
 
 #[test]

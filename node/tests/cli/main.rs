@@ -4,11 +4,13 @@
 mod cli_support;
 
 mod cli_access;
+mod cli_addresses;
 mod cli_backups;
 mod cli_balancers;
 mod cli_check;
 mod cli_cluster;
 mod cli_commands;
+mod cli_commands_page;
 mod cli_damage;
 mod cli_demo;
 mod cli_dev;

@@ -49,6 +49,12 @@ impl Failure {
             && (*code == RefusalCode::UnknownKind
                 || *code == RefusalCode::Invalid && text.contains(UNKNOWN_OPERATION))
         {
+            let text = match text.contains(UNKNOWN_OPERATION) {
+                true => format!(
+                    "node {node} runs an earlier release, which does not know this operation: upgrade it first"
+                ),
+                false => text,
+            };
             // The same node would give the same answer again.
             return Failure {
                 error: ActorError::new(group::GUARD, code::NOT_SUPPORTED, text).into(),

@@ -73,7 +73,12 @@ pub(super) fn ready(gateway: &Gateway, request: &RouteRequest) -> Result<Respons
     Ok(match ready {
         Ok(()) => json_of(&json!({"status": "ready"})),
         Err(reason) => {
-            let mut response = json_of(&json!({"status": "not-ready", "reason": reason}));
+            let code = match gateway.backend.waits_for() {
+                None => "unavailable",
+                Some(_) if gateway.backend.status()["awaitsReplaceDisk"] == true => "awaits_replace_disk",
+                Some(_) => "starting",
+            };
+            let mut response = json_of(&json!({"status": "not-ready", "code": code, "reason": reason}));
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
             response
         }

@@ -104,6 +104,22 @@ impl Route {
         route.open_to(Access::SecretInNamespace).audit(Audit::IfRefused)
     }
 
+    /// As [`Route::of_backend`], for a row that needs a runner token for [`RouteRequest::namespace`].
+    pub fn for_runner<B: Backend, T: Serialize + 'static>(
+        name: &'static str,
+        handler: BackendHandler<B, T>,
+    ) -> Self {
+        let route = Self::new(name, move |gateway, request| {
+            Box::pin(async move {
+                gateway
+                    .backend
+                    .authorize_runner(request.token(), &request.namespace()?)?;
+                ask_backend(gateway, request, handler).await
+            })
+        });
+        route.open_to(Access::SecretInNamespace)
+    }
+
     /// As [`Route::of_backend`], for a row whose body and answer are bytes. Unless `is_audited`, only a refusal leaves an audit line.
     pub fn with_bytes<B: Backend>(
         name: &'static str,

@@ -6,10 +6,10 @@
 use std::fmt;
 
 use bincode::{Decode, Encode};
-use clinch_types::{ActorId, Grant, Key, RegionId, Slot, Version, WallMs, hosted, slot_of};
+use clinch_types::{ActorId, Grant, Key, RegionId, Slot, Version, WallMs, codec, hosted, slot_of};
 
 use crate::DiscardStep;
-use crate::store::keys::{ActorRecord, KeyHash};
+use crate::store::keys::{self, ActorRecord, KeyHash};
 
 /// The key and the value of a record, without the id of its actor.
 pub type Row = (Vec<u8>, Vec<u8>);
@@ -26,6 +26,19 @@ pub struct Name {
 }
 
 impl Name {
+    /// A function that finds the name of the actor with this id in the writes of a shard.
+    pub fn finder(id: ActorId) -> impl Fn(&[u8], &[u8]) -> Option<Self> {
+        let wanted = keys::record(id);
+        move |key, value| {
+            let record: ActorRecord = codec::decode((key == wanted).then_some(value)?).ok()?;
+            Some(Self {
+                namespace: record.namespace,
+                actor_type: record.name,
+                key: record.key,
+            })
+        }
+    }
+
     pub(crate) fn of(record: ActorRecord) -> Self {
         Self {
             namespace: record.namespace,

@@ -3,15 +3,17 @@
 //! Invariant: the name of a bundle is the one in its certificate, parsed once.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::path::Path;
 
 use clinch_types::WallMs;
 use clinch_types::pem::{self, PemError};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::extensions::GeneralName;
 
 use super::files::{self, names};
 use super::name::{end_of, name_in};
-use super::{IdentityError, PeerId};
+use super::{IdentityError, PeerId, SERVER_NAME};
 
 /// A certificate with its key and the authorities to trust. Its `Debug` form does not show the key.
 pub struct CertBundle {
@@ -115,6 +117,25 @@ impl CertBundle {
     pub fn end(&self) -> WallMs {
         // The certificate was parsed before.
         WallMs(end_of(&self.certificate).unwrap_or(0).saturating_mul(1000))
+    }
+
+    /// The host names and IP addresses for which the certificate was issued.
+    pub fn hosts(&self) -> Vec<String> {
+        let parsed = x509_parser::parse_x509_certificate(&self.certificate).ok();
+        let names = parsed
+            .as_ref()
+            .and_then(|(_, parsed)| parsed.subject_alternative_name().ok()?);
+        let host = |name: &GeneralName<'_>| match *name {
+            GeneralName::DNSName(name) if name != SERVER_NAME => Some(name.to_owned()),
+            GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d]).to_string()),
+            GeneralName::IPAddress(bytes) => Some(IpAddr::from(*bytes.first_chunk::<16>()?).to_string()),
+            _ => None,
+        };
+        names
+            .iter()
+            .flat_map(|names| &names.value.general_names)
+            .filter_map(host)
+            .collect()
     }
 
     /// Whether both have the same certificate and the same authorities.

@@ -24,7 +24,7 @@ const LIFE: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// How far other clocks may be behind the clock that created the authority: one day.
 const CLOCK_SKEW_MS: u64 = 24 * 3600 * 1000;
 /// Separates the fixed words in the authority's subject from the cluster's name.
-const SUBJECT_PREFIX: &str = "clinch authority of ";
+pub(super) const SUBJECT_PREFIX: &str = "clinch authority of ";
 
 /// A certificate authority for one cluster. Its `Debug` form does not show the key.
 pub struct ClusterCa {
@@ -120,6 +120,29 @@ impl ClusterCa {
             .1
             .min(i64::try_from(end.0 / 1000).unwrap_or(i64::MAX));
         self
+    }
+
+    /// The same authority, whose certificates are valid from one day before `now`. Some clients limit the whole period of validity.
+    #[must_use]
+    pub fn since(mut self, now: WallMs) -> Self {
+        let from = i64::try_from(now.0.saturating_sub(CLOCK_SKEW_MS) / 1000).unwrap_or(i64::MAX);
+        if (self.validity.0..self.validity.1).contains(&from) {
+            self.validity.0 = from;
+        }
+        self
+    }
+
+    /// Whether `ca.pem` of a directory lacks one of the authorities that this one trusts, and has only later ones of the same cluster.
+    pub fn is_replaced_in(&self, dir: &Path) -> bool {
+        let subject = format!("CN={SUBJECT_PREFIX}{}", self.cluster);
+        let oldest = |all: &[CertificateDer<'static>]| {
+            let starts = all.iter().filter_map(|authority| {
+                let (_, parsed) = x509_parser::parse_x509_certificate(authority).ok()?;
+                (parsed.subject().to_string() == subject).then(|| parsed.validity().not_before.timestamp())
+            });
+            starts.min()
+        };
+        oldest(&self.trusted) < oldest(&files::certificates(&dir.join(files::CA)).unwrap_or_default())
     }
 
     /// Writes `ca.pem` and `ca.key` (mode 0600) to a directory. Creates the directory if it is missing.

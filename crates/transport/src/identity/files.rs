@@ -12,6 +12,7 @@ use base64::prelude::BASE64_STANDARD;
 use clinch_types::pem::{self, PemError};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+use super::ca::SUBJECT_PREFIX;
 use super::{IdentityError, PeerId};
 
 /// The authority's certificate.
@@ -48,8 +49,8 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     pem::certificates(&fs::read(path).map_err(failed(path))?).map_err(unusable(path))
 }
 
-/// Adds authorities to `ca.pem` of a directory. While an authority is being replaced, the file has two. Authorities with
-/// another name are deleted: they belong to another cluster.
+/// Adds authorities to `ca.pem` of a directory. While an authority is being replaced, the file has two. Those of other
+/// clusters are deleted, and those that Clinch has not created stay.
 pub(super) fn add_authorities(dir: &Path, new: &[CertificateDer<'static>]) -> Result<(), IdentityError> {
     let path = dir.join(CA);
     let mut all = if path.exists() {
@@ -61,7 +62,8 @@ pub(super) fn add_authorities(dir: &Path, new: &[CertificateDer<'static>]) -> Re
         let (_, parsed) = x509_parser::parse_x509_certificate(authority).ok()?;
         Some(parsed.subject().to_string())
     };
-    all.retain(|old| new.iter().any(|new| name(new) == name(old)));
+    let is_foreign = |old: &CertificateDer<'_>| name(old).is_some_and(|name| !name.contains(SUBJECT_PREFIX));
+    all.retain(|old| is_foreign(old) || new.iter().any(|new| name(new) == name(old)));
     for authority in new {
         if !all.contains(authority) {
             all.push(authority.clone());

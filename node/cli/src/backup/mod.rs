@@ -14,7 +14,7 @@ use clap::Subcommand;
 use clinch_backup::target::{self, Target};
 use clinch_backup::{Archive, BackupOptions, Error, Gateway, Manifest, Thin, USUAL_RATES, time};
 use clinch_client::HttpClient;
-use clinch_gateway::{BoxFuture, NewToken};
+use clinch_gateway::BoxFuture;
 use clinch_types::{code, text};
 use futures_util::StreamExt as _;
 use ring::rand::SystemRandom;
@@ -26,6 +26,7 @@ use super::commands::status_notes::counted;
 use super::exit::{Failure, Kind, Outcome};
 use super::remote::Common;
 use super::terminal::{print, say, table};
+use crate::duration;
 use clinch_server::SystemClock;
 
 /// The newest cuts that `ls` shows, unless all are asked for.
@@ -54,10 +55,10 @@ pub(crate) struct Args {
     #[arg(long)]
     follow: bool,
     /// Time between two cuts; default: 10s, and 1m with several regions
-    #[arg(long, value_name = "TIME", requires = "follow", value_parser = NewToken::lifetime_in)]
+    #[arg(long, value_name = "DURATION", requires = "follow", value_parser = duration::lifetime)]
     every: Option<Duration>,
     /// Delete cuts that are older than this, as in 4w, 30d or 12h; the newest one stays
-    #[arg(long, value_name = "TIME", value_parser = NewToken::lifetime_in)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::lifetime)]
     keep: Option<Duration>,
     /// Of the cuts that are older than AGE, keep one in each PERIOD, as in 1d:1h; may be repeated
     #[arg(long, value_name = "AGE:PERIOD", value_parser = thin_in)]
@@ -102,6 +103,11 @@ enum Look {
 
 pub(crate) async fn run(args: &Args) -> Outcome {
     match &args.command {
+        None if args.to.as_deref() == Some("-") && !std::path::Path::new("-").is_dir() => {
+            Err(Failure::usage(
+                "--to -: a backup has many files, and cannot go to standard output: give a folder, or s3://bucket/prefix",
+            ))
+        }
         None => Box::pin(take(args)).await,
         Some(Look::Ls { target, all, json }) => list(&*open(target)?, *all || *json, *json).await,
         Some(Look::Verify { target, json }) => verify(&*open(target)?, *json).await,
@@ -113,8 +119,8 @@ fn thin_in(rule: &str) -> Result<Thin, String> {
         .split_once(':')
         .ok_or("write an age and a period: 1d:1h keeps hourly cuts after a day")?;
     Ok(Thin {
-        after: NewToken::lifetime_in(after)?,
-        period: NewToken::lifetime_in(period)?,
+        after: duration::lifetime(after)?,
+        period: duration::lifetime(period)?,
     })
 }
 

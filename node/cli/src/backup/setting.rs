@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clinch_backup::time;
-use clinch_gateway::NewToken;
 use clinch_types::text::visible;
 use http::Method;
 use serde_json::json;
 
+use crate::duration;
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
 use crate::terminal::{print, say};
@@ -27,11 +27,11 @@ pub(crate) struct Args {
     /// Folder as the nodes see it, or s3://bucket/prefix
     #[arg(required_unless_present = "off")]
     target: Option<String>,
-    /// Time between two cuts; default: 10s, and 1m with several regions
-    #[arg(long, value_name = "TIME", value_parser = NewToken::lifetime_in)]
+    /// Time between two cuts; default: as before, or else 10s, and 1m with several regions
+    #[arg(long, value_name = "DURATION", value_parser = duration::lifetime)]
     every: Option<Duration>,
-    /// Delete cuts that are older than this; default: 7d. After a day, hourly cuts are kept
-    #[arg(long, value_name = "TIME", value_parser = NewToken::lifetime_in)]
+    /// Delete cuts that are older than this; default: as before, or else 7d. After a day, hourly cuts are kept
+    #[arg(long, value_name = "DURATION", value_parser = duration::lifetime)]
     keep: Option<Duration>,
     /// Take no more backups; the files stay
     #[arg(long, conflicts_with_all = ["target", "every", "keep"])]
@@ -51,6 +51,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         });
     }
     let [every, keep] = [args.every, args.keep].map(|time| time.map(|time| time.as_secs()));
+    // With the default retention, a repeated command would delete cuts that the operator wants to keep.
+    let old = client.get::<Option<AutomaticBackup>>(PATH).await?.value;
+    let (every, keep) = old.map_or((every, keep), |old| {
+        (every.or(old.every_s), keep.or(Some(old.keep_s)))
+    });
     let body = json!({ "target": args.target, "everyS": every, "keepS": keep });
     let mut seen = client
         .ask::<AutomaticBackup>(Method::PUT, PATH, Some(&body))

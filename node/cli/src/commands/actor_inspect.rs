@@ -1,13 +1,12 @@
 //! `clinch actors inspect`: what the inspector shows of one actor, in a terminal.
 
-use clinch_client::percent_encode;
+use clinch_types::WallMs;
 use clinch_types::text::visible;
-use clinch_types::{Key, WallMs};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::actor_state::find_id;
-use crate::exit::{Outcome, ResultExt as _};
+use crate::address::ActorArgs;
+use crate::exit::Outcome;
 use crate::remote::Common;
 use crate::terminal::{print, say, table};
 use crate::typed::{Ask as _, read};
@@ -25,21 +24,16 @@ const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type = 'table' AND na
     after_help = "Example:\n  clinch actors inspect counter my-counter\n\nAn actor that cannot be woken is shown as it is stored."
 )]
 pub(crate) struct Args {
-    /// The actor type
-    name: String,
-    /// The parts of the key
-    key: Vec<String>,
-    /// The namespace of the actor
-    #[arg(long, default_value = "default")]
-    namespace: String,
+    #[command(flatten)]
+    actor: ActorArgs,
     #[command(flatten)]
     common: Common,
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
-    let (key, client) = (Key::new(&args.key).usage()?, args.common.remote.client()?);
-    let id = find_id(&client, &args.namespace, &args.name, &key).await?;
-    let path = format!("/gateway/{}/inspector", percent_encode(&id));
+    let client = args.common.remote.client()?;
+    let id = args.actor.address()?.existing(&client).await?.id;
+    let path = format!("/gateway/{id}/inspector");
     let actor = client.get::<InspectedActor>(&format!("{path}/summary")).await?;
     if let Some(why) = &actor.not_woken {
         say(&format!("warning: these are the stored data: {}", visible(why)));

@@ -1,22 +1,24 @@
 //! `clinch actors state`: shows and replaces the state of an actor through its inspector, also of one that cannot be woken.
 
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use clinch_client::{HttpClient, percent_encode};
-use clinch_types::Key;
 use clinch_types::text::visible;
 use http::Method;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
+use crate::address::{Actor, ActorArgs};
 use crate::exit::{Failure, Outcome, ResultExt as _};
 use crate::images::edit::edit_hosted;
 use crate::images::undo::{self, UndoTo};
 use crate::remote::Common;
 use crate::terminal::{print, say};
 use crate::typed::Ask as _;
-use clinch_server::internal::model::{ActorList, InspectedState};
+use clinch_server::internal::input;
+use clinch_server::internal::model::InspectedState;
+
+/// The largest file of `--replace`.
+const FILE_MIB: u64 = 512;
 
 /// Show or replace the state of an actor
 #[derive(Debug, clap::Args)]
@@ -27,10 +29,8 @@ use clinch_server::internal::model::{ActorList, InspectedState};
                         a runner on which it starts, unless it is paused."
 )]
 pub(crate) struct Args {
-    /// The actor type
-    name: String,
-    /// The parts of the key
-    key: Vec<String>,
+    #[command(flatten)]
+    actor: ActorArgs,
     /// Replace the state with the JSON in this file; - is standard input
     #[arg(long, value_name = "FILE")]
     replace: Option<PathBuf>,
@@ -39,26 +39,17 @@ pub(crate) struct Args {
     force: bool,
     #[command(flatten)]
     undo: UndoTo,
-    /// The namespace of the actor
-    #[arg(long, default_value = "default")]
-    namespace: String,
     #[command(flatten)]
     common: Common,
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
-    let key = Key::new(&args.key).usage()?;
     let new = args.replace.as_deref().map(read).transpose()?;
     let client = args.common.remote.client()?;
-    let id = &find_id(&client, &args.namespace, &args.name, &key).await?;
-    let path = format!("/gateway/{}/inspector/state", percent_encode(id));
+    let Actor { id, name } = args.actor.address()?.existing(&client).await?;
+    let path = format!("/gateway/{id}/inspector/state");
     if let Some(state) = new {
         let (remote, is_forced) = (&args.common.remote, args.force);
-        let name = clinch_shard::images::Name {
-            namespace: args.namespace.clone(),
-            actor_type: args.name.clone(),
-            key,
-        };
         match client.get::<InspectedState>(&path).await {
             Ok(old) => {
                 let file = args.undo.write("json", old.state.to_string().as_bytes())?;
@@ -97,25 +88,9 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     })
 }
 
-/// The id of an actor that must exist.
-pub(crate) async fn find_id(client: &HttpClient, namespace: &str, name: &str, key: &Key) -> Outcome<String> {
-    let path = format!(
-        "/actors?namespace={}&name={}&key={}",
-        percent_encode(namespace),
-        percent_encode(name),
-        percent_encode(&key.to_string())
-    );
-    let found = client.get::<ActorList>(&path).await?;
-    let id = found.actors.first().map(|actor| actor.actor_id.clone());
-    id.ok_or_else(|| Failure::failed(format!("there is no {name} with the key {key}")))
-}
-
 /// The JSON of a file, as text: parsing would round integers beyond 64 bits.
 fn read(file: &Path) -> Outcome<String> {
-    let bytes = match file == Path::new("-") {
-        true => std::io::stdin().lock().bytes().collect(),
-        false => std::fs::read(file),
-    };
+    let bytes = input::read_or_stdin(file, FILE_MIB);
     let refused = |why: String| Failure::usage(format!("--replace {}: {why}", file.display()));
     let bytes = bytes.map_err(|error| refused(error.to_string()))?;
     let text = clinch_types::text::decode(&bytes).map_err(|error| refused(error.to_string()))?;

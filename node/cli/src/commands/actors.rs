@@ -5,16 +5,17 @@ use clinch_actor::Registry;
 use clinch_client::percent_encode;
 use clinch_types::keyed::Idempotency;
 use clinch_types::text::visible;
-use clinch_types::{ActorId, Clock as _, Key, code, group, limits};
+use clinch_types::{Clock as _, code, group, limits};
 use http::Method;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::actor_state;
+use crate::address::{self, ActorArgs, InNamespace};
 use crate::check;
-use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::exit::{Failure, Outcome};
 use crate::images;
-use crate::remote::Remote;
+use crate::remote::Common;
 use crate::terminal::{print, say, table};
 use crate::typed::{Ask as _, WithJson};
 use clinch_server::SystemClock;
@@ -40,17 +41,18 @@ enum ActorsCommand {
         /// Maximum number of actors to list
         #[arg(long, default_value_t = 100)]
         limit: usize,
+        /// The namespace of the actors
+        #[arg(long, default_value = "default")]
+        namespace: String,
         #[command(flatten)]
         common: Common,
     },
     Find(crate::find::actors::Args),
-    /// Find one actor by its key
+    /// Show one actor
     #[command(after_help = "Example:\n  clinch actors get room europe lobby")]
     Get {
-        /// The actor type
-        name: String,
-        /// The parts of the key
-        key: Vec<String>,
+        #[command(flatten)]
+        actor: ActorArgs,
         #[command(flatten)]
         common: Common,
     },
@@ -62,7 +64,8 @@ enum ActorsCommand {
                       and may be left out. The result is printed as JSON."
     )]
     Call {
-        /// The actor type
+        /// The actor's type or id, or NAMESPACE/TYPE/KEY
+        #[arg(value_name = "ACTOR")]
         name: String,
         /// The parts of the key, the action, and its arguments as a JSON array
         #[arg(value_name = "[KEY]... ACTION [ARGS]", required = true)]
@@ -73,6 +76,8 @@ enum ActorsCommand {
         /// A random text; a repetition with the same one gets the first answer, for 24 hours
         #[arg(long, value_name = "TEXT")]
         idempotency_key: Option<String>,
+        #[command(flatten)]
+        within: InNamespace,
         #[command(flatten)]
         common: Common,
     },
@@ -90,8 +95,8 @@ enum ActorsCommand {
                       clinch actors move 000003ff0123456789abcdef00112233 --region us"
     )]
     Move {
-        /// The actor's id, as `clinch actors ls` shows it
-        id: ActorId,
+        #[command(flatten)]
+        actor: ActorArgs,
         /// Name of the region
         #[arg(long, value_name = "NAME")]
         region: String,
@@ -99,59 +104,44 @@ enum ActorsCommand {
         common: Common,
     },
     /// Stop an actor: its calls are refused, and its schedules and the sends to it wait
-    #[command(after_help = "Example:\n  clinch actors pause 000003ff0123456789abcdef00112233")]
+    #[command(after_help = "Example:\n  clinch actors pause room europe lobby")]
     Pause {
-        /// The actor's id, as `clinch actors ls` shows it
-        id: ActorId,
+        #[command(flatten)]
+        actor: ActorArgs,
         #[command(flatten)]
         common: Common,
     },
     /// Let a paused actor go on
     #[command(after_help = "Example:\n  clinch actors resume 000003ff0123456789abcdef00112233")]
     Resume {
-        /// The actor's id, as `clinch actors ls` shows it
-        id: ActorId,
+        #[command(flatten)]
+        actor: ActorArgs,
         #[command(flatten)]
         common: Common,
     },
     /// Destroy an actor and delete its data permanently
     #[command(after_help = "Example:\n  clinch actors destroy 000003ff0123456789abcdef00112233")]
     Destroy {
-        /// The actor's id, as `clinch actors ls` shows it
-        id: ActorId,
+        #[command(flatten)]
+        actor: ActorArgs,
         #[command(flatten)]
         common: Common,
     },
 }
 
-#[derive(Debug, clap::Args)]
-struct Common {
-    #[command(flatten)]
-    remote: Remote,
-    /// The namespace of the actors
-    #[arg(long, default_value = "default")]
-    namespace: String,
-    /// Print as JSON
-    #[arg(long)]
-    json: bool,
+async fn list_page(
+    common: &Common,
+    path: &str,
+) -> Outcome<ActorList<WithJson<ListedActor>, WithJson<ListedWarning>>> {
+    Ok(common.remote.client()?.get(path).await?.value)
 }
 
-impl Common {
-    async fn ask(&self, method: Method, path: &str, body: Option<&Value>) -> Outcome<Value> {
-        Ok(self.remote.client()?.request(method, path, body).await?)
-    }
-
-    async fn page(&self, path: &str) -> Outcome<ActorList<WithJson<ListedActor>, WithJson<ListedWarning>>> {
-        Ok(self.remote.client()?.get(path).await?.value)
-    }
-
-    fn print(&self, list: &Listed) -> Outcome {
-        print(&if self.json {
-            json!(list).to_string()
-        } else {
-            actors_text(&list.actors, &list.warnings, SystemClock.wall().0)
-        })
-    }
+fn print_list(common: &Common, list: &Listed) -> Outcome {
+    print(&if common.json {
+        json!(list).to_string()
+    } else {
+        actors_text(&list.actors, &list.warnings, SystemClock.wall().0)
+    })
 }
 
 /// Actors as a gateway lists them.
@@ -174,37 +164,45 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
             name,
             region,
             limit,
+            namespace,
             common,
-        } => ls(common, name, region.as_deref(), *limit).await,
+        } => ls(common, namespace, name, region.as_deref(), *limit).await,
         ActorsCommand::Find(args) => crate::find::actors::run(args).await,
-        ActorsCommand::Get { name, key, common } => get(common, name, key).await,
+        ActorsCommand::Get { actor, common } => get(common, actor).await,
         ActorsCommand::Call {
             name,
             rest,
             pool,
             idempotency_key,
+            within,
             common,
-        } => call(common, name, rest, pool, idempotency_key.as_deref()).await,
+        } => call(common, within, name, rest, pool, idempotency_key.as_deref()).await,
         ActorsCommand::Sql(args) => super::actors_sql::run(args).await,
         ActorsCommand::Export(args) => Box::pin(images::export::run(args)).await,
         ActorsCommand::Import(args) => Box::pin(images::import::run(args)).await,
         ActorsCommand::Restore(args) => Box::pin(images::restore::run(args)).await,
         ActorsCommand::Fork(args) => Box::pin(images::import::fork(args)).await,
-        ActorsCommand::Move { id, region, common } => {
-            let (namespace, name) = (percent_encode(&common.namespace), percent_encode(region));
-            let path = format!("/actors/{id}/move?namespace={namespace}&region={name}");
-            let answer = common.ask(Method::POST, &path, None).await?;
-            print(&if common.json {
-                answer.to_string()
-            } else {
-                format!("{id} is in region {} now", visible(region))
-            })
+        ActorsCommand::Move {
+            actor,
+            region,
+            common,
+        } => {
+            let route = format!("/move?region={}&", percent_encode(region));
+            change(
+                common,
+                actor,
+                &route,
+                &format!("is in region {} now", visible(region)),
+            )
+            .await
         }
-        ActorsCommand::Pause { id, common } => pause(common, *id, "pause").await,
-        ActorsCommand::Resume { id, common } => pause(common, *id, "resume").await,
-        ActorsCommand::Destroy { id, common } => {
-            let path = format!("/actors/{id}?namespace={}", percent_encode(&common.namespace));
-            common.ask(Method::DELETE, &path, None).await?;
+        ActorsCommand::Pause { actor, common } => change(common, actor, "/pause?", "paused").await,
+        ActorsCommand::Resume { actor, common } => change(common, actor, "/resume?", "resumed").await,
+        ActorsCommand::Destroy { actor, common } => {
+            let client = common.remote.client()?;
+            let (id, namespace) = actor.address()?.id(&client).await?;
+            let path = format!("/actors/{id}?namespace={}", percent_encode(&namespace));
+            client.request(Method::DELETE, &path, None).await?;
             print(&if common.json {
                 json!({ "destroyed": id }).to_string()
             } else {
@@ -214,20 +212,20 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     }
 }
 
-async fn pause(common: &Common, id: ActorId, verb: &str) -> Outcome {
-    let path = format!(
-        "/actors/{id}/{verb}?namespace={}",
-        percent_encode(&common.namespace)
-    );
-    let answer = common.ask(Method::POST, &path, None).await?;
+/// Posts to a route below the actor. `route` ends where the next parameter begins.
+async fn change(common: &Common, actor: &ActorArgs, route: &str, done: &str) -> Outcome {
+    let client = common.remote.client()?;
+    let (id, namespace) = actor.address()?.id(&client).await?;
+    let path = format!("/actors/{id}{route}namespace={}", percent_encode(&namespace));
+    let answer = client.request(Method::POST, &path, None).await?;
     print(&if common.json {
         answer.to_string()
     } else {
-        format!("{id} {verb}d")
+        format!("{id} {done}")
     })
 }
 
-async fn ls(common: &Common, name: &str, region: Option<&str>, limit: usize) -> Outcome {
+async fn ls(common: &Common, namespace: &str, name: &str, region: Option<&str>, limit: usize) -> Outcome {
     let region = region.map_or_else(String::new, |region| {
         format!("&region={}", percent_encode(region))
     });
@@ -240,11 +238,11 @@ async fn ls(common: &Common, name: &str, region: Option<&str>, limit: usize) -> 
             .min(limits::LIST_MAX as usize);
         let path = format!(
             "/actors?namespace={}&name={}&limit={page}&cursor={}{region}",
-            percent_encode(&common.namespace),
+            percent_encode(namespace),
             percent_encode(name),
             percent_encode(&cursor),
         );
-        let mut answer = common.page(&path).await?;
+        let mut answer = list_page(common, &path).await?;
         list.actors.extend(answer.actors);
         answer
             .warnings
@@ -257,7 +255,7 @@ async fn ls(common: &Common, name: &str, region: Option<&str>, limit: usize) -> 
     }
     list.is_cut = list.actors.len() > limit;
     list.actors.truncate(limit);
-    common.print(&list)?;
+    print_list(common, &list)?;
     if list.is_cut {
         say(&format!(
             "only the first {limit} actors are shown, there are more: raise --limit to see them"
@@ -266,38 +264,36 @@ async fn ls(common: &Common, name: &str, region: Option<&str>, limit: usize) -> 
     Ok(())
 }
 
-async fn get(common: &Common, name: &str, key: &[String]) -> Outcome {
-    let key = Key::new(key).usage()?;
-    let path = format!(
-        "/actors?namespace={}&name={}&key={}",
-        percent_encode(&common.namespace),
-        percent_encode(name),
-        percent_encode(&key.to_string()),
-    );
-    let ActorList { actors, warnings, .. } = common.page(&path).await?;
+async fn get(common: &Common, actor: &ActorArgs) -> Outcome {
+    let address = actor.address()?;
+    let name = address.name(&common.remote.client()?).await?;
+    let ActorList { actors, warnings, .. } = list_page(common, &address::path_of(&name)).await?;
     if actors.is_empty() {
-        return Err(Failure::failed(format!("there is no {name} with the key {key}")));
+        return Err(address.missing());
     }
-    common.print(&Listed {
-        actors,
-        warnings,
-        is_cut: false,
-    })
+    print_list(
+        common,
+        &Listed {
+            actors,
+            warnings,
+            is_cut: false,
+        },
+    )
 }
 
 async fn call(
     common: &Common,
+    within: &InNamespace,
     name: &str,
     rest: &[String],
     pool: &str,
     idempotency_key: Option<&str>,
 ) -> Outcome {
     let (key, action, args) = split_call(rest)?;
-    let client = common
-        .remote
-        .client()?
-        .in_namespace(&common.namespace)
-        .in_pool(pool);
+    let (client, has_args) = (common.remote.client()?, rest.len() > key.len() + 1);
+    let actor = within.address(name, key)?.name(&client).await?;
+    let (name, key) = (&actor.actor_type, actor.key.components());
+    let client = client.in_namespace(&actor.namespace).in_pool(pool);
     let output = match idempotency_key {
         None => client.call_with_text(name, key, action, args).await,
         Some(text) => {
@@ -312,7 +308,6 @@ async fn call(
         }
     };
     let output = output.map_err(|mut error| {
-        let has_args = rest.len() > key.len() + 1;
         if error.is(group::ACTOR, code::ACTION_NOT_FOUND) && !has_args {
             error.message.truncate(error.message.trim_end_matches('.').len());
             error.message += ". The last word is read as the action. Arguments go in brackets behind it, as in: increment '[5]'";

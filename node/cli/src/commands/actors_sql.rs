@@ -14,12 +14,13 @@ use clinch_actor::database::PAGE;
 use clinch_client::{HttpClient, percent_encode};
 use clinch_shard::images::Name;
 use clinch_types::text::visible;
-use clinch_types::{Key, code, group};
+use clinch_types::{code, group};
 use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::address::InNamespace;
+use crate::exit::{Failure, Outcome};
 use crate::images::edit::{copy_database, edit_hosted};
 use crate::images::undo::UndoTo;
 use crate::remote::Common;
@@ -45,7 +46,8 @@ const BEGINNINGS_MAX: u32 = 10;
                         takes only one."
 )]
 pub(crate) struct Args {
-    /// The actor type
+    /// The actor's type or id, or NAMESPACE/TYPE/KEY
+    #[arg(value_name = "ACTOR")]
     name: String,
     /// The parts of the key, and the statement
     #[arg(value_name = "[KEY]... STATEMENT")]
@@ -67,53 +69,45 @@ pub(crate) struct Args {
     replace: bool,
     #[command(flatten)]
     undo: UndoTo,
-    /// The namespace of the actor
-    #[arg(long, default_value = "default")]
-    namespace: String,
+    #[command(flatten)]
+    within: InNamespace,
     #[command(flatten)]
     common: Common,
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
+    let client = args.common.remote.client()?;
+    let actor = async |key| args.within.address(&args.name, key)?.name(&client).await;
     if let Some(file) = &args.import {
-        return Box::pin(import(args, file)).await;
+        return Box::pin(import(args, &actor(&args.rest).await?, file)).await;
     }
     match (&args.export, &args.rest[..]) {
-        (Some(file), key) => export(args, key, file).await,
-        (None, [key @ .., sql]) => statement(args, key, sql).await,
+        (Some(file), key) => export(args, &actor(key).await?, file).await,
+        (None, [key @ .., sql]) => statement(args, &actor(key).await?, sql).await,
         (None, []) => Err(Failure::usage(
             "the statement is missing: clinch actors sql NAME [KEY]... STATEMENT",
         )),
     }
 }
 
-impl Args {
-    fn actor(&self, key: &[String]) -> Outcome<Name> {
-        Ok(Name {
-            namespace: self.namespace.clone(),
-            actor_type: self.name.clone(),
-            key: Key::new(key).usage()?,
-        })
-    }
-
-    fn path(&self, key: &[String], what: &str) -> Outcome<String> {
-        let (name, namespace) = (percent_encode(&self.name), percent_encode(&self.namespace));
-        let method = if what == "execute" {
-            "getOrCreate&rvt-runner=default"
-        } else {
-            "get"
-        };
-        let key = match Key::new(key).usage()?.in_url() {
-            none if none.is_empty() => none,
-            key => format!("&rvt-key={}", percent_encode(&key)),
-        };
-        Ok(format!(
-            "/gateway/{name}/inspector/database/{what}?rvt-namespace={namespace}&rvt-method={method}{key}"
-        ))
-    }
+fn path_of(actor: &Name, what: &str) -> String {
+    let (name, namespace) = (
+        percent_encode(&actor.actor_type),
+        percent_encode(&actor.namespace),
+    );
+    let method = if what == "execute" {
+        "getOrCreate&rvt-runner=default"
+    } else {
+        "get"
+    };
+    let key = match actor.key.in_url() {
+        none if none.is_empty() => none,
+        key => format!("&rvt-key={}", percent_encode(&key)),
+    };
+    format!("/gateway/{name}/inspector/database/{what}?rvt-namespace={namespace}&rvt-method={method}{key}")
 }
 
-async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
+async fn statement(args: &Args, actor: &Name, sql: &str) -> Outcome {
     let body = match args.args.as_deref().map(serde_json::from_str) {
         None => json!({ "sql": sql }),
         Some(Ok(list @ Value::Array(_))) => json!({ "sql": sql, "args": list }),
@@ -124,7 +118,7 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
             ));
         }
     };
-    let path = args.path(key, if args.write { "execute" } else { "query" })?;
+    let path = path_of(actor, if args.write { "execute" } else { "query" });
     let client = args.common.remote.client()?;
     let mut answer = client.ask::<SqlRows>(Method::POST, &path, Some(&body)).await;
     if args.write
@@ -134,10 +128,7 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
     {
         let body = body.clone();
         answer = crate::typed::read(
-            &edit_hosted(&args.common.remote, &args.actor(key)?, move |file| {
-                file.execute(body.clone())
-            })
-            .await?,
+            &edit_hosted(&args.common.remote, actor, move |file| file.execute(body.clone())).await?,
         );
     }
     // The runner of a TypeScript actor hides the message of SQLite. A query finds a wrong name or syntax, too.
@@ -146,7 +137,7 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
         && hidden.is("core", code::INTERNAL_ERROR)
     {
         match client
-            .request(Method::POST, &args.path(key, "query")?, Some(&body))
+            .request(Method::POST, &path_of(actor, "query"), Some(&body))
             .await
         {
             Err(found) if found.is("sql", "failed") => *hidden = found,
@@ -161,7 +152,7 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
     let answer = answer.map_err(|mut error| {
         if error.is(group::ACTOR, "read_only") {
             error.message += ": add --write";
-        } else if is_missing && key.is_empty() {
+        } else if is_missing && args.rest.len() == 1 {
             error.message += ". The last word is read as the statement";
         }
         error
@@ -174,11 +165,10 @@ async fn statement(args: &Args, key: &[String], sql: &str) -> Outcome {
 }
 
 #[cfg(feature = "sql")]
-async fn import(args: &Args, file: &Path) -> Outcome {
-    let name = args.actor(&args.rest)?;
+async fn import(args: &Args, actor: &Name, file: &Path) -> Outcome {
     let prepare = async {
         let (client, read) = (args.common.remote.client()?, json!({ "sql": "SELECT 1" }));
-        let (query, execute) = (args.path(&args.rest, "query")?, args.path(&args.rest, "execute")?);
+        let (query, execute) = (path_of(actor, "query"), path_of(actor, "execute"));
         // A query needs no runner, but creates no actor.
         match client.request(Method::POST, &query, Some(&read)).await {
             Err(error) if error.is(group::ACTOR, code::NOT_FOUND) => {
@@ -189,7 +179,7 @@ async fn import(args: &Args, file: &Path) -> Outcome {
         // Unlike a statement, an export runs the migrations.
         let step = json!({ "watch": "", "generation": 0, "pages": [] });
         match client
-            .request(Method::POST, &args.path(&args.rest, "export")?, Some(&step))
+            .request(Method::POST, &path_of(actor, "export"), Some(&step))
             .await
         {
             Err(error) if !error.is(group::ACTOR, code::PAUSED) => Err(error.into()),
@@ -197,7 +187,7 @@ async fn import(args: &Args, file: &Path) -> Outcome {
         }
     };
     crate::images::sql::import(
-        name,
+        actor.clone(),
         (file, args.replace.then_some(&args.undo)),
         &args.common,
         prepare,
@@ -206,7 +196,7 @@ async fn import(args: &Args, file: &Path) -> Outcome {
 }
 
 #[cfg(not(feature = "sql"))]
-async fn import(_: &Args, _: &Path) -> Outcome {
+async fn import(_: &Args, _: &Name, _: &Path) -> Outcome {
     Err(Failure::usage(
         "--import needs a program with the feature `sql` of the crate clinch",
     ))
@@ -281,13 +271,13 @@ fn export_target(given: &Path) -> Outcome<PathBuf> {
     Ok(target)
 }
 
-async fn export(args: &Args, key: &[String], target: &Path) -> Outcome {
+async fn export(args: &Args, actor: &Name, target: &Path) -> Outcome {
     let target = &export_target(target)?;
     let unwritable =
         |error: std::io::Error| Failure::failed(format!("{} cannot be written: {error}", target.display()));
     let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
     let file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new("."))).map_err(unwritable)?;
-    let (client, path) = (args.common.remote.client()?, args.path(key, "export")?);
+    let (client, path) = (args.common.remote.client()?, path_of(actor, "export"));
     let bytes = match client
         .request(
             Method::POST,
@@ -297,7 +287,7 @@ async fn export(args: &Args, key: &[String], target: &Path) -> Outcome {
         .await
     {
         Err(error) if error.is(group::ACTOR, code::PAUSED) => {
-            copy_database(&args.common.remote, &args.actor(key)?, file.as_file()).await?
+            copy_database(&args.common.remote, actor, file.as_file()).await?
         }
         Err(error) => return Err(error.into()),
         Ok(_) => u64::from(copy_pages(&client, &path, file.as_file(), unwritable).await?) * PAGE as u64,

@@ -1,6 +1,6 @@
 //! `clinch cert`: creates the certificate authority of a cluster, and the certificates of its nodes and clients. It revokes those of clients.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand};
@@ -58,12 +58,12 @@ enum CertCommand {
         /// Name of the client
         #[arg(long, value_name = "NAME")]
         client: Option<String>,
-        /// Host name or address of the node, for information only; may be repeated
+        /// Host name or address of the node, which HTTPS clients check; may be repeated
         #[arg(long, value_name = "HOST", requires = "node")]
         host: Vec<String>,
-        /// Days for which it is valid; default: as long as the authority
-        #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(1..=3650))]
-        days: Option<u64>,
+        /// How long it is valid, as in 365 or 1y; default: until the CA expires
+        #[arg(long, value_name = "DURATION", value_parser = crate::duration::validity)]
+        days: Option<Duration>,
         /// Folder to write the certificate to; default: the folder of --dir
         #[arg(long, value_name = "DIR", value_parser = config_file::path_argument())]
         out: Option<PathBuf>,
@@ -116,9 +116,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 ClusterCa::load(dir).map_err(anyhow::Error::msg)?,
                 SystemClock.wall(),
             );
-            let wanted = days.map(|days| now.after(Duration::from_secs(days * 24 * 3600)));
+            let out = out.as_ref().unwrap_or(dir);
+            refuse_replaced(&ca, dir, out)?;
+            let wanted = days.map(|validity| now.after(validity));
             if let Some(end) = wanted {
-                ca = ca.until(end);
+                ca = ca.since(now).until(end);
             }
             let (bundle, stem) = match (node, client) {
                 (Some(node), _) => (ca.issue_node(NodeId(*node), host), format!("node-{node}")),
@@ -132,7 +134,6 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                     "note: the certificate expires with its authority, at {end}: replace the authority"
                 ));
             }
-            let out = out.as_ref().unwrap_or(dir);
             bundle.save(out).map_err(anyhow::Error::msg)?;
             let files = ["pem", "key"].map(|end| out.join(format!("{stem}.{end}")).display().to_string());
             made(
@@ -143,6 +144,17 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         }
         CertCommand::Revoke { client, undo, common } => revoke(client, *undo, common).await,
     }
+}
+
+fn refuse_replaced(ca: &ClusterCa, dir: &Path, out: &Path) -> Outcome {
+    if !ca.is_replaced_in(out) {
+        return Ok(());
+    }
+    Err(Failure::failed(format!(
+        "{}/ca.pem has a CA that {}/ca.pem has replaced: issue from a folder with only the new CA, or append the old one to that file",
+        dir.display(),
+        out.display()
+    )))
 }
 
 async fn revoke(name: &str, undo: bool, common: &Common) -> Outcome {

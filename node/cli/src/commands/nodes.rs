@@ -1,5 +1,4 @@
-//! `clinch drain` and `clinch remove` take a node out of a running cluster. `clinch replace-disk` brings one back that has lost its
-//! disk.
+//! `clinch nodes`: takes a node out of a running cluster, or brings one back that has lost its disk.
 
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use http::Method;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::status_notes;
+use super::{status, status_notes};
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
 use crate::terminal::{print, say};
@@ -21,11 +20,38 @@ const LOOK: Duration = Duration::from_millis(500);
 /// After this time without a moved replica, a drain says what it may be waiting for.
 const STILL: Duration = Duration::from_secs(15);
 
+/// List, drain and remove nodes, and replace their disks
+#[derive(Debug, clap::Args)]
+#[command(after_help = "`drain`, `remove` and `replace-disk` also work without the word `nodes`.")]
+pub(crate) struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Command {
+    #[command(after_help = "Example:\n  clinch nodes ls")]
+    Ls(status::StatusArgs),
+    Drain(DrainArgs),
+    #[command(alias = "rm")]
+    Remove(RemoveArgs),
+    ReplaceDisk(ReplaceDiskArgs),
+}
+
+pub(crate) async fn run(args: &Args) -> Outcome {
+    match &args.command {
+        Command::Ls(args) => status::status(args).await,
+        Command::Drain(args) => drain(args).await,
+        Command::Remove(args) => remove(args).await,
+        Command::ReplaceDisk(args) => replace_disk(args).await,
+    }
+}
+
 /// Move all replicas of a node to other nodes
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The node serves calls meanwhile. The command waits until the node has no replicas left. Ctrl-C ends the \
-                  waiting, not the drain.\n\nExample:\n  clinch drain 3 && clinch remove 3"
+                  waiting, not the drain.\n\nExample:\n  clinch nodes drain 3 && clinch nodes remove 3"
 )]
 pub(crate) struct DrainArgs {
     /// Number of the node
@@ -43,7 +69,7 @@ pub(crate) struct DrainArgs {
 /// Remove a node from the cluster for good
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  clinch remove 3          # after `clinch drain 3`\n  clinch remove 3 --dead   # it will never return"
+    after_help = "Examples:\n  clinch nodes remove 3          # after `clinch nodes drain 3`\n  clinch nodes remove 3 --dead   # it will never return"
 )]
 pub(crate) struct RemoveArgs {
     /// Number of the node
@@ -61,7 +87,7 @@ pub(crate) struct RemoveArgs {
     after_help = "Start the node with an empty data directory, under its old number, and run this command, in any order. The node gets \
                   its data from the others, while calls go on.\n\nThe old disk is given up for good. Run the command only if no \
                   process uses that disk any more: two processes under one number would endanger what the cluster has \
-                  stored.\n\nExample:\n  clinch replace-disk 2"
+                  stored.\n\nExample:\n  clinch nodes replace-disk 2"
 )]
 pub(crate) struct ReplaceDiskArgs {
     /// Number of the node

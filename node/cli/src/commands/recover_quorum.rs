@@ -22,7 +22,7 @@ const PATH: &str = "/cluster/recovery";
 #[command(
     after_help = "Start all nodes that still have their disks first. Each such shard goes on from its latest replica, and the lost nodes \
                   are removed. Writes that only they had are lost.\n\n\
-                  Examples:\n  clinch shard recover-quorum --look\n  clinch shard recover-quorum --lost 4,5"
+                  Examples:\n  clinch shards recover-quorum --look\n  clinch shards recover-quorum --lost 4,5"
 )]
 pub(crate) struct Args {
     /// Only show what would be recovered

@@ -71,15 +71,15 @@ enum PoolsCommand {
     Set {
         /// Name of the pool
         name: String,
-        /// URL of a web server with `registry.handler()`; nodes ask it to run actors
+        /// URL of a web server with `registry.handler()`; nodes ask it to run actors. It replaces the earlier URL, headers and lifespan
         #[arg(long, value_name = "URL")]
         serverless: Option<String>,
         /// Header of the requests to it; may be repeated
         #[arg(long, value_name = "NAME: VALUE", requires = "serverless")]
         header: Vec<String>,
-        /// Seconds that one request to it may last [default: 300]
-        #[arg(long, value_name = "SECONDS", requires = "serverless")]
-        lifespan: Option<u32>,
+        /// How long one request to it may last [default: 5m]
+        #[arg(long, value_name = "DURATION", requires = "serverless", value_parser = crate::duration::whole("s", "0s", "137y"))]
+        lifespan: Option<u64>,
         /// Its runners connect by themselves
         #[arg(long, conflicts_with = "serverless")]
         no_serverless: bool,
@@ -90,6 +90,7 @@ enum PoolsCommand {
         of: Of,
     },
     /// Forget the settings of a pool; its actors stay
+    #[command(name = "rm", alias = "remove")]
     Remove {
         /// Name of the pool
         name: String,
@@ -129,8 +130,13 @@ fn yes_or_no(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
 }
 
-fn short_key(runner: &RunnerView) -> String {
-    cell(&runner.key).chars().take(KEY_SHOWN).collect()
+/// The beginning of the key, or all of it if another key begins alike.
+fn short_key(runner: &RunnerView, all: &[WithJson<RunnerView>]) -> String {
+    let short = String::from_iter(runner.key.chars().take(KEY_SHOWN));
+    let is_shared = all
+        .iter()
+        .any(|other| other.key != runner.key && other.key.starts_with(&short));
+    cell(if is_shared { &runner.key } else { &short })
 }
 
 pub(crate) async fn runners(args: &RunnersArgs) -> Outcome {
@@ -139,7 +145,7 @@ pub(crate) async fn runners(args: &RunnersArgs) -> Outcome {
             let runners = of.runners(&of.common.remote.client()?).await?;
             let row = |runner: &WithJson<RunnerView>| {
                 vec![
-                    short_key(runner),
+                    short_key(runner, &runners),
                     cell(&runner.pool_name),
                     cell(&runner.version),
                     yes_or_no(runner.durable),
@@ -172,7 +178,7 @@ pub(crate) async fn runners(args: &RunnersArgs) -> Outcome {
             {
                 say(&format!(
                     "note: runner {} gets no calls for {name:?}: the nodes have a Rust actor of this name",
-                    short_key(runner)
+                    short_key(runner, &runners)
                 ));
             }
             Ok(())
@@ -236,7 +242,7 @@ async fn drain(wanted: &str, of: &Of) -> Outcome {
     drop(progress);
     let done = format!(
         "runner {} has no actors: its process can be stopped",
-        short_key(runner)
+        short_key(runner, &runners)
     );
     of.show(&json!({ "drained": runner.key }), &done)
 }

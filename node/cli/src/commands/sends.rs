@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::actors::age;
 use super::status_notes::counted;
+use crate::address::InNamespace;
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
 use crate::terminal::{print, say, table};
@@ -27,9 +28,9 @@ enum SendsCommand {
     /// List the sends that wait after an error, and those that have failed
     #[command(after_help = "Example:\n  clinch sends ls --status failed")]
     Ls {
-        /// Only the sends of the actor with this id
-        #[arg(long, value_name = "ACTOR")]
-        from: Option<ActorId>,
+        /// Only the sends of this actor: its id, its type and key, or NAMESPACE/TYPE/KEY
+        #[arg(long, value_name = "ACTOR", num_args = 1.., action = clap::ArgAction::Set)]
+        from: Vec<String>,
         /// Only those that are `waiting` or `failed`
         #[arg(long)]
         status: Option<SendStatus>,
@@ -65,9 +66,9 @@ enum SendsCommand {
 struct Selection {
     /// The id of a send, as `clinch sends ls` shows it
     id: Option<SendId>,
-    /// The sends of the actor with this id
-    #[arg(long, value_name = "ACTOR")]
-    from: Option<ActorId>,
+    /// The sends of this actor: its id, its type and key, or NAMESPACE/TYPE/KEY
+    #[arg(long, value_name = "ACTOR", num_args = 1.., action = clap::ArgAction::Set)]
+    from: Vec<String>,
     /// The sends of all actors
     #[arg(long)]
     all: bool,
@@ -80,7 +81,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             status,
             limit,
             common,
-        } => return ls(common, (*from, *status), *limit).await,
+        } => return ls(common, (sender(from, common).await?, *status), *limit).await,
         SendsCommand::Retry { selection, common } => {
             (selection, SendStatus::Failed, common, ("retry", "retried"))
         }
@@ -90,7 +91,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             common,
         } => (selection, *status, common, ("drop", "dropped")),
     };
-    let selected = match (selection.id, selection.from) {
+    let selected = match (selection.id, sender(&selection.from, common).await?) {
         (Some(id), _) => format!("id={id}"),
         (None, Some(actor)) => format!("from={actor}"),
         (None, None) => "all=true".to_owned(),
@@ -123,6 +124,18 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             summary
         }),
     }
+}
+
+/// The actor of `--from`. An id is not looked up, because sends outlive their sender.
+async fn sender(words: &[String], common: &Common) -> Outcome<Option<ActorId>> {
+    let [first, key @ ..] = words else {
+        return Ok(None);
+    };
+    let address = InNamespace { namespace: None }.address(first, key)?;
+    Ok(Some(match address.own_id() {
+        Some(id) => id,
+        None => address.id(&common.remote.client()?).await?.0,
+    }))
 }
 
 /// Asks for pages for as long as `take` returns `true`.

@@ -20,11 +20,11 @@ use clinch_server::internal::recover::Survivor;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
-    command: Command,
+    pub(crate) command: Command,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum Command {
+pub(crate) enum Command {
     Recover(RecoverArgs),
     RecoverQuorum(recover_quorum::Args),
     Split(SplitArgs),
@@ -34,10 +34,10 @@ enum Command {
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The node must be stopped. Nothing changes before both questions are answered. It keeps only the data of this \
-                  node. If several disks are left, start their nodes, and run `clinch shard recover-quorum` instead.\n\n\
-                  Examples:\n  clinch shard recover --config clinch.toml --look\n  clinch shard recover --config clinch.toml"
+                  node. If several disks are left, start their nodes, and run `clinch shards recover-quorum` instead.\n\n\
+                  Examples:\n  clinch shards recover --config clinch.toml --look\n  clinch shards recover --config clinch.toml"
 )]
-struct RecoverArgs {
+pub(crate) struct RecoverArgs {
     /// Configuration file of the node
     #[arg(long, value_name = "FILE", value_parser = config_file::path_argument())]
     config: PathBuf,
@@ -58,18 +58,18 @@ struct RecoverArgs {
     json: bool,
 }
 
-impl Args {
+impl Command {
     /// The configuration of the node whose files the command opens.
     pub(crate) fn config(&self) -> Option<&PathBuf> {
-        match &self.command {
+        match self {
             Command::Recover(args) => Some(&args.config),
             Command::RecoverQuorum(_) | Command::Split(_) => None,
         }
     }
 }
 
-pub(crate) async fn run(args: &Args) -> Outcome {
-    match &args.command {
+pub(crate) async fn run(command: &Command) -> Outcome {
+    match command {
         Command::Recover(args) => recover(args).await,
         Command::RecoverQuorum(args) => recover_quorum::run(args).await,
         Command::Split(args) => split::run(args).await,

@@ -18,7 +18,7 @@ const LOOK: Duration = Duration::from_millis(200);
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Half of the actors go to a new shard, while they are served. The command waits until the split has ended. Ctrl-C ends \
-                  the waiting, not the split. `clinch shards` shows the shards.\n\nExample:\n  clinch shard split 7"
+                  the waiting, not the split. `clinch shards` shows the shards.\n\nExample:\n  clinch shards split 7"
 )]
 pub(crate) struct SplitArgs {
     /// Number of the shard

@@ -22,10 +22,15 @@ pub(crate) struct StatusArgs {
     json: bool,
 }
 
-/// Show the owner and the replicas of each shard
+/// Show the owner and the replicas of each shard; split and recover shards
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:\n  clinch shards --json")]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Example:\n  clinch shards --json"
+)]
 pub(crate) struct ShardsArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<super::shard::Command>,
     #[command(flatten)]
     remote: Remote,
     /// Print as JSON
@@ -43,6 +48,9 @@ pub(crate) async fn status(args: &StatusArgs) -> Outcome {
 }
 
 pub(crate) async fn shards(args: &ShardsArgs) -> Outcome {
+    if let Some(command) = &args.command {
+        return super::shard::run(command).await;
+    }
     let cluster = args.remote.client()?.cluster().await?;
     print(&if args.json {
         Value::from(read::<Lists>(&cluster.json)?.shards).to_string()

@@ -7,11 +7,13 @@ use clinch_client::percent_encode;
 use clinch_gateway::NewToken;
 use clinch_gateway::scoped::{IssuedToken, TokenRequest, is_scoped};
 use clinch_membership::AccessKind;
-use clinch_types::{ActorId, text};
+use clinch_types::text;
 use http::Method;
 use serde_json::{Value, json};
 
 use super::status::cell;
+use crate::address::InNamespace;
+use crate::duration;
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
 use crate::terminal::{print, say, table};
@@ -47,7 +49,7 @@ enum TokensCommand {
         #[arg(long, value_name = "NAME")]
         namespace: Option<String>,
         /// How long it is valid, as in 30m, 12h, 90d, 4w or 1y; default: until it is revoked
-        #[arg(long, value_name = "TIME", value_parser = NewToken::lifetime_in)]
+        #[arg(long, value_name = "DURATION", value_parser = duration::lifetime)]
         expires: Option<std::time::Duration>,
         /// What it is for
         #[arg(long, value_name = "TEXT")]
@@ -87,17 +89,16 @@ enum TokensCommand {
 
 #[derive(Debug, clap::Args)]
 struct IssueArgs {
-    /// Id of the actor, which `clinch actors get` shows
-    #[arg(long, value_name = "ID")]
-    actor: ActorId,
-    /// The namespace of the actor
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    namespace: String,
+    /// The actor: its id, its type and key, or NAMESPACE/TYPE/KEY
+    #[arg(long, num_args = 1.., required = true, action = clap::ArgAction::Set)]
+    actor: Vec<String>,
+    #[command(flatten)]
+    within: InNamespace,
     /// The user who gets it; the actor reads that from the header x-clinch-subject
     #[arg(long, value_name = "TEXT")]
     subject: Option<String>,
     /// How long it is valid, from 1s to 24h
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = NewToken::lifetime_in)]
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = duration::lifetime)]
     expires: std::time::Duration,
     #[command(flatten)]
     common: Common,
@@ -175,19 +176,18 @@ async fn create(body: &Value, common: &Common) -> Outcome {
 }
 
 async fn issue(args: &IssueArgs) -> Outcome {
-    let IssueArgs {
-        actor,
-        namespace,
-        common,
-        ..
-    } = args;
+    let (common, client) = (&args.common, args.common.remote.client()?);
+    let (actor, namespace) = &args
+        .within
+        .address(&args.actor[0], &args.actor[1..])?
+        .id(&client)
+        .await?;
     let mut request = TokenRequest::for_actor(*actor)
         .namespace(namespace)
         .expires_in(args.expires);
     if let Some(subject) = &args.subject {
         request = request.subject(subject);
     }
-    let client = common.remote.client()?;
     let issued = client
         .ask::<IssuedToken>(Method::POST, "/auth/tokens", Some(&json!(request)))
         .await?;

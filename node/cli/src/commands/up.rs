@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::start::WITH_RUNNERS;
 use crate::backup::restore::Source;
+use crate::duration;
 use crate::exit::{Failure, Outcome, ResultExt as _};
 use crate::local::{LocalCluster, LocalOptions, NODES_MAX, Ports, Regions, round_trip};
 use crate::runner::{Program, Supervisor};
@@ -33,7 +34,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME:NODES,..", conflicts_with = "nodes")]
     regions: Option<Regions>,
     /// Round trip between two regions, as in 80ms
-    #[arg(long, value_name = "TIME", requires = "regions", value_parser = round_trip)]
+    #[arg(long, value_name = "DURATION", requires = "regions", value_parser = round_trip)]
     delay: Option<Duration>,
     /// Port of the first gateway, the others follow; QUIC ports are 1,000 higher
     #[arg(long, value_name = "PORT", default_value_t = 6420, value_parser = clap::value_parser!(u16).range(1..))]
@@ -44,9 +45,9 @@ pub(crate) struct Args {
     /// Number of shards of a new cluster; 0: one for each node, at least 2
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1024))]
     shards: u32,
-    /// Seconds to wait until all nodes are ready
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    ready_timeout: u64,
+    /// How long to wait until all nodes are ready
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration::timeout)]
+    ready_timeout: Duration,
     /// Setting for the configuration of all nodes, as in raft.heartbeat-ms=100; may be repeated
     #[arg(long = "set", value_name = "SETTING=VALUE", value_parser = config_file::setting)]
     settings: Vec<toml::Table>,
@@ -153,7 +154,7 @@ async fn serve(
     runners: &Supervisor,
     args: &Args,
 ) -> Outcome {
-    let patience = Duration::from_secs(args.ready_timeout);
+    let patience = args.ready_timeout;
     if let Some(source) = source {
         restore(cluster, source, patience).await?;
     }

@@ -87,8 +87,8 @@ pub(crate) struct Args {
     /// Setting for the configuration of all nodes, as in raft.heartbeat-ms=100; may be repeated
     #[arg(long = "set", value_name = "SETTING=VALUE", value_parser = config_file::setting)]
     settings: Vec<toml::Table>,
-    /// Timeout of the whole demo in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 900, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    /// Timeout of the whole demo
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = crate::duration::whole("s", "1s", "1d"))]
     timeout: u64,
 }
 

@@ -18,10 +18,12 @@ use clinch_server::SystemClock;
 pub(super) const MANIFEST: &str = "setup.toml";
 pub(super) const RUNNER_ENV: &str = "runner.env";
 pub(super) const BACKUP_ENV: &str = "backup.env";
+/// The CAs of an S3 store.
+pub(super) const BACKUP_CA: &str = "backup-ca.pem";
 /// The last file of a bundle: the digest of all others.
 const DIGEST: &str = "sha256";
 pub(super) const FORMAT: u32 = 1;
-const BYTES_MAX: u64 = 1 << 20;
+const BYTES_MAX: u64 = 16 << 20;
 
 /// Which node a machine is. It has no secret.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -31,6 +33,9 @@ pub(super) struct Manifest {
     pub(super) node: NodeId,
     /// Whether the node creates the cluster if it has no data.
     pub(super) bootstrap: bool,
+    /// Whether a host name of the cluster has only IPv6 addresses. `setup` finds that out.
+    #[serde(default)]
+    pub(super) ipv6: bool,
     pub(super) admin_sha256: String,
     pub(super) runner_sha256: String,
     pub(super) cluster: Cluster,
@@ -65,42 +70,66 @@ pub(super) fn pack(manifest: &Manifest, mut files: Files) -> anyhow::Result<Vec<
     Ok(archive.into_inner()?)
 }
 
-/// Reads and checks a bundle in memory. No name in it becomes a path.
+/// The text files of an archive. No name in it becomes a path.
+pub(super) fn untar(input: impl Read) -> Option<Files> {
+    let mut files = Files::new();
+    for entry in tar::Archive::new(input.take(BYTES_MAX)).entries().ok()? {
+        let entry = entry.ok()?;
+        let name = entry
+            .path()
+            .ok()?
+            .to_string_lossy()
+            .trim_start_matches("./")
+            .to_owned();
+        let (is_file, size) = (entry.header().entry_type().is_file(), entry.size());
+        let text = std::io::read_to_string(entry).ok();
+        files.extend(
+            text.filter(|text| is_file && text.len() as u64 == size)
+                .map(|text| (name, text)),
+        );
+    }
+    Some(files)
+}
+
+/// Reads and checks a bundle in memory.
 pub(super) fn unpack(input: impl Read) -> anyhow::Result<(Manifest, Files)> {
     let read = || {
-        let mut files = Files::new();
-        for entry in tar::Archive::new(input.take(BYTES_MAX)).entries().ok()? {
-            let entry = entry.ok().filter(|entry| entry.header().entry_type().is_file())?;
-            let name = entry.path().ok()?.to_str()?.to_owned();
-            files.insert(name, std::io::read_to_string(entry).ok()?);
-        }
+        let mut files = untar(input)?;
         (files.remove(DIGEST)? == digest(&files)).then_some(files)
     };
     let files = read().context(
         "the input is damaged, or is no bundle: \
                  give one of the files node-N.tar that `clinch init` has written",
     )?;
-    let file = |name: &str| {
-        files
-            .get(name)
-            .with_context(|| format!("the bundle lacks {name}"))
-    };
-    let manifest = Manifest::parse(file(MANIFEST)?)?;
-    let [ca, certificate, key] = manifest.certificate_files();
-    let identity = CertBundle::from_pem(file(&ca)?, file(&certificate)?, file(&key)?)?;
-    ensure!(
-        *identity.peer() == PeerId::Node(manifest.node),
-        "the bundle of node {} has the certificate of {}",
-        manifest.node,
-        identity.peer()
-    );
-    check_identity(&identity, SystemClock.wall()).context(
-        "the certificate cannot be used: check the clock of this machine, or run `clinch init --renew`",
-    )?;
+    let manifest = Manifest::parse(file(&files, MANIFEST)?)?;
+    file(&files, CA)?;
+    file(&files, RUNNER_ENV)?;
+    if !manifest.member().keeps_certificate {
+        manifest.certificate(&files[CA], &files).context(
+            "the certificate cannot be used: check the clock of this machine, or run `clinch init --renew`",
+        )?;
+    }
     Ok((manifest, files))
 }
 
+pub(super) fn file<'a>(files: &'a Files, name: &str) -> anyhow::Result<&'a str> {
+    Ok(files.get(name).with_context(|| format!("{name} is missing"))?)
+}
+
 impl Manifest {
+    /// The certificate in these files, if this node can use it with these CAs.
+    pub(super) fn certificate(&self, authorities: &str, files: &Files) -> anyhow::Result<CertBundle> {
+        let [_, certificate, key] = self.certificate_files();
+        let identity = CertBundle::from_pem(authorities, file(files, &certificate)?, file(files, &key)?)?;
+        ensure!(
+            *identity.peer() == PeerId::Node(self.node),
+            "{certificate} is the certificate of {}",
+            identity.peer()
+        );
+        check_identity(&identity, SystemClock.wall())?;
+        Ok(identity)
+    }
+
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         let table: toml::Table = text.parse().context(MANIFEST)?;
         ensure!(
@@ -152,6 +181,7 @@ impl Manifest {
         let own = match host.parse::<IpAddr>() {
             Ok(ip) if ip.is_loopback() => vec![host.as_str()],
             Ok(_) => vec![host, "127.0.0.1"],
+            Err(_) if self.ipv6 => vec!["::"],
             Err(_) => vec!["0.0.0.0"],
         };
         let seeds = Vec::from_iter(self.others().map(|other| address(&other.host, NODE_PORT)));

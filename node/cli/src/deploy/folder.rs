@@ -30,6 +30,11 @@ pub(crate) struct Cluster {
     /// The time of the last `init`. It orders the bundles.
     #[serde(default)]
     pub(super) written: WallMs,
+    /// The earlier values of `written`, oldest first. Releases before 0.1.2 do not keep them.
+    #[serde(default)]
+    pub(super) history: Vec<WallMs>,
+    /// How long new certificates are valid, in seconds.
+    pub(super) validity_s: Option<u64>,
     /// The number of nodes with which it is created.
     pub(super) first_nodes: u64,
     #[serde(default)]
@@ -46,6 +51,13 @@ pub(super) struct Member {
     /// It stays in the list, because an id is never reused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) retired: bool,
+    /// Its bundles have no certificate, from `--recover` until `--renew`.
+    #[serde(
+        default,
+        rename = "keeps-certificate",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub(super) keeps_certificate: bool,
 }
 
 impl Member {
@@ -58,14 +70,8 @@ impl Member {
         match get(&self.gateway(), "/ready", None, reach).await {
             Ok(answer) if answer.status == 200 => 0,
             // A node that is in its cluster can say what that lacks.
-            Ok(answer) => {
-                1 + u8::from(
-                    answer
-                        .read::<Probe>()
-                        .reason
-                        .is_some_and(|reason| reason.contains("starting")),
-                )
-            }
+            Ok(answer) if answer.read::<Probe>().code == "unavailable" => 1,
+            Ok(_) => 2,
             Err(_) => 3,
         }
     }
@@ -127,6 +133,18 @@ impl Cluster {
 
     pub(super) fn members(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().filter(|member| !member.retired)
+    }
+
+    /// The node that creates the cluster. Node 1 may be retired before that, because of a wrong address.
+    pub(super) fn founder(&self) -> Option<NodeId> {
+        self.members().map(|member| member.id).min()
+    }
+
+    /// Whether the folder may have written the bundles of that time. Another copy of it has a different history.
+    pub(super) fn descends_from(&self, written: WallMs) -> bool {
+        written == self.written
+            || self.history.contains(&written)
+            || self.history.first().is_none_or(|first| written < *first)
     }
 
     /// The URL of the gateway that a user means, if it is one of this cluster.

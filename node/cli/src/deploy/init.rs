@@ -1,6 +1,6 @@
 //! `clinch init`: creates or updates the folder of a cluster. It contacts no machine.
 //!
-//! Invariant: no CA, token or id of a node in the folder is replaced.
+//! Invariant: no CA, token or id of a node in the folder is replaced, except by `recover`.
 
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -10,9 +10,9 @@ use anyhow::{Context as _, anyhow, ensure};
 use clinch_transport::{CertBundle, ClusterCa, PeerId};
 use clinch_types::{Clock as _, NodeId, WallMs, text};
 
-use super::bundle::{self, BACKUP_ENV, FORMAT, Files, Manifest, RUNNER_ENV, sha256};
+use super::bundle::{self, BACKUP_CA, BACKUP_ENV, FORMAT, Files, Manifest, RUNNER_ENV, sha256};
 use super::folder::{self, ADMIN_TOKEN, CLUSTER, Cluster, Member, RUNNER_TOKEN, read_token};
-use super::{PUBLIC, SECRET, read, write};
+use super::{PUBLIC, SECRET, merge, read, recover, write};
 use crate::exit::{Outcome, ResultExt as _};
 use crate::new::for_shell;
 use crate::program_name;
@@ -25,7 +25,8 @@ use clinch_server::internal::file::path_argument;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Run it again to change the folder, and give the new bundles to `clinch setup`.\n\nExamples:\n  \
-                  clinch init shop 10.0.0.1 10.0.0.2 10.0.0.3 --backup s3://bucket/shop\n  clinch init shop 10.0.0.4\n  clinch init shop --renew"
+                  clinch init shop 10.0.0.1 10.0.0.2 10.0.0.3 --backup s3://bucket/shop\n  clinch init shop 10.0.0.4\n  clinch init shop --renew\n  \
+                  ssh 10.0.0.4 sudo tar -chC /etc/clinch . | clinch init shop --recover"
 )]
 pub(crate) struct Args {
     /// Folder to write, which gives the cluster its name
@@ -34,16 +35,19 @@ pub(crate) struct Args {
     /// Address at which the other machines reach this one; an unknown one becomes a new node
     #[arg(value_name = "HOST", value_parser = folder::host, value_delimiter = ',')]
     hosts: Vec<String>,
-    /// Folder on the nodes, or s3://bucket/prefix; the nodes get the AWS_* variables of this command
+    /// Folder on the nodes, or s3://bucket/prefix; the nodes get the AWS_* variables and SSL_CERT_FILE of this command
     #[arg(long, value_name = "TARGET")]
     backup: Option<String>,
     /// Give all nodes new certificates and keys
     #[arg(long)]
     renew: bool,
-    /// Days for which new certificates are valid; default: as long as the CA, which has ten years
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u64).range(1..=3650))]
-    days: Option<u64>,
-    /// Forget a node that `clinch remove` has removed, so that its address is free for a new one
+    /// How long certificates are valid from now on, as in 365 or 1y; default: as before, or else the ten years of the CA
+    #[arg(long, value_name = "DURATION", value_parser = crate::duration::validity)]
+    days: Option<Duration>,
+    /// Rebuild a lost or outdated folder from a tar archive of a machine's /etc/clinch on standard input
+    #[arg(long, conflicts_with_all = ["hosts", "backup", "renew", "retire", "await_restore"])]
+    recover: bool,
+    /// Forget a node that was removed or never started, so that its address is free for a new one
     #[arg(long, value_name = "NODE")]
     retire: Option<u64>,
     /// Make the new cluster wait for `clinch restore`
@@ -53,21 +57,18 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let (dir, program) = (&std::path::absolute(&args.dir)?, program_name()?);
+    if args.recover {
+        recover::run(dir).usage()?;
+    }
     let (mut cluster, ca) = open(dir, args).usage()?;
     let known = cluster.nodes.len();
+    let keys = backup_keys(dir, &cluster, args).usage()?;
     change(&mut cluster, args).usage()?;
-    let keys = backup_keys(dir, args).usage()?;
-    std::fs::DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(dir)
-        .with_context(|| dir.display().to_string())?;
     if known == 0 {
-        ca.save(dir).map_err(anyhow::Error::new)?;
-        write(&dir.join(".gitignore"), "*\n", PUBLIC, None)?;
+        create_folder(dir, &ca)?;
     }
-    if let Some(keys) = keys {
-        write(&dir.join(BACKUP_ENV), keys, SECRET, None)?;
+    for (name, text) in keys {
+        write(&dir.join(name), text, SECRET, None)?;
     }
     let has_new_token = known > 0
         && [ADMIN_TOKEN, RUNNER_TOKEN]
@@ -91,7 +92,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
             "note: after the commands below, `clinch set backup TARGET` makes the running cluster use the target",
         );
     }
-    let only_adds = cluster.nodes.len() > known && !args.renew && args.backup.is_none() && !has_new_token;
+    let only_adds = cluster.nodes.len() > known
+        && !args.renew
+        && args.retire.is_none()
+        && args.backup.is_none()
+        && !has_new_token;
     let due = cluster
         .nodes
         .iter()
@@ -115,6 +120,20 @@ pub(crate) fn run(args: &Args) -> Outcome {
             "status"
         }
     ))
+}
+
+pub(super) fn is_free(dir: &Path) -> bool {
+    !dir.exists() || dir.read_dir().is_ok_and(|mut entries| entries.next().is_none())
+}
+
+pub(super) fn create_folder(dir: &Path, ca: &ClusterCa) -> anyhow::Result<()> {
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(dir)
+        .with_context(|| dir.display().to_string())?;
+    ca.save(dir)?;
+    write(&dir.join(".gitignore"), "*\n", PUBLIC, None)
 }
 
 fn random() -> anyhow::Result<String> {
@@ -144,7 +163,7 @@ fn open(dir: &Path, args: &Args) -> anyhow::Result<(Cluster, ClusterCa)> {
         dir.display()
     );
     ensure!(
-        !dir.exists() || dir.read_dir().is_ok_and(|mut entries| entries.next().is_none()),
+        is_free(dir),
         "{} exists and is not the folder of a cluster: choose another name, or a path such as deploy/{name}",
         dir.display()
     );
@@ -154,6 +173,8 @@ fn open(dir: &Path, args: &Args) -> anyhow::Result<(Cluster, ClusterCa)> {
             name,
             id: random()?[..12].to_owned(),
             written: WallMs(0),
+            history: Vec::new(),
+            validity_s: None,
             first_nodes: args.hosts.len() as u64,
             await_restore: args.await_restore,
             backup: String::new(),
@@ -183,22 +204,29 @@ fn change(cluster: &mut Cluster, args: &Args) -> anyhow::Result<()> {
                 id: NodeId(last + 1),
                 host: host.clone(),
                 retired: false,
+                keeps_certificate: false,
             });
         }
     }
     if let Some(target) = &args.backup {
         text::setting(target).clone_into(&mut cluster.backup);
     }
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(|member| member.keeps_certificate &= !args.renew);
+    cluster.validity_s = args.days.map(|time| time.as_secs()).or(cluster.validity_s);
+    cluster.history.push(cluster.written);
     cluster.written = SystemClock
         .wall()
         .max(cluster.written.after(Duration::from_millis(1)));
     cluster.check()
 }
 
-/// Checks `--backup`. For a bucket, returns the variables that the nodes need.
-fn backup_keys(dir: &Path, args: &Args) -> anyhow::Result<Option<String>> {
+/// Checks `--backup`. For a bucket, returns the files that the nodes need.
+fn backup_keys(dir: &Path, cluster: &Cluster, args: &Args) -> anyhow::Result<Files> {
     let Some(target) = args.backup.as_deref().map(text::setting) else {
-        return Ok(None);
+        return Ok(Files::new());
     };
     automatic::open(target, "").map_err(|why| anyhow!("--backup: {why}"))?;
     if target.starts_with('/') {
@@ -209,13 +237,12 @@ fn backup_keys(dir: &Path, args: &Args) -> anyhow::Result<Option<String>> {
             !is_hidden,
             "--backup: the unit of a node cannot see {target}: give a folder such as /mnt/backups/shop"
         );
-        return Ok(None);
+        return Ok(Files::new());
     }
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let variables = Files::from_iter(variables.filter(|(name, value)| {
-        (name.starts_with("AWS_") || name.starts_with("CLINCH_S3_")) && !value.is_empty()
-    }));
+    let is_for_s3 = |name: &str| name.starts_with("AWS_") || name.starts_with("CLINCH_S3_");
+    let variables = Files::from_iter(variables.filter(|(name, value)| is_for_s3(name) && !value.is_empty()));
     ensure!(
         !variables.contains_key("AWS_SESSION_TOKEN"),
         "--backup: AWS_SESSION_TOKEN is set, so these keys expire: use keys that are made for the bucket, or CLINCH_S3_USE_ROLE=true"
@@ -225,16 +252,32 @@ fn backup_keys(dir: &Path, args: &Args) -> anyhow::Result<Option<String>> {
         dir.join(BACKUP_ENV).display(),
         Vec::from_iter(variables.keys().map(String::as_str)).join(", ")
     ));
-    Ok(Some(
+    // Old keys never stay, nor the endpoint and the options of another target.
+    let mut keys = merge::without(&read(&dir.join(BACKUP_ENV))?.unwrap_or_default(), |name| {
+        variables.contains_key(name)
+            || is_for_s3(name) && (name.contains("ACCESS_KEY") || cluster.backup != target)
+    });
+    keys.extend(
         variables
             .iter()
-            .map(|(name, value)| format!("{name}={}\n", text::setting(value)))
-            .collect(),
-    ))
+            .map(|(name, value)| format!("{name}={}\n", text::setting(value))),
+    );
+    let mut files = Files::from([(BACKUP_ENV.to_owned(), keys)]);
+    if let Some(path) = std::env::var_os("SSL_CERT_FILE")
+        && let Ok(Some(authorities)) = read(path.as_ref())
+    {
+        say("note: the nodes get the CAs of SSL_CERT_FILE for this store");
+        files.insert(BACKUP_CA.to_owned(), merge::authorities("", "", &authorities));
+    }
+    Ok(files)
 }
 
 fn write_bundles(dir: &Path, cluster: &Cluster, mut ca: ClusterCa, args: &Args) -> anyhow::Result<()> {
-    write(&dir.join(CLUSTER), toml::to_string(cluster)?, PUBLIC, None)?;
+    let text = format!(
+        "# `clinch init` rewrites this file. It keeps the values, but no comments.\n{}",
+        toml::to_string(cluster)?
+    );
+    write(&dir.join(CLUSTER), text, PUBLIC, None)?;
     let token = |name| {
         if !dir.join(name).exists() {
             write(&dir.join(name), random()? + "\n", SECRET, None)?;
@@ -242,29 +285,42 @@ fn write_bundles(dir: &Path, cluster: &Cluster, mut ca: ClusterCa, args: &Args) 
         read_token(dir, name)
     };
     let (admin, runner, certs) = (token(ADMIN_TOKEN)?, token(RUNNER_TOKEN)?, dir.join("certs"));
-    if let Some(days) = args.days {
-        ca = ca.until(SystemClock.wall().after(Duration::from_hours(24 * days)));
+    if let Some(seconds) = cluster.validity_s {
+        let now = SystemClock.wall();
+        ca = ca.since(now).until(now.after(Duration::from_secs(seconds)));
     }
-    for Member { id, host, .. } in cluster.members() {
-        if args.renew || CertBundle::load(&certs, &PeerId::Node(*id)).is_err() {
-            ca.issue_node(*id, std::slice::from_ref(host))?.save(&certs)?;
+    for Member {
+        id,
+        host,
+        keeps_certificate,
+        ..
+    } in cluster.members()
+    {
+        let old = CertBundle::load(&certs, &PeerId::Node(*id));
+        if !keeps_certificate && (args.renew || old.is_err()) {
+            // An operator may have issued it for further hosts.
+            let mut hosts = old.map(|old| old.hosts()).unwrap_or_default();
+            hosts.extend((!hosts.contains(host)).then(|| host.clone()));
+            ca.issue_node(*id, &hosts)?.save(&certs)?;
         }
         let manifest = Manifest {
             format: FORMAT,
             node: *id,
-            bootstrap: id.0 == 1,
+            bootstrap: Some(*id) == cluster.founder(),
+            ipv6: false,
             admin_sha256: sha256(&admin),
             runner_sha256: sha256(&runner),
             cluster: cluster.clone(),
         };
         let [authority, certificate, key] = manifest.certificate_files();
         let mut files = Files::from([(RUNNER_ENV.to_owned(), format!("CLINCH_TOKEN={runner}\n"))]);
-        for (folder, name) in [
-            (dir, authority),
-            (&certs, certificate),
-            (&certs, key),
-            (dir, BACKUP_ENV.to_owned()),
-        ] {
+        let own = [certificate, key]
+            .into_iter()
+            .filter(|_| !keeps_certificate)
+            .map(|name| (&*certs, name));
+        for (folder, name) in
+            own.chain([authority, BACKUP_ENV.to_owned(), BACKUP_CA.to_owned()].map(|name| (dir, name)))
+        {
             files.extend(read(&folder.join(&name))?.map(|text| (name, text)));
         }
         write(

@@ -9,7 +9,10 @@ use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::bundle::{BACKUP_ENV, Files, MANIFEST, Manifest, RUNNER_ENV, updated};
+use super::bundle::{BACKUP_CA, BACKUP_ENV, Files, MANIFEST, Manifest, RUNNER_ENV, updated};
+use super::merge::{self, TOKEN, Versions};
+use super::record::{RECORD, Record};
+use super::unit::{self, output, systemctl};
 use super::{PUBLIC, SECRET, read, write};
 use crate::terminal::say;
 use clinch_server::Settings;
@@ -33,21 +36,14 @@ pub(super) struct Machine {
 pub(super) struct Changed {
     unit: bool,
     runner_token: bool,
+    config: bool,
 }
 
-/// Runs a command, and returns its output.
-pub(super) fn output(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new(program)
-        .args(arguments)
-        .output()
-        .with_context(|| format!("running {program}"))?;
-    ensure!(
-        output.status.success(),
-        "{program} {}: {}",
-        arguments.join(" "),
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+/// What `setup` is going to write.
+pub(super) struct Plan {
+    files: Files,
+    record: Record,
+    changed: Changed,
 }
 
 fn has_files(dir: &Path) -> bool {
@@ -95,12 +91,6 @@ impl Machine {
                 etc.display()
             ),
         }
-        ensure!(
-            installed
-                .as_ref()
-                .is_none_or(|old| old.cluster.written <= manifest.cluster.written),
-            "this machine has a newer bundle, and the older one may have replaced tokens or keys: run `clinch init` again, and use its bundle"
-        );
         if config.exists() {
             data = Settings::load(&config)?.node.data_dir;
         }
@@ -130,47 +120,164 @@ impl Machine {
         clinch_storage::noted(&self.data, "cluster").is_some()
     }
 
-    /// Writes all files.
-    pub(super) fn install(&mut self, manifest: &Manifest, files: &Files) -> anyhow::Result<Changed> {
-        let runner_token =
-            read(&self.etc.join(RUNNER_ENV))?.is_some_and(|old| Some(&old) != files.get(RUNNER_ENV));
+    /// Whether the cluster has existed, as far as this machine knows. It may have lost its disk since.
+    pub(super) fn knows_cluster(&self) -> bool {
+        let has_only_waited =
+            |old: &Manifest| old.cluster.founder() != Some(old.node) && self.data.join(OWNER).exists();
+        self.has_entered()
+            || self
+                .installed
+                .as_ref()
+                .is_some_and(|old| !old.bootstrap && !has_only_waited(old))
+    }
 
+    /// The names of the files that a bundle may have, and their places.
+    fn places(&self, manifest: &Manifest) -> Vec<(String, PathBuf)> {
+        let certs = manifest
+            .certificate_files()
+            .map(|name| (name.clone(), self.etc.join("certs").join(name)));
+        [
+            certs,
+            [BACKUP_ENV, BACKUP_CA, RUNNER_ENV].map(|name| (name.to_owned(), self.etc.join(name))),
+        ]
+        .concat()
+    }
+
+    /// The record of the last `setup`. Releases before 0.1.2 write none: then a file that is newer than that `setup` counts as its
+    /// operator's change to the new bundle.
+    fn record(&self, old: &Manifest, present: &Files, new: &Files) -> anyhow::Result<Record> {
+        let record = read(&self.etc.join(RECORD))?
+            .as_deref()
+            .map(Record::parse)
+            .transpose()?
+            .unwrap_or_default();
+        let written = old.cluster.written;
+        if record.written >= written {
+            return Ok(record);
+        }
+        let time = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
+        let (end, [_, certificate, _]) = (
+            time(&self.data.join(OWNER)).max(time(&self.etc.join(MANIFEST))),
+            old.certificate_files(),
+        );
+        let files = self.places(old).into_iter().filter_map(|(name, path)| {
+            let text = match time(&path) <= end && name != RUNNER_ENV {
+                true => present.get(&name),
+                // A renewal must still arrive.
+                false => new.get(&name).filter(|_| name != certificate),
+            };
+            Some((name, text?.clone()))
+        });
+        Ok(Record {
+            written,
+            changed: written,
+            files: files.collect(),
+            ..record
+        })
+    }
+
+    /// Checks a bundle against this machine, and merges its files. Writes nothing.
+    pub(super) fn plan(&self, manifest: &Manifest, mut new: Files, is_forced: bool) -> anyhow::Result<Plan> {
+        new.remove(MANIFEST);
+        if new.contains_key(BACKUP_CA)
+            && let Some(keys) = new.get_mut(BACKUP_ENV)
+            && merge::variable(keys, "SSL_CERT_FILE").is_none()
+        {
+            *keys = format!("SSL_CERT_FILE={}\n{keys}", self.etc.join(BACKUP_CA).display());
+        }
+        let mut present = Files::new();
+        for (name, path) in self.places(manifest) {
+            present.extend(read(&path)?.map(|text| (name, text)));
+        }
+        let installed = self.installed.as_ref();
+        let last = installed
+            .map(|old| self.record(old, &present, &new))
+            .transpose()?
+            .unwrap_or_default();
+        let record = last.after(
+            installed.unwrap_or(manifest),
+            manifest,
+            new,
+            is_forced || installed.is_none(),
+        )?;
+        let files = Versions {
+            present: &present,
+            old: &last.files,
+            new: &record.files,
+        }
+        .merged(installed, manifest)?;
+        let token = |files| merge::variable(Files::get(files, RUNNER_ENV)?, TOKEN);
+        let changed = Changed {
+            unit: false,
+            runner_token: token(&present).is_some_and(|old| Some(old) != token(&files)),
+            config: Some(self.config_for(manifest)?) != read(&self.config)?,
+        };
+        Ok(Plan {
+            files,
+            record,
+            changed,
+        })
+    }
+
+    /// Writes all files, in an order after which an interrupted `setup` can be repeated.
+    pub(super) fn install(&mut self, manifest: &Manifest, plan: &Plan) -> anyhow::Result<Changed> {
         // The node must be able to enter the new folders, whatever the mask of its operator is.
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         let (certs, user) = (self.etc.join("certs"), Some(self.user));
         fs::create_dir_all(&certs).with_context(|| certs.display().to_string())?;
-        self.configure(manifest)?;
-        // Only systemd reads the token of the runners.
-        let places = manifest.certificate_files().map(|name| (&certs, name, user));
-        for (folder, name, owner) in places.into_iter().chain([
-            (&self.etc, BACKUP_ENV.to_owned(), user),
-            (&self.etc, RUNNER_ENV.to_owned(), None),
-        ]) {
-            if let Some(text) = files.get(&name) {
-                write(
-                    &folder.join(&name),
-                    text,
-                    if name.ends_with(".pem") { PUBLIC } else { SECRET },
-                    owner,
-                )?;
+        if self.installed.is_none() {
+            self.configure(manifest)?;
+        }
+        for (name, path) in self.places(manifest) {
+            let Some(text) = plan.files.get(&name) else {
+                continue;
+            };
+            // Only systemd reads the token of the runners.
+            write(
+                &path,
+                text,
+                if name.ends_with(".pem") { PUBLIC } else { SECRET },
+                user.filter(|_| name != RUNNER_ENV),
+            )?;
+            if plan.record.files.get(&name).is_some_and(|new| new != text) {
+                say(&format!(
+                    "note: {} keeps your changes. Delete it to get the file of the bundle",
+                    path.display()
+                ));
             }
         }
+        write(
+            &self.etc.join(RECORD),
+            toml::to_string(&plan.record)?,
+            SECRET,
+            None,
+        )?;
+        self.configure(manifest)?;
         self.give_folder(&self.data)?;
         write(&self.data.join(OWNER), manifest.identity(), SECRET, user)?;
-        let backup = &manifest.cluster.backup;
-        Ok(Changed {
-            unit: backup.starts_with('/') && self.allow_writes(backup)?,
-            runner_token,
-        })
+        let (backup, mut changed) = (&manifest.cluster.backup, plan.changed);
+        if backup.starts_with('/') {
+            self.give_folder(Path::new(backup))?;
+            changed.unit = unit::allow_writes(&self.name, backup)?;
+        }
+        Ok(changed)
+    }
+
+    /// The configuration with the changes of a bundle.
+    fn config_for(&self, manifest: &Manifest) -> anyhow::Result<String> {
+        let new = manifest.config(&self.data);
+        match self.installed.as_ref().zip(read(&self.config)?) {
+            Some((old, file)) => updated(&file, &old.config(&self.data), &new)
+                .with_context(|| self.config.display().to_string()),
+            None => Ok(new),
+        }
     }
 
     /// Writes the configuration and the manifest, in an order after which an interrupted `setup` can be repeated.
     pub(super) fn configure(&mut self, manifest: &Manifest) -> anyhow::Result<()> {
         let record = || write(&self.etc.join(MANIFEST), toml::to_string(manifest)?, PUBLIC, None);
-        let new = manifest.config(&self.data);
-        if let Some((old, file)) = self.installed.as_ref().zip(read(&self.config)?) {
-            let new = updated(&file, &old.config(&self.data), &new)
-                .with_context(|| self.config.display().to_string())?;
+        let new = self.config_for(manifest)?;
+        if let Some(file) = read(&self.config)? {
             if new != file {
                 write(&self.config, new, PUBLIC, None)?;
             }
@@ -183,25 +290,31 @@ impl Machine {
         Ok(())
     }
 
-    /// Starts the unit, or makes its running node reload the files.
-    pub(super) fn start(&self, changed: Changed) -> anyhow::Result<()> {
-        let name = &self.name;
+    /// Starts the unit, or makes its running node reload the files. Returns `false` if its operator has stopped and disabled it.
+    pub(super) fn start(&self, changed: Changed) -> anyhow::Result<bool> {
+        let (name, is_running) = (&self.name, clinch_storage::FileDisk::is_in_use(&self.data));
         if changed.unit {
-            output("systemctl", &["daemon-reload"])?;
+            systemctl(&["daemon-reload"])?;
         }
         // Before the reload, so that its actors can still save.
         if changed.runner_token {
-            output("systemctl", &["try-restart", &format!("{name}-runner")])?;
+            systemctl(&["try-restart", &format!("{name}-runner")])?;
         }
-        if clinch_storage::FileDisk::is_in_use(&self.data) {
-            output("systemctl", &["reload", name])?;
+        if is_running && changed.config && !self.has_entered() {
+            // It has no data yet, and a reload does not apply addresses.
+            systemctl(&["restart", name])?;
+        } else if is_running {
+            systemctl(&["reload", name])?;
             if changed.unit {
                 say(&format!(
                     "note: the node can write to its new backup folder only after `systemctl restart {name}`"
                 ));
             }
         }
-        output("systemctl", &["enable", "--now", name]).map(drop)
+        if self.has_entered() && unit::is_disabled(name) {
+            return Ok(is_running);
+        }
+        systemctl(&["enable", "--now", name]).map(|()| true)
     }
 
     /// Creates a folder for the node. One that has files keeps its owner.
@@ -217,22 +330,33 @@ impl Machine {
         give().with_context(|| format!("{} must be a folder of the user {}", dir.display(), self.name))
     }
 
-    /// Returns whether the unit has changed.
-    fn allow_writes(&self, folder: &str) -> anyhow::Result<bool> {
-        self.give_folder(Path::new(folder))?;
-        let dir = PathBuf::from(format!("/etc/systemd/system/{}.service.d", self.name));
-        let quoted = folder
-            .replace('\\', "\\\\")
-            .replace('"', "\\\"")
-            .replace('%', "%%");
-        // With the `-`, a missing mount stops only the backups, and not the node.
-        let (path, text) = (
-            dir.join("backup.conf"),
-            format!("[Unit]\nAfter=remote-fs.target\n[Service]\nReadWritePaths=\"-{quoted}\"\n"),
-        );
-        let has_changed = read(&path)?.as_ref() != Some(&text);
-        fs::create_dir_all(dir)?;
-        write(&path, text, PUBLIC, None)?;
-        Ok(has_changed)
+    /// Why the node cannot use a folder of backups. Their files are private, like the one that this leaves for the next machine.
+    pub(super) fn backup_problem(&self, folder: &str) -> Option<String> {
+        const TRY: &str = r#"umask 077; test -w "$0" && touch "$0/.setup" || exit 9"#;
+        let name = &self.name;
+        let owner = Path::new(folder)
+            .metadata()
+            .ok()
+            .filter(|_| folder.starts_with('/'))?
+            .uid();
+        let as_user = [
+            "--reuid",
+            name,
+            "--regid",
+            &output("id", &["-g", name]).ok()?,
+            "--init-groups",
+        ];
+        let tried = Command::new("setpriv")
+            .args(as_user)
+            .args(["sh", "-c", TRY, folder])
+            .output()
+            .ok()?;
+        (tried.status.code() == Some(9)).then(|| {
+            format!(
+                "the user {name} (uid {}) cannot write to the backups in {folder}, which belongs to uid {owner}. On a shared mount it needs \
+                 the same uid on all machines: run `usermod --uid {owner} {name}`. Otherwise give it the folder",
+                self.user
+            )
+        })
     }
 }

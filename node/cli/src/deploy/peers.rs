@@ -1,4 +1,4 @@
-//! Finds out from one machine which of the others run, and whether their UDP ports are open.
+//! Finds out from one machine which of the others run, whether their UDP ports are open, and whether they know its tokens.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -6,8 +6,10 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 
 use super::NODE_PORT;
+use super::bundle::Manifest;
 use super::folder::Member;
 use crate::ask::{Reach, get};
+use clinch_server::internal::model::Admission;
 
 /// Packets that a probe sends, and how long it waits for the answer to each.
 const ATTEMPTS: u32 = 10;
@@ -39,6 +41,38 @@ pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Rea
         status,
         blocked,
     }
+}
+
+/// Whether a running node refuses the tokens of a bundle, and none accepts them. Before 0.1.2, nodes check only the runner token.
+pub(super) async fn refuse_tokens(
+    peers: &[Peer<'_>],
+    manifest: &Manifest,
+    runner_token: Option<&str>,
+    reach: &Reach,
+) -> bool {
+    let (path, mut is_refused) = (
+        format!("/runners/admission?file-token={}", manifest.admin_sha256),
+        false,
+    );
+    for peer in peers.iter().filter(|peer| peer.status.is_ok()) {
+        match get(&peer.member.gateway(), &path, runner_token, reach).await {
+            Ok(answer) if answer.read::<Admission>().has_file_token => return false,
+            Ok(answer) => is_refused |= matches!(answer.status, 200 | 401),
+            Err(_) => {}
+        }
+    }
+    is_refused
+}
+
+/// Whether a host of the cluster has only IPv6 addresses.
+pub(super) async fn need_ipv6(manifest: &Manifest) -> bool {
+    for member in manifest.cluster.members() {
+        let found = tokio::net::lookup_host((member.host.as_str(), NODE_PORT)).await;
+        if found.is_ok_and(|mut all| all.all(|address| address.is_ipv6())) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Whether a node answers a packet from this port. `None` if the port is in use.

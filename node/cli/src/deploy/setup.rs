@@ -1,4 +1,4 @@
-//! `clinch setup`: makes this machine the node of a bundle. It never restarts a node.
+//! `clinch setup`: makes this machine the node of a bundle. It never restarts a node that has entered its cluster.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -9,13 +9,17 @@ use clinch_client::Trust;
 use clinch_types::Clock as _;
 use tokio::time::Instant;
 
-use super::bundle::{self, Files, Manifest};
+use super::bundle::{self, Files, Manifest, RUNNER_ENV};
 use super::folder::CA;
-use super::machine::{Machine, output};
+use super::machine::Machine;
+use super::merge::{self, TOKEN};
 use super::peers::{self, Peer};
+use super::record::STALE;
+use super::unit::systemctl;
 use super::{GATEWAY_PORT, NODE_PORT};
 use crate::ask::{Reach, get};
 use crate::commands::config_check;
+use crate::duration;
 use crate::exit::{Outcome, ResultExt as _};
 use crate::terminal::{print, say};
 use crate::{doctor, program_name};
@@ -38,15 +42,18 @@ pub(crate) struct Args {
     /// Install the files, and leave the start or reload to you
     #[arg(long)]
     no_start: bool,
-    /// Seconds to wait for the node
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    timeout: u64,
+    /// Install an outdated bundle, although it may bring back replaced tokens
+    #[arg(long)]
+    force: bool,
+    /// How long to wait for the node
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration::timeout)]
+    timeout: Duration,
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
     let (manifest, files) = read_bundle(args).usage()?;
     let machine = check_machine(program_name()?, &manifest, args).context("nothing was changed")?;
-    print(&Box::pin(install(machine, &manifest, &files, args)).await?)
+    print(&Box::pin(install(machine, manifest, files, args)).await?)
 }
 
 fn read_bundle(args: &Args) -> anyhow::Result<(Manifest, Files)> {
@@ -68,7 +75,7 @@ fn check_machine(name: String, manifest: &Manifest, args: &Args) -> anyhow::Resu
         )
     })?;
     if !args.no_start {
-        output("systemctl", &["daemon-reload"])
+        systemctl(&["daemon-reload"])
             .context("systemd does not answer. With --no-start, you can start the node in another way")?;
     }
     let (findings, is_bad) = doctor::of_machine(&machine.data);
@@ -86,22 +93,32 @@ fn check_machine(name: String, manifest: &Manifest, args: &Args) -> anyhow::Resu
 /// Returns what to tell the user.
 async fn install(
     mut machine: Machine,
-    manifest: &Manifest,
-    files: &Files,
+    mut manifest: Manifest,
+    files: Files,
     args: &Args,
 ) -> anyhow::Result<String> {
     let reach = Reach {
         trust: Trust::from_pem(files[CA].as_bytes()).map_err(anyhow::Error::msg)?,
         timeout: ANSWER_MAX,
     };
+    manifest.ipv6 =
+        machine.installed.as_ref().is_some_and(|old| old.ipv6) || peers::need_ipv6(&manifest).await;
+    let manifest = &manifest;
     let mut peers = Vec::new();
     for other in manifest.others() {
         peers.push(peers::examine(manifest.member(), other, &reach).await);
     }
+    // A new machine has no record that shows an outdated bundle.
+    let token = merge::variable(&files[RUNNER_ENV], TOKEN);
+    ensure!(
+        args.force
+            || machine.installed.is_some()
+            || !peers::refuse_tokens(&peers, manifest, token, &reach).await,
+        "nothing was changed: no running node accepts the tokens of this bundle. If they are new, set up a running node first. \
+         Otherwise they were replaced. {STALE}"
+    );
     // After the loss of its disk, the first node must not create a second cluster.
-    let exists = machine.has_entered()
-        || machine.installed.as_ref().is_some_and(|old| !old.bootstrap)
-        || peers.iter().any(|peer| peer.status == Ok(200));
+    let exists = machine.knows_cluster() || peers.iter().any(|peer| peer.status == Ok(200));
     let (bootstrap, joining) = (
         manifest.bootstrap && !exists,
         Manifest {
@@ -109,16 +126,37 @@ async fn install(
             ..manifest.clone()
         },
     );
-    let changed = machine.install(if bootstrap { manifest } else { &joining }, files)?;
+    let first = if bootstrap { manifest } else { &joining };
+    let plan = machine
+        .plan(first, files, args.force)
+        .context("nothing was changed")?;
+    let changed = machine.install(first, &plan)?;
+    let settings = check_installed(&machine, manifest, &peers)?;
+    let (name, node) = (&machine.name, manifest.node);
+    if args.no_start {
+        return Ok(format!(
+            "node {node} is installed. As the user {name}, run `{name} start --config {}`",
+            machine.config.display()
+        ));
+    }
+    if !machine.start(changed)? {
+        return Ok(format!(
+            "node {node} is installed. Its unit stays disabled: `systemctl enable --now {name}` starts it"
+        ));
+    }
+    let expected = awaited(manifest, &peers);
+    let state = wait(&machine, first, &settings, &reach, expected, args.timeout).await?;
+    machine.configure(&joining)?;
+    Ok(format!(
+        "node {node} of cluster {} {state}",
+        manifest.cluster.name
+    ))
+}
 
-    let (name, node, config) = (
-        machine.name.clone(),
-        manifest.node,
-        machine.config.display().to_string(),
-    );
+fn check_installed(machine: &Machine, manifest: &Manifest, peers: &[Peer<'_>]) -> anyhow::Result<Settings> {
     let settings = Settings::load(&machine.config)?
         .validate()
-        .context(config.clone())?;
+        .with_context(|| machine.config.display().to_string())?;
     let mut problems = config_check::problems(&settings.node, &settings.tuning, SystemClock.wall());
     problems.extend(peers.iter().filter_map(|peer| {
         Some(format!(
@@ -127,18 +165,28 @@ async fn install(
             peer.blocked?.host, peer.member.id
         ))
     }));
+    match machine.backup_problem(&manifest.cluster.backup) {
+        // A node that exists must be able to get new certificates.
+        Some(problem) if machine.has_entered() => say(&format!("warning: {problem}")),
+        problem => problems.extend(problem),
+    }
     ensure!(
         problems.is_empty(),
         "{}\nThe files are installed. Run this command again when that is repaired",
         problems.join("\n")
     );
-    if args.no_start {
-        return Ok(format!(
-            "node {node} is installed. As the user {name}, run `{name} start --config {config}`"
-        ));
-    }
+    Ok(settings)
+}
 
-    machine.start(changed)?;
+/// Waits until the node is ready, or only waits for its operator. Returns which.
+async fn wait(
+    machine: &Machine,
+    manifest: &Manifest,
+    settings: &Settings,
+    reach: &Reach,
+    expected: Option<String>,
+    timeout: Duration,
+) -> anyhow::Result<String> {
     // On loopback it speaks plain HTTP, whichever certificate its operator has given it.
     let local = settings
         .node
@@ -149,44 +197,44 @@ async fn install(
         || manifest.member().gateway(),
         |address| format!("http://{address}"),
     );
-    let (deadline, expected) = (
-        Instant::now() + Duration::from_secs(args.timeout),
-        awaited(manifest, &peers),
-    );
-    let state = loop {
-        let reason = match (get(&gateway, "/ready", None, &reach).await, &expected) {
+    let (name, node, deadline) = (&machine.name, manifest.node, Instant::now() + timeout);
+    loop {
+        let reason = match (get(&gateway, "/ready", None, reach).await, &expected) {
             (Ok(answer), _) if answer.status == 200 => {
-                break format!("is ready at {}", manifest.member().gateway());
+                return Ok(format!("is ready at {}", manifest.member().gateway()));
             }
-            (Ok(_), Some(what)) if !bootstrap || machine.has_entered() => {
-                break format!("runs, and waits for {what}");
+            (Ok(answer), _) if answer.read::<Probe>().code == "awaits_replace_disk" => {
+                return Ok(format!(
+                    "runs without the data that it had. If its disk is not mounted, stop the node and mount it. If it is lost, run \
+                     `{name} nodes replace-disk {node}`"
+                ));
+            }
+            (Ok(_), Some(what)) if !manifest.bootstrap || machine.has_entered() => {
+                return Ok(format!("runs, and waits for {what}"));
             }
             (Ok(answer), _) => answer.read::<Probe>().reason.unwrap_or_default(),
             (Err(reason), _) => reason,
         };
         ensure!(
-            !reason.contains("replace-disk"),
-            "node {node} runs, and waits: {reason}"
-        );
-        ensure!(
             Instant::now() < deadline,
-            "node {node} is not ready after {} s: {reason}. See `journalctl -u {name}`, and check that UDP port {NODE_PORT} is open between all nodes",
-            args.timeout
+            "node {node} is not ready after {timeout:?}: {reason}. See `journalctl -u {name}`. All nodes need their current bundles, \
+             and UDP port {NODE_PORT} open between them"
         );
         tokio::time::sleep(PAUSE).await;
-    };
-    machine.configure(&joining)?;
-    Ok(format!(
-        "node {node} of cluster {} {state}",
-        manifest.cluster.name
-    ))
+    }
 }
 
 /// What must happen before the node can be ready.
 fn awaited(manifest: &Manifest, peers: &[Peer<'_>]) -> Option<String> {
+    let founding = || {
+        manifest
+            .cluster
+            .members()
+            .take(manifest.cluster.first_nodes as usize)
+    };
     let first = peers
         .iter()
-        .filter(|peer| peer.member.id.0 <= manifest.cluster.first_nodes);
+        .filter(|peer| founding().any(|member| member.id == peer.member.id));
     let missing = Vec::from_iter(first.filter_map(|peer| {
         Some(format!(
             "\n  node {} at {}: {}",

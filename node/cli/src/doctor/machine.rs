@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::Finding;
 use clinch_server::NodeConfig;
-use clinch_server::internal::open_files;
+use clinch_server::internal::{cgroup_limits, open_files};
 
 const MIB: u64 = 1 << 20;
 /// Free memory below which the finding is a warning, and below which it is bad.
@@ -93,19 +93,40 @@ fn memory() -> Finding {
         return Finding::ok(ABOUT, "unknown");
     };
     // The limit of the container, if it is lower than the memory of the machine.
-    let group = read("/sys/fs/cgroup/memory.max").and_then(|text| text.parse::<u64>().ok());
-    let limit = group.filter(|limit| *limit < total);
-    let used = read("/sys/fs/cgroup/memory.current").and_then(|text| text.parse::<u64>().ok());
-    let free = match (limit, used) {
-        (Some(limit), Some(used)) => free.min(limit.saturating_sub(used)),
-        _ => free,
-    };
+    let (limit, room) = of_cgroups(total, |path| std::fs::read_to_string(path).ok());
+    let free = free.min(room);
     let found = match limit {
         Some(limit) => format!("{} free, this process may use {}", size(free), size(limit)),
         None => format!("{} free of {}", size(free), size(total)),
     };
     let advice = "a node needs a few hundred MiB and the memory of its awake actors: with a shorter `sleep_after` fewer are awake";
     grade(ABOUT, free, MEMORY, found, advice).with(json!({ "free": free, "total": total, "limit": limit }))
+}
+
+/// The lowest limit of a cgroup below `total`, and the least room. The page cache counts as room, because the kernel reclaims it.
+fn of_cgroups(total: u64, read: impl Fn(&Path) -> Option<String>) -> (Option<u64>, u64) {
+    let mut groups = cgroup_limits(&read);
+    groups.retain(|(_, limit)| *limit < total);
+    let used = |folder: &Path| {
+        let (used, prefix) = [("memory.current", ""), ("memory.usage_in_bytes", "total_")]
+            .into_iter()
+            .find_map(|(file, prefix)| Some((read(&folder.join(file))?, prefix)))?;
+        let table = read(&folder.join("memory.stat")).unwrap_or_default();
+        let cache = table
+            .lines()
+            .filter_map(|line| match line.strip_prefix(prefix)?.split_once(' ')? {
+                ("active_file" | "inactive_file", bytes) => bytes.parse::<u64>().ok(),
+                _ => None,
+            });
+        Some(used.trim().parse::<u64>().ok()?.saturating_sub(cache.sum()))
+    };
+    let rooms = groups
+        .iter()
+        .map(|(folder, limit)| limit.saturating_sub(used(folder).unwrap_or(0)));
+    (
+        groups.iter().map(|(_, limit)| *limit).min(),
+        rooms.fold(total, u64::min),
+    )
 }
 
 /// A line of `/proc/meminfo`, in bytes.
@@ -321,6 +342,34 @@ fn time_syncs(folder: &Path) -> std::io::Result<Vec<Duration>> {
 mod tests {
     use super::super::Level;
     use super::*;
+
+    #[test]
+    fn cgroups_of_both_versions_limit_the_memory_and_their_cache_is_free() {
+        for (own, limit, used, stat) in [
+            (
+                "0::/a/b",
+                "a/memory.max",
+                "a/memory.current",
+                "anon 9\nactive_file 100\ninactive_file 600",
+            ),
+            (
+                "4:memory:/a",
+                "a/memory.limit_in_bytes",
+                "a/memory.usage_in_bytes",
+                "inactive_file 5\ntotal_inactive_file 700",
+            ),
+        ] {
+            let files = [
+                ("self/cgroup", own),
+                (limit, "1000\n"),
+                (used, "990\n"),
+                ("a/memory.stat", stat),
+            ];
+            let read = |path: &Path| Some(files.iter().find(|(name, _)| path.ends_with(name))?.1.to_owned());
+            assert_eq!(of_cgroups(8000, read), (Some(1000), 710));
+            assert_eq!(of_cgroups(500, read), (None, 500));
+        }
+    }
 
     #[test]
     fn memory_and_disk_are_graded_by_free_space() {

@@ -26,6 +26,7 @@ use super::exit::{Failure, Kind, Outcome};
 use super::remote::{self, Aim};
 use super::terminal::print;
 use crate::commands::config_check;
+use crate::duration;
 use clinch_server::Settings;
 use clinch_server::internal::WARNING_DAYS;
 use clinch_server::internal::file as config_file;
@@ -52,9 +53,9 @@ pub(crate) struct Args {
     token: Option<String>,
     #[command(flatten)]
     authority: remote::Authority,
-    /// Seconds to wait for each response
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=3600))]
-    timeout: u64,
+    /// How long to wait for each response
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration::timeout)]
+    timeout: Duration,
     /// Print as JSON
     #[arg(long)]
     json: bool,
@@ -140,7 +141,7 @@ pub(crate) async fn run(args: Args, registry: &clinch_actor::Registry) -> Outcom
         .aim(args.gateway.as_deref(), args.token.as_deref(), ADMIN_TOKEN)?;
     let reach = Reach {
         trust,
-        timeout: Duration::from_secs(args.timeout),
+        timeout: args.timeout,
     };
     let gateway = gateways
         .first()

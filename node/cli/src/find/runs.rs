@@ -2,15 +2,13 @@
 //!
 //! A Rust actor takes them through its inspector. RivetKit has no such route, so a TypeScript actor is stopped and its records are changed.
 
-use clinch_shard::images::Name;
-use clinch_types::Key;
 use clinch_types::text::visible;
 use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::commands::actor_state::find_id;
-use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::address::{Actor, ActorArgs};
+use crate::exit::{Failure, Outcome};
 use crate::images::edit::edit_hosted;
 use crate::remote::Common;
 use crate::terminal::print;
@@ -19,16 +17,11 @@ use crate::typed::{Ask as _, read};
 #[derive(Debug, clap::Args)]
 #[group(id = "run")]
 pub(super) struct Args {
-    /// The actor type
-    name: String,
-    /// The parts of the key
-    key: Vec<String>,
+    #[command(flatten)]
+    actor: ActorArgs,
     /// The run, as `clinch workflows ls` names it; default: the only one that is not done
     #[arg(long, value_name = "NAME")]
     workflow: Option<String>,
-    /// The namespace of the actor
-    #[arg(long, default_value = "default")]
-    namespace: String,
     #[command(flatten)]
     common: Common,
 }
@@ -41,8 +34,8 @@ struct Run {
 
 impl Args {
     pub(super) async fn run(&self, command: &'static str) -> Outcome {
-        let (client, key) = (self.common.remote.client()?, Key::new(&self.key).usage()?);
-        let id = find_id(&client, &self.namespace, &self.name, &key).await?;
+        let client = self.common.remote.client()?;
+        let Actor { id, name } = self.actor.address()?.existing(&client).await?;
         let summary = client
             .get::<serde_json::Value>(&format!("/gateway/{id}/inspector/summary"))
             .await?;
@@ -71,11 +64,6 @@ impl Args {
             }
         };
         let is_changed = if hosted.is_some() {
-            let name = Name {
-                namespace: self.namespace.clone(),
-                actor_type: self.name.clone(),
-                key,
-            };
             edit_hosted(&self.common.remote, &name, move |file| match command {
                 "retry" => file.retry_workflow(),
                 _ => file.cancel_workflow(),

@@ -46,7 +46,8 @@ pub(super) async fn from_backup(
     at: Option<WallMs>,
     out: &mut (dyn Write + Send),
 ) -> Outcome {
-    let (wanted, source) = (selection.wanted()?, Source::find(backup, at).await?);
+    let source = Source::find(backup, at).await?;
+    let wanted = selection.in_backup(&source).await?;
     let cut = format!("cut {} of {}", source.cut.number, time::show(source.cut.at));
     say(&format!("reading {cut}, of cluster {:?}", source.cut.name));
     let left_out = export::from_backup(Archive::new(&*source.target), &source.cut, &wanted, out).await;
@@ -59,7 +60,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         from_backup(&args.selection, backup, args.at, &mut new.file).await?;
     } else {
         let (wanted, gateway) = (
-            args.selection.wanted()?,
+            args.selection.in_cluster(&args.common.remote).await?,
             Gateway::reach(&args.common.remote).await?,
         );
         let left_out = export::live(&gateway, &wanted, usize::MAX, &mut new.file).await;

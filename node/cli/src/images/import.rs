@@ -5,12 +5,13 @@ use std::io::{Read, Seek};
 use std::path::PathBuf;
 
 use clinch_shard::images::Name;
-use clinch_types::Key;
+use clinch_types::{Key, hosted};
 use serde_json::json;
 
 use super::replace::{Done, Import, Shared};
 use super::undo::Journal;
 use super::{Gateway, actor_json, expect_all, failure};
+use crate::address::{ActorArgs, InNamespace};
 use crate::exit::{Failure, Outcome, ResultExt as _};
 
 use crate::terminal::{print, table};
@@ -38,16 +39,11 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  clinch actors fork room a --as b")]
 pub(crate) struct ForkArgs {
-    /// The actor type
-    name: String,
-    /// The parts of the key
-    key: Vec<String>,
+    #[command(flatten)]
+    actor: ActorArgs,
     /// The parts of the new key
     #[arg(long = "as", value_name = "KEY", num_args = 1.., required = true)]
     fork_as: Vec<String>,
-    /// The namespace of both actors
-    #[arg(long, default_value = "default")]
-    namespace: String,
     #[command(flatten)]
     how: How,
 }
@@ -62,10 +58,7 @@ struct How {
 }
 
 pub(crate) async fn run(args: &Args) -> Outcome {
-    let (path, fork_as) = (
-        args.file.display(),
-        args.fork_as.as_ref().map(Key::new).transpose().usage()?,
-    );
+    let path = args.file.display();
     let refused = |error: anyhow::Error| failure(error.context(format!("{path} cannot be imported")));
     let mut file = File::open(&args.file).map_err(|error| refused(error.into()))?;
     if Journal::is_in(&file) {
@@ -78,12 +71,16 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             .map_err(refused)?;
     }
     let image = Image::open(file).map_err(refused)?;
-    if fork_as.is_some() && image.actors.len() != 1 {
-        return Err(Failure::usage(format!(
-            "--as needs an image of one actor, and {path} has {}",
-            image.actors.len()
-        )));
-    }
+    let fork_as = match (&args.fork_as, &image.actors[..]) {
+        (None, _) => None,
+        (Some(key), [actor]) => Some(args.how.key_of_fork(&actor.identity.name, key).await?),
+        (Some(_), all) => {
+            return Err(Failure::usage(format!(
+                "--as needs an image of one actor, and {path} has {}",
+                all.len()
+            )));
+        }
+    };
     args.how
         .import(
             &Gateway::reach(&args.how.shared.common.remote).await?,
@@ -94,17 +91,14 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 }
 
 pub(crate) async fn fork(args: &ForkArgs) -> Outcome {
-    let (key, fork_as) = (Key::new(&args.key).usage()?, Key::new(&args.fork_as).usage()?);
-    if key == fork_as {
+    let client = args.how.shared.common.remote.client()?;
+    let name = args.actor.address()?.name(&client).await?;
+    let fork_as = args.how.key_of_fork(&name, &args.fork_as).await?;
+    if name.key == fork_as {
         return Err(Failure::usage(
             "--as names the key of the actor itself: give another one",
         ));
     }
-    let name = Name {
-        namespace: args.namespace.clone(),
-        actor_type: args.name.clone(),
-        key,
-    };
     let (gateway, mut file) = (Gateway::reach(&args.how.shared.common.remote).await?, scratch());
     let left_out = export::live(&gateway, &[Wanted::shown_as(name, None)], usize::MAX, &mut file).await;
     expect_all(&left_out.map_err(failure)?, "the cluster")?;
@@ -114,6 +108,18 @@ pub(crate) async fn fork(args: &ForkArgs) -> Outcome {
 }
 
 impl How {
+    /// The key that `--as` names. Only an actor that is to be replaced can have a printed key.
+    async fn key_of_fork(&self, source: &Name, key: &[String]) -> Outcome<Key> {
+        if !self.replace {
+            return Key::new(key).usage();
+        }
+        let within = InNamespace {
+            namespace: Some(source.namespace.clone()),
+        };
+        let address = within.address(hosted::shown_name(&source.actor_type), key)?;
+        Ok(address.name(&self.shared.common.remote.client()?).await?.key)
+    }
+
     async fn import(
         &self,
         gateway: &Gateway,

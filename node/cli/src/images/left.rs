@@ -1,4 +1,7 @@
-//! The sends around the replacement of an actor: those of the image, which are not sent again, and those that undone turns have left.
+//! What happens to undelivered sends when an image replaces their sender.
+//!
+//! The sends in the image are not sent again. The replacement undoes the turns after the image, but their sends stay in the outbox
+//! unless the user drops them.
 
 use clinch_client::percent_encode;
 use clinch_shard::images::{ListedSend, Summary};
@@ -13,7 +16,7 @@ use crate::exit::Outcome;
 use crate::terminal::say;
 use crate::typed::Ask as _;
 
-/// The sends of the present actor of which the image knows nothing.
+/// The undelivered sends that `present` has made after the image was taken. If the image is of another actor, all of them.
 fn undone<'a>(image: &'a Summary, present: &'a Summary) -> impl Iterator<Item = (SendId, &'a ListedSend)> {
     let source = present.identity.id;
     let is_undone = move |send: &&ListedSend| {
@@ -31,8 +34,8 @@ fn undone<'a>(image: &'a Summary, present: &'a Summary) -> impl Iterator<Item = 
     })
 }
 
-/// An actor of the image that was destroyed since, with the sends that it has left. `None` if they cannot be read, or cannot be told from
-/// those of the image.
+/// For an actor that was destroyed after the image: a copy of its summary that lists the sends which the cluster still has of it.
+/// `None` if they cannot be read, or if their numbers no longer show which are in the image.
 pub(super) async fn destroyed(gateway: &Gateway, image: &Summary) -> Option<Summary> {
     let (mut actor, mut next) = (image.clone(), Some(String::new()));
     actor.listed_sends.clear();
@@ -52,7 +55,7 @@ pub(super) async fn destroyed(gateway: &Gateway, image: &Summary) -> Option<Summ
             .extend(page.sends.iter().map(ListedSend::of_undelivered));
         next = page.value.cursor;
     }
-    // The import of a namespace gives sends far higher numbers.
+    // A namespace import renumbers sends far above the version of the image, so its old sends would look like later ones.
     let is_renumbered = |send: &ListedSend| send.is_after(Version(image.version.0 + (1 << 16)));
     let is_clear = image.listed_sends.is_empty() || !actor.listed_sends.iter().any(is_renumbered);
     is_clear.then_some(actor)
@@ -62,7 +65,7 @@ fn status(send: &ListedSend) -> &'static str {
     if send.has_failed { "failed" } else { "waiting" }
 }
 
-/// Lists both kinds. Returns how many the undone turns have left.
+/// Prints the waiting sends of the image, and the sends made after it. Returns the number of the latter.
 pub(super) fn show(image: &Summary, senders: &[&Summary], lines: &mut Lines) -> usize {
     let stays = |send: &ListedSend| {
         senders.iter().any(|now| {
@@ -94,9 +97,9 @@ pub(super) fn show(image: &Summary, senders: &[&Summary], lines: &mut Lines) -> 
     left.len()
 }
 
-/// Drops the sends that the undone turns of a replaced actor have left, and names each for which it is too late.
+/// Drops the sends that the replaced actor has made after the image, and says for each whether it may still arrive.
 pub(super) async fn drop_undone(gateway: &Gateway, image: &Summary, replaced: &Summary) -> Outcome {
-    // The last one first: a send leaves when the one before it is gone.
+    // Newest first: sends are delivered in order, so dropping an earlier one would release the next.
     for (id, send) in Vec::from_iter(undone(image, replaced)).into_iter().rev() {
         let path = format!("/cluster/sends/drop?id={id}&status={}", status(send));
         let page = gateway.client.ask::<SendsPage>(Method::POST, &path, None).await?;

@@ -14,7 +14,7 @@ use crate::terminal::print;
 use clinch_server::internal::images::import::Image;
 use clinch_server::internal::images::scratch;
 
-/// Set actors back to a backup, while all others go on
+/// Restore actors from a backup, while the others keep running
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Shows what would change, asks, and prints the command that undoes it.\n\nExamples:\n  \

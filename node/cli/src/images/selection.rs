@@ -1,35 +1,41 @@
-//! The actors of an export or a restore: one by its type and key, or a list as `clinch actors find --json` prints it.
+//! The actors of an export or a restore: one by its address, or a list as `clinch actors find --json` prints it.
 
 use std::collections::BTreeSet;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use clinch_backup::Archive;
 use clinch_shard::images::Name;
 use clinch_types::{ActorId, Key, text};
 use serde::Deserialize;
 
-use super::{expect_all, listed};
-use crate::exit::{Outcome, ResultExt as _};
+use super::{expect_all, failure, listed};
+use crate::address::{Address, InNamespace};
+use crate::backup::restore::Source;
+use crate::exit::{Failure, Outcome, ResultExt as _};
+use crate::remote::Remote;
 use crate::terminal::say;
-use clinch_server::internal::images::export::{LeftOut, Wanted};
+use clinch_server::internal::images::export::{self, LeftOut, Wanted};
+use clinch_server::internal::input;
+
+/// The largest file of `--list`.
+const LIST_MIB: u64 = 1024;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Selection {
-    /// The actor type
-    #[arg(required_unless_present = "list")]
+    /// The actor's type or id, or NAMESPACE/TYPE/KEY
+    #[arg(value_name = "ACTOR", required_unless_present = "list")]
     name: Option<String>,
-    /// The parts of the key
+    /// The parts of the key, or the key as commands print it
     key: Vec<String>,
-    /// File with the lines of `clinch actors find --json`, or - for standard input
+    /// File with the lines of `clinch actors find --json`, or - for standard input; lines without a namespace get that of --namespace
     #[arg(long, value_name = "FILE", conflicts_with = "name")]
     list: Option<PathBuf>,
     /// Leave out the actors of the list that are not found
     #[arg(long, conflicts_with = "name")]
     skip_missing: bool,
-    /// The namespace of the actor, and of lines that name none
-    #[arg(long, default_value = "default")]
-    namespace: String,
+    #[command(flatten)]
+    within: InNamespace,
 }
 
 #[derive(Deserialize)]
@@ -45,32 +51,68 @@ impl Selection {
         self.list.as_deref() == Some(Path::new("-"))
     }
 
-    pub(super) fn wanted(&self) -> Outcome<Vec<Wanted>> {
-        if let Some(list) = &self.list {
-            return self
-                .read(list)
+    fn listed(&self) -> Option<Outcome<Vec<Wanted>>> {
+        let list = self.list.as_ref()?;
+        Some(
+            self.read(list)
                 .with_context(|| format!("--list {}", list.display()))
-                .usage();
+                .usage(),
+        )
+    }
+
+    fn address(&self) -> Outcome<Address> {
+        self.within
+            .address(self.name.as_deref().unwrap_or_default(), &self.key)
+    }
+
+    pub(super) async fn in_cluster(&self, remote: &Remote) -> Outcome<Vec<Wanted>> {
+        if let Some(listed) = self.listed() {
+            return listed;
         }
-        let name = Name {
-            namespace: self.namespace.clone(),
-            actor_type: self.name.clone().unwrap_or_default(),
-            key: Key::new(&self.key).usage()?,
-        };
-        Ok(vec![Wanted::shown_as(name, None)])
+        let address = self.address()?;
+        Ok(vec![Wanted::shown_as(
+            address.name(&remote.client()?).await?,
+            address.own_id(),
+        )])
+    }
+
+    /// Asks no cluster, because the actor may be destroyed. An id or a printed key costs one more pass over the backup.
+    pub(super) async fn in_backup(&self, source: &Source) -> Outcome<Vec<Wanted>> {
+        if let Some(listed) = self.listed() {
+            return listed;
+        }
+        let (address, archive) = (self.address()?, Archive::new(&*source.target));
+        if let Some(id) = address.own_id() {
+            let name = export::name_in_backup(archive, &source.cut, id)
+                .await
+                .map_err(failure)?;
+            let name =
+                name.filter(|name| address.is_in_any_namespace || name.namespace == self.within.name());
+            let missing = || {
+                Failure::failed(format!(
+                    "cut {} has no actor {id}: check --at and --namespace",
+                    source.cut.number
+                ))
+            };
+            return Ok(vec![Wanted::exactly(name.ok_or_else(missing)?)]);
+        }
+        let literal = vec![Wanted::shown_as(address.literal, None)];
+        if let Some(printed) = address.printed {
+            let left_out = export::from_backup(archive, &source.cut, &literal, &mut std::io::sink()).await;
+            if !left_out.map_err(failure)?.missing.is_empty() {
+                return Ok(vec![Wanted::shown_as(printed, None)]);
+            }
+        }
+        Ok(literal)
     }
 
     fn read(&self, list: &Path) -> anyhow::Result<Vec<Wanted>> {
-        let mut bytes = Vec::new();
-        match self.reads_stdin() {
-            true => std::io::stdin().read_to_end(&mut bytes)?,
-            false => std::fs::File::open(list)?.read_to_end(&mut bytes)?,
-        };
+        let bytes = input::read_or_stdin(list, LIST_MIB)?;
         let mut wanted = BTreeSet::new();
         for line in serde_json::Deserializer::from_str(text::decode(&bytes)?).into_iter() {
             let line: Line = line.context("these are not the lines of `clinch actors find --json`")?;
             let name = Name {
-                namespace: line.namespace.unwrap_or_else(|| self.namespace.clone()),
+                namespace: line.namespace.unwrap_or_else(|| self.within.name().to_owned()),
                 actor_type: line.name,
                 key: Key::parse(&line.key)?,
             };

@@ -29,7 +29,7 @@ const MAGIC: [u8; 8] = *b"CLINCHUN";
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct UndoTo {
-    /// File for the data that are replaced [default: undo-TIME, with an ending]
+    /// File for the data that are replaced [default: undo-TIME.EXTENSION]
     #[arg(long, value_name = "FILE")]
     undo_to: Option<PathBuf>,
 }

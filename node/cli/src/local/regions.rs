@@ -185,11 +185,7 @@ impl FromStr for Regions {
 
 /// Reads a round trip between regions, as in `80ms`.
 pub(crate) fn round_trip(text: &str) -> Result<Duration, String> {
-    let number = text.trim().strip_suffix("ms").map(str::trim_end);
-    let ms = number.and_then(|number| number.parse::<u64>().ok());
-    ms.filter(|ms| *ms <= ROUND_TRIP_MAX)
-        .map(Duration::from_millis)
-        .ok_or_else(|| format!("the round trip must be 0ms to {ROUND_TRIP_MAX}ms, as in 80ms"))
+    crate::duration::within(text, "", "0ms", &format!("{ROUND_TRIP_MAX}ms"))
 }
 
 #[cfg(test)]
@@ -243,7 +239,7 @@ mod tests {
         assert_eq!(round_trip("80ms"), Ok(Duration::from_millis(80)));
         for text in ["", "80", "ms", "-1ms", "501ms", "1s"] {
             let error = round_trip(text).unwrap_err();
-            assert!(error.contains("0ms to 500ms, as in 80ms"), "{text}: {error}");
+            assert!(error.contains("0ms to 500ms"), "{text}: {error}");
         }
     }
 }

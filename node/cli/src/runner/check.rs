@@ -31,10 +31,10 @@ pub(super) async fn gateway(
         client
             .request(Method::GET, &format!("/pools?namespace={namespace}"), None)
             .await?;
-        // Only this request needs the kind `runner`. The gateway checks the token, and then misses the body.
-        let path = format!("/pools/default?namespace={namespace}");
-        match client.request(Method::PUT, &path, None).await {
-            Err(error) if error.code != "bad_request" => Err(error),
+        // Only this request needs the kind `runner`. Gateways before 0.1.2 lack it.
+        let path = format!("/runners/admission?namespace={namespace}");
+        match client.request(Method::GET, &path, None).await {
+            Err(error) if error.code != code::NOT_FOUND => Err(error),
             _ => Ok(()),
         }
     };

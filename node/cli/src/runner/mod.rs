@@ -2,6 +2,7 @@
 
 mod check;
 mod supervisor;
+mod trust;
 mod variables;
 
 use std::ffi::OsString;
@@ -132,9 +133,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         )));
     }
     let mut command = args.program.command(&endpoint)?;
-    // Node.js reads the first variable, and the native part of RivetKit the second.
-    for name in ["NODE_EXTRA_CA_CERTS", "SSL_CERT_FILE"] {
-        command.envs(aim.cluster_ca.iter().map(|file| (name, file)));
+    if let Some(ca) = &aim.cluster_ca {
+        trust::add(&mut command, ca)?;
     }
     let token = aim.token;
     for (names, value) in [

@@ -148,6 +148,15 @@ impl Tokens {
         self.0.are_required.load(Ordering::Relaxed)
     }
 
+    /// Whether a token of the file has this hash.
+    pub(crate) fn file_has(&self, hash: &[u8; 32]) -> bool {
+        self.0
+            .file
+            .load()
+            .iter()
+            .any(|known| hash.ct_eq(&known.sha256.0).into())
+    }
+
     /// Whether a token of the file may administer the cluster.
     pub(crate) fn file_has_admin(&self) -> bool {
         let file = self.0.file.load();

@@ -5,7 +5,7 @@
 
 use clinch_gateway::Route;
 
-use super::access::limits;
+use super::access::{admission, limits};
 use super::backup::setting;
 use super::{NodeBackend, find, images, import, overview, recovery, scoped, sends, verify};
 
@@ -27,6 +27,10 @@ pub(super) fn rows() -> Vec<Route> {
             Box::pin(find::page(node, request))
         })
         .parameters(&["namespace", "cursor"]),
+        Route::for_runner::<NodeBackend, _>("GET /runners/admission", |node, request| {
+            Box::pin(admission::show(node, request))
+        })
+        .parameters(&["namespace", "file-token"]),
         row!("GET /cluster/sends", sends::list).parameters(sends::PARAMETERS),
         row!("POST /cluster/sends/retry", sends::retry).parameters(sends::PARAMETERS),
         row!("POST /cluster/sends/drop", sends::delete).parameters(sends::PARAMETERS),

@@ -121,6 +121,8 @@ impl Backend for Starting {
     }
 
     fn status(&self) -> Value {
-        json!({ "formed": false })
+        // In all releases, the cluster gives its reason to a joining node as text only.
+        let is_disk_unknown = self.stage.text().contains("`clinch replace-disk ");
+        json!({ "formed": false, "awaitsReplaceDisk": is_disk_unknown })
     }
 }

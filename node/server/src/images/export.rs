@@ -112,6 +112,22 @@ pub(super) async fn fold_cut(
     Ok(())
 }
 
+/// The stored name that an id has, or has had, in a cut.
+pub async fn name_in_backup(archive: Archive<'_>, cut: &Manifest, id: ActorId) -> Result<Option<Name>> {
+    let find = Name::finder(id);
+    for (_, _, mut files) in archive.shards(cut) {
+        while let Some(writes) = files.try_next().await? {
+            let mut rest = &writes[..];
+            while let Some((key, value)) = rows::next(&mut rest)? {
+                if let Some(name) = value.and_then(|value| find(key, value)) {
+                    return Ok(Some(name));
+                }
+            }
+        }
+    }
+    Ok(None)
+}
+
 pub async fn from_backup(
     archive: Archive<'_>,
     cut: &Manifest,

@@ -105,10 +105,11 @@ impl Request {
 
 /// The error for a step or a reply that cannot be encoded or decoded.
 pub fn malformed(error: codec::CodecError) -> ActorError {
+    crate::debug!(%error, "a step of an export or import cannot be read");
     ActorError::new(
         group::MESSAGE,
         "malformed",
-        format!("{error}: the command and all nodes need the same release"),
+        "a message cannot be read: the command and all nodes need the same release",
     )
 }
 

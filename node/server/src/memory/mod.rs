@@ -21,6 +21,7 @@ use tokio::time::Instant;
 pub(crate) use self::awaited::ActorCaller;
 pub(crate) use self::budget::Budget;
 use self::system::Resident;
+pub use self::system::cgroup_limits;
 use crate::Tuning;
 use crate::telemetry::metric_names::{MEMORY_BUDGET, MEMORY_USED};
 

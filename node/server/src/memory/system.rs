@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The bytes that this process can have: those of the machine, of its container and of `ulimit`, whichever is least.
 pub(super) fn available() -> Option<u64> {
@@ -23,7 +23,13 @@ fn least_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let kib = machine
         .lines()
         .find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"))?;
-    let mut least = kib.trim().parse::<u64>().ok()? << 10;
+    let limits = cgroup_limits(&read).into_iter().map(|(_, limit)| limit);
+    Some(limits.fold(kib.trim().parse::<u64>().ok()? << 10, u64::min))
+}
+
+/// The folders of the cgroups that limit the memory of this process, each with its limit in bytes.
+pub fn cgroup_limits(read: impl Fn(&Path) -> Option<String>) -> Vec<(PathBuf, u64)> {
+    let mut limits = Vec::new();
     for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
         let (root, files, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
             [_, "", group] => ("/sys/fs/cgroup", &["memory.max", "memory.high"][..], group),
@@ -31,11 +37,15 @@ fn least_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             _ => continue,
         };
         for group in Path::new(group.trim_start_matches('/')).ancestors() {
-            let limit = |file| read(&Path::new(root).join(group).join(file))?.trim().parse().ok();
-            least = files.iter().filter_map(limit).fold(least, u64::min);
+            let folder = Path::new(root).join(group);
+            let limit = files
+                .iter()
+                .filter_map(|file| read(&folder.join(file))?.trim().parse::<u64>().ok())
+                .min();
+            limits.extend(limit.map(|limit| (folder, limit)));
         }
     }
-    Some(least)
+    limits
 }
 
 /// Measures the resident memory of this process, without the pages of files.

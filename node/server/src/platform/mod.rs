@@ -6,6 +6,7 @@
 #[cfg(feature = "mimalloc")]
 pub(crate) mod allocator;
 pub mod file_owner;
+pub mod input;
 pub mod open_files;
 pub mod release;
 pub mod signals;

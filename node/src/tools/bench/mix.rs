@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::Args;
 use super::template::{Keys, Template};
+use crate::tools::input;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -62,9 +63,10 @@ pub(super) struct Mix {
 }
 
 fn read(path: &Path) -> anyhow::Result<File> {
-    let file: File = toml::from_str(text::decode(&std::fs::read(path)?)?).map_err(|error| {
-        anyhow::anyhow!("{error}The sections are [[call]] and [[listen]], and placeholders need quotes")
-    })?;
+    let file: File =
+        toml::from_str(text::decode(&input::read(path, input::SETTINGS_MIB)?)?).map_err(|error| {
+            anyhow::anyhow!("{error}The sections are [[call]] and [[listen]], and placeholders need quotes")
+        })?;
     ensure!(
         !file.call.is_empty(),
         "it needs a section [[call]] with `type` and `action`"

@@ -56,7 +56,7 @@ pub(crate) struct Args {
     #[arg(long, value_parser = between(1.0, 1e6))]
     rate: Option<f64>,
     /// Duration of the load; default: 10, and 5 for each step of --find-limit
-    #[arg(long, value_parser = between(1.0, 86_400.0))]
+    #[arg(long, value_name = "DURATION", value_parser = super::duration::count("s", "1s", "1d"))]
     seconds: Option<f64>,
     /// Find the highest rate whose p99 is within this time, as in 50ms
     #[arg(long, value_name = "P99", conflicts_with = "rate", value_parser = milliseconds)]
@@ -87,14 +87,8 @@ fn prefix(text: &str) -> Result<String, &'static str> {
         .ok_or("use 1 to 64 letters, digits, `-`, `_` and `.`")
 }
 
-fn milliseconds(text: &str) -> Result<f64, &'static str> {
-    let with_unit =
-        |(unit, factor)| Some(text.trim().strip_suffix(unit)?.trim().parse::<f64>().ok()? * factor);
-    let ms = [("us", 0.001), ("ms", 1.0), ("s", 1000.0)]
-        .into_iter()
-        .find_map(with_unit);
-    ms.filter(|ms| *ms > 0.0 && *ms <= 60_000.0)
-        .ok_or("write a time up to 60s with its unit, as in 50ms")
+fn milliseconds(text: &str) -> Result<f64, String> {
+    super::duration::within(text, "", "1us", "60s").map(|time| time.as_micros() as f64 / 1000.0)
 }
 
 /// Checks that this machine allows the connections and the page.

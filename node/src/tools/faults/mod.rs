@@ -38,7 +38,7 @@ use self::site::{Code, NODES, Site};
 )]
 pub(crate) struct Args {
     /// Duration of the faults
-    #[arg(long, value_name = "N", default_value = "2", value_parser = super::between(0.05, 10_080.0))]
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = super::duration::count("m", "3s", "1w"))]
     minutes: f64,
     /// Command that calls your actors, and notes what they have answered
     #[arg(long, value_name = "COMMAND", value_parser = command)]
@@ -59,7 +59,7 @@ pub(crate) struct Args {
     #[arg(long)]
     seed: Option<u64>,
     /// Longest wait for the cluster to come to rest before the check
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(0..=86_400))]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = super::duration::whole("s", "0s", "1d"))]
     rest: u64,
     /// New or empty folder for the page and the logs; default: a new ./clinch-faults-N
     #[arg(long, value_name = "DIR")]

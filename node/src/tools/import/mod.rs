@@ -59,7 +59,7 @@ struct Options {
     #[arg(long, value_name = "ID,..", value_delimiter = ',')]
     again: Vec<String>,
     /// Longest wait for the runners at Rivet to stop
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(..=86_400))]
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = super::duration::whole("s", "0s", "1d"))]
     wait: u64,
     /// Actors that are copied at the same time
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use clinch_types::text;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
-use object_store::{ClientOptions, RetryConfig};
+use object_store::{Certificate, ClientOptions, RetryConfig};
 use reqwest::Url;
 
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
@@ -15,6 +15,7 @@ const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
 const ALLOW_HTTP: &str = "AWS_ALLOW_HTTP";
 const USE_ROLE: &str = "CLINCH_S3_USE_ROLE";
 pub(super) const SINGLE_WRITER: &str = "CLINCH_S3_SINGLE_WRITER";
+const CA_FILE: &str = "SSL_CERT_FILE";
 /// The first one that is set counts.
 const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 const REGIONS: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
@@ -33,6 +34,8 @@ pub(super) struct Settings {
     pub(super) is_single_writer: bool,
     /// `None` for Amazon's.
     endpoint: Option<Url>,
+    /// Trusted beside those of the system.
+    authorities: Vec<Certificate>,
     variables: BTreeMap<String, String>,
 }
 
@@ -44,7 +47,7 @@ impl Settings {
         let (bucket, prefix) = bucket_and_prefix(place)?;
         let variables = variables.into_iter().filter_map(|(name, value)| {
             let value = text::setting(&value).to_owned();
-            let is_known = name.starts_with("AWS_") || name == USE_ROLE || name == SINGLE_WRITER;
+            let is_known = name.starts_with("AWS_") || [USE_ROLE, SINGLE_WRITER, CA_FILE].contains(&&*name);
             (is_known && !value.is_empty()).then_some((name, value))
         });
         let mut settings = Self {
@@ -52,11 +55,13 @@ impl Settings {
             prefix,
             is_single_writer: false,
             endpoint: None,
+            authorities: Vec::new(),
             variables: variables.collect(),
         };
         settings.check_keys()?;
         settings.is_single_writer = settings.is_on(SINGLE_WRITER)?;
         settings.endpoint = settings.read_endpoint()?;
+        settings.authorities = settings.read_authorities().unwrap_or_default();
         if let Some((name, region)) = settings.first_of(&REGIONS)
             && !region
                 .chars()
@@ -107,6 +112,15 @@ impl Settings {
                  container, set {USE_ROLE}=true"
             )),
         }
+    }
+
+    /// The TLS library reads the variable of this process by itself. Like that library, this ignores a file that cannot be read.
+    fn read_authorities(&self) -> Option<Vec<Certificate>> {
+        let file = self
+            .variables
+            .get(CA_FILE)
+            .filter(|file| std::env::var(CA_FILE).as_ref() != Ok(file))?;
+        Certificate::from_pem_bundle(&std::fs::read(file).ok()?).ok()
     }
 
     fn read_endpoint(&self) -> Result<Option<Url>, String> {
@@ -162,6 +176,11 @@ impl Settings {
         // A machine may have no certificates. Without keys, the service that grants a role may need them.
         let client =
             ClientOptions::new().with_no_system_certificates(is_http && self.variables.contains_key(KEY_ID));
+        let client = self
+            .authorities
+            .iter()
+            .cloned()
+            .fold(client, ClientOptions::with_root_certificate);
         let mut builder = AmazonS3Builder::new().with_client_options(client.with_timeout_disabled());
         for (name, value) in &self.variables {
             if let Ok(key) = name.to_lowercase().parse() {

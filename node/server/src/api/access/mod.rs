@@ -3,6 +3,7 @@
 //! Invariant: a change of the cluster is answered when every node that can be reached enforces it. The answer names the other nodes.
 //! Not here: the rules (`clinch-membership`), checking a token (`auth`), the routes and the audit log (`clinch-gateway`).
 
+pub(super) mod admission;
 pub(crate) mod certificates;
 pub(crate) mod follow;
 pub(super) mod limits;

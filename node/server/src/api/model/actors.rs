@@ -158,6 +158,15 @@ pub struct Probe {
     pub version: String,
     /// Why the node is not ready.
     pub reason: Option<String>,
+    /// The same for programs. Empty before 0.1.2.
+    pub code: String,
+}
+
+/// The answer of `GET /runners/admission`.
+#[derive(Debug, Default, serde::Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Admission {
+    pub has_file_token: bool,
 }
 
 /// The answer of `POST /actors/find`.

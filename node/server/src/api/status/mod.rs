@@ -197,6 +197,10 @@ impl NodeBackend {
             text += &scrape::gauge(scrape::QUIET, state.resumed().is_none().into());
             let seconds = state.last_backup().map_or(0, |at| at.0 / 1000);
             text += &scrape::gauge(scrape::LAST_BACKUP, seconds as usize);
+            text += &scrape::gauge(
+                scrape::AUTOMATIC_BACKUPS,
+                super::backup::setting::seen(self, &state).is_some().into(),
+            );
         }
         text
     }

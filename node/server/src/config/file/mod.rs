@@ -15,6 +15,7 @@ use anyhow::Context;
 use clinch_types::text;
 use toml::{Table, Value};
 
+use crate::platform::input;
 use crate::telemetry::log_filter;
 use crate::{NodeConfig, Tuning};
 pub use errors::ParseError;
@@ -156,7 +157,7 @@ pub fn load(path: &Path) -> anyhow::Result<NodeConfig> {
 
 /// Like [`Settings::load`], but neither the result nor an error names the file.
 pub fn read(path: &Path) -> anyhow::Result<Settings> {
-    let bytes = std::fs::read(path)?;
+    let bytes = input::read(path, input::SETTINGS_MIB)?;
     let folder = std::path::absolute(path)?
         .parent()
         .map_or_else(|| PathBuf::from("/"), Path::to_path_buf);

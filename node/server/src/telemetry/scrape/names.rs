@@ -102,6 +102,10 @@ pub(crate) const CERTIFICATE_END: Computed = (
     "clinch_certificate_expiry_timestamp_seconds",
     "When a certificate that this node uses expires, in seconds since 1970.",
 );
+pub(crate) const AUTOMATIC_BACKUPS: Computed = (
+    "clinch_automatic_backups",
+    "1 if automatic backups are turned on.",
+);
 pub(crate) const LAST_BACKUP: Computed = (
     "clinch_last_backup_timestamp_seconds",
     "Time of the newest cut that a backup has stored, in seconds since 1970. 0 if there is none.",

@@ -16,6 +16,7 @@ use super::PoolKind;
 use super::paging::Paging;
 use crate::tools::import::Options;
 use crate::tools::import::problem::{Problem, Result, retry};
+use crate::tools::input;
 
 /// An actor as the engine lists it.
 #[derive(Serialize, Deserialize)]
@@ -68,7 +69,8 @@ impl Engine {
         let (url, timeout) = (base_in("--from", &options.from)?, options.remote.timeout());
         let mut trust = Trust::default();
         if let Some(file) = &options.from_ca_cert {
-            let read = || Trust::from_pem(&std::fs::read(file)?).map_err(anyhow::Error::msg);
+            let read =
+                || Trust::from_pem(&input::read(file, input::SETTINGS_MIB)?).map_err(anyhow::Error::msg);
             trust = read()
                 .with_context(|| format!("--from-ca-cert {}", file.display()))
                 .usage()?;
