@@ -37,7 +37,7 @@ pub(crate) struct Authority {
     /// Folder that `clinch init` has written; gives gateway, token and CA
     #[arg(long, value_name = "DIR", env = "CLINCH_CLUSTER", hide_env_values = true)]
     cluster: Option<String>,
-    /// Authorities of an https gateway (PEM), instead of those of the system
+    /// CA certificates (PEM) to trust for `https`, instead of the system's
     #[arg(long, value_name = "FILE", env = "CLINCH_CA_CERT", hide_env_values = true)]
     ca_cert: Option<String>,
 }

@@ -301,9 +301,23 @@ fn setup_survives_a_wrong_address_an_outdated_copy_and_a_lost_folder() {
                 _ => site.ok(line),
             }
         }
-        site.says("clinch status --token $(cat leaked)", false, "unauthorized");
+        site.says("clinch status --token $(cat leaked)", false, "invalid_token");
     }
     site.ok("clinch status && cmp shop/ca.pem 10.0.0.2/etc/clinch/certs/ca.pem");
+}
+
+#[test]
+#[ignore = "needs `ip` and permission to create network namespaces"]
+fn setup_forms_a_cluster_of_host_names_that_have_only_ipv6() {
+    let site = Site::new();
+    site.ok("clinch init shop one.test two.test");
+    for (node, state) in [(1, "waits for"), (2, "is ready")] {
+        site.ok(&format!(
+            "ssh 10.0.0.{node} ip address add fd00::{node}/64 dev eth0 nodad"
+        ));
+        site.ok(&format!(r"cd 10.0.0.{node}/etc && printf 'fd00::1 one.test\nfd00::2 two.test\n' >hosts && echo hosts: files >nsswitch.conf"));
+        site.says(&setup(node, &format!("shop/node-{node}")), true, state);
+    }
 }
 
 #[test]

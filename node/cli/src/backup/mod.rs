@@ -51,7 +51,7 @@ pub(crate) struct Args {
     /// Folder, or s3://bucket/prefix
     #[arg(long, value_name = "TARGET", required = true)]
     to: Option<String>,
-    /// Keep running, and store one cut after the other
+    /// Back up continuously
     #[arg(long)]
     follow: bool,
     /// Time between two cuts; default: 10s, and 1m with several regions
@@ -60,10 +60,10 @@ pub(crate) struct Args {
     /// Delete cuts that are older than this, as in 4w, 30d or 12h; the newest one stays
     #[arg(long, value_name = "DURATION", value_parser = duration::lifetime)]
     keep: Option<Duration>,
-    /// Of the cuts that are older than AGE, keep one in each PERIOD, as in 1d:1h; may be repeated
+    /// Of the cuts that are older than AGE, keep the first in each PERIOD (in UTC), as in `1d:1h`; may be repeated
     #[arg(long, value_name = "AGE:PERIOD", value_parser = thin_in)]
     thin: Vec<Thin>,
-    /// Read all shards again, so that the cut needs no earlier file
+    /// Take a full backup that depends on no earlier file
     #[arg(long)]
     full: bool,
     /// Leave out a region that is lost; may be repeated

@@ -34,7 +34,7 @@ pub(crate) struct Args {
     /// Replace the state with the JSON in this file; - is standard input
     #[arg(long, value_name = "FILE")]
     replace: Option<PathBuf>,
-    /// Also replace the state of a TypeScript actor that has a Map, a Set, a Date or the like, which JSON cannot carry
+    /// Replace a TypeScript actor's state even if it has values that JSON cannot represent, such as a Map, Set or Date
     #[arg(long, requires = "replace")]
     force: bool,
     #[command(flatten)]

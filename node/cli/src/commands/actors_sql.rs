@@ -58,13 +58,13 @@ pub(crate) struct Args {
     /// Values for the parameters of the statement: a JSON array for `?`, or an object for `:name`
     #[arg(long, value_name = "JSON")]
     args: Option<String>,
-    /// Write the database to this file, in place of a statement
+    /// Export the database to this file instead of running a statement; overwrites the file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["write", "args"])]
     export: Option<PathBuf>,
     /// Copy the tables of this SQLite file or dump into the database, in place of a statement; an actor that does not exist is created
     #[arg(long, value_name = "FILE", conflicts_with_all = ["export", "args"])]
     import: Option<PathBuf>,
-    /// Delete the rows that the actor has in those tables
+    /// With `--import`: delete the rows that the actor has in those tables
     #[arg(long, requires = "import", conflicts_with_all = ["export", "args"])]
     replace: bool,
     #[command(flatten)]

@@ -61,7 +61,7 @@ enum CertCommand {
         /// Host name or address of the node, which HTTPS clients check; may be repeated
         #[arg(long, value_name = "HOST", requires = "node")]
         host: Vec<String>,
-        /// How long it is valid, as in 365 or 1y; default: until the CA expires
+        /// How long it is valid, as in 365 or 1y, at most 10y; default: until the CA expires
         #[arg(long, value_name = "DURATION", value_parser = crate::duration::validity)]
         days: Option<Duration>,
         /// Folder to write the certificate to; default: the folder of --dir

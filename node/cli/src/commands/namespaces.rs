@@ -65,10 +65,10 @@ enum NamespacesCommand {
         /// Region of the copy
         #[arg(long, value_name = "REGION", required_unless_present = "no_copy")]
         copy: Option<String>,
-        /// Keep no copy
+        /// Delete the copy
         #[arg(long, conflicts_with = "copy")]
         no_copy: bool,
-        /// Drop the copy although the region of its actors does not answer
+        /// Delete the copy even if the home region is unreachable
         #[arg(long, conflicts_with = "copy")]
         data_is_not_needed: bool,
         #[command(flatten)]

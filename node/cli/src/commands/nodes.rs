@@ -56,7 +56,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 pub(crate) struct DrainArgs {
     /// Number of the node
     node: u64,
-    /// End the drain: the node keeps the replicas that it still has
+    /// Cancel the drain; the node keeps its remaining replicas
     #[arg(long)]
     undo: bool,
     /// Do not wait until the node has no replicas left
@@ -74,7 +74,7 @@ pub(crate) struct DrainArgs {
 pub(crate) struct RemoveArgs {
     /// Number of the node
     node: u64,
-    /// The node does not answer and will never return: other nodes get its replicas at once
+    /// The node is permanently down: reassign its replicas immediately
     #[arg(long)]
     dead: bool,
     #[command(flatten)]

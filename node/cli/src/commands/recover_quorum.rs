@@ -25,13 +25,13 @@ const PATH: &str = "/cluster/recovery";
                   Examples:\n  clinch shards recover-quorum --look\n  clinch shards recover-quorum --lost 4,5"
 )]
 pub(crate) struct Args {
-    /// Only show what would be recovered
+    /// Dry run: only list these shards
     #[arg(long)]
     look: bool,
-    /// Answer to the question: the ids of the lost nodes, or `none`
+    /// Confirm the lost nodes without a prompt: their ids, or `none`
     #[arg(long, value_name = "NODES", value_parser = nodes)]
     lost: Option<BTreeSet<NodeId>>,
-    /// Go on although no node has a complete replica of some shards: their actors are lost
+    /// Proceed even if no node has a complete replica of some shards; their actors are lost
     #[arg(long)]
     lose_shards: bool,
     #[command(flatten)]

@@ -44,7 +44,7 @@ enum RegionsCommand {
         /// Number of the region in the settings of its nodes, if several regions have no shards
         #[arg(long, value_name = "NUMBER")]
         number: Option<u16>,
-        /// Name of the region that the cluster began with; counts when the second region is added
+        /// Name for the cluster's original region; used only when adding the second
         #[arg(long, value_name = "NAME", default_value = "first")]
         first: String,
         #[command(flatten)]
@@ -64,10 +64,10 @@ enum RegionsCommand {
         /// The namespace
         #[arg(long, value_name = "NAME")]
         namespace: String,
-        /// No node of the lost region runs any more
+        /// Confirm that every node in the lost region is stopped
         #[arg(long)]
         region_is_off: bool,
-        /// Take the copy although it is not complete: actors may be missing, or have only a part of their data
+        /// Promote an incomplete copy; actors may be missing or have partial data
         #[arg(long)]
         incomplete_copy: bool,
         #[command(flatten)]
@@ -81,7 +81,7 @@ enum RegionsCommand {
     Remove {
         /// The lost region
         name: String,
-        /// No node of the region will ever run again: its actors are lost, unless a copy has taken over
+        /// Confirm that the region will never return; actors without a promoted copy are lost
         #[arg(long)]
         data_is_not_needed: bool,
         #[command(flatten)]
@@ -94,7 +94,7 @@ enum RegionsCommand {
     Diff {
         #[command(flatten)]
         lost: Lost,
-        /// Show what the lost region has of each actor: state, KV entries, queue messages and schedules
+        /// Include each actor's state, KV entries, queue messages and schedules from the lost region
         #[arg(long)]
         states: bool,
     },
@@ -105,7 +105,7 @@ enum RegionsCommand {
     Discard {
         #[command(flatten)]
         lost: Lost,
-        /// Delete the old data of the namespace: they are not needed
+        /// Confirm the deletion
         #[arg(long)]
         data_is_not_needed: bool,
     },

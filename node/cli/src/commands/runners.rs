@@ -74,13 +74,13 @@ enum PoolsCommand {
         /// URL of a web server with `registry.handler()`; nodes ask it to run actors. It replaces the earlier URL, headers and lifespan
         #[arg(long, value_name = "URL")]
         serverless: Option<String>,
-        /// Header of the requests to it; may be repeated
+        /// Header for serverless requests; may be repeated
         #[arg(long, value_name = "NAME: VALUE", requires = "serverless")]
         header: Vec<String>,
         /// How long one request to it may last [default: 5m]
         #[arg(long, value_name = "DURATION", requires = "serverless", value_parser = crate::duration::whole("s", "0s", "137y"))]
         lifespan: Option<u64>,
-        /// Its runners connect by themselves
+        /// Use only runners that connect on their own
         #[arg(long, conflicts_with = "serverless")]
         no_serverless: bool,
         /// Whether actors leave a runner when one with a higher version connects

@@ -41,16 +41,16 @@ pub(crate) struct RecoverArgs {
     /// Configuration file of the node
     #[arg(long, value_name = "FILE", value_parser = config_file::path_argument())]
     config: PathBuf,
-    /// Only show what this node has
+    /// Dry run: only list this node's replicas
     #[arg(long)]
     look: bool,
-    /// Go on although shards have no complete replica here: their actors are lost
+    /// Proceed even if shards have no complete replica here; their actors are lost
     #[arg(long)]
     lose_shards: bool,
-    /// Answer to the first question: the name of the cluster
+    /// Confirm the cluster name without a prompt
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
-    /// Answer to the second question: the number of shards
+    /// Confirm the shard count without a prompt
     #[arg(long, value_name = "NUMBER")]
     shards: Option<String>,
     /// Print JSON

@@ -51,7 +51,7 @@ enum TokensCommand {
         /// How long it is valid, as in 30m, 12h, 90d, 4w or 1y; default: until it is revoked
         #[arg(long, value_name = "DURATION", value_parser = duration::lifetime)]
         expires: Option<std::time::Duration>,
-        /// What it is for
+        /// Description of the token
         #[arg(long, value_name = "TEXT")]
         note: Option<String>,
         #[command(flatten)]

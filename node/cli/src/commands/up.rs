@@ -33,7 +33,7 @@ pub(crate) struct Args {
     /// Regions with their numbers of nodes, as in eu:3,us:3, instead of --nodes; each has its own shards
     #[arg(long, value_name = "NAME:NODES,..", conflicts_with = "nodes")]
     regions: Option<Regions>,
-    /// Round trip between two regions, as in 80ms
+    /// Simulated round-trip time between regions, as in `80ms`
     #[arg(long, value_name = "DURATION", requires = "regions", value_parser = round_trip)]
     delay: Option<Duration>,
     /// Port of the first gateway, the others follow; QUIC ports are 1,000 higher

@@ -240,10 +240,7 @@ impl Machine {
                 user.filter(|_| name != RUNNER_ENV),
             )?;
             if plan.record.files.get(&name).is_some_and(|new| new != text) {
-                say(&format!(
-                    "note: {} keeps your changes. Delete it to get the file of the bundle",
-                    path.display()
-                ));
+                say(&format!("note: {} keeps your changes", path.display()));
             }
         }
         write(

@@ -9,7 +9,7 @@ use super::NODE_PORT;
 use super::bundle::Manifest;
 use super::folder::Member;
 use crate::ask::{Reach, get};
-use clinch_server::internal::model::Admission;
+use clinch_server::internal::model::{Admission, Probe};
 
 /// Packets that a probe sends, and how long it waits for the answer to each.
 const ATTEMPTS: u32 = 10;
@@ -19,14 +19,18 @@ pub(super) struct Peer<'a> {
     pub(super) member: &'a Member,
     /// The status of its `/ready`, or why there is none.
     pub(super) status: Result<u16, String>,
+    /// Whether it has entered a cluster, even one that cannot serve.
+    pub(super) is_in_cluster: bool,
     /// The machine whose UDP port is blocked.
     pub(super) blocked: Option<&'a Member>,
 }
 
 pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Reach) -> Peer<'a> {
-    let status = get(&member.gateway(), "/ready", None, reach)
-        .await
-        .map(|answer| answer.status);
+    let answer = get(&member.gateway(), "/ready", None, reach).await;
+    let is_in_cluster = answer
+        .as_ref()
+        .is_ok_and(|answer| answer.status == 200 || answer.read::<Probe>().code == "unavailable");
+    let status = answer.map(|answer| answer.status);
     let mut blocked = None;
     // Other nodes send from the port on which they listen. So a firewall may allow only that one.
     if status.is_ok() && answers(member, NODE_PORT).await == Some(false) {
@@ -39,6 +43,7 @@ pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Rea
     Peer {
         member,
         status,
+        is_in_cluster,
         blocked,
     }
 }

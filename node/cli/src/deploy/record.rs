@@ -79,7 +79,8 @@ impl Record {
             );
             ensure!(
                 !self.replaced.contains(&new.admin_sha256) && !self.replaced.contains(&new.runner_sha256),
-                "the bundle has a token that was replaced on this machine. {STALE}"
+                "the bundle has a token that was replaced on this machine. Use the current folder of the cluster, or delete the file of \
+                 that token and run `clinch init`. --force installs the bundle anyway"
             );
             if files
                 .get(&key)

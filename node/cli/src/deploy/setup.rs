@@ -118,7 +118,7 @@ async fn install(
          Otherwise they were replaced. {STALE}"
     );
     // After the loss of its disk, the first node must not create a second cluster.
-    let exists = machine.knows_cluster() || peers.iter().any(|peer| peer.status == Ok(200));
+    let exists = machine.knows_cluster() || peers.iter().any(|peer| peer.is_in_cluster);
     let (bootstrap, joining) = (
         manifest.bootstrap && !exists,
         Manifest {

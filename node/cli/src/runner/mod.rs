@@ -54,7 +54,7 @@ pub(crate) struct Args {
 /// The program of a runner.
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct Program {
-    /// Leave out the preload; a crash may then lose the last second of `c.state`
+    /// Disable the preload; a crash may then lose the last second of `c.state`
     #[arg(long, requires = "command")]
     no_preload: bool,
     /// Program with TypeScript actors, as in `-- node server.mjs`
