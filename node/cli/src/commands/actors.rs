@@ -5,7 +5,7 @@ use clinch_actor::Registry;
 use clinch_client::percent_encode;
 use clinch_types::keyed::Idempotency;
 use clinch_types::text::visible;
-use clinch_types::{Clock as _, code, group, limits};
+use clinch_types::{ActorId, Clock as _, code, group, limits};
 use http::Method;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
@@ -199,10 +199,7 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
         ActorsCommand::Pause { actor, common } => change(common, actor, "/pause?", "paused").await,
         ActorsCommand::Resume { actor, common } => change(common, actor, "/resume?", "resumed").await,
         ActorsCommand::Destroy { actor, common } => {
-            let client = common.remote.client()?;
-            let (id, namespace) = actor.address()?.id(&client).await?;
-            let path = format!("/actors/{id}?namespace={}", percent_encode(&namespace));
-            client.request(Method::DELETE, &path, None).await?;
+            let (id, _) = request(common, actor, Method::DELETE, "?").await?;
             print(&if common.json {
                 json!({ "destroyed": id }).to_string()
             } else {
@@ -212,12 +209,34 @@ pub(crate) async fn run(args: &Args, registry: &Registry) -> Outcome {
     }
 }
 
-/// Posts to a route below the actor. `route` ends where the next parameter begins.
+/// Sends a request to a route below the actor's id. `route` ends where the next parameter begins.
+async fn request(
+    common: &Common,
+    actor: &ActorArgs,
+    method: Method,
+    route: &str,
+) -> Outcome<(ActorId, Value)> {
+    let (client, address) = (common.remote.client()?, actor.address()?);
+    let send = async |id, namespace: &str| {
+        let path = format!("/actors/{id}{route}namespace={}", percent_encode(namespace));
+        client
+            .request(method.clone(), &path, None)
+            .await
+            .map(|answer| (id, answer))
+    };
+    // An id needs no lookup, unless its actor is in another namespace.
+    if let Some(id) = address.own_id() {
+        match send(id, &address.literal.namespace).await {
+            Err(error) if address.is_in_any_namespace && error.is(group::ACTOR, code::NOT_FOUND) => {}
+            answer => return Ok(answer?),
+        }
+    }
+    let (id, namespace) = address.id(&client).await?;
+    Ok(send(id, &namespace).await?)
+}
+
 async fn change(common: &Common, actor: &ActorArgs, route: &str, done: &str) -> Outcome {
-    let client = common.remote.client()?;
-    let (id, namespace) = actor.address()?.id(&client).await?;
-    let path = format!("/actors/{id}{route}namespace={}", percent_encode(&namespace));
-    let answer = client.request(Method::POST, &path, None).await?;
+    let (id, answer) = request(common, actor, Method::POST, route).await?;
     print(&if common.json {
         answer.to_string()
     } else {
