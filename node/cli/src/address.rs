@@ -141,7 +141,7 @@ async fn first(client: &HttpClient, namespace: &str, path: &str) -> Result<Optio
     }))
 }
 
-async fn by_name(client: &HttpClient, name: &Name) -> Result<Option<Actor>, ActorError> {
+pub(crate) async fn by_name(client: &HttpClient, name: &Name) -> Result<Option<Actor>, ActorError> {
     first(client, &name.namespace, &path_of(name)).await
 }
 
@@ -227,6 +227,12 @@ impl Address {
             None => self.other(client, false).await?,
         };
         let Some(Actor { id, name }) = found else {
+            if self.printed.is_some() && !self.literal.key.components().is_empty() {
+                say(&format!(
+                    "note: the key is read as one part, which is printed as {}",
+                    visible(&self.literal.key.to_string())
+                ));
+            }
             return Ok(self.literal.clone());
         };
         if self.id.is_some() && by_name(client, &name).await?.is_none_or(|now| now.id != id) {

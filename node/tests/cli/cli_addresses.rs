@@ -23,11 +23,9 @@ fn actor_commands_take_ids_keys_and_printed_names() {
         said
     };
     let create = |actor: &str| {
-        assert_eq!(
-            says(&format!("actors call {actor} increment [41]"), 0, ""),
-            "41\n"
-        );
-        let found: Value = serde_json::from_str(&says(&format!("actors get {actor} --json"), 0, "")).unwrap();
+        assert!(says(&format!("actors call {actor} increment [41]"), 0, "").starts_with("41\n"));
+        let said = says(&format!("actors get {actor} --json"), 0, "");
+        let found: Value = serde_json::from_str(said.lines().next().unwrap()).unwrap();
         found["actors"][0]["actor_id"].as_str().unwrap().to_owned()
     };
     says("namespaces create shop", 0, "");
@@ -83,6 +81,13 @@ fn actor_commands_take_ids_keys_and_printed_names() {
         &format!("actors restore {far} --from backup --yes --json"),
         0,
         far,
+    );
+
+    says(r"actors fork counter fork-1 --as acme/o\/n\ne --replace", 0, "");
+    says(
+        r"actors restore counter acme/o\/n\ne --from backup --yes",
+        1,
+        "as separate words",
     );
 
     // A word with a slash still creates and names the actor with that one part.

@@ -230,8 +230,13 @@ fn setup_keeps_the_changes_of_an_operator() {
     site.ok("mv etc/clinch.toml etc/mine && ln -s mine etc/clinch.toml && chmod 640 etc/mine");
     site.ok("echo Nice=1 >>10.0.0.1/etc/systemd/system/clinch.service.d/backup.conf");
     site.ok("clinch cert issue --dir shop --node 1 --host extra.example --out shop/certs");
-    // Release 0.1.1 has written no record.
-    for before in ["rm etc/setup-record.toml", "sed -i s/=a/=b/ shop/backup.env"] {
+    // Release 0.1.1 has written no record, without which nobody can tell who has changed a value.
+    site.ok("mv etc/setup-record.toml record");
+    site.says(install, false, "was edited");
+    for before in [
+        "mv record etc/setup-record.toml",
+        "sed -i s/=a/=b/ shop/backup.env",
+    ] {
         site.ok(&format!(
             "{before} && rm shop/runner-token && clinch init shop --renew --backup /var/backups/b"
         ));
@@ -253,6 +258,12 @@ fn setup_keeps_the_changes_of_an_operator() {
     assert_eq!(renewed.hosts(), ["extra.example", "10.0.0.1"]);
     assert!(renewed.end().0 <= SystemClock.wall().0 + 30 * 86_400_000);
 
+    site.ok("cp -a shop/certs kept && rm shop/certs/node-1.pem && clinch init shop");
+    site.says(install, false, "--host extra.example");
+    site.ok("cp kept/* shop/certs && cp own.pem shop/ca.pem && clinch init shop");
+    site.ok(install);
+    site.ok("cat removed/ca.pem >>shop/ca.pem && clinch init shop && cp own.pem shop/ca.pem");
+    site.says(install, false, "a CA or an S3 key that was replaced");
     site.ok("echo CLINCH_TOKEN=mine >etc/runner.env && rm shop/runner-token && clinch init shop");
     site.ok(install);
     site.ok("test $(cat etc/runner.env) = CLINCH_TOKEN=mine && sleep 1 && clinch cert init --dir next --cluster shop");
@@ -264,7 +275,7 @@ fn setup_keeps_the_changes_of_an_operator() {
         "has replaced",
     );
     let runner = "NODE_EXTRA_CA_CERTS=next/ca.pem clinch runner -- sh -c 'echo CAs: $(grep -c BEGIN $NODE_EXTRA_CA_CERTS)'";
-    site.says(runner, true, "CAs: 3");
+    site.says(runner, true, "CAs: 2");
 }
 
 #[test]
@@ -303,6 +314,7 @@ fn setup_survives_a_wrong_address_an_outdated_copy_and_a_lost_folder() {
         }
         site.says("clinch status --token $(cat leaked)", false, "invalid_token");
     }
+    site.says(&setup(4, "grown/node-4"), false, "no running node accepts");
     site.ok("clinch status && cmp shop/ca.pem 10.0.0.2/etc/clinch/certs/ca.pem");
 }
 

@@ -36,6 +36,9 @@ pub(super) struct Manifest {
     /// Whether a host name of the cluster has only IPv6 addresses. `setup` finds that out.
     #[serde(default)]
     pub(super) ipv6: bool,
+    /// Whether a `setup` on this machine has found that the cluster exists.
+    #[serde(default)]
+    pub(super) knows_cluster: bool,
     pub(super) admin_sha256: String,
     pub(super) runner_sha256: String,
     pub(super) cluster: Cluster,

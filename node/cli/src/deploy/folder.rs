@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{GATEWAY_PORT, address, read};
 use crate::ask::{Reach, get};
-use clinch_server::internal::model::Probe;
 
 pub(super) const CLUSTER: &str = "cluster.toml";
 pub(crate) const CA: &str = "ca.pem";
@@ -70,7 +69,7 @@ impl Member {
         match get(&self.gateway(), "/ready", None, reach).await {
             Ok(answer) if answer.status == 200 => 0,
             // A node that is in its cluster can say what that lacks.
-            Ok(answer) if answer.read::<Probe>().code == "unavailable" => 1,
+            Ok(answer) if super::peers::has_entered(&answer) => 1,
             Ok(_) => 2,
             Err(_) => 3,
         }

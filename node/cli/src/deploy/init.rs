@@ -58,7 +58,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Outcome {
     let (dir, program) = (&std::path::absolute(&args.dir)?, program_name()?);
     if args.recover {
-        recover::run(dir).usage()?;
+        recover::run(dir, &program).usage()?;
     }
     let (mut cluster, ca) = open(dir, args).usage()?;
     let known = cluster.nodes.len();
@@ -308,6 +308,7 @@ fn write_bundles(dir: &Path, cluster: &Cluster, mut ca: ClusterCa, args: &Args) 
             node: *id,
             bootstrap: Some(*id) == cluster.founder(),
             ipv6: false,
+            knows_cluster: false,
             admin_sha256: sha256(&admin),
             runner_sha256: sha256(&runner),
             cluster: cluster.clone(),

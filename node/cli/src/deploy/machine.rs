@@ -122,8 +122,9 @@ impl Machine {
 
     /// Whether the cluster has existed, as far as this machine knows. It may have lost its disk since.
     pub(super) fn knows_cluster(&self) -> bool {
-        let has_only_waited =
-            |old: &Manifest| old.cluster.founder() != Some(old.node) && self.data.join(OWNER).exists();
+        let has_only_waited = |old: &Manifest| {
+            !old.knows_cluster && old.cluster.founder() != Some(old.node) && self.data.join(OWNER).exists()
+        };
         self.has_entered()
             || self
                 .installed
@@ -143,9 +144,14 @@ impl Machine {
         .concat()
     }
 
-    /// The record of the last `setup`. Releases before 0.1.2 write none: then a file that is newer than that `setup` counts as its
-    /// operator's change to the new bundle.
-    fn record(&self, old: &Manifest, present: &Files, new: &Files) -> anyhow::Result<Record> {
+    /// The record of the last `setup`. Releases before 0.1.2 write none: then the files that are not newer than it are its bundle.
+    fn record(
+        &self,
+        old: &Manifest,
+        present: &Files,
+        new: &Files,
+        takes_new: bool,
+    ) -> anyhow::Result<Record> {
         let record = read(&self.etc.join(RECORD))?
             .as_deref()
             .map(Record::parse)
@@ -156,22 +162,29 @@ impl Machine {
             return Ok(record);
         }
         let time = |path: &Path| path.metadata().and_then(|found| found.modified()).ok();
-        let (end, [_, certificate, _]) = (
+        let (end, mut files) = (
             time(&self.data.join(OWNER)).max(time(&self.etc.join(MANIFEST))),
-            old.certificate_files(),
+            present.clone(),
         );
-        let files = self.places(old).into_iter().filter_map(|(name, path)| {
-            let text = match time(&path) <= end && name != RUNNER_ENV {
-                true => present.get(&name),
-                // A renewal must still arrive.
-                false => new.get(&name).filter(|_| name != certificate),
-            };
-            Some((name, text?.clone()))
-        });
+        for (name, path) in self.places(old) {
+            if time(&path) > end || name == RUNNER_ENV {
+                ensure!(
+                    takes_new
+                        || !present
+                            .get(&name)
+                            .zip(new.get(&name))
+                            .is_some_and(|(own, new)| merge::contradicts(&name, own, new)),
+                    "{} was edited, and the bundle has other values. To keep yours, copy the file into the folder and run `clinch init`. \
+                     --force takes those of the bundle",
+                    path.display()
+                );
+                files.remove(&name);
+            }
+        }
         Ok(Record {
             written,
             changed: written,
-            files: files.collect(),
+            files,
             ..record
         })
     }
@@ -191,7 +204,14 @@ impl Machine {
         }
         let installed = self.installed.as_ref();
         let last = installed
-            .map(|old| self.record(old, &present, &new))
+            .map(|old| {
+                self.record(
+                    old,
+                    &present,
+                    &new,
+                    is_forced || manifest.member().keeps_certificate,
+                )
+            })
             .transpose()?
             .unwrap_or_default();
         let record = last.after(
@@ -204,6 +224,7 @@ impl Machine {
             present: &present,
             old: &last.files,
             new: &record.files,
+            is_forced,
         }
         .merged(installed, manifest)?;
         let token = |files| merge::variable(Files::get(files, RUNNER_ENV)?, TOKEN);
@@ -225,13 +246,20 @@ impl Machine {
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
         let (certs, user) = (self.etc.join("certs"), Some(self.user));
         fs::create_dir_all(&certs).with_context(|| certs.display().to_string())?;
-        if self.installed.is_none() {
+        let is_first = self.installed.is_none();
+        if is_first {
             self.configure(manifest)?;
         }
         for (name, path) in self.places(manifest) {
             let Some(text) = plan.files.get(&name) else {
                 continue;
             };
+            if !is_first && !path.exists() {
+                say(&format!(
+                    "note: {} is missing, and is written from the bundle",
+                    path.display()
+                ));
+            }
             // Only systemd reads the token of the runners.
             write(
                 &path,

@@ -3,7 +3,7 @@
 //! Invariant: only what differs between the previous bundle and the new one is changed, and a missing file is written again.
 //! Not here: the configuration (`bundle::updated`).
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clinch_types::{pem, text};
 
 use super::bundle::{BACKUP_CA, BACKUP_ENV, Files, Manifest, RUNNER_ENV, sha256};
@@ -66,6 +66,18 @@ pub(super) fn authorities(present: &str, old: &str, new: &str) -> String {
         .collect()
 }
 
+/// Whether the new file has another value of a variable, or a CA that the present one lacks.
+pub(super) fn contradicts(name: &str, present: &str, new: &str) -> bool {
+    match name {
+        BACKUP_ENV => present
+            .lines()
+            .filter_map(assignment)
+            .any(|(name, _)| variable(new, name).is_some_and(|value| variable(present, name) != Some(value))),
+        CA => authorities(present, "", new) != authorities(present, "", ""),
+        _ => false,
+    }
+}
+
 /// The three versions of the files.
 pub(super) struct Versions<'a> {
     /// Those on the machine.
@@ -73,6 +85,8 @@ pub(super) struct Versions<'a> {
     /// Those of the previous bundle.
     pub(super) old: &'a Files,
     pub(super) new: &'a Files,
+    /// Whether the keys, CAs and certificate of the new bundle always win.
+    pub(super) is_forced: bool,
 }
 
 impl Versions<'_> {
@@ -96,8 +110,9 @@ impl Versions<'_> {
                     present.clone()
                 }
                 RUNNER_ENV => variables(present, "", new),
+                BACKUP_ENV if self.is_forced => variables(&variables(present, old, new), "", new),
                 BACKUP_ENV => variables(present, old, new),
-                CA | BACKUP_CA => authorities(present, old, new),
+                CA | BACKUP_CA if !self.is_forced => authorities(present, old, new),
                 _ => continue,
             };
         }
@@ -107,7 +122,7 @@ impl Versions<'_> {
         Ok(files)
     }
 
-    /// The present certificate stays if the bundle has no newer one, or if its operator has issued it for further hosts.
+    /// The present certificate stays if the bundle has no newer one. A newer one must have all its hosts.
     fn with_certificate(&self, manifest: &Manifest, authorities: &str) -> anyhow::Result<&Files> {
         let [_, name, _] = manifest.certificate_files();
         let [present, new] = [self.present, self.new].map(|files| manifest.certificate(authorities, files));
@@ -119,12 +134,20 @@ impl Versions<'_> {
             "the CA of the bundle was removed from this machine's ca.pem: put the present ca.pem and ca.key into the folder, \
              and run `clinch init --renew`",
         )?;
-        let is_old = |files: &Files| files.get(&name) == self.old.get(&name);
-        let stays = present.is_ok_and(|present| {
-            is_old(self.new)
-                || !is_old(self.present) && present.hosts().iter().any(|host| !new.hosts().contains(host))
-        });
-        Ok(if stays { self.present } else { self.new })
+        let Some(present) = present.ok().filter(|_| !self.is_forced) else {
+            return Ok(self.new);
+        };
+        if self.new.get(&name) == self.old.get(&name) {
+            return Ok(self.present);
+        }
+        ensure!(
+            present.hosts().iter().all(|host| new.hosts().contains(host)),
+            "the new certificate lacks a host of the present one. In the folder, run `clinch cert issue --dir . --out certs --node {} \
+             --host {}` and `clinch init . --renew`. --force drops the host",
+            manifest.node,
+            present.hosts().join(" --host ")
+        );
+        Ok(self.new)
     }
 }
 

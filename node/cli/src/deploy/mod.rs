@@ -37,6 +37,10 @@ fn address(host: &str, port: u16) -> String {
 /// Replaces a file whole or not at all. One that exists keeps its link, its group and its mode, unless that shows a secret to all users.
 fn write(path: &Path, bytes: impl AsRef<[u8]>, mode: u32, owner: Option<u32>) -> anyhow::Result<()> {
     let write = || {
+        // A link may lead into a read-only store of secrets.
+        if path.is_symlink() && std::fs::read(path).is_ok_and(|old| old == bytes.as_ref()) {
+            return Ok(());
+        }
         let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
         let old = path.metadata().ok();
         let mode = old.as_ref().map_or(mode, |old| old.mode() & (0o770 | mode));

@@ -8,7 +8,7 @@ use tokio::net::UdpSocket;
 use super::NODE_PORT;
 use super::bundle::Manifest;
 use super::folder::Member;
-use crate::ask::{Reach, get};
+use crate::ask::{Answer, Reach, get};
 use clinch_server::internal::model::{Admission, Probe};
 
 /// Packets that a probe sends, and how long it waits for the answer to each.
@@ -25,11 +25,18 @@ pub(super) struct Peer<'a> {
     pub(super) blocked: Option<&'a Member>,
 }
 
+/// Whether the node that gives this answer to `/ready` has entered a cluster.
+pub(super) fn has_entered(answer: &Answer) -> bool {
+    let Probe { code, reason, .. } = answer.read();
+    // Releases before 0.1.2 give no code.
+    answer.status == 200
+        || code == "unavailable"
+        || code.is_empty() && reason.is_some_and(|reason| !reason.contains("starting"))
+}
+
 pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Reach) -> Peer<'a> {
     let answer = get(&member.gateway(), "/ready", None, reach).await;
-    let is_in_cluster = answer
-        .as_ref()
-        .is_ok_and(|answer| answer.status == 200 || answer.read::<Probe>().code == "unavailable");
+    let is_in_cluster = answer.as_ref().is_ok_and(has_entered);
     let status = answer.map(|answer| answer.status);
     let mut blocked = None;
     // Other nodes send from the port on which they listen. So a firewall may allow only that one.
@@ -48,7 +55,7 @@ pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Rea
     }
 }
 
-/// Whether a running node refuses the tokens of a bundle, and none accepts them. Before 0.1.2, nodes check only the runner token.
+/// Whether a running node refuses the tokens or the CA of a bundle, and none accepts them. Before 0.1.2, nodes check only the runner token.
 pub(super) async fn refuse_tokens(
     peers: &[Peer<'_>],
     manifest: &Manifest,
@@ -66,7 +73,13 @@ pub(super) async fn refuse_tokens(
             Err(_) => {}
         }
     }
+    // The word of the TLS library for a certificate from another CA with the name of this one.
     is_refused
+        || peers.iter().any(|peer| {
+            peer.status
+                .as_ref()
+                .is_err_and(|why| why.contains("BadSignature"))
+        })
 }
 
 /// Whether a host of the cluster has only IPv6 addresses.

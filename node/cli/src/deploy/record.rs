@@ -1,16 +1,17 @@
 //! What a machine remembers of its bundles.
 //!
-//! Invariant: a bundle changes tokens, CAs, backups or nodes only if its folder knows their last change. A replaced token or key does not
+//! Invariant: a bundle changes tokens, CAs, backups or nodes only if its folder knows their last change. A replaced token, key or CA does not
 //! return.
 
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
-use clinch_types::WallMs;
+use clinch_types::{WallMs, pem};
 use serde::{Deserialize, Serialize};
 
 use super::bundle::{BACKUP_CA, BACKUP_ENV, Files, Manifest, sha256};
 use super::folder::CA;
+use super::merge::variable;
 
 pub(super) const RECORD: &str = "setup-record.toml";
 pub(super) const STALE: &str = "Use the current folder of the cluster, or update this copy with `clinch init --recover`. --force installs the bundle anyway";
@@ -22,10 +23,26 @@ pub(super) struct Record {
     pub(super) written: WallMs,
     /// That of the last bundle that has changed more than a certificate.
     pub(super) changed: WallMs,
-    /// The hashes of the tokens and keys that were replaced.
+    /// The hashes of the tokens, keys and CAs that were replaced.
     pub(super) replaced: BTreeSet<String>,
     /// The files of the last bundle.
     pub(super) files: Files,
+}
+
+/// The hashes of the CAs and of the key for S3.
+fn of_cluster(files: &Files) -> BTreeSet<String> {
+    let authorities = files
+        .get(CA)
+        .and_then(|text| pem::certificates(text.as_bytes()).ok());
+    let key = files
+        .get(BACKUP_ENV)
+        .and_then(|text| variable(text, "AWS_SECRET_ACCESS_KEY"));
+    authorities
+        .iter()
+        .flatten()
+        .map(sha256)
+        .chain(key.map(sha256))
+        .collect()
 }
 
 impl Record {
@@ -82,6 +99,10 @@ impl Record {
                 "the bundle has a token that was replaced on this machine. Use the current folder of the cluster, or delete the file of \
                  that token and run `clinch init`. --force installs the bundle anyway"
             );
+            ensure!(
+                self.replaced.is_disjoint(&of_cluster(&files)),
+                "the bundle has a CA or an S3 key that was replaced on this machine. {STALE}"
+            );
             if files
                 .get(&key)
                 .is_some_and(|key| self.replaced.contains(&sha256(key)))
@@ -91,7 +112,12 @@ impl Record {
         }
         let secrets = |manifest: &Manifest, files: &Files| {
             let tokens = [manifest.admin_sha256.clone(), manifest.runner_sha256.clone()];
-            BTreeSet::from_iter(tokens.into_iter().chain(files.get(&key).map(sha256)))
+            BTreeSet::from_iter(
+                tokens
+                    .into_iter()
+                    .chain(of_cluster(files))
+                    .chain(files.get(&key).map(sha256)),
+            )
         };
         Ok(Self {
             written: new.cluster.written,

@@ -22,17 +22,28 @@ const NEW_CA: &str = "new-ca.pem";
 const USAGE: &str = "--recover reads the files of a machine, as in `ssh 10.0.0.1 sudo tar -chC /etc/clinch . | clinch init shop --recover`";
 
 /// Writes the folder, except its bundles and the tokens that must be replaced.
-pub(super) fn run(dir: &Path) -> anyhow::Result<()> {
+pub(super) fn run(dir: &Path, program: &str) -> anyhow::Result<()> {
     ensure!(!std::io::stdin().is_terminal(), USAGE);
     let files = untar(std::io::stdin().lock()).context(USAGE)?;
     let manifest = Manifest::parse(files.get(MANIFEST).context(USAGE)?)?;
     let trusted = files.get(&format!("certs/{CA}")).context(USAGE)?;
-    let config = files.values().filter(|text| text.contains("[[tokens]]"));
-    let config = Vec::from_iter(
-        config.filter_map(|text| Some(text.parse::<toml::Table>().ok()?.get("tokens")?.to_string())),
-    );
     // An operator may have replaced a token in the configuration itself.
-    let is_valid = |token: &str| config.iter().all(|tokens| tokens.contains(&sha256(token)));
+    let config = files
+        .get(&format!("{program}.toml"))
+        .and_then(|text| text.parse::<toml::Table>().ok());
+    let config = config.with_context(|| {
+        format!("the input has no valid {program}.toml: use the program that the nodes run")
+    })?;
+    let is_valid = |token: &str, kind: &str| {
+        let mut all = config
+            .get("tokens")
+            .and_then(toml::Value::as_array)
+            .into_iter()
+            .flatten();
+        all.any(|known| {
+            known.get("kind") == Some(&kind.into()) && known.get("sha256") == Some(&sha256(token).into())
+        })
+    };
     let mut cluster = manifest.cluster;
     if let Some(record) = files.get(RECORD) {
         cluster.history.push(Record::parse(record)?.changed);
@@ -49,15 +60,12 @@ pub(super) fn run(dir: &Path) -> anyhow::Result<()> {
         write(&dir.join(CA), trusted, PUBLIC, None)?;
     }
     let runner = files.get(RUNNER_ENV).and_then(|file| variable(file, TOKEN));
-    for (name, found, hash) in [
-        (ADMIN_TOKEN, None, manifest.admin_sha256),
-        (RUNNER_TOKEN, runner, manifest.runner_sha256),
-    ] {
+    for (name, found, kind) in [(ADMIN_TOKEN, None, "admin"), (RUNNER_TOKEN, runner, "runner")] {
         let (own, path) = (read_token(dir, name).ok(), dir.join(name));
         match found
             .into_iter()
             .chain(own.as_deref())
-            .find(|token| sha256(token) == hash && is_valid(token))
+            .find(|token| is_valid(token, kind))
         {
             Some(token) => write(&path, format!("{token}\n"), SECRET, None)?,
             None if path.exists() => std::fs::remove_file(path)?,

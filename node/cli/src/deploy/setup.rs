@@ -42,7 +42,7 @@ pub(crate) struct Args {
     /// Install the files, and leave the start or reload to you
     #[arg(long)]
     no_start: bool,
-    /// Install an outdated bundle, although it may bring back replaced tokens
+    /// Install the bundle's tokens, keys and CAs, even if they are outdated
     #[arg(long)]
     force: bool,
     /// How long to wait for the node
@@ -114,7 +114,7 @@ async fn install(
         args.force
             || machine.installed.is_some()
             || !peers::refuse_tokens(&peers, manifest, token, &reach).await,
-        "nothing was changed: no running node accepts the tokens of this bundle. If they are new, set up a running node first. \
+        "nothing was changed: no running node accepts the tokens and the CA of this bundle. If they are new, set up a running node first. \
          Otherwise they were replaced. {STALE}"
     );
     // After the loss of its disk, the first node must not create a second cluster.
@@ -123,6 +123,7 @@ async fn install(
         manifest.bootstrap && !exists,
         Manifest {
             bootstrap: false,
+            knows_cluster: exists,
             ..manifest.clone()
         },
     );

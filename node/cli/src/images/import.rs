@@ -4,14 +4,13 @@ use std::fs::File;
 use std::io::{Read, Seek};
 use std::path::PathBuf;
 
-use clinch_shard::images::Name;
-use clinch_types::{Key, hosted};
+use clinch_types::Key;
 use serde_json::json;
 
 use super::replace::{Done, Import, Shared};
 use super::undo::Journal;
 use super::{Gateway, actor_json, expect_all, failure};
-use crate::address::{ActorArgs, InNamespace};
+use crate::address::ActorArgs;
 use crate::exit::{Failure, Outcome, ResultExt as _};
 
 use crate::terminal::{print, table};
@@ -73,7 +72,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let image = Image::open(file).map_err(refused)?;
     let fork_as = match (&args.fork_as, &image.actors[..]) {
         (None, _) => None,
-        (Some(key), [actor]) => Some(args.how.key_of_fork(&actor.identity.name, key).await?),
+        (Some(key), [_]) => Some(Key::new(key).usage()?),
         (Some(_), all) => {
             return Err(Failure::usage(format!(
                 "--as needs an image of one actor, and {path} has {}",
@@ -93,7 +92,7 @@ pub(crate) async fn run(args: &Args) -> Outcome {
 pub(crate) async fn fork(args: &ForkArgs) -> Outcome {
     let client = args.how.shared.common.remote.client()?;
     let name = args.actor.address()?.name(&client).await?;
-    let fork_as = args.how.key_of_fork(&name, &args.fork_as).await?;
+    let fork_as = Key::new(&args.fork_as).usage()?;
     if name.key == fork_as {
         return Err(Failure::usage(
             "--as names the key of the actor itself: give another one",
@@ -108,18 +107,6 @@ pub(crate) async fn fork(args: &ForkArgs) -> Outcome {
 }
 
 impl How {
-    /// The key that `--as` names. Only an actor that is to be replaced can have a printed key.
-    async fn key_of_fork(&self, source: &Name, key: &[String]) -> Outcome<Key> {
-        if !self.replace {
-            return Key::new(key).usage();
-        }
-        let within = InNamespace {
-            namespace: Some(source.namespace.clone()),
-        };
-        let address = within.address(hosted::shown_name(&source.actor_type), key)?;
-        Ok(address.name(&self.shared.common.remote.client()?).await?.key)
-    }
-
     async fn import(
         &self,
         gateway: &Gateway,

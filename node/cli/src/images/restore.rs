@@ -46,6 +46,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     };
     from_backup(&args.selection, &args.from, args.at, &mut file).await?;
     let image = Image::open(file).map_err(failure)?;
+    if let [actor] = &image.actors[..] {
+        args.selection
+            .check_unambiguous(&common.remote, &actor.identity.name)
+            .await?;
+    }
     let question = format!("Restore {}?", counted(image.actors.len(), "actor"));
     let ask = || match args.yes {
         true => Ok(()),

@@ -10,7 +10,7 @@ use clinch_types::{ActorId, Key, text};
 use serde::Deserialize;
 
 use super::{expect_all, failure, listed};
-use crate::address::{Address, InNamespace};
+use crate::address::{Address, InNamespace, by_name};
 use crate::backup::restore::Source;
 use crate::exit::{Failure, Outcome, ResultExt as _};
 use crate::remote::Remote;
@@ -104,6 +104,21 @@ impl Selection {
             }
         }
         Ok(literal)
+    }
+
+    /// Fails if a printed key has led to one actor in the backup, while the same word names another one in the cluster.
+    pub(super) async fn check_unambiguous(&self, remote: &Remote, found: &Name) -> Outcome {
+        let address = self.address()?;
+        if !self.key.is_empty()
+            && found.key != address.literal.key
+            && by_name(&remote.client()?, &address.literal).await?.is_some()
+        {
+            return Err(Failure::failed(format!(
+                "the cut has no actor {}. To restore {found}, give the parts of its key as separate words",
+                address.literal
+            )));
+        }
+        Ok(())
     }
 
     fn read(&self, list: &Path) -> anyhow::Result<Vec<Wanted>> {
