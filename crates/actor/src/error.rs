@@ -29,6 +29,25 @@ pub type ActionResult<T = ()> = std::result::Result<T, BoxError>;
 const INTERNAL_MESSAGE: &str = "Internal error. Read the server logs for more details.";
 
 /// The error of a call, action or hook. Cheap to clone.
+///
+/// ```
+/// # extern crate clinch_actor as clinch;
+/// # use clinch::{Error, Result};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Account { balance: u64 }
+/// #[clinch::actor]
+/// impl Account {
+///     #[action]
+///     fn withdraw(&mut self, amount: u64) -> Result<()> {
+///         if amount > self.balance {
+///             return Err(Error::user("insufficient_funds", "the balance is too low").with("balance", self.balance));
+///         }
+///         self.balance -= amount;
+///         Ok(())
+///     }
+/// }
+/// # fn main() {}
+/// ```
 #[derive(Clone)]
 pub struct Error(Arc<Inner>);
 

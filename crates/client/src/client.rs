@@ -21,6 +21,19 @@ use crate::router::{RoutedCall, Router, RouterConfig};
 /// A view of a cluster for applications: handles to actors. Cheap to clone.
 ///
 /// A node provides its own. Outside the cluster, [`Client::cluster`] returns one.
+///
+/// ```
+/// # extern crate clinch_actor as clinch;
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Counter(i64);
+/// # #[clinch::actor]
+/// # impl Counter { #[action] fn increment(&mut self, by: i64) -> i64 { self.0 += by; self.0 } }
+/// # use clinch_client::Cluster;
+/// async fn count_visit(cluster: &Cluster, page: &str) -> clinch::Result<i64> {
+///     cluster.get::<Counter>(page).increment(1).await
+/// }
+/// # fn main() {}
+/// ```
 #[derive(Clone)]
 pub struct Cluster(Arc<View>);
 

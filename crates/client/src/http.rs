@@ -34,6 +34,15 @@ const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 
 /// A client of one gateway.
+///
+/// ```
+/// # use clinch_client::HttpClient;
+/// # async fn call() -> Result<(), Box<dyn std::error::Error>> {
+/// let client = HttpClient::new("http://127.0.0.1:6420", None, std::time::Duration::from_secs(10));
+/// let count = client.call("counter", &["visits".into()], "increment", serde_json::json!([1])).await?;
+/// # Ok(()) }
+/// # fn main() {}
+/// ```
 #[derive(Clone)]
 pub struct HttpClient {
     base: String,

@@ -23,6 +23,23 @@ const DELETE_MAX: usize = 64;
 
 /// A list of an actor: see [`Ctx::list`](crate::Ctx::list). Its changes commit with the turn. The first item ever pushed has index 0, and
 /// an item keeps its index when earlier ones are dropped.
+///
+/// ```
+/// # extern crate clinch_actor as clinch;
+/// # use clinch::{Ctx, Result};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Room;
+/// #[clinch::actor]
+/// impl Room {
+///     #[action]
+///     fn say(&mut self, c: &Ctx<Self>, text: String) -> Result<()> {
+///         let messages = c.list("messages");
+///         messages.push(&text)?;
+///         messages.keep_last(100)
+///     }
+/// }
+/// # fn main() {}
+/// ```
 pub struct List<T> {
     entries: Entries,
     item: PhantomData<fn() -> T>,

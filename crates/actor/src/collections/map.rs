@@ -11,6 +11,22 @@ use crate::context::kv::after_prefix;
 use crate::{Error, KvEntry};
 
 /// An ordered map of an actor: see [`Ctx::map`](crate::Ctx::map). Its changes commit with the turn.
+///
+/// ```
+/// # extern crate clinch_actor as clinch;
+/// # use clinch::{Ctx, Result};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Cart;
+/// #[clinch::actor]
+/// impl Cart {
+///     #[action]
+///     fn add(&mut self, c: &Ctx<Self>, product: u64) -> Result<()> {
+///         let counts = c.map::<u64, u32>("counts");
+///         counts.insert(product, &(counts.get(product)?.unwrap_or(0) + 1))
+///     }
+/// }
+/// # fn main() {}
+/// ```
 pub struct Map<K, V> {
     entries: Entries,
     entry: PhantomData<fn() -> (K, V)>,

@@ -46,6 +46,23 @@ impl KvEntry {
 }
 
 /// The actor's key-value store. Keys are text or bytes, ordered bytewise.
+///
+/// ```
+/// # extern crate clinch_actor as clinch;
+/// # use clinch::{Ctx, Result};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Wiki;
+/// #[clinch::actor]
+/// impl Wiki {
+///     #[action]
+///     fn replace(&mut self, c: &Ctx<Self>, title: String, text: String) -> Result<Option<String>> {
+///         let old = c.kv().get(&title)?;
+///         c.kv().put(&title, &text)?;
+///         Ok(old)
+///     }
+/// }
+/// # fn main() {}
+/// ```
 pub struct Kv<'a> {
     turn: &'a Arc<Turn>,
 }

@@ -8,6 +8,30 @@ use crate::{Error, RunRecord, ScheduleEntry, ScheduleId, ScheduleOp, Turn};
 
 /// Lists and cancels schedules. To add one, use `c.me().action(..)` with `.after(..)`, `.at(..)`, `.every(..)` or
 /// `.cron(..)`.
+///
+/// ```
+/// # extern crate clinch_actor as clinch;
+/// # use clinch::{Ctx, Result};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Subscription { months: u32 }
+/// #[clinch::actor]
+/// impl Subscription {
+///     #[action]
+///     fn start(&mut self, c: &Ctx<Self>) -> Result<()> {
+///         c.me().charge().cron_in("monthly", "0 6 1 * *", "Europe/Berlin")?;
+///         Ok(())
+///     }
+///
+///     #[action]
+///     fn cancel(&mut self, c: &Ctx<Self>) -> Result<bool> {
+///         c.schedules().cancel_named("monthly")
+///     }
+///
+///     #[action(internal)]
+///     fn charge(&mut self) { self.months += 1; }
+/// }
+/// # fn main() {}
+/// ```
 pub struct Schedules<'a> {
     turn: &'a Arc<Turn>,
 }

@@ -11,6 +11,21 @@ use super::options::OptionsError;
 use crate::{Actor, ActorType, TypeOf};
 
 /// Actor types by name, application data by type. Cheap to clone.
+///
+/// ```
+/// # extern crate clinch_actor as clinch;
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Counter(i64);
+/// # #[clinch::actor]
+/// # impl Counter { #[action] fn increment(&mut self, by: i64) -> i64 { self.0 += by; self.0 } }
+/// /// Turns read it with `c.data::<MailServer>()`.
+/// struct MailServer(String);
+///
+/// # fn main() {
+/// let registry = clinch::Registry::new().actor::<Counter>().data(MailServer("mail.example".into()));
+/// assert!(registry.check().is_ok());
+/// # }
+/// ```
 #[derive(Clone, Default)]
 pub struct Registry(Arc<Inner>);
 
