@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{GATEWAY_PORT, address, read};
 use crate::ask::{Reach, get};
-use clinch_server::internal::model::Probe;
 
 pub(super) const CLUSTER: &str = "cluster.toml";
 pub(crate) const CA: &str = "ca.pem";
@@ -30,6 +29,11 @@ pub(crate) struct Cluster {
     /// The time of the last `init`. It orders the bundles.
     #[serde(default)]
     pub(super) written: WallMs,
+    /// The earlier values of `written`, oldest first. Releases before 0.1.2 do not keep them.
+    #[serde(default)]
+    pub(super) history: Vec<WallMs>,
+    /// How long new certificates are valid, in seconds.
+    pub(super) validity_s: Option<u64>,
     /// The number of nodes with which it is created.
     pub(super) first_nodes: u64,
     #[serde(default)]
@@ -46,6 +50,13 @@ pub(super) struct Member {
     /// It stays in the list, because an id is never reused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) retired: bool,
+    /// Its bundles have no certificate, from `--recover` until `--renew`.
+    #[serde(
+        default,
+        rename = "keeps-certificate",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub(super) keeps_certificate: bool,
 }
 
 impl Member {
@@ -58,14 +69,8 @@ impl Member {
         match get(&self.gateway(), "/ready", None, reach).await {
             Ok(answer) if answer.status == 200 => 0,
             // A node that is in its cluster can say what that lacks.
-            Ok(answer) => {
-                1 + u8::from(
-                    answer
-                        .read::<Probe>()
-                        .reason
-                        .is_some_and(|reason| reason.contains("starting")),
-                )
-            }
+            Ok(answer) if super::peers::has_entered(&answer) => 1,
+            Ok(_) => 2,
             Err(_) => 3,
         }
     }
@@ -127,6 +132,18 @@ impl Cluster {
 
     pub(super) fn members(&self) -> impl Iterator<Item = &Member> {
         self.nodes.iter().filter(|member| !member.retired)
+    }
+
+    /// The node that creates the cluster. Node 1 may be retired before that, because of a wrong address.
+    pub(super) fn founder(&self) -> Option<NodeId> {
+        self.members().map(|member| member.id).min()
+    }
+
+    /// Whether the folder may have written the bundles of that time. Another copy of it has a different history.
+    pub(super) fn descends_from(&self, written: WallMs) -> bool {
+        written == self.written
+            || self.history.contains(&written)
+            || self.history.first().is_none_or(|first| written < *first)
     }
 
     /// The URL of the gateway that a user means, if it is one of this cluster.

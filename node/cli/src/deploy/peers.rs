@@ -1,4 +1,4 @@
-//! Finds out from one machine which of the others run, and whether their UDP ports are open.
+//! Finds out from one machine which of the others run, whether their UDP ports are open, and whether they know its tokens.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
@@ -6,8 +6,10 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 
 use super::NODE_PORT;
+use super::bundle::Manifest;
 use super::folder::Member;
-use crate::ask::{Reach, get};
+use crate::ask::{Answer, Reach, get};
+use clinch_server::internal::model::{Admission, Probe};
 
 /// Packets that a probe sends, and how long it waits for the answer to each.
 const ATTEMPTS: u32 = 10;
@@ -17,14 +19,25 @@ pub(super) struct Peer<'a> {
     pub(super) member: &'a Member,
     /// The status of its `/ready`, or why there is none.
     pub(super) status: Result<u16, String>,
+    /// Whether it has entered a cluster, even one that cannot serve.
+    pub(super) is_in_cluster: bool,
     /// The machine whose UDP port is blocked.
     pub(super) blocked: Option<&'a Member>,
 }
 
+/// Whether the node that gives this answer to `/ready` has entered a cluster.
+pub(super) fn has_entered(answer: &Answer) -> bool {
+    let Probe { code, reason, .. } = answer.read();
+    // Releases before 0.1.2 give no code.
+    answer.status == 200
+        || code == "unavailable"
+        || code.is_empty() && reason.is_some_and(|reason| !reason.contains("starting"))
+}
+
 pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Reach) -> Peer<'a> {
-    let status = get(&member.gateway(), "/ready", None, reach)
-        .await
-        .map(|answer| answer.status);
+    let answer = get(&member.gateway(), "/ready", None, reach).await;
+    let is_in_cluster = answer.as_ref().is_ok_and(has_entered);
+    let status = answer.map(|answer| answer.status);
     let mut blocked = None;
     // Other nodes send from the port on which they listen. So a firewall may allow only that one.
     if status.is_ok() && answers(member, NODE_PORT).await == Some(false) {
@@ -37,8 +50,47 @@ pub(super) async fn examine<'a>(own: &'a Member, member: &'a Member, reach: &Rea
     Peer {
         member,
         status,
+        is_in_cluster,
         blocked,
     }
+}
+
+/// Whether a running node refuses the tokens or the CA of a bundle, and none accepts them. Before 0.1.2, nodes check only the runner token.
+pub(super) async fn refuse_tokens(
+    peers: &[Peer<'_>],
+    manifest: &Manifest,
+    runner_token: Option<&str>,
+    reach: &Reach,
+) -> bool {
+    let (path, mut is_refused) = (
+        format!("/runners/admission?file-token={}", manifest.admin_sha256),
+        false,
+    );
+    for peer in peers.iter().filter(|peer| peer.status.is_ok()) {
+        match get(&peer.member.gateway(), &path, runner_token, reach).await {
+            Ok(answer) if answer.read::<Admission>().has_file_token => return false,
+            Ok(answer) => is_refused |= matches!(answer.status, 200 | 401),
+            Err(_) => {}
+        }
+    }
+    // The word of the TLS library for a certificate from another CA with the name of this one.
+    is_refused
+        || peers.iter().any(|peer| {
+            peer.status
+                .as_ref()
+                .is_err_and(|why| why.contains("BadSignature"))
+        })
+}
+
+/// Whether a host of the cluster has only IPv6 addresses.
+pub(super) async fn need_ipv6(manifest: &Manifest) -> bool {
+    for member in manifest.cluster.members() {
+        let found = tokio::net::lookup_host((member.host.as_str(), NODE_PORT)).await;
+        if found.is_ok_and(|mut all| all.all(|address| address.is_ipv6())) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Whether a node answers a packet from this port. `None` if the port is in use.

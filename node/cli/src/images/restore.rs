@@ -14,7 +14,7 @@ use crate::terminal::print;
 use clinch_server::internal::images::import::Image;
 use clinch_server::internal::images::scratch;
 
-/// Set actors back to a backup, while all others go on
+/// Restore actors from a backup, while the others keep running
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Shows what would change, asks, and prints the command that undoes it.\n\nExamples:\n  \
@@ -46,6 +46,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     };
     from_backup(&args.selection, &args.from, args.at, &mut file).await?;
     let image = Image::open(file).map_err(failure)?;
+    if let [actor] = &image.actors[..] {
+        args.selection
+            .check_unambiguous(&common.remote, &actor.identity.name)
+            .await?;
+    }
     let question = format!("Restore {}?", counted(image.actors.len(), "actor"));
     let ask = || match args.yes {
         true => Ok(()),
