@@ -270,7 +270,11 @@ impl Call<'_> {
             self.without_runner = None;
             self.has_waited |= place.runner.is_none();
             return Ok(match place.runner {
-                Some(_) => Located::At(Whereabouts { id, node, socket }, None),
+                // The first generation may be assigned, and wait for its claim.
+                Some(_) => Located::At(
+                    Whereabouts { id, node, socket },
+                    (found.generation == 1).then_some(0),
+                ),
                 None => Located::Wait("its serverless runner has not connected yet".to_owned()),
             });
         }
@@ -292,7 +296,10 @@ impl Call<'_> {
             owner: found.owner,
             region: found.region,
         };
-        if let Some((node, socket)) = runners.directory.choose(&wanted) {
+        if let Some((node, socket)) = runners
+            .directory
+            .choose(&wanted, |runner| (runner.node, runner.socket))
+        {
             return Ok(Located::At(
                 Whereabouts { id, node, socket },
                 Some(found.generation),

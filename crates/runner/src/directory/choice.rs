@@ -21,10 +21,25 @@ pub(crate) struct Wanted<'a> {
 }
 
 impl RunnerInfo {
+    /// The major and minor version of its RivetKit.
+    fn release(&self) -> Option<(u32, u32)> {
+        let mut numbers = self.rivetkit.as_ref()?.split('.').map(|part| part.parse().ok());
+        Some((numbers.next()??, numbers.next()??))
+    }
+
+    /// Whether its RivetKit puts the token of its inspector again at a wake, if the entry is missing.
+    pub(crate) fn restores_token(&self) -> bool {
+        self.release() >= Some((3, 0))
+    }
+
+    /// Whether its RivetKit has a hook for forks.
+    pub(crate) fn knows_forks(&self) -> bool {
+        self.release() >= Some((3, 1))
+    }
+
     /// The version of its RivetKit, as far as the stored data differ. An actor cannot go back to an earlier one.
     fn data_format(&self) -> Option<(u32, u32)> {
-        let mut numbers = self.rivetkit.as_ref()?.split('.').map(|part| part.parse().ok());
-        Some((numbers.next()??, numbers.next()??).min((2, 3)))
+        Some(self.release()?.min((2, 3)))
     }
 
     /// Its load, for an actor whose storage is on another node.

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 pub(crate) use self::choice::Wanted;
 pub(crate) use self::gossip::Gossip;
 use crate::callers::HostedActor;
-use crate::storage::SocketId;
+use crate::storage::{Place, SocketId};
 
 /// How long the list of another node counts.
 pub(crate) const LIST_LASTS: Duration = Duration::from_secs(3);
@@ -80,6 +80,15 @@ impl RunnerStatus {
 }
 
 impl RunnerInfo {
+    pub(crate) fn place(&self) -> Place {
+        Place {
+            node: self.node,
+            socket: self.socket,
+            runner: Some(self.key.clone()),
+            is_durable: self.is_durable,
+        }
+    }
+
     pub(crate) fn runs(&self, name: &str) -> bool {
         self.names
             .binary_search_by(|known| known.as_str().cmp(name))
@@ -193,11 +202,11 @@ impl Directory {
     }
 
     /// The runner for a new generation. It counts as having one more actor until its next list.
-    pub(crate) fn choose(&self, wanted: &Wanted<'_>) -> Option<(NodeId, SocketId)> {
+    pub(crate) fn choose<T>(&self, wanted: &Wanted<'_>, read: impl FnOnce(&RunnerInfo) -> T) -> Option<T> {
         let mut lists = self.lists.lock();
         let runner = wanted.best(lists.values_mut().flat_map(|(_, list)| &mut list.runners))?;
         runner.actors = runner.actors.saturating_add(1);
-        Some((runner.node, runner.socket))
+        Some(read(runner))
     }
 
     /// Waits for a runner that can start the actor.

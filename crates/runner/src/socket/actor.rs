@@ -134,12 +134,18 @@ impl Actor {
 
     async fn claim(&self, open: &Open, downlink: &Downlink) -> Option<(Claimed, Beginning)> {
         let socket = &self.socket;
-        let is_open = !socket.closed.is_cancelled() && *socket.leaving.borrow() < Leaving::Drained;
-        let last = open.last.filter(|_| is_open)?;
+        let last = open.last.filter(|_| !socket.closed.is_cancelled())?;
+        if *socket.leaving.borrow() >= Leaving::Drained {
+            if last == 0 {
+                // The creation may have assigned it to this runner.
+                self.end_later(1);
+            }
+            return None;
+        }
         let claim = Change::Claim {
             namespace: socket.info.namespace.clone(),
             last,
-            place: socket.place(),
+            place: socket.info.place(),
         };
         match change::<Option<Claimed>>(&socket.runners.router, self.id, claim).await {
             Ok(claimed) => Some((claimed?, Beginning::Start)),
@@ -173,7 +179,7 @@ impl Actor {
             namespace: info.namespace.clone(),
             pool: info.pool.clone(),
             generation,
-            place: self.socket.place(),
+            place: self.socket.info.place(),
         };
         match change(&runners.router, self.id, adopt).await {
             Ok(Adopted::Starting(claimed)) => Some((claimed, Beginning::Started)),

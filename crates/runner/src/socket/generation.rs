@@ -117,6 +117,9 @@ impl Generation<'_> {
             sqlite: Sqlite::new(store.clone(), claimed.is_untidy),
             engine: Default::default(),
             batches: Vec::new(),
+            defers_token: claimed.generation == 1
+                && socket.info.restores_token()
+                && socket.runners.layout_8_since().is_some(),
             failure: &failure,
         };
         let to = (actor.id.to_string(), claimed.generation);
@@ -278,7 +281,13 @@ impl Generation<'_> {
             {
                 self.actor.refuse(work).await
             }
-            Work::Open(open, downlink) => self.open(open.purpose, downlink),
+            Work::Open(open, downlink) => {
+                if matches!(&open.purpose, Purpose::Request(head, _) if head.path.starts_with("/inspector/"))
+                {
+                    queue(Step::StoreToken);
+                }
+                self.open(open.purpose, downlink);
+            }
             Work::Up(id, up) => {
                 if matches!(up, Up::Close(_)) {
                     self.waiting

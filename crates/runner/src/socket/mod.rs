@@ -35,7 +35,7 @@ pub(crate) use self::tunnels::{PIECE_MAX, restarting};
 use crate::directory::{Directory, RunnerInfo, RunnerStatus};
 use crate::protocol::{Close, Protocol, ToRunner, TunnelId};
 use crate::runners::Runners;
-use crate::storage::{Place, SocketId};
+use crate::storage::SocketId;
 use crate::tunnel::{Down, Downlink, Open};
 
 /// Bytes of one message of a client, or to one.
@@ -188,15 +188,6 @@ impl Socket {
             self.runners
                 .blocked
                 .insert((self.info.namespace.clone(), self.info.key.clone()), is_blocked);
-        }
-    }
-
-    fn place(&self) -> Place {
-        Place {
-            node: self.info.node,
-            socket: self.info.socket,
-            runner: Some(self.info.key.clone()),
-            is_durable: self.info.is_durable,
         }
     }
 

@@ -2,6 +2,7 @@
 //!
 //! Invariant: output is released only after everything before it is committed, and after a confirmation that began when the output was
 //! there. So a generation that was replaced answers nothing, not even a read. After the first failure nothing is stored or released.
+//! The only write that is confirmed before its commit is a copy of the inspector's token (docs/decisions/130).
 
 use std::time::Duration;
 
@@ -14,11 +15,13 @@ use super::actor::FENCE_MISMATCH;
 use crate::protocol::{KvAnswer, KvOp, SqlOp, SqliteAnswer, SqliteOp, SqliteRequest, ToRunner};
 use crate::sql::Engine;
 use crate::storage::messages::FencedChange;
-use crate::storage::{Sqlite, Store, StoreError};
+use crate::storage::{INSPECTOR_TOKEN, Sqlite, Store, StoreError};
 use crate::tunnel::{Down, Downlink, Share};
 
 /// How long a batch waits for the end of a transaction. Its runner gives up after 30 s.
 const BATCH_WAIT: Duration = Duration::from_secs(25);
+/// The longest token that joins a commit. RivetKit's has 43 bytes.
+const TOKEN_MAX: usize = 256;
 
 /// A message for a gateway.
 pub(super) type Held = (Downlink, Down, Share);
@@ -29,6 +32,8 @@ pub(super) enum Step {
     Sqlite(SqliteRequest, SqliteOp, Share),
     Sql(SqliteRequest, SqlOp, Share),
     SetAlarm(Option<WallMs>, Share),
+    /// A gateway may be about to read the token of RivetKit's inspector.
+    StoreToken,
 }
 
 /// See the module.
@@ -39,6 +44,8 @@ pub(super) struct Queue<'a> {
     pub(super) engine: Engine,
     /// Batches that came while a transaction was open. RivetKit saves the state with one, and a rollback must not undo that.
     pub(super) batches: Vec<(Instant, SqliteRequest, SqlOp, Share)>,
+    /// Whether the token of RivetKit's inspector may wait for the next commit.
+    pub(super) defers_token: bool,
     /// Why the generation cannot go on.
     pub(super) failure: &'a SetOnce<StoreError>,
 }
@@ -52,7 +59,7 @@ impl Queue<'_> {
                 Some(step) => step,
                 None => match self.next(&mut steps).await {
                     Some(step) => step,
-                    None => return,
+                    None => return Box::pin(self.store_token()).await,
                 },
             };
             match step {
@@ -68,10 +75,10 @@ impl Queue<'_> {
                     }
                     self.release(held).await;
                 }
-                Step::Kv(request, op, _share) => {
-                    let answer = attempt(self.failure, Box::pin(self.store.kv(op))).await;
-                    let answer = answer.unwrap_or_else(|error| KvAnswer::Error(error.to_string()));
-                    self.socket.send(&ToRunner::Kv(request, answer)).await;
+                Step::Kv(request, op, _share) => Box::pin(self.kv(request, op)).await,
+                Step::StoreToken => {
+                    self.defers_token = false;
+                    Box::pin(self.store_token()).await;
                 }
                 Step::Sqlite(request, op, _share) => Box::pin(self.sqlite(request, op)).await,
                 Step::Sql(request, op @ SqlOp::Batch(_), share) if self.engine.is_in_transaction() => {
@@ -120,6 +127,30 @@ impl Queue<'_> {
                 Ok(_) => downlink.send_held(down, share),
                 Err(error) => downlink.send(Down::perhaps(format!("the actor was stopped, because {error}"))),
             }
+        }
+    }
+
+    async fn kv(&mut self, request: u32, op: KvOp) {
+        self.store_token().await;
+        let answer = match op {
+            KvOp::Put(keys, mut values)
+                if self.defers_token
+                    && keys == [INSPECTOR_TOKEN]
+                    && matches!(&values[..], [token] if token.len() <= TOKEN_MAX) =>
+            {
+                self.sqlite.token = values.pop();
+                Ok(KvAnswer::Put)
+            }
+            op => attempt(self.failure, self.store.kv(op)).await,
+        };
+        let answer = answer.unwrap_or_else(|error| KvAnswer::Error(error.to_string()));
+        self.socket.send(&ToRunner::Kv(request, answer)).await;
+    }
+
+    async fn store_token(&mut self) {
+        if let Some(token) = self.sqlite.token.take() {
+            let put = FencedChange::KvPut(vec![(INSPECTOR_TOKEN.to_vec(), token)]);
+            drop(attempt(self.failure, self.store.change::<()>(put)).await);
         }
     }
 

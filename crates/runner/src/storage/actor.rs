@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use clinch_actor::{Actor, ActorOptions, Any, Args, Ctx, Error, Hook, Input, Kv, RawHandle, Spec};
+use clinch_actor::{Actor, ActorOptions, Any, Args, Ctx, Error, Hook, Input, Kv, Origin, RawHandle, Spec};
 use clinch_types::{code, codec, group, hosted, limit, planted};
 
+use super::assignment::Assignment;
 use super::from_rust::{self, Finished};
 use super::import::{self, turns};
 use super::keys::Numbered;
@@ -23,7 +24,7 @@ pub(crate) const WRITE: &str = "@write";
 const ALARM: &str = "@alarm";
 
 /// The key under which RivetKit keeps the token of its inspector.
-pub(super) const INSPECTOR_TOKEN: [u8; 1] = [3];
+pub(crate) const INSPECTOR_TOKEN: [u8; 1] = [3];
 /// Entries that are read at once. Each may have 128 KiB.
 const SCAN_ENTRIES: usize = 64;
 /// Entries that one turn deletes from a range.
@@ -32,6 +33,7 @@ const DELETE_ENTRIES: usize = 512;
 /// What a storage actor has in memory.
 #[derive(Default)]
 pub(crate) struct Vars {
+    pub(super) assignment: Assignment,
     pub(super) changes: Changes,
     pub(super) finished: Finished,
     pub(super) exports: Exports,
@@ -83,7 +85,12 @@ impl Actor for Record {
             })
             .interleaved(hosted::CALL, |c, args| Box::pin(from_rust::call(c, args)))
             .hook(Hook::OnWake, |record, c| {
-                Box::pin(async move { record.settle(&c) })
+                Box::pin(async move {
+                    if c.origin() == Origin::Create {
+                        c.vars().assignment.make(record, &c)?;
+                    }
+                    record.settle(&c)
+                })
             })
             .hook(Hook::OnSleep, |_, c| {
                 Box::pin(async move { c.vars().finished.delete_all(&c.kv()) })
@@ -183,8 +190,12 @@ impl Record {
                 last,
                 place,
             } => {
-                let is_claimed = is_own(&namespace) && self.claim(last, place, c.now());
-                answer(&is_claimed.then(|| self.claimed(c)).transpose()?)
+                let changes = self.changes;
+                let is_claimed = is_own(&namespace) && c.vars().assignment.claim(self, last, place, c.now());
+                if self.changes != changes {
+                    self.settle(c)?;
+                }
+                answer(&is_claimed.then(|| self.claimed(c)))
             }
             Change::Adopt {
                 namespace,
@@ -205,10 +216,16 @@ impl Record {
                 self.check(fence)?;
                 self.change_fenced(c, change)
             }
+            Change::FencedWithToken(fence, change, token) => {
+                self.check(fence)?;
+                c.kv().put_bytes(INSPECTOR_TOKEN, token)?;
+                self.change_fenced(c, change)
+            }
         }
     }
 
     fn change_fenced(&mut self, c: &Ctx<Self>, change: FencedChange) -> Result<Vec<u8>, Error> {
+        self.is_assigned = false;
         c.vars().exports.note(&change, c.now());
         let (kv, database) = (c.kv(), &mut self.database);
         match change {
@@ -251,11 +268,11 @@ impl Record {
             _ => return Ok(Adopted::No),
         };
         self.set_place(Some(place));
-        self.claimed(c).map(adopted)
+        self.settle(c)?;
+        Ok(adopted(self.claimed(c)))
     }
 
-    fn claimed(&mut self, c: &Ctx<Self>) -> Result<Claimed, Error> {
-        self.settle(c)?;
+    fn claimed(&mut self, c: &Ctx<Self>) -> Claimed {
         if let Some(runners) = crate::Runners::of(c) {
             for (id, gateway) in std::mem::take(&mut self.dropped) {
                 runners.wake_websockets(gateway, self.generation, vec![id]);
@@ -265,7 +282,7 @@ impl Record {
             Some(_) => std::mem::take(&mut self.hibernating),
             None => self.hibernating.clone(),
         };
-        Ok(Claimed {
+        Claimed {
             generation: self.generation,
             name: hosted::shown_name(c.name()).to_owned(),
             key: c.key().to_string(),
@@ -274,7 +291,7 @@ impl Record {
             alarm: self.alarm,
             hibernating,
             is_untidy: self.database.is_untidy(),
-        })
+        }
     }
 
     /// Makes the schedule and the supervisor fit the place. An actor that runs has its own timers.

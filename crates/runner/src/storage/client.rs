@@ -110,7 +110,19 @@ impl Store {
     }
 
     pub(crate) async fn change<A: codec::Decode<()>>(&self, change: FencedChange) -> Result<A, StoreError> {
-        let change = Change::Fenced(self.fence, change);
+        self.change_with(change, None).await
+    }
+
+    /// Makes a change, and puts the token of RivetKit's inspector in the same turn.
+    pub(super) async fn change_with<A: codec::Decode<()>>(
+        &self,
+        change: FencedChange,
+        token: Option<Vec<u8>>,
+    ) -> Result<A, StoreError> {
+        let change = match token {
+            Some(token) => Change::FencedWithToken(self.fence, change, token),
+            None => Change::Fenced(self.fence, change),
+        };
         Ok(ask(&self.router, Target::Id(self.id), (WRITE, &change), true)
             .await?
             .1)

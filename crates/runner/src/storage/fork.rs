@@ -3,12 +3,13 @@
 //! Invariant: the mark of the fork is deleted last, so an interrupted start does this again.
 
 use bincode::{Decode, Encode};
+use clinch_actor::{Ctx, Error};
 use clinch_types::codec;
 
 use super::actor::INSPECTOR_TOKEN;
 use super::keys::{FORKED, LINEAGE};
 use super::messages::FencedChange;
-use super::{Sqlite, Store, StoreError};
+use super::{Record, Sqlite, Store, StoreError};
 use crate::protocol::{Fork, SqlOp};
 use crate::runners::Runners;
 use crate::sql::Engine;
@@ -50,6 +51,17 @@ struct Lineage {
     actor: String,
     key: String,
     original: Option<Fork>,
+}
+
+/// Records a new actor in the turn that creates it, so that [`original`] has nothing to commit.
+pub(super) fn note_creation(c: &Ctx<Record>) -> Result<(), Error> {
+    let own = Lineage {
+        actor: c.id().to_string(),
+        key: c.key().to_string(),
+        original: None,
+    };
+    c.kv()
+        .put_bytes(LINEAGE, codec::encode(&own).map_err(Error::internal)?)
 }
 
 /// Records that this actor starts, and returns its original if it is a fork. `is_marked`: it has not started as one yet.

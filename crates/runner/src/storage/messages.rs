@@ -54,6 +54,8 @@ pub(crate) enum Change {
     /// Destroys the actor if it has no place. → whether it did.
     DestroyAsleep,
     Fenced(Fence, FencedChange),
+    /// Also puts the token of RivetKit's inspector. Only with layout 8.
+    FencedWithToken(Fence, FencedChange, Vec<u8>),
 }
 
 #[derive(Debug, Encode, Decode)]

@@ -4,6 +4,7 @@
 //! a runner.
 
 mod actor;
+mod assignment;
 mod client;
 mod database;
 mod fork;
@@ -21,7 +22,7 @@ mod stored_database;
 mod supervisor;
 mod upgrade;
 
-pub(crate) use self::actor::{READ, WRITE, answer, request};
+pub(crate) use self::actor::{INSPECTOR_TOKEN, READ, WRITE, answer, request};
 pub(crate) use self::client::{Store, StoreError, ask, change, query};
 pub(crate) use self::input::REPLACE as REPLACE_INPUT;
 pub use self::input::{DEFAULT_POOL, creation_input};

@@ -16,7 +16,7 @@ use super::{ERRORS, REPLACED};
 use crate::protocol::TunnelId;
 
 /// The first and the longest pause before an actor that has failed is started without a caller.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
+pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A generation that is lost earlier may be what has ended its runner.
 const SHORT_LIFE_MS: u64 = 10_000;
@@ -84,6 +84,9 @@ pub(crate) struct Record {
     /// When the generation was claimed, while it has a place.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) claimed: Option<WallMs>,
+    /// Layout 8: the creation has chosen the place, and no change has come from there. So the actor may not run yet (`assignment`).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_assigned: bool,
     /// The number of generations in a row that were lost after a short life.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) losses: Option<u32>,
@@ -132,7 +135,7 @@ impl Record {
     }
 
     pub(super) fn set_place(&mut self, place: Option<Place>) {
-        self.place = place;
+        (self.place, self.is_assigned) = (place, false);
         self.changes += 1;
     }
 
@@ -173,12 +176,12 @@ impl Record {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    const NOW: WallMs = WallMs(1000);
+    pub(crate) const NOW: WallMs = WallMs(1000);
 
-    fn place(socket: u64) -> Place {
+    pub(crate) fn place(socket: u64) -> Place {
         Place {
             node: NodeId(1),
             socket: SocketId(socket),
@@ -187,7 +190,7 @@ mod tests {
         }
     }
 
-    fn running() -> Record {
+    pub(crate) fn running() -> Record {
         let mut record = Record {
             restart: true,
             ..Record::default()
@@ -196,7 +199,7 @@ mod tests {
         record
     }
 
-    fn passes(record: &Record, socket: u64, generation: u32) -> bool {
+    pub(crate) fn passes(record: &Record, socket: u64, generation: u32) -> bool {
         let socket = SocketId(socket);
         record.check(Fence { socket, generation }).is_ok()
     }

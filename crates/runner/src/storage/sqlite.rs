@@ -33,6 +33,8 @@ pub(crate) struct Sqlite {
     patches: Patches,
     /// Whether the cluster has layout 7, so that patches may be written.
     pub(crate) may_patch: bool,
+    /// The token of RivetKit's inspector, which the next commit stores.
+    pub(crate) token: Option<Vec<u8>>,
     /// The number of pages, once it is known.
     size: u32,
     /// Whether a commit has halved it, and the dictionary is still to be deleted.
@@ -53,6 +55,7 @@ impl Sqlite {
         Self {
             patches: Patches::new(store.clone()),
             may_patch: false,
+            token: None,
             size: 0,
             has_shrunk: false,
             store,
@@ -211,8 +214,8 @@ impl Sqlite {
             FencedChange::Commit { size, .. } | FencedChange::Finish { size, .. } => size,
             _ => self.size,
         };
-        let Committed { head, is_untidy } = self.store.change(change).await?;
-        self.is_untidy = is_untidy;
+        let Committed { head, is_untidy } = self.store.change_with(change, self.token.clone()).await?;
+        (self.is_untidy, self.token) = (is_untidy, None);
         self.has_shrunk |= self.may_patch && size < std::mem::replace(&mut self.size, size) / 2;
         Ok(SqliteAnswer::Committed { head })
     }

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use clinch_actor::{Ctx, Error};
 use clinch_types::hosted;
+use futures_util::future::{OptionFuture, join};
 use tokio::sync::watch;
 
-use super::record::{Outcome, Place, Record};
+use super::record::{Outcome, PAUSE_MIN, Place, Record};
 use crate::callers::HostedActor;
 use crate::runners::Runners;
 use crate::serverless;
@@ -26,7 +27,7 @@ pub(super) struct Changes(watch::Sender<u64>);
 /// Spawns the task for the record as it is now. It begins when the turn is committed.
 pub(super) fn spawn(record: &Record, c: &Ctx<Record>) {
     let (changes, place, pool) = (record.changes, record.place.clone(), record.pool.clone());
-    let pause = record.start_after(c.now());
+    let (pause, is_assigned) = (record.start_after(c.now()), record.is_assigned);
     c.keep_awake(async move |c| {
         let latest = &c.vars().changes.0;
         latest.send_modify(|latest| *latest = changes.max(*latest));
@@ -40,7 +41,10 @@ pub(super) fn spawn(record: &Record, c: &Ctx<Record>) {
         };
         let work = async {
             match (place, pause) {
-                (Some(place), _) => drop(task.unless_changed(task.watch(&place)).await),
+                (Some(place), _) => {
+                    let start = OptionFuture::from(is_assigned.then(|| Box::pin(task.start_assigned())));
+                    task.unless_changed(join(task.watch(&place), start)).await;
+                }
                 (None, Some(pause)) => drop(task.start(pause).await),
                 (None, None) => {}
             }
@@ -125,6 +129,19 @@ impl Task<'_> {
             }
         }
         std::future::pending().await
+    }
+
+    /// Starts an assigned generation, unless the caller that has created the actor does.
+    async fn start_assigned(&self) {
+        tokio::time::sleep(PAUSE_MIN).await;
+        while !self.c.vars().assignment.is_claimed() {
+            let turn = self.runners.until_startable(&self.actor, &self.pool).await;
+            if Box::pin(self.runners.start(&self.actor)).await.is_ok() {
+                return;
+            }
+            drop(turn);
+            tokio::time::sleep(RETRY).await;
+        }
     }
 
     async fn start(&self, mut pause: Duration) -> Option<()> {

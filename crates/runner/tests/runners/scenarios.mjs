@@ -6,6 +6,7 @@ import { Score, inParallel } from "./lib/checks.mjs";
 import { Cluster } from "./lib/cluster.mjs";
 import { Ledger } from "./lib/ledger.mjs";
 import asOnRivet from "./scenarios/as-on-rivet.mjs";
+import creation from "./scenarios/creation.mjs";
 import dev from "./scenarios/dev.mjs";
 import engine from "./scenarios/engine.mjs";
 import { bank, orders, withRust } from "./scenarios/examples.mjs";
@@ -136,7 +137,7 @@ async function runGroup(group, job) {
 // The longest first.
 const groups = [
 	moves, engine, upgrades, ...imports(opt.all), kills, keys, stops, replacing, up, parts, starts, inspect, worker, oldServerless,
-	...asOnRivet, rustSdk, regions, patches, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, web, limits,
+	...asOnRivet, rustSdk, regions, patches, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, creation, web, limits,
 ];
 const score = new Score();
 if (opt.list) {

@@ -5,7 +5,7 @@
 //! move the pages of the stage to their places, or delete those of a turn that failed, and delete pages beyond the end.
 //! Invariant: readers see no page beyond [`Head::count`], and a stage only while the head says that it is valid. No step changes what
 //! they see, so a step may run at any time, and the next owner continues when it wakes the actor.
-//! Not here: making pages (`clinch-sql`), the requests of turns (`shard::sql`).
+//! Not here: making pages (`clinch-sql`), their patches (`store::page_records`), the requests of turns (`shard::sql`).
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,6 +20,7 @@ use crate::Provisional;
 use crate::store::commit::Commit;
 use crate::store::keys::with_id;
 use crate::store::kinds::RecordKind;
+use crate::store::page_records::PageRecords;
 use crate::store::records::Prefix;
 
 /// Pages that one step moves or deletes.
@@ -83,10 +84,6 @@ impl Head {
     }
 }
 
-fn page_key(id: ActorId, number: u32) -> Vec<u8> {
-    with_id(RecordKind::Page, id, &number.to_be_bytes())
-}
-
 fn staged_key(id: ActorId, stage: u64, number: u32) -> Vec<u8> {
     let mut key = with_id(RecordKind::StagedPage, id, &stage.to_be_bytes());
     key.extend_from_slice(&number.to_be_bytes());
@@ -105,7 +102,7 @@ pub(crate) fn read(
     {
         return Ok(Some(page));
     }
-    store.get(&page_key(id, number))
+    PageRecords(id, number).read(store)
 }
 
 /// The writer of pages in one ownership of a shard.
@@ -126,7 +123,13 @@ impl Pages {
     }
 
     /// Writes the pages of a turn into the batch being filled.
-    pub(crate) fn write(&mut self, commit: &mut Commit, id: ActorId, out: PagesOut) -> io::Result<()> {
+    pub(crate) fn write(
+        &mut self,
+        commit: &mut Commit,
+        id: ActorId,
+        out: PagesOut,
+        may_patch: bool,
+    ) -> io::Result<()> {
         let before = Head::read(commit.store(), id)?;
         let mut head = Head {
             count: if planted!("truncated-pages-return") {
@@ -144,12 +147,15 @@ impl Pages {
             ..before
         };
         for (number, page) in out.pages {
-            commit.put_once(page_key(id, number), page);
+            match may_patch && number <= before.count {
+                true => PageRecords(id, number).change(commit, page)?,
+                false => PageRecords(id, number).put_whole(commit, page)?,
+            }
             if head.staged == Staged::Valid {
                 commit.delete(staged_key(id, head.stage, number));
             }
         }
-        Self::trim(commit, id, &mut head);
+        Self::trim(commit, id, &mut head)?;
         if head != before {
             self.put_head(commit, id, &head);
         }
@@ -175,7 +181,7 @@ impl Pages {
         for (number, page) in pages {
             if number > head.count {
                 head.stored = head.stored.max(number);
-                commit.put_once(page_key(id, number), page);
+                PageRecords(id, number).put_whole(commit, page)?;
             } else {
                 commit.put(staged_key(id, head.stage, number), page);
             }
@@ -220,28 +226,29 @@ impl Pages {
         for (key, page) in staged {
             let number = key.last_chunk().map_or(0, |number| u32::from_be_bytes(*number));
             if head.shown().stage.is_some() && number <= head.count {
-                commit.put_once(page_key(id, number), page);
+                PageRecords(id, number).put_whole(commit, page)?;
             }
             commit.delete(key.to_vec());
         }
         if is_last {
             head.staged = Staged::None;
         }
-        Self::trim(commit, id, &mut head);
+        Self::trim(commit, id, &mut head)?;
         self.put_head(commit, id, &head);
         Ok(())
     }
 
     /// Deletes some pages beyond the end.
-    fn trim(commit: &mut Commit, id: ActorId, head: &mut Head) {
+    fn trim(commit: &mut Commit, id: ActorId, head: &mut Head) -> io::Result<()> {
         for _ in 0..head
             .stored
             .saturating_sub(head.count)
             .min(limit!("pages.step", STEP) as u32)
         {
-            commit.delete(page_key(id, head.stored));
+            PageRecords(id, head.stored).delete(commit)?;
             head.stored -= 1;
         }
+        Ok(())
     }
 
     fn put_head(&mut self, commit: &mut Commit, id: ActorId, head: &Head) {

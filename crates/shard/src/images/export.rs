@@ -14,7 +14,8 @@ use tokio::time::Instant;
 use super::{Reply, rows};
 use crate::store::commit::Commit;
 use crate::store::keys::{self, KeyHash};
-use crate::store::kinds::OnImage;
+use crate::store::kinds::{OnImage, RecordKind};
+use crate::store::page_records::PageRecords;
 use crate::{Context, Provisional};
 
 /// Exports of a shard at one time.
@@ -29,6 +30,14 @@ const WRITTEN_BYTES: usize = 4 << 20;
 fn size(key: &[u8], value: Option<&[u8]>) -> usize {
     // The constant limits the number of small records.
     128 + key.len() + value.map_or(0, <[u8]>::len)
+}
+
+/// A write as it is sent. A page is sent whole, as `store` has it, so that the commands of earlier releases can read it.
+fn sent(store: &Provisional, key: &[u8], value: Option<&[u8]>) -> io::Result<(Vec<u8>, Option<Vec<u8>>)> {
+    Ok(match PageRecords::of(key) {
+        Some(page) => (page.base_key(), page.read(store)?.map(Vec::from)),
+        None => (key.to_vec(), value.map(<[u8]>::to_vec)),
+    })
 }
 
 struct Export {
@@ -79,9 +88,12 @@ impl Exports {
                 if export.prefixes.iter().any(|prefix| key.starts_with(prefix))
                     || keys::parse_schedule(key).is_some_and(|(_, id, _)| id == export.id)
                 {
-                    let old = export.written.insert(key.to_vec(), value.map(<[u8]>::to_vec));
-                    export.written_bytes += size(key, value);
-                    export.written_bytes -= old.map_or(0, |old| size(key, old.as_deref()));
+                    let Ok((key, value)) = sent(commit.store(), key, value) else {
+                        return false;
+                    };
+                    export.written_bytes += size(&key, value.as_deref());
+                    let old = export.written.insert(key.clone(), value);
+                    export.written_bytes -= old.map_or(0, |old| size(&key, old.as_deref()));
                 }
             }
             export.written_bytes <= WAITING_MAX
@@ -101,7 +113,11 @@ impl Exports {
             for (key, value) in rows::next(&applied, &export.prefixes, &after)? {
                 let record = match keys::schedule_in_list(&key, &value) {
                     Some(schedule) => (schedule.clone(), applied.get(&schedule)?.map(Vec::from)),
-                    None => (key.to_vec(), Some(value.to_vec())),
+                    // The walk comes to its page later.
+                    None if RecordKind::PageHead.has(&key) && PageRecords::of(&key).is_some() => {
+                        (key.to_vec(), None)
+                    }
+                    None => sent(&applied, &key, Some(&value))?,
                 };
                 bytes += size(&record.0, record.1.as_deref());
                 writes.push(record);

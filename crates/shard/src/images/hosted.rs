@@ -16,11 +16,12 @@ use crate::store::states::{self, Head, StateError};
 use crate::stored::to_cbor;
 
 /// The fields that describe the last generations.
-const OF_GENERATIONS: [&str; 7] = [
+const OF_GENERATIONS: [&str; 8] = [
     "generation",
     "restart",
     "place",
     "claimed",
+    "is_assigned",
     "hibernating",
     "failures",
     "losses",

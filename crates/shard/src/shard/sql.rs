@@ -21,7 +21,10 @@ impl Shard {
         if let Some(activation) = self.actors.get(&id) {
             activation.life.database().advance();
         }
-        if let Err(error) = self.pages.write(&mut self.commit, id, pages) {
+        if let Err(error) = self
+            .pages
+            .write(&mut self.commit, id, pages, (self.context.has_layout_8)())
+        {
             self.commit.unreadable(&error);
         }
     }

@@ -340,13 +340,13 @@ impl Shard {
             return;
         };
         activation.busy().running = Some((number, running, turn.clone()));
-        let mut future = future;
+        let mut future = sql_turns::writing(&turn, future);
         if self.context.reader.is_cold() {
             // These reads then count as time of the turn, and leave the shard together with it.
             let (store, turn) = (self.context.reader.clone(), turn.clone());
             future = Box::pin(future.inspect(move |_| preload::effects(&store, &turn)));
         }
-        match self.run_first(&turn, sql_turns::writing(&turn, future)) {
+        match self.run_first(&turn, future) {
             Ok(outcome) => self.end_exclusive(id, number, outcome, true),
             Err(rest) => self.run_rest(turn, rest, deadline, move |outcome| Ended::Exclusive {
                 id,

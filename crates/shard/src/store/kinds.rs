@@ -54,9 +54,9 @@ record_kinds! {
     AwakeMark = b'W',
     /// id, KV key: the KV value.
     Kv = b'V',
-    /// id: the number of pages of the actor's SQL database, and which stage is valid.
+    /// id: the number of pages of the actor's SQL database, and which stage is valid. Or id, number: the patch of a page.
     PageHead = b'd',
-    /// id, number: a page of that database.
+    /// id, number: the base of a page of that database.
     Page = b'p',
     /// id, stage, number: a page of a large turn that is not in its place yet.
     StagedPage = b'q',

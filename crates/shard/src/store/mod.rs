@@ -15,6 +15,8 @@ pub(crate) mod kinds;
 #[cfg(test)]
 mod kinds_tests;
 pub(crate) mod owners;
+pub(crate) mod page_records;
+mod patch;
 pub(crate) mod preload;
 pub(crate) mod provisional;
 pub(crate) mod purges;

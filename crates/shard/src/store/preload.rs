@@ -14,9 +14,10 @@ use clinch_types::{ActorId, CallOp, CallRequest, Key, Target, codec, limits, slo
 use super::keyed;
 use super::keys::{self, ActorRecord, KeyHash};
 use super::kinds::RecordKind;
+use super::page_records::PageRecords;
 use super::records::{self, Prefix};
 use super::states::{Body, Head};
-use crate::Context;
+use crate::{Context, Provisional};
 
 /// The messages and the runs of workflows that are read. Each may be large.
 const FIRST_RECORDS: usize = 128;
@@ -134,13 +135,16 @@ fn queues(store: &GroupReader, id: ActorId) {
     drop(store.scan(range.start(), range.end(), FIRST_RECORDS, false));
 }
 
-/// Reads what the shard needs to check the effects of a turn against the limits.
+/// Reads what the shard needs to check the effects of a turn against the limits, and to find the patches of its pages.
 pub(crate) fn effects(store: &GroupReader, turn: &Turn) {
     let id = turn.actor.id;
     turn.peek(|effects| {
         let total = (!effects.kv.is_empty()).then(|| keys::kv_bytes(id));
         for key in effects.kv.keys().map(|key| keys::kv(id, key)).chain(total) {
             drop(store.get(&key));
+        }
+        for (number, _) in effects.pages.iter().flat_map(|out| &out.pages) {
+            drop(PageRecords(id, *number).read(&Provisional::new(store.clone())));
         }
         if !effects.schedules.is_empty() {
             let range = Prefix::of(keys::schedules_of_actor(id));

@@ -22,6 +22,7 @@ use crate::split::slots::Given;
 use crate::store::keyed::{self, KeyedRecord};
 use crate::store::keys::{self, ActorRecord};
 use crate::store::kinds::{OnImage, RecordKind};
+use crate::store::page_records;
 use crate::store::states::{self, Head};
 
 /// The first byte of a key in the map. Each comment names the rest of the key, and then the value. A *source* is the number of a shard,
@@ -350,6 +351,21 @@ pub struct Rows<'a> {
 }
 
 impl Rows<'_> {
+    /// The row of a page with its patch applied.
+    fn whole_page(&self, key: Vec<u8>, base: Vec<u8>) -> io::Result<Row> {
+        let page = match self
+            .map
+            .get(&[&self.prefixes[0], RecordKind::PageHead.prefix(), &key[1..]].concat())?
+        {
+            Some(patch) => page_records::join(&base, &patch),
+            None => Some(base).filter(|page| !page.is_empty()),
+        };
+        Ok((
+            key,
+            page.ok_or_else(|| io::Error::other("a page of an actor's SQL database is damaged"))?,
+        ))
+    }
+
     /// The next row.
     pub fn row(&mut self) -> io::Result<Option<Row>> {
         loop {
@@ -361,6 +377,8 @@ impl Rows<'_> {
             self.next[first] = self.map.next(&self.prefixes[first], &key)?;
             match (RecordKind::of(&key), &mut self.state) {
                 (Some(RecordKind::State), Some(state)) => return Ok(Some((key, std::mem::take(state)))),
+                (Some(RecordKind::Page), Some(_)) => return self.whole_page(key, value).map(Some),
+                (Some(RecordKind::PageHead), _) if key.len() > 1 => {}
                 (Some(kind), _) if kind.on_image() == OnImage::Rebuild => {}
                 (Some(RecordKind::Send | RecordKind::FailedSend), _) | (_, Some(_)) => {
                     return Ok(Some((key, value)));

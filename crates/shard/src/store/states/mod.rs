@@ -5,7 +5,6 @@
 //! Not here: when a state is written (`shard::state`).
 
 mod head;
-mod patch;
 mod patched;
 #[cfg(test)]
 mod tests;
@@ -18,9 +17,9 @@ use bytes::Bytes;
 use clinch_types::{ActorId, Version};
 
 pub(crate) use self::head::{Body, Head, Patches};
-use self::patch::Pieces;
 pub(crate) use self::patched::{Patched, is_large};
 use super::keys;
+use super::patch::{self, Pieces};
 use super::provisional::Provisional;
 
 /// A state as it is stored.

@@ -6,10 +6,10 @@
 use bytes::Bytes;
 use clinch_types::{ActorId, limit, planted};
 
-use super::patch::{self, Pieces};
 use super::{Body, Patches, StateError};
 use crate::store::commit::Commit;
 use crate::store::keys;
+use crate::store::patch::{self, Pieces};
 
 /// Longest state that is stored whole.
 const WHOLE_MAX: usize = 2 << 10;

@@ -31,7 +31,7 @@ struct Book {
 
 #[clinch::actor(name = "book", sql = ["CREATE TABLE editions (n)"])]
 impl Book {
-    /// Writes the next edition into each kind of data. The state gets patches.
+    /// Writes the next edition into each kind of data. The state and a page get patches.
     #[action]
     fn print(&mut self, c: &Ctx<Self>) -> Result<u8> {
         self.edition += 1;
@@ -39,7 +39,8 @@ impl Book {
         (0..ENTRIES)
             .try_for_each(|entry| c.kv().put_bytes(format!("{entry}"), vec![self.edition; 16 << 10]))?;
         c.kv().put(format!("edition {}", self.edition), &true)?;
-        c.sql().execute("INSERT INTO editions VALUES (1)", ())?;
+        let row = "n".repeat(if self.edition == 1 { 1000 } else { 1 });
+        c.sql().execute("INSERT INTO editions VALUES (?)", (row,))?;
         c.queue("orders").push(&self.edition)?;
         c.me().ring().after(3 * HOUR)?;
         Ok(self.edition)
@@ -99,7 +100,7 @@ async fn ask(engine: &Engine, name: &Name, ticket: u128, step: Step) -> Result<R
     }
 }
 
-fn rows_of(fold: &Fold, actor: &Folded) -> Vec<Row> {
+pub(crate) fn rows_of(fold: &Fold, actor: &Folded) -> Vec<Row> {
     let mut rows = fold.rows(actor).unwrap().unwrap();
     Vec::from_iter(std::iter::from_fn(|| rows.row().unwrap()))
 }

@@ -4,6 +4,7 @@ mod calls;
 mod foreign_keys;
 mod large;
 mod migrations;
+mod patches;
 #[cfg(all(feature = "planted", debug_assertions))]
 mod planted;
 mod random;

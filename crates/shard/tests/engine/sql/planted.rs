@@ -39,3 +39,8 @@ async fn sql_bug_staged_pages_visible_is_caught() {
 async fn sql_bug_truncated_pages_return_is_caught() {
     assert_caught("truncated-pages-return", large::database_shrinks_with_its_rows()).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn sql_bug_page_keeps_patch_is_caught() {
+    assert_caught("page-keeps-patch", random::compare(0)).await;
+}

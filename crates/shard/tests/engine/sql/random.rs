@@ -90,6 +90,7 @@ pub(super) async fn compare(seed: u64) {
     );
     plain.execute_batch(&SCHEMA.join(";")).unwrap();
     let ((mut engine, mut base), mut kinds) = (start(), BTreeSet::new());
+    let mut has_patched = false;
     for turn in 0..120 {
         let statements: Vec<String> = (0..=below(&rng, 4)).map(|_| statement(&rng)).collect();
         let ends = [End::Error, End::Panic, End::Timeout, End::AfterCommit];
@@ -121,11 +122,13 @@ pub(super) async fn compare(seed: u64) {
                 base = engine.get::<Base>("a");
             }
             3 | 4 => assert_same(&base, &plain).await,
-            _ => {}
+            5 => engine.set_layout_8(false),
+            _ => engine.set_layout_8(true),
         }
+        has_patched |= patches::count(&engine) > 0;
         kinds.insert(kind);
     }
-    assert!(kinds.is_superset(&[0, 1, 2].into()));
+    assert!(has_patched && kinds.is_superset(&[0, 1, 2].into()));
     assert_same(&base, &plain).await;
 }
 

@@ -1,11 +1,11 @@
-//! Patches: the difference between two encodings of a state.
+//! Patches: the difference between two encodings of a state, or of a page of SQL.
 //!
 //! A patch is a sequence of steps. Each step skips bytes of the old encoding, copies the next ones, and adds bytes of its own. It is
 //! stored as the three lengths (LEB128), followed by the added bytes.
 //!
 //! Invariant: steps only go forward, so a result is never longer than the old encoding and the patch together. Finding a patch takes
 //! time in proportion to the length of the encodings.
-//! Not here: which patches are stored (`super`).
+//! Not here: which patches are stored (`states`, `page_records`).
 
 use memchr::memmem;
 

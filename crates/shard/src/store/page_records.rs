@@ -1,0 +1,118 @@
+//! A page of SQL in its place: a *base*, and with layout 8 perhaps one patch with all changes since.
+//!
+//! The key of a patch is that of the database's head, and the number of the page. So a wake reads the first patches together with the head.
+//! Its value is the CRC of the packed page (little endian), and the steps that make that page of the packed base.
+//! Invariant: the batch that writes or deletes a base also deletes its patch. Images and exports have only whole pages.
+//! Not here: which pages are valid (`durable::pages`), the steps (`patch`).
+
+use std::io;
+
+use bytes::Bytes;
+use clinch_types::{ActorId, limit, planted};
+
+use super::commit::Commit;
+use super::keys::with_id;
+use super::kinds::RecordKind;
+use super::patch::{self, Pieces};
+use super::provisional::Provisional;
+
+/// Longest packed page that is always written whole.
+const WHOLE_MAX: usize = 256;
+/// Most bytes of steps. With them, a patch is still a small value for the store (docs/decisions/063).
+const STEPS_MAX: usize = 480;
+
+/// The records of the page with this number.
+#[derive(Clone, Copy)]
+pub(crate) struct PageRecords(pub(crate) ActorId, pub(crate) u32);
+
+impl PageRecords {
+    /// The page of which this is the key of the base or of the patch.
+    pub(crate) fn of(key: &[u8]) -> Option<Self> {
+        let rest = key
+            .get(1..)
+            .filter(|_| RecordKind::Page.has(key) || RecordKind::PageHead.has(key))?;
+        let (id, number) = rest.split_first_chunk()?;
+        Some(Self(
+            ActorId::from_bytes(*id).ok()?,
+            u32::from_be_bytes(number.try_into().ok()?),
+        ))
+    }
+
+    pub(crate) fn base_key(self) -> Vec<u8> {
+        with_id(RecordKind::Page, self.0, &self.1.to_be_bytes())
+    }
+
+    fn patch_key(self) -> Vec<u8> {
+        with_id(RecordKind::PageHead, self.0, &self.1.to_be_bytes())
+    }
+
+    /// The packed page. It is empty, and so cannot be unpacked, if the patch does not fit the base. A reader beside the owner also gets
+    /// that if a turn is applied between its reads.
+    pub(crate) fn read(self, store: &Provisional) -> io::Result<Option<Bytes>> {
+        let Some(base) = store.get(&self.base_key())? else {
+            return Ok(None);
+        };
+        Ok(Some(match store.get(&self.patch_key())? {
+            Some(patch) => join(&base, &patch).unwrap_or_default().into(),
+            None => base,
+        }))
+    }
+
+    /// Writes a packed page as a patch if that is short, and else whole. Needs layout 8.
+    pub(crate) fn change(self, commit: &mut Commit, page: Bytes) -> io::Result<()> {
+        if page.len() > limit!("pages.whole", WHOLE_MAX)
+            && let Some(patch) = commit
+                .get(&self.base_key())?
+                .and_then(|base| patch_of(&base, &page))
+        {
+            commit.put_once(self.patch_key(), patch.into());
+            return Ok(());
+        }
+        self.put_whole(commit, page)
+    }
+
+    pub(crate) fn put_whole(self, commit: &mut Commit, page: Bytes) -> io::Result<()> {
+        commit.put_once(self.base_key(), page);
+        self.delete_patch(commit)
+    }
+
+    pub(crate) fn delete(self, commit: &mut Commit) -> io::Result<()> {
+        commit.delete(self.base_key());
+        self.delete_patch(commit)
+    }
+
+    fn delete_patch(self, commit: &mut Commit) -> io::Result<()> {
+        let key = self.patch_key();
+        if commit.get(&key)?.is_some() && !planted!("page-keeps-patch") {
+            commit.delete(key);
+        }
+        Ok(())
+    }
+}
+
+fn patch_of(base: &[u8], page: &[u8]) -> Option<Vec<u8>> {
+    // A page that has shrunk gives its space back.
+    let room = (page.len() + page.len() / 2).checked_sub(base.len())?;
+    let steps = patch::diff(base, page, room.min(page.len() / 2).min(STEPS_MAX))?;
+    Some([&crc32c::crc32c(page).to_le_bytes()[..], &steps].concat())
+}
+
+/// The packed page. `None` if the patch does not fit the base.
+pub(crate) fn join(base: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
+    let (crc, steps) = patch.split_first_chunk()?;
+    let page = Pieces::of(base).patched(steps).ok()?.join();
+    (crc32c::crc32c(&page) == u32::from_le_bytes(*crc)).then_some(page)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn page_patch_keeps_its_bytes_and_fits_only_its_base() {
+        let patch = [0x83, 0x92, 0x06, 0xe3, 0, 8, 1, b'9'];
+        assert_eq!(patch_of(b"12345678", b"123456789").unwrap(), patch);
+        assert_eq!(join(b"12345678", &patch).unwrap(), b"123456789");
+        assert_eq!([join(b"02345678", &patch), join(b"1", &patch)], [None, None]);
+    }
+}
