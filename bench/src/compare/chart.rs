@@ -1,79 +1,126 @@
-//! The rates at the largest number of callers as a bar chart in SVG, for light and dark pages.
+//! The rates at the largest number of callers as a bar chart in SVG, sorted, and on one scale.
 
-use std::fmt::Write as _;
+use clinch_harness::page::escaped;
 
 use super::results::{Results, thousands};
 
-const WIDTH: f64 = 820.0;
-/// Where the bars begin.
-const LEFT: f64 = 450.0;
-/// Room for the number behind the longest bar.
+/// The length of the longest bar, and the room for the number behind it.
+const LONGEST: f64 = 500.0;
 const RIGHT: f64 = 80.0;
-const ROW: f64 = 24.0;
-const HEAD: f64 = 34.0;
 
-/// The chart, with a bar for each row of the table.
-pub(super) fn svg(results: &Results) -> String {
-    let callers = results.callers().last().copied().unwrap_or_default();
-    let rate = |row| results.median(row, callers, |sample| Some(sample.rate));
-    let bars: Vec<_> = results
-        .rows()
-        .into_iter()
-        .filter_map(|row| Some((row, rate(row)?)))
-        .collect();
-    let most = bars
+/// The durable writes that can be compared. A bar is its label, whose first word begins the `system` of its row, and the row's `what`.
+const GROUPS: [(&str, &[(&str, &str)]); 3] = [
+    (
+        "Three nodes, 10,000 Rust actors or keys",
+        &[
+            ("Clinch, Rust client", "increments, 10,000 actors, Rust client"),
+            ("Clinch, HTTP", "increments, 10,000 actors, HTTP"),
+            ("Valkey", "increments, 10,000 keys"),
+            ("etcd (puts)", "puts, 10,000 keys"),
+        ],
+    ),
+    (
+        "One node, 10,000 actors or objects, HTTP",
+        &[
+            ("Clinch, Rust actors", "one node, increments, 10,000 actors, HTTP"),
+            ("Restate", "one node, increments, 10,000 objects, HTTP"),
+        ],
+    ),
+    (
+        "100 TypeScript actors with the preload, HTTP",
+        &[
+            ("Clinch, three nodes", "increments, 100 actors, HTTP, preload"),
+            ("Rivet, one node", "increments, 100 actors, HTTP, preload"),
+        ],
+    ),
+];
+
+/// A title, and the label and rate of each bar.
+type Group = (&'static str, Vec<(String, f64)>);
+
+/// The title of the chart and its groups: [`GROUPS`] if all of their rows were measured, and else one with every row.
+fn groups(results: &Results, callers: u32) -> (&'static str, Vec<Group>) {
+    let (rows, rate) = (results.rows(), |row| {
+        results.median(row, callers, |sample| Some(sample.rate))
+    });
+    let bar = |&(label, what): &(&str, &str)| {
+        let system = label.split([' ', ',']).next()?;
+        let row = rows
+            .iter()
+            .find(|row| row.0.starts_with(system) && row.1 == what)?;
+        Some((label.to_owned(), rate(*row)?))
+    };
+    let compared = GROUPS
         .iter()
-        .map(|&(_, rate)| rate)
-        .fold(f64::MIN_POSITIVE, f64::max);
-    let height = HEAD + ROW * bars.len() as f64 + 26.0;
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" \
-         font-size=\"13\" role=\"img\">\n<style>text{{fill:#1f2328}}.note{{fill:#59636e;font-size:11px}}.clinch{{fill:#c2410c}}\
-         .other{{fill:#8c959f}}@media(prefers-color-scheme:dark){{text{{fill:#f0f6fc}}.note{{fill:#9198a1}}.clinch{{fill:#fb923c}}\
-         }}</style>\n"
-    );
-    let callers = format!("{callers} caller{}", if callers == 1 { "" } else { "s" });
-    // Writing into a String does not fail.
-    let _ = writeln!(
-        svg,
-        "<text x=\"0\" y=\"16\" font-weight=\"bold\">Answered calls per second, {callers}</text>"
-    );
-    for (number, ((system, what), rate)) in bars.into_iter().enumerate() {
-        let top = HEAD + ROW * number as f64;
-        let class = if system.starts_with("Clinch") {
-            "clinch"
-        } else {
-            "other"
-        };
-        let length = (rate / most * (WIDTH - LEFT - RIGHT)).max(1.0);
-        let _ = writeln!(
-            svg,
-            "<text x=\"0\" y=\"{}\">{}: {}</text><rect class=\"{class}\" x=\"{LEFT}\" y=\"{}\" width=\"{length:.1}\" \
-             height=\"{}\"/><text x=\"{:.1}\" y=\"{}\">{}</text>",
-            top + 14.0,
-            escaped(system),
-            escaped(what),
-            top + 2.0,
-            ROW - 7.0,
-            LEFT + length + 6.0,
-            top + 14.0,
-            thousands(rate),
-        );
+        .map(|(title, bars)| Some((*title, bars.iter().map(bar).collect::<Option<_>>()?)));
+    let all = rows
+        .iter()
+        .filter_map(|row| Some((format!("{}: {}", row.0, row.1), rate(*row)?)));
+    match compared.collect() {
+        Some(groups) => ("Durable increments", groups),
+        None => ("Answered calls", vec![("All runs", all.collect())]),
     }
-    let _ = writeln!(
-        svg,
-        "<text class=\"note\" x=\"0\" y=\"{}\">{}. {}</text>\n</svg>",
-        height - 8.0,
-        escaped(&results.date),
-        escaped(&results.machine)
-    );
-    svg
 }
 
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;")
-        .replace('<', "&lt;")
-        .replace('>', "&gt;")
+fn text(x: f64, y: u32, words: &str, attributes: &str) -> String {
+    format!(
+        r#"<text x="{x:.0}" y="{y}" {attributes}>{}</text>"#,
+        escaped(words)
+    )
+}
+
+pub(super) fn svg(results: &Results) -> String {
+    let callers = results.callers().last().copied().unwrap_or_default();
+    let (title, groups) = groups(results, callers);
+    let bars = || groups.iter().flat_map(|(_, bars)| bars);
+    let most = bars().map(|(_, rate)| *rate).fold(f64::MIN_POSITIVE, f64::max);
+    let left = bars()
+        .map(|(label, _)| 28.0 + 8.0 * label.len() as f64)
+        .fold(180.0, f64::max);
+    let title = format!(
+        "{title} per second, {callers} caller{}",
+        if callers == 1 { "" } else { "s" }
+    );
+    let mut y = 32;
+    let mut parts = vec![text(16.0, y, &title, r#"font-size="17" font-weight="bold""#)];
+    for (title, mut bars) in groups {
+        y += 36;
+        parts.push(text(16.0, y, title, r#"font-weight="bold""#));
+        bars.sort_by(|a, b| b.1.total_cmp(&a.1));
+        for (label, rate) in bars {
+            y += 24;
+            let (length, colour) = (
+                rate / most * LONGEST,
+                if label.starts_with("Clinch") {
+                    "#c2410c"
+                } else {
+                    "#8c959f"
+                },
+            );
+            parts.extend([
+                text(left - 10.0, y, &label, r#"text-anchor="end""#),
+                format!(
+                    r#"<rect x="{left}" y="{}" width="{length:.1}" height="18" fill="{colour}"/>"#,
+                    y - 14
+                ),
+                text(left + length + 6.0, y, &thousands(rate), ""),
+            ]);
+        }
+    }
+    let note = format!(
+        "Servers and callers share {}. {}",
+        results.machine.replace(" × ", " cores of an "),
+        results.date
+    );
+    parts.push(text(16.0, y + 32, &note, r#"font-size="12""#));
+    // The background is opaque, because the theme of a page need not be that of the system.
+    format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {} {}\" font-family=\"sans-serif\" font-size=\"14\" fill=\"#1f2328\" \
+         role=\"img\">\n<rect width=\"100%\" height=\"100%\" rx=\"6\" fill=\"#f6f8fa\"/>\n{}\n</svg>\n",
+        left + LONGEST + RIGHT,
+        y + 48,
+        parts.join("\n")
+    )
 }
 
 #[cfg(test)]
@@ -82,14 +129,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_are_as_long_as_their_rates_and_texts_stay_text() {
+    fn published_chart_is_that_of_the_published_results() {
+        let results = serde_json::from_str(include_str!("../../results/comparison.json")).unwrap();
+        assert_eq!(svg(&results), include_str!("../../results/comparison.svg"));
+    }
+
+    #[test]
+    fn bars_are_sorted_and_as_long_as_their_rates_and_texts_stay_text() {
         let chart = svg(&results(&[
-            ("Clinch", "increments", 4000.0),
             ("<b>&", "puts", 1000.0),
+            ("Clinch", "increments", 4000.0),
         ]));
-        let full = WIDTH - LEFT - RIGHT;
-        assert!(chart.contains(&format!("width=\"{full:.1}\"")), "{chart}");
-        assert!(chart.contains(&format!("width=\"{:.1}\"", full / 4.0)), "{chart}");
+        assert!(chart.find("Clinch") < chart.find("puts"), "{chart}");
+        assert!(chart.contains(&format!("width=\"{LONGEST:.1}\"")), "{chart}");
+        assert!(
+            chart.contains(&format!("width=\"{:.1}\"", LONGEST / 4.0)),
+            "{chart}"
+        );
         assert!(
             chart.contains("&lt;b&gt;&amp;: puts") && chart.contains(">4,000</text>"),
             "{chart}"

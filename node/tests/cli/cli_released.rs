@@ -12,6 +12,7 @@
 //! `runners.tar.gz` has the TypeScript actors of `examples/orders`. `.ci/runners` reads their states with RivetKit. It also opens
 //! `layout-8.tar.gz` has causes: of a paused purchase with a queued approval, and of a schedule.
 //! `patches.tar.gz`: layout 7, with a large state whose pages are patches.
+//! `page-patches.tar.gz`: layout 8, with an SQL database whose pages have patches, in the store and in the log.
 //!
 //! `layout-6.tar.gz` has a state that is a base and patches, an SQL database, and a workflow that waits. `tokens.tar.gz` is the same
 //! with a token, and so with format 5 of the cluster state. `backup.tar.gz` is a backup of that: `cli_backups.rs` restores it.
@@ -127,6 +128,23 @@ fn a_data_directory_with_layout_8_opens_with_its_pending_work() {
             .contains("ship")
             .then_some(())
     });
+}
+
+#[cfg(feature = "sql")]
+#[test]
+fn a_data_directory_with_patches_of_sql_pages_opens_whole() {
+    for engine in ENGINES {
+        let (_dir, _node, gateway) = start("page-patches.tar.gz", engine);
+        for key in ["stored", "logged"] {
+            assert_eq!(call(&gateway, &["tenant", key, "add", r#"["city 60"]"#]), "61");
+            assert_eq!(
+                call(&gateway, &["tenant", key, "find", r#"["city 60"]"#])
+                    .matches("open")
+                    .count(),
+                2
+            );
+        }
+    }
 }
 
 #[test]

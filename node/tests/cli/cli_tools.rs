@@ -92,6 +92,10 @@ fn bench_counts_each_answer_and_event_over_tls_and_refuses_mistakes() {
             && found["steps"][1]["offered"].is_f64(),
         "{said}{found}"
     );
+    assert!(
+        found["rate"].as_f64() >= found["steps"][0]["rate"].as_f64(),
+        "{found}"
+    );
     let counts = [0, 1].map(|key| {
         run(&format!("actors call counter bench-{key} getCount"))
             .1
@@ -156,10 +160,13 @@ fn faults_pass_the_bank_and_catch_a_payment_that_is_repeated_without_its_key() {
 fn faults_pass_a_new_project_but_not_a_load_that_does_little_or_nothing() {
     let run = |load, minutes| faults("cli/src/new/faults", load, &["--minutes", minutes]);
     let (code, report, _) = run("sh load.sh", "0.1");
-    assert_eq!(code, 0, "{report}");
-    let (code, report, page) = run("echo '<b>'", "0.1");
     assert!(
-        code == 1 && page.contains("did nothing") && page.contains("&lt;b&gt;"),
+        code == 0 && report["faults"][0]["counts"]["answers lost"].as_u64() > Some(0),
+        "{report}"
+    );
+    let (code, report, page) = run("echo '<b>\u{202e}'", "0.1");
+    assert!(
+        code == 1 && page.contains("did nothing") && page.contains("&lt;b&gt;\\u202e"),
         "{report}"
     );
     let (code, report, page) = run("timeout 4 sh load.sh; true", "5");

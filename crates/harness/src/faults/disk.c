@@ -6,17 +6,29 @@
 //   FAULTY_NODE/hung  no sync returns
 //   FAULTY_NODE/low   the file system reports 400 MiB of 100 GiB as free
 //   FAULTY_NODE/ahead, FAULTY_NODE/behind  the wall clock is wrong by 30 days
+// If FAULTY_NODE/NAME.count exists, it gets a byte for each call that the file NAME has affected.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
+
+static void count(const char *node, const char *name) {
+  char path[PATH_MAX];
+  snprintf(path, sizeof path, "%s/%s.count", node, name);
+  int fd = open(path, O_WRONLY | O_APPEND | O_CLOEXEC);
+  if (fd < 0) return;
+  syscall(SYS_write, fd, "", 1);
+  close(fd);
+}
 
 // Whether the file with this name exists.
 static int has(const char *name) {
@@ -24,7 +36,9 @@ static int has(const char *name) {
   char path[PATH_MAX];
   if (!node) return 0;
   snprintf(path, sizeof path, "%s/%s", node, name);
-  return access(path, F_OK) == 0;
+  if (access(path, F_OK) != 0) return 0;
+  count(node, name);
+  return 1;
 }
 
 // The length of the file with this name, or -1 if there is none or `fd` is no file of the data directory.
@@ -40,7 +54,9 @@ static long fault(const char *name, int fd) {
   if (len < 0) return -1;
   path[len] = 0;
   size_t head = strlen(node);
-  return strncmp(path, node, head) == 0 && strncmp(path + head, "/data/", 6) == 0 ? found.st_size : -1;
+  if (strncmp(path, node, head) != 0 || strncmp(path + head, "/data/", 6) != 0) return -1;
+  count(node, name);
+  return found.st_size;
 }
 
 #define REAL(name) \

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use clinch_types::NodeId;
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ struct Shared {
     /// By the real address.
     ends: Mutex<BTreeMap<SocketAddr, End>>,
     drops: Mutex<Drops>,
+    dropped: AtomicU64,
     stop: CancellationToken,
 }
 
@@ -40,6 +42,11 @@ impl Relay {
     /// Returns the address that stands for a node.
     pub fn add(&self, node: NodeId, listen: SocketAddr) -> io::Result<SocketAddr> {
         self.0.end(listen, Some(node))?.socket.local_addr()
+    }
+
+    /// The packets that it has dropped on purpose.
+    pub fn dropped(&self) -> u64 {
+        self.0.dropped.load(Ordering::Relaxed)
     }
 
     /// Drops these packets from now on, and no others.
@@ -88,7 +95,9 @@ impl Shared {
                 let drops = self.drops.lock();
                 drops.cut.contains(&link) || rng.random_range(0..100) < drops.loss
             });
-            if !is_dropped {
+            if is_dropped {
+                self.dropped.fetch_add(1, Ordering::Relaxed);
+            } else {
                 let _lost = from.socket.send_to(&packet[..len], real).await;
             }
         }

@@ -166,6 +166,14 @@ impl Tally {
         self.last
     }
 
+    /// The p99 of a closed loop in µs, with the operations that its callers would have begun while they waited for a slow one.
+    pub fn corrected_p99_us(&self) -> Option<f64> {
+        let mut latencies = self.latencies.clone();
+        record(&mut latencies, &self.recent);
+        let corrected = latencies.clone_correct(latencies.mean() as u64);
+        (!latencies.is_empty()).then(|| corrected.value_at_quantile(0.99) as f64 * UNIT_NANOS as f64 / 1000.0)
+    }
+
     /// A summary of the latencies; `None` if no operation succeeded.
     pub fn latency(&self) -> Option<Latency> {
         let mut latencies = self.latencies.clone();
@@ -204,6 +212,15 @@ pub struct Latency {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn corrected_p99_shows_a_stall_that_a_closed_loop_hides() {
+        let mut tally = Tally::default();
+        for ms in [10; 400].into_iter().chain([1000]) {
+            tally.sample(Ok(()), Duration::from_millis(ms), Instant::now());
+        }
+        assert!(tally.latency().unwrap().p99_us < 11_000.0 && tally.corrected_p99_us() > Some(900_000.0));
+    }
 
     #[test]
     fn merged_tallies_lose_no_operation_and_no_error() {

@@ -6,15 +6,16 @@ mod picture;
 
 pub use self::picture::{Second, Span, latency_by_rate, time_line};
 
-/// Text as the content of an element.
+/// Text as the content of an element. Control characters and marks that change its direction are shown as escapes.
 pub fn escaped(text: impl ToString) -> String {
     let text = text.to_string();
-    text.replace('&', "&amp;")
+    clinch_types::text::visible_but(&text, |c| matches!(c, '\n' | '\t'))
+        .replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
 }
 
-/// A table of texts.
+/// A table of texts, or a word that there are none.
 pub fn table<const N: usize>(heads: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
     let heads = heads.map(|head| format!("<th>{head}</th>")).concat();
     let rows = rows.map(|row| {
@@ -23,7 +24,10 @@ pub fn table<const N: usize>(heads: [&str; N], rows: impl Iterator<Item = [Strin
             row.map(|cell| format!("<td>{}</td>", escaped(cell))).concat()
         )
     });
-    format!("<table><tr>{heads}</tr>\n{}</table>\n", rows.collect::<String>())
+    match rows.collect::<String>() {
+        rows if rows.is_empty() => "<p>None.</p>\n".to_owned(),
+        rows => format!("<table><tr>{heads}</tr>\n{rows}</table>\n"),
+    }
 }
 
 /// The whole page. `body` is HTML.

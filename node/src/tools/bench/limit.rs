@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 use clinch::cli::extension::Usage;
 use serde::Serialize;
 
+use super::steps::Verdict;
+
+/// Nodes on one machine read its counters at different moments, so their shares differ by up to this.
+const SAME: f64 = 0.05;
 /// A resource is used up from this share.
 const FULL: f64 = 0.8;
 /// A write waits for about so many syncs: those under way and its own, for two batches.
@@ -60,15 +64,30 @@ pub(super) fn percent(share: f64) -> String {
 }
 
 impl Resources {
-    pub(super) fn limit(&self, has_reached_rate: bool, p50_ms: f64) -> Limit {
-        let most = |share: fn(&Used) -> f64| {
-            self.nodes
-                .iter()
-                .filter(move |(_, used)| share(used) >= FULL)
-                .max_by(move |a, b| share(a.1).total_cmp(&share(b.1)))
-        };
-        let (own, full_node) = (self.generator, most(Used::cpu));
-        let (kind, text) = if has_reached_rate {
+    /// The node that has used most of the busiest machine, if that is full.
+    fn out_of_cpu(&self) -> Option<(&u64, &Used)> {
+        let most = self.nodes.values().map(Used::cpu).fold(0.0, f64::max);
+        let there = self
+            .nodes
+            .iter()
+            .filter(|(_, used)| most >= FULL && used.cpu() >= most - SAME);
+        there.max_by(|a, b| a.1.process_cpu.total_cmp(&b.1.process_cpu))
+    }
+
+    /// The node with the slowest syncs among those that calls have waited for. They do not wait for a single slow follower.
+    fn out_of_disk(&self, p50_ms: f64) -> Option<(&u64, &Used)> {
+        let is_awaited = |used: &Used| (p50_ms / SYNCS_PER_CALL..=2.0 * p50_ms).contains(&used.sync_ms);
+        let busy = self
+            .nodes
+            .iter()
+            .filter(|(_, used)| used.log_busy >= FULL && is_awaited(used));
+        busy.max_by(|a, b| a.1.sync_ms.total_cmp(&b.1.sync_ms))
+    }
+
+    /// `verdict` is `None` for a closed loop.
+    pub(super) fn limit(&self, verdict: Option<Verdict>, p50_ms: f64) -> Limit {
+        let own = self.generator;
+        let (kind, text) = if verdict == Some(Verdict::Passed) {
             (
                 "rate",
                 "The rate that was asked for. The cluster has kept up with it.".to_owned(),
@@ -89,7 +108,7 @@ impl Resources {
                     percent(*share)
                 ),
             )
-        } else if let Some((node, used)) = full_node {
+        } else if let Some((node, used)) = self.out_of_cpu() {
             (
                 "cpu",
                 format!(
@@ -98,9 +117,7 @@ impl Resources {
                     percent(used.process_cpu)
                 ),
             )
-        } else if let Some((node, used)) =
-            most(|used| used.log_busy).filter(|(_, used)| used.sync_ms * SYNCS_PER_CALL >= p50_ms)
-        {
+        } else if let Some((node, used)) = self.out_of_disk(p50_ms) {
             (
                 "disk",
                 format!(
@@ -116,6 +133,8 @@ impl Resources {
                  That needs an admin token, and nodes of this release."
                     .to_owned(),
             )
+        } else if verdict == Some(Verdict::TooSlow) {
+            ("latency", "Neither CPU nor disk of the nodes. The cluster has kept up, but its slowest calls took too long.".to_owned())
         } else {
             (
                 "callers",
@@ -146,7 +165,7 @@ mod tests {
                 nodes: [(1, used(node))].into(),
                 busiest: None,
             }
-            .limit(false, 10.0)
+            .limit(None, 10.0)
             .kind
         };
         let idle = [0.1, 0.1, 0.0, 0.0];
@@ -154,5 +173,25 @@ mod tests {
         assert_eq!(kind([0.1, 1.0, 0.0, 0.0], [0.3, 1.0, 0.9, 3.0]), "cpu");
         assert_eq!(kind(idle, [0.2, 0.2, 0.9, 3.0]), "disk");
         assert_eq!(kind(idle, [0.2, 0.2, 0.9, 0.2]), "callers");
+
+        let text = |nodes: [[f64; 4]; 3]| {
+            Resources {
+                nodes: (1..).zip(nodes.map(used)).collect(),
+                ..Resources::default()
+            }
+            .limit(None, 10.0)
+            .text
+        };
+        let shared = [
+            [0.48, 0.79, 0.2, 0.6],
+            [0.14, 0.8, 0.2, 0.7],
+            [0.15, 0.81, 0.2, 0.6],
+        ];
+        assert!(text(shared).contains("machine of node 1"));
+        assert!(text([[0.5, 0.5, 0.2, 0.6], [0.2, 1.0, 0.2, 0.6], idle]).contains("machine of node 2"));
+        assert!(
+            text([[0.1, 0.1, 1.0, 2.5], [0.1, 0.1, 0.9, 5.0], [0.1, 0.1, 1.0, 200.0]])
+                .contains("Disk: node 2")
+        );
     }
 }

@@ -72,6 +72,22 @@ fn read(path: &Path) -> anyhow::Result<File> {
     Ok(file)
 }
 
+/// A date or a time becomes its text, as in the JSON of JavaScript.
+fn json_of(value: toml::Value) -> anyhow::Result<serde_json::Value> {
+    match value {
+        toml::Value::Datetime(time) => Ok(time.to_string().into()),
+        toml::Value::Array(items) => items.into_iter().map(json_of).collect(),
+        toml::Value::Table(table) => table
+            .into_iter()
+            .map(|(name, value)| Ok((name, json_of(value)?)))
+            .collect(),
+        toml::Value::Float(number) if !number.is_finite() => {
+            anyhow::bail!("the argument {number} has no form in JSON: give a finite number")
+        }
+        other => Ok(serde_json::to_value(other)?),
+    }
+}
+
 impl Mix {
     /// `base` is the path at which the gateway is mounted.
     pub(super) fn of(args: &Args, base: &str, namespace: &str) -> anyhow::Result<Self> {
@@ -114,7 +130,7 @@ impl Mix {
             let json = match entry.args {
                 None => "[]".to_owned(),
                 Some(toml::Value::String(json)) => json,
-                Some(array) => serde_json::to_string(&array)?,
+                Some(array) => json_of(array).context(name.clone())?.to_string(),
             };
             Ok(Call {
                 path: path(
@@ -138,5 +154,24 @@ impl Mix {
             calls: file.call.into_iter().map(call).collect::<anyhow::Result<_>>()?,
             listens: file.listen.into_iter().map(listen).collect(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_of_a_mix_become_texts() {
+        let json = |text| {
+            json_of(toml::from_str(text).unwrap())
+                .map(|json| json.to_string())
+                .ok()
+        };
+        assert_eq!(
+            json("a = [1, 2026-05-01, { b = 07:30:00 }]").unwrap(),
+            r#"{"a":[1,"2026-05-01",{"b":"07:30:00"}]}"#
+        );
+        assert_eq!(json("a = nan"), None);
     }
 }

@@ -7,6 +7,7 @@ mod limit;
 mod listeners;
 mod mix;
 mod report;
+mod search;
 mod steps;
 mod template;
 
@@ -175,7 +176,6 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let report = Report {
         run,
         heard: listeners.finish().await,
-        limit_ms: args.find_limit,
     };
     print(&if args.json {
         report.json().to_string()

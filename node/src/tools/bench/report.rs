@@ -8,19 +8,18 @@ use serde_json::{Value, json};
 
 use super::limit::{Used, percent};
 use super::listeners::Heard;
-use super::steps::{Run, Step};
+use super::steps::{Run, Step, Verdict};
 
-const STEPS: [&str; 6] = ["offered", "answered", "p50", "p99", "slowest", "errors"];
+const STEPS: [&str; 7] = ["offered", "answered", "p50", "p99", "slowest", "errors", ""];
 const ERRORS: [&str; 3] = ["error", "count", "first message"];
 const LISTENERS: [&str; 5] = ["event", "connections", "received", "closed", "first reason"];
 /// The rows of the table of errors.
 const ERRORS_MAX: usize = 20;
 
-/// A run with at least one step. The first step shows what the limit is.
+/// A run with at least one step.
 pub(super) struct Report {
     pub(super) run: Run,
     pub(super) heard: Vec<Heard>,
-    pub(super) limit_ms: Option<f64>,
 }
 
 pub(super) fn ms(time: Option<f64>) -> String {
@@ -38,17 +37,30 @@ fn rate(rate: f64) -> String {
 impl Report {
     /// The only step, or the fastest one within the limit. `None` if there is no such step with an answer.
     pub(super) fn result(&self) -> Option<&Step> {
-        let steps = self
-            .run
-            .steps
-            .iter()
-            .filter(|step| step.answered > 0 && self.limit_ms.is_none_or(|limit| step.is_within(limit)));
+        let steps = self.run.steps.iter().filter(|step| {
+            step.answered > 0 && (self.run.limit_ms.is_none() || step.verdict == Verdict::Passed)
+        });
         steps.max_by(|a, b| a.rate.total_cmp(&b.rate))
     }
 
+    /// The step that shows what the limit is: the lowest rate above the result that has failed, or else the first step.
+    fn limiting(&self) -> &Step {
+        let reached = self.result().map(|step| step.offered.unwrap_or(step.rate));
+        let failed = self.run.steps.iter().rev().filter(|step| {
+            step.offered > reached && !matches!(step.verdict, Verdict::Passed | Verdict::Interrupted)
+        });
+        failed
+            .min_by_key(|step| step.offered.map(|rate| rate as u64))
+            .unwrap_or(&self.run.steps[0])
+    }
+
     pub(super) fn title(&self) -> String {
-        match (self.result(), self.limit_ms) {
+        match (self.result(), self.run.limit_ms) {
             (Some(step), None) => format!("{} with a p99 of {}", rate(step.rate), ms(step.p99_ms)),
+            (Some(step), Some(limit)) if !self.run.is_complete => format!(
+                "At least {} within a p99 of {limit} ms: the search has not ended",
+                rate(step.rate)
+            ),
             (Some(step), Some(limit)) => format!(
                 "{} is the highest rate within a p99 of {limit} ms",
                 rate(step.rate)
@@ -87,7 +99,7 @@ impl Report {
         )
     }
 
-    fn steps(&self) -> impl Iterator<Item = [String; 6]> {
+    fn steps(&self) -> impl Iterator<Item = [String; 7]> {
         self.run.steps.iter().map(|step| {
             [
                 step.offered.map_or_else(|| "unlimited".to_owned(), rate),
@@ -96,6 +108,15 @@ impl Report {
                 ms(step.p99_ms),
                 ms(step.max_ms),
                 step.errors.to_string(),
+                match self.run.limit_ms.map(|_| step.verdict) {
+                    None => "",
+                    Some(Verdict::Passed) => "passed",
+                    Some(Verdict::Interrupted) => "interrupted",
+                    Some(Verdict::Errors) => "had errors",
+                    Some(Verdict::FellBehind) => "fell behind",
+                    Some(Verdict::TooSlow) => "too slow",
+                }
+                .to_owned(),
             ]
         })
     }
@@ -136,7 +157,7 @@ impl Report {
             String::from_iter(tables),
             self.title(),
             self.totals(),
-            self.run.steps[0].limit.text
+            clinch_types::text::visible(&self.limiting().limit.text)
         )
     }
 
@@ -152,14 +173,14 @@ impl Report {
             "errorKinds": run.total.errors(),
             "actions": Vec::from_iter(self.actions().map(|(name, count)| json!({ "name": name, "answered": count }))),
             "listeners": self.heard,
-            "limit": run.steps[0].limit,
+            "limit": self.limiting().limit,
             "callers": run.callers,
             "steps": run.steps,
         })
     }
 
     pub(super) fn page(&self) -> String {
-        let (run, first, is_search) = (&self.run, &self.run.steps[0], self.limit_ms.is_some());
+        let (run, step, is_search) = (&self.run, self.limiting(), self.run.limit_ms.is_some());
         let points: Vec<(f64, [f64; 2])> = match is_search {
             true => run
                 .steps
@@ -172,18 +193,15 @@ impl Report {
                 .filter_map(|second| Some((second.calls[0] as f64, second.latency?)))
                 .collect(),
         };
-        let hottest = first
+        let hottest = step
             .hottest
             .iter()
             .map(|(actor, calls)| [actor.clone(), rate(*calls)]);
-        let or = |is_empty: bool, text: &str, table: String| {
-            if is_empty { format!("<p>{text}</p>") } else { table }
-        };
         let sections = [
-            ("Limit", limit_section(first)),
+            ("Limit", limit_section(step)),
             (
                 "Rate against latency",
-                page::latency_by_rate(&points, self.limit_ms) + &page::table(STEPS, self.steps()),
+                page::latency_by_rate(&points, self.run.limit_ms) + &page::table(STEPS, self.steps()),
             ),
             (
                 "Time line",
@@ -194,30 +212,15 @@ impl Report {
                     &[],
                 ),
             ),
-            (
-                "Errors",
-                or(
-                    run.total.errors().is_empty(),
-                    "None.",
-                    page::table(ERRORS, self.errors()),
-                ),
-            ),
+            ("Errors", page::table(ERRORS, self.errors())),
             (
                 "Hottest actors",
-                or(
-                    first.hottest.is_empty(),
-                    "None stands out, or the token is not that of an admin.",
-                    page::table(["actor", "recent calls"], hottest),
-                ),
+                match step.hottest.is_empty() {
+                    true => "<p>None stands out, or the token is not that of an admin.</p>".to_owned(),
+                    false => page::table(["actor", "recent calls"], hottest),
+                },
             ),
-            (
-                "Listeners",
-                or(
-                    self.heard.is_empty(),
-                    "None.",
-                    page::table(LISTENERS, self.listeners()),
-                ),
-            ),
+            ("Listeners", page::table(LISTENERS, self.listeners())),
         ];
         let about = format!(
             "{} callers at {}. {}",
@@ -230,7 +233,7 @@ impl Report {
             .concat();
         page::document(
             &self.title(),
-            self.result().is_some() && (is_search || first.errors == 0),
+            self.result().is_some() && (is_search || step.errors == 0),
             &format!("<p>{}</p>\n{body}", escaped(about)),
         )
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch::cli::extension::{Outcome, Progress, Usage, grouped};
-use clinch_harness::load::{Load, Pace, Plan, Tally, Watch};
+use clinch_harness::load::{Done, Load, Pace, Plan, Tally, Watch};
 use clinch_harness::page::{Second, Span};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,11 +14,9 @@ use tokio::time::Instant;
 
 use super::caller::{Target, is_own_error};
 use super::limit::{Limit, Resources, Used};
+use super::search::{PRECISION, Search};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// The search ends after so many steps, or when the rates that pass and fail are so close.
-const SEARCH_STEPS: usize = 8;
-const PRECISION: f64 = 0.05;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -34,22 +32,31 @@ pub(super) struct Step {
     pub(super) max_ms: Option<f64>,
     /// Whether the offered rate was reached, without other errors than those of the actors.
     pub(super) kept_up: bool,
+    pub(super) verdict: Verdict,
     pub(super) limit: Limit,
     pub(super) resources: Resources,
     /// Actors with their calls per second.
     pub(super) hottest: Vec<(String, f64)>,
 }
 
-impl Step {
-    pub(super) fn is_within(&self, limit_ms: f64) -> bool {
-        self.kept_up && self.p99_ms.is_some_and(|p99| p99 <= limit_ms)
-    }
+/// Whether a step counts for a search, or why not.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Verdict {
+    Passed,
+    Interrupted,
+    Errors,
+    FellBehind,
+    TooSlow,
 }
 
 pub(super) struct Run {
     pub(super) target: Arc<Target>,
     pub(super) callers: u32,
     length: Duration,
+    /// The p99 that a search allows, and whether it has come to its end.
+    pub(super) limit_ms: Option<f64>,
+    pub(super) is_complete: bool,
     pub(super) watch: Arc<Watch>,
     pub(super) steps: Vec<Step>,
     pub(super) total: Tally,
@@ -79,6 +86,8 @@ impl Run {
             target,
             callers,
             length,
+            limit_ms: None,
+            is_complete: false,
             watch: Arc::default(),
             steps: Vec::new(),
             total: Tally::default(),
@@ -154,6 +163,19 @@ impl Run {
                 .collect(),
             busiest: actors(&overview["busiest"], "threads").into_iter().next(),
         };
+        self.steps
+            .push(self.judge(offered, &done, resources, actors(&overview["hottest"], "rate")));
+        self.total.merge(done.tally);
+        Ok(&self.steps[self.steps.len() - 1])
+    }
+
+    fn judge(
+        &self,
+        offered: Option<f64>,
+        done: &Done,
+        resources: Resources,
+        hottest: Vec<(String, f64)>,
+    ) -> Step {
         let (tally, latency) = (&done.tally, done.tally.latency());
         let (p50_ms, is_whole) = (
             latency.map(|latency| latency.p50_us / 1000.0),
@@ -166,25 +188,39 @@ impl Run {
         };
         // Slow calls make the step longer, too, without any backlog.
         let slack = self.length.mul_f64(PRECISION) + Duration::from_secs_f64(p50_ms.unwrap_or(0.0) / 1000.0);
-        let kept_up = offered.is_some()
-            && is_whole
-            && took <= self.length + slack
-            && tally.errors().keys().all(|kind| is_own_error(kind));
-        self.steps.push(Step {
+        let p99_us = match self.limit_ms.is_some() && offered.is_none() {
+            true => tally.corrected_p99_us(),
+            false => latency.map(|latency| latency.p99_us),
+        };
+        let p99_ms = p99_us.map(|us| us / 1000.0);
+        let verdict = if !is_whole {
+            Verdict::Interrupted
+        } else if offered.is_some() && took > self.length + slack {
+            Verdict::FellBehind
+        } else if !tally.errors().keys().all(|kind| is_own_error(kind)) {
+            Verdict::Errors
+        } else if self
+            .limit_ms
+            .is_some_and(|limit| p99_ms.is_none_or(|p99| p99 > limit))
+        {
+            Verdict::TooSlow
+        } else {
+            Verdict::Passed
+        };
+        Step {
             offered,
             rate: tally.ops() as f64 / took.as_secs_f64().max(0.001),
             answered: tally.ops(),
             errors: tally.error_count(),
             p50_ms,
-            p99_ms: latency.map(|latency| latency.p99_us / 1000.0),
+            p99_ms,
             max_ms: latency.map(|latency| latency.max_us / 1000.0),
-            kept_up,
-            limit: resources.limit(kept_up, p50_ms.unwrap_or(0.0)),
+            kept_up: offered.is_some() && matches!(verdict, Verdict::Passed | Verdict::TooSlow),
+            verdict,
+            limit: resources.limit(offered.map(|_| verdict), p50_ms.unwrap_or(0.0)),
             resources,
-            hottest: actors(&overview["hottest"], "rate"),
-        });
-        self.total.merge(done.tally);
-        Ok(&self.steps[self.steps.len() - 1])
+            hottest,
+        }
     }
 
     /// Records the calls of the last second, and returns their summary.
@@ -208,31 +244,33 @@ impl Run {
         )
     }
 
-    /// Measures what the callers can reach at all, and then bisects the offered rate.
+    /// Measures what the callers can reach at all, and then offers the rates that the search asks for.
     pub(super) async fn find_limit(&mut self, limit_ms: f64) -> Outcome {
-        self.step(None).await?;
+        self.limit_ms = Some(limit_ms);
+        let &Step {
+            rate,
+            answered,
+            errors,
+            verdict,
+            ..
+        } = self.step(None).await?;
         // The first seconds create the actors.
-        let best = self
+        let peak = self
             .seconds
             .iter()
             .map(|second| second.calls.iter().sum::<u64>())
-            .max()
-            .unwrap_or(0);
-        let (mut passes, mut fails, mut rate) = (0.0, None::<f64>, (best as f64 / 2.0).ceil());
-        for _ in 0..SEARCH_STEPS {
-            if self.watch.is_stopped()
-                || rate <= passes
-                || fails.is_some_and(|fails| fails - passes <= PRECISION * fails)
-            {
-                break;
-            }
-            if self.step(Some(rate)).await?.is_within(limit_ms) {
-                passes = rate;
-            } else {
-                fails = Some(rate);
-            }
-            rate = fails.map_or(2.0 * rate, |fails| fails.midpoint(passes).floor());
+            .max();
+        let mut search = Search::below(peak.unwrap_or(0));
+        if verdict == Verdict::Passed {
+            search.record((rate * (answered + errors) as f64 / answered as f64) as u64, true);
         }
+        while let Some(rate) = search.next().filter(|_| !self.watch.is_stopped()) {
+            search.record(
+                rate,
+                self.step(Some(rate as f64)).await?.verdict == Verdict::Passed,
+            );
+        }
+        self.is_complete = search.is_complete() && !self.watch.is_stopped();
         Ok(())
     }
 }

@@ -5,17 +5,24 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-/// While answers are lost, one of so many is.
-const LOSES_EVERY: u64 = 4;
+use super::exchange::{Exchange, Received};
+use super::regressions::Actions;
 
 pub(super) struct Balancer {
     pub(super) url: String,
     gateways: Vec<String>,
     is_losing: AtomicBool,
+    /// Loses half of the answers. A fixed pattern could hit only the reads of a load.
+    rng: Mutex<StdRng>,
     answers: AtomicU64,
+    lost: AtomicU64,
+    actions: Mutex<Actions>,
 }
 
 impl Balancer {
@@ -26,7 +33,10 @@ impl Balancer {
             url: format!("http://{}", listener.local_addr()?),
             gateways,
             is_losing: false.into(),
+            rng: StdRng::from_os_rng().into(),
             answers: 0.into(),
+            lost: 0.into(),
+            actions: Mutex::default(),
         });
         let shared = balancer.clone();
         tokio::spawn(async move {
@@ -41,7 +51,17 @@ impl Balancer {
         Ok(balancer)
     }
 
-    /// The pieces of answers that have passed so far.
+    /// The answers to successful calls that were lost so far.
+    pub(super) fn lost(&self) -> u64 {
+        self.lost.load(Ordering::Relaxed)
+    }
+
+    /// The calls of each action since the last time.
+    pub(super) fn take_actions(&self) -> Actions {
+        std::mem::take(&mut self.actions.lock())
+    }
+
+    /// The pieces of successful answers, and the events, that have passed.
     pub(super) fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }
@@ -64,24 +84,34 @@ impl Balancer {
         gateway.set_nodelay(true)?;
         let ((mut from_client, mut to_client), (mut from_gateway, mut to_gateway)) =
             (client.split(), gateway.split());
+        let exchange = Mutex::new(Exchange::default());
         let requests = async {
-            tokio::io::copy(&mut from_client, &mut to_gateway).await?;
+            let mut buffer = vec![0; 8 << 10];
+            while let read @ 1.. = from_client.read(&mut buffer).await? {
+                exchange.lock().sent(&buffer[..read], &mut self.actions.lock());
+                to_gateway.write_all(&buffer[..read]).await?;
+            }
             to_gateway.shutdown().await?;
             std::future::pending().await
         };
         let answers = async {
             let mut buffer = vec![0; 16 << 10];
-            loop {
-                let read = from_gateway.read(&mut buffer).await?;
-                let is_due = self
-                    .answers
-                    .fetch_add(1, Ordering::Relaxed)
-                    .is_multiple_of(LOSES_EVERY);
-                if read == 0 || is_due && self.is_losing.load(Ordering::Relaxed) {
-                    return Ok(());
+            while let read @ 1.. = from_gateway.read(&mut buffer).await? {
+                let received = exchange
+                    .lock()
+                    .received(&buffer[..read], &mut self.actions.lock());
+                if received == Received::Answer
+                    && self.is_losing.load(Ordering::Relaxed)
+                    && self.rng.lock().random()
+                {
+                    self.lost.fetch_add(1, Ordering::Relaxed);
+                    break;
                 }
+                self.answers
+                    .fetch_add(u64::from(received != Received::Other), Ordering::Relaxed);
                 to_client.write_all(&buffer[..read]).await?;
             }
+            Ok(())
         };
         tokio::select! {
             ended = requests => ended,

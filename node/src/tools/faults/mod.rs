@@ -1,13 +1,17 @@
 //! `clinch faults`: injects faults into a cluster of its own while the user's load runs, and then runs the user's check.
 //!
-//! Invariant: exit status 0 means that the check holds, and that calls have succeeded during most of the faults.
+//! Invariant: exit status 0 means that the check holds, that a fault has had an effect, and that calls have succeeded after each one.
 
 mod balancer;
 mod calls;
+mod exchange;
 mod kinds;
+mod overview;
+mod regressions;
 mod report;
 mod run;
 mod site;
+mod strike;
 
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt as _;
@@ -167,6 +171,13 @@ impl Plan {
         };
         if args.runner.is_empty() {
             plan.leave_out(args, &Fault::OF_RUNNERS, "they need a runner after `--`")?;
+        } else if args.only.is_empty() {
+            plan.faults
+                .retain(|fault| *fault != Fault::WrongClock || args.program.is_some());
+            plan.left_out.push(
+                "wrong-clock in TypeScript: it needs --only, because it puts off schedules that use `Date`"
+                    .to_owned(),
+            );
         }
         Ok(plan)
     }
@@ -227,7 +238,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         site,
         began: Instant::now(),
         calls: calls::Calls::default(),
-        spans: Vec::new().into(),
+        phases: Vec::new().into(),
+        regressions: Default::default(),
     };
     let failure = tokio::select! {
         ended = Box::pin(run.all()) => ended.err().map(|error| format!("{error:#}")),

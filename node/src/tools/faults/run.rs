@@ -13,21 +13,25 @@ use clinch_harness::page::Span;
 use http::Method;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
+use serde::Serialize;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::calls::Calls;
-use super::kinds::{Fault, deploy};
+use super::kinds::{Effect, Fault};
+use super::regressions::Regressions;
 use super::site::{NODES, STOP_MAX, Site, items};
+use super::strike::Strike;
 use super::{Args, Plan};
 
 /// How long a load may take for its first call, and for the next one after a fault.
-const FIRST_CALL_MAX: Duration = Duration::from_secs(60);
-const NEXT_CALL_MAX: Duration = Duration::from_secs(5);
+const CALL_MAX: Duration = Duration::from_secs(60);
+/// The calls of a version are watched for periods of this length.
+const PERIOD: Duration = Duration::from_secs(2);
 /// The cluster is at rest after this time without calls.
 const QUIET: Duration = Duration::from_secs(3);
 const CHECK_MAX: Duration = Duration::from_secs(600);
-/// Further splits would only make the cluster slow.
-const SPLITS_MAX: usize = 12;
+/// After so many splits, a shard may have only one slot.
+const SPLITS_MAX: usize = 8;
 
 /// A command of the user. All its processes end with it.
 struct Group(Process);
@@ -38,13 +42,31 @@ impl Drop for Group {
     }
 }
 
+/// A fault or a change of the code.
+#[derive(Serialize)]
+pub(super) struct Phase {
+    #[serde(flatten)]
+    pub(super) span: Span,
+    #[serde(flatten)]
+    pub(super) effect: Effect,
+}
+
+/// The user's load.
+#[derive(Clone, Copy)]
+struct Load<'a> {
+    process: &'a Process,
+    /// How long it may take for a call.
+    patience: Duration,
+}
+
 pub(super) struct Run<'a> {
     pub(super) args: &'a Args,
     pub(super) plan: &'a Plan,
     pub(super) site: &'a Site,
     pub(super) began: Instant,
     pub(super) calls: Calls,
-    pub(super) spans: RefCell<Vec<Span>>,
+    pub(super) phases: RefCell<Vec<Phase>>,
+    pub(super) regressions: RefCell<Regressions>,
 }
 
 impl Run<'_> {
@@ -59,13 +81,22 @@ impl Run<'_> {
             Group(self.site.shell("load", &self.args.load)?),
             Duration::from_secs_f64(self.args.minutes * 60.0),
         );
+        let patience = length.clamp(CALL_MAX / 3, CALL_MAX);
         let has_begun = tokio::select! {
-            has_begun = self.next_call(length.clamp(FIRST_CALL_MAX / 3, FIRST_CALL_MAX)) => has_begun,
+            has_begun = self.next_call(patience) => has_begun,
             _ = load.0.wait() => self.calls.succeeded() > 0 || self.next_call(QUIET).await,
         };
+        let running = Load {
+            process: &load.0,
+            patience,
+        };
+        if has_begun {
+            // The actors get data to lose, and all nodes learn where they run.
+            self.serve(running, PERIOD / 2).await?;
+        }
         let began = Instant::now();
         let loaded = if has_begun {
-            self.strike_all(&load.0, length).await?
+            self.strike_all(running, length).await?
         } else {
             Duration::ZERO
         };
@@ -116,6 +147,10 @@ impl Run<'_> {
             loaded.as_secs(),
             planned.as_secs()
         );
+        ensure!(
+            self.phases.borrow().iter().any(|phase| phase.effect.tested),
+            "the check holds, but nothing was tested: no fault has had an effect on the actors or the load"
+        );
         Ok(())
     }
 
@@ -139,18 +174,15 @@ impl Run<'_> {
     }
 
     /// Injects faults until the time is over, or the load has ended. Returns for how long the load was at work.
-    async fn strike_all(&self, load: &Process, length: Duration) -> anyhow::Result<Duration> {
-        let (
-            Plan {
-                faults,
-                seed,
-                code,
-                next,
-                ..
-            },
-            began,
-            mut loaded,
-        ) = (self.plan, Instant::now(), Duration::ZERO);
+    async fn strike_all(&self, load: Load<'_>, length: Duration) -> anyhow::Result<Duration> {
+        let Plan {
+            faults,
+            seed,
+            code,
+            next,
+            ..
+        } = self.plan;
+        let (began, mut loaded) = (Instant::now(), Duration::ZERO);
         let (mut deck, mut rng) = (Deck::new(faults.clone(), *seed), StdRng::seed_from_u64(*seed));
         let mut first = Fault::FIRST.into_iter().filter(|fault| faults.contains(fault));
         let deploys = next.iter().flat_map(|next| {
@@ -160,58 +192,133 @@ impl Run<'_> {
             ]
         });
         let mut deploys = deploys.peekable();
-        while load.exited().is_none() {
-            let (from, calls, answers) = (
-                began.elapsed(),
-                self.calls.succeeded(),
-                self.site.balancer.answers(),
-            );
+        while load.process.exited().is_none() {
+            let from = began.elapsed();
             if let Some((_, kind, which, code)) = deploys.next_if(|(at, ..)| *at <= from) {
+                self.serve(load, PERIOD).await?;
+                self.end_version()?;
+                let deploy = async {
+                    self.site.deploy(code.clone()).await?;
+                    let _of_both_versions = self.site.balancer.take_actions();
+                    Ok(Effect::of(
+                        "calls served afterwards",
+                        self.serve(load, PERIOD).await?,
+                    ))
+                };
                 self.during(
                     kind,
                     format!("one machine after the other gets the {which} code"),
-                    deploy(self.site, code.clone()),
+                    deploy,
                 )
-                .await?;
+                .await
+                .with_context(|| format!("the {which} code does not work after the {kind}"))?;
             } else if from < length {
-                let (fault, before) = first.next().map_or_else(|| deck.draw(), |fault| (fault, 0));
-                let (node, lasts) = (
-                    NODES[rng.random_range(0..NODES.len())],
-                    Duration::from_millis(rng.random_range(1000..4000)),
-                );
-                self.calls.victim.set(Some(node));
-                if fault != Fault::Split || before < SPLITS_MAX {
-                    self.during(
-                        &fault.to_string(),
-                        fault.text(node),
-                        fault.strike(self.site, node, lasts, before),
-                    )
-                    .await?;
+                let (fault, count) = first.next().map_or_else(|| deck.draw(), |fault| (fault, 0));
+                if fault != Fault::Split || count < SPLITS_MAX {
+                    self.strike(fault, &mut rng)
+                        .await
+                        .with_context(|| format!("the cluster does not recover from {fault}"))?;
+                }
+                let served = self
+                    .serve(load, Duration::ZERO)
+                    .await
+                    .with_context(|| format!("after {fault}"))?;
+                if let Some(phase) = self.phases.borrow_mut().last_mut().filter(|_| served == 0) {
+                    phase.effect = std::mem::take(&mut phase.effect).and("calls served afterwards", 0);
                 }
             } else {
                 break;
             }
-            self.next_call(NEXT_CALL_MAX).await;
-            // Schedules make calls without the load. Only a load with the Rust client never uses the balancer.
-            if self.calls.succeeded() > calls && (answers == 0 || self.site.balancer.answers() > answers) {
-                loaded += began.elapsed() - from;
+            if load.process.exited().is_none() {
+                loaded = began.elapsed();
             }
         }
+        let has_rolled_back = || {
+            self.phases
+                .borrow()
+                .iter()
+                .any(|phase| phase.span.kind == "roll-back" && phase.effect.tested)
+        };
         ensure!(
-            deploys.peek().is_none() || load.exited().is_some_and(|status| !status.success()),
+            next.is_none()
+                || has_rolled_back()
+                || load.process.exited().is_some_and(|status| !status.success()),
             "the load has ended before the roll-back. It must make calls until it gets SIGTERM"
         );
+        self.end_version()?;
         Ok(loaded)
     }
 
-    /// Records a fault, and waits until the cluster has recovered from it.
+    fn end_version(&self) -> anyhow::Result<()> {
+        self.regressions
+            .borrow_mut()
+            .end_version(self.site.balancer.take_actions())
+    }
+
+    async fn strike(&self, fault: Fault, rng: &mut StdRng) -> anyhow::Result<()> {
+        let before = self.calls.overview.borrow().clone();
+        let node = before.victim(
+            rng.random_range(0..NODES.len()),
+            Fault::OF_RUNNERS.contains(&fault),
+        );
+        self.calls.victim.set(Some(node));
+        let lasts = Duration::from_millis(rng.random_range(800..3800));
+        let strike = Strike {
+            site: self.site,
+            calls: &self.calls,
+            node,
+            lasts,
+            before,
+        };
+        self.during(&fault.to_string(), fault.text(node), strike.run(fault))
+            .await
+    }
+
+    /// Lets the load run without faults, in periods of this length, until it has got answers and no new errors. Returns the calls that
+    /// have succeeded, or 0 if the load has ended.
+    async fn serve(&self, load: Load<'_>, period: Duration) -> anyhow::Result<u64> {
+        self.calls.refresh().await;
+        let (began, calls, answers) = (
+            Instant::now(),
+            self.calls.succeeded(),
+            self.site.balancer.answers(),
+        );
+        while load.process.exited().is_none() {
+            let before = self.calls.totals.borrow().clone();
+            sleep(period).await;
+            self.calls.refresh().await;
+            let is_clean = self
+                .regressions
+                .borrow_mut()
+                .period(&before, &self.calls.totals.borrow())?;
+            // Schedules make calls without the load. Only a load with the Rust client never uses the balancer.
+            let is_served =
+                self.calls.succeeded() > calls && (answers == 0 || self.site.balancer.answers() > answers);
+            if is_served && is_clean {
+                return Ok(self.calls.succeeded() - calls);
+            }
+            ensure!(
+                is_served || began.elapsed() < load.patience,
+                self.with_output(
+                    "load",
+                    &format!(
+                        "no call of the load has succeeded for {} s, although all nodes are ready",
+                        load.patience.as_secs()
+                    )
+                )
+            );
+        }
+        Ok(0)
+    }
+
+    /// Records a phase, and waits until the cluster has recovered from it.
     async fn during(
         &self,
         kind: &str,
         text: String,
-        fault: impl Future<Output = anyhow::Result<()>>,
+        work: impl Future<Output = anyhow::Result<Effect>>,
     ) -> anyhow::Result<()> {
-        let (from, index) = (self.began.elapsed().as_secs_f64(), self.spans.borrow().len());
+        let (from, index) = (self.began.elapsed().as_secs_f64(), self.phases.borrow().len());
         let span = Span {
             kind: kind.to_owned(),
             from,
@@ -219,14 +326,19 @@ impl Run<'_> {
             text,
         };
         say(&super::report::line(&span));
-        self.spans.borrow_mut().push(span);
+        self.phases.borrow_mut().push(Phase {
+            span,
+            effect: Effect::default(),
+        });
         let done = Box::pin(async {
-            fault.await?;
+            let effect = work.await?;
+            say(&format!("{:11}{effect}", ""));
+            self.phases.borrow_mut()[index].effect = effect;
             self.site.recover().await
         })
         .await;
-        self.spans.borrow_mut()[index].to = self.began.elapsed().as_secs_f64();
-        done.with_context(|| format!("the cluster does not recover from {kind}"))
+        self.phases.borrow_mut()[index].span.to = self.began.elapsed().as_secs_f64();
+        done
     }
 
     /// Waits until no calls are made, and no sends wait.

@@ -28,6 +28,8 @@ const ANSWER_MAX: Duration = Duration::from_secs(15);
 /// How long a runner or a load may take to end.
 pub(super) const STOP_MAX: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
+/// The file with `clock.cjs`.
+const CLOCK: &str = "clinch-clock.cjs";
 
 /// One version of the user's code.
 #[derive(Clone)]
@@ -46,6 +48,8 @@ pub(super) struct Site {
     dir: PathBuf,
     /// The library for faults of disks and clocks.
     library: Option<PathBuf>,
+    /// Whether runners get [`CLOCK`].
+    shifts_dates: bool,
     /// The addresses of the nodes at the relay.
     relayed: BTreeMap<NodeId, String>,
     runners: RefCell<BTreeMap<NodeId, Rc<Process>>>,
@@ -85,6 +89,10 @@ impl Site {
         for (node, address) in cluster.addresses() {
             relayed.insert(node, relay.add(node, address.parse()?)?.to_string());
         }
+        let shifts_dates = args.only.contains(&super::Fault::WrongClock);
+        if shifts_dates {
+            std::fs::write(dir.join(CLOCK), include_str!("clock.cjs"))?;
+        }
         Ok(Self {
             balancer: Balancer::start(cluster.gateways().into_values().collect()).await?,
             cluster,
@@ -92,6 +100,7 @@ impl Site {
             code: code.into(),
             dir: dir.to_owned(),
             library,
+            shifts_dates,
             relayed,
             runners: RefCell::default(),
         })
@@ -199,6 +208,17 @@ impl Site {
         command
             .args(["runner", "--endpoint", &self.cluster.gateways()[&node], "--"])
             .args(&self.code.borrow().runner);
+        if self.shifts_dates {
+            command.env("FAULTY_NODE", self.folder(node));
+            for (name, flag) in [("NODE_OPTIONS", " --require "), ("BUN_OPTIONS", " --preload=")] {
+                let parts = [
+                    std::env::var_os(name).unwrap_or_default(),
+                    flag.into(),
+                    self.dir.join(CLOCK).into(),
+                ];
+                command.env(name, OsString::from_iter(parts));
+            }
+        }
         let runner = self.spawn(&format!("runner-{node}"), command)?;
         self.runners.borrow_mut().insert(node, runner.into());
         Ok(true)
@@ -242,6 +262,24 @@ impl Site {
                     .iter()
                     .any(|runner| runner["node"] == node.0 && runner["status"] == "ready")
             });
+        }
+        Ok(())
+    }
+
+    /// Replaces the code on one machine after the other.
+    pub(super) async fn deploy(&self, code: Code) -> anyhow::Result<()> {
+        self.code.replace(code);
+        for node in NODES {
+            match self.runner(node) {
+                Some(runner) => runner.stop_group(tokio::time::sleep(STOP_MAX)).await,
+                None => {
+                    self.cluster.stop(node).await?;
+                    self.start_node(node)?;
+                }
+            }
+            self.recover().await?;
+            // Both versions serve meanwhile.
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
         Ok(())
     }

@@ -150,6 +150,10 @@ export default {
 		await page.sees("echo hostile");
 		await call(page, "echo", JSON.stringify([HOSTILE]));
 		await page.answered(HOSTILE);
+		await page.page.evaluate((path) => (location.hash = path), `#/actor/${await made("echo", "a\u202eb")}`);
+		await page.sees("echo a\\u202eb");
+		await call(page, "echo", JSON.stringify(["c\u202ed"]));
+		await page.answered("c\\u202ed");
 		await page.page.evaluate((path) => (location.hash = path), `#/actor/${encodeURIComponent(HOSTILE)}`);
 		await page.page.getByRole("alert").waitFor();
 		// The error of an unknown action quotes its name.

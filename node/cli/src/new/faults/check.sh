@@ -1,6 +1,7 @@
 #!/bin/sh
 # The check for `clinch faults`: a counter has each answered call. It may have a call without an answer, but none twice.
 set -u
+grep -q '^answered' "$CLINCH_FAULTS_DIR/ledger" || { echo "the ledger has no answered call, so there is nothing to check"; exit 1; }
 for key in 0 1 2 3 4 5 6 7 8 9; do
   sent=$(grep -cx "sent $key" "$CLINCH_FAULTS_DIR/ledger")
   answered=$(grep -cx "answered $key" "$CLINCH_FAULTS_DIR/ledger")

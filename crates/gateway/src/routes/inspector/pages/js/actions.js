@@ -27,7 +27,7 @@ export function actionsPart({ path, refresh }) {
 	return {
 		card: card("Actions", "Without the permission hooks", none, fields, answer),
 		update({ rpcs }) {
-			if (!name.options.length) name.append(...listed(rpcs).map((each) => el("option", {}, each)));
+			if (!name.options.length) name.append(...listed(rpcs).map((each) => el("option", { value: each }, each)));
 			none.hidden = !(fields.hidden = !name.options.length);
 		},
 	};

@@ -1,6 +1,6 @@
 // Buttons and fields that change something: their progress, their result, and the question before a dangerous step.
 
-import { el, one } from "./dom.js";
+import { el, one, visible } from "./dom.js";
 import { messageOf } from "./gateway.js";
 
 /** A place for the result of a button. */
@@ -24,10 +24,10 @@ export async function during(button, said, work) {
 	button.ariaDisabled = "true";
 	said.className = said.textContent = "";
 	try {
-		said.textContent = (await work()) || "";
+		said.textContent = visible((await work()) || "");
 	} catch (error) {
 		said.className = "bad";
-		said.textContent = messageOf(error);
+		said.textContent = visible(messageOf(error));
 	} finally {
 		button.ariaDisabled = null;
 	}
@@ -59,7 +59,7 @@ export function sure(question, label) {
 	const dialog = /** @type {HTMLDialogElement} */ (one("#sure"));
 	// One question at a time, so that a click never confirms another question than the one that the user has read.
 	if (dialog.open) return Promise.resolve(false);
-	one("#question").textContent = question;
+	one("#question").textContent = visible(question);
 	one("#yes").textContent = label;
 	dialog.returnValue = "";
 	dialog.showModal();

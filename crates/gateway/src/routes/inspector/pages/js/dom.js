@@ -8,6 +8,12 @@
 const SVG = "http://www.w3.org/2000/svg";
 
 /**
+ * Shows the marks that change the direction of text as escapes, so that a key cannot pass for another one. JSON keeps its meaning.
+ * @param {unknown} text
+ */
+export const visible = (text) => String(text).replace(/\p{Bidi_Control}/gu, (mark) => `\\u${mark.charCodeAt(0).toString(16).padStart(4, "0")}`);
+
+/**
  * @template {Element} T
  * @param {T} made
  * @param {Attributes} attributes A function listens to the event of that name.
@@ -16,10 +22,10 @@ const SVG = "http://www.w3.org/2000/svg";
 function filled(made, attributes, children) {
 	for (const [name, value] of Object.entries(attributes)) {
 		if (typeof value === "function") made.addEventListener(name, value);
-		else if (value !== false && value !== undefined) made.setAttribute(name, value === true ? "" : String(value));
+		else if (value !== false && value !== undefined) made.setAttribute(name, value === true ? "" : name === "title" ? visible(value) : String(value));
 	}
 	for (const child of children.flat(3)) {
-		if (child !== false && child !== null && child !== undefined) made.append(child instanceof Node ? child : String(child));
+		if (child !== false && child !== null && child !== undefined) made.append(child instanceof Node ? child : visible(child));
 	}
 	return made;
 }

@@ -1,5 +1,7 @@
 // Numbers, times and values as text.
 
+import { visible } from "./dom.js";
+
 /** Stands for a value that is not known. */
 export const UNKNOWN = "–";
 
@@ -57,7 +59,7 @@ export function exactly(ms) {
 export const time = (ms) => exactly(ms).replace(/\.\d+/, "");
 
 /** @param {unknown} value */
-export const pretty = (value) => JSON.stringify(value, null, 2) ?? "undefined";
+export const pretty = (value) => visible(JSON.stringify(value, null, 2));
 
 /** @param {unknown} value */
 export const plain = (value) => (value === null || value === undefined ? "" : typeof value === "object" ? JSON.stringify(value) : String(value));
