@@ -11,6 +11,8 @@ use super::calls::Totals;
 
 /// So many periods in a row, or so many calls, must fail. One or two may do so because of a fault.
 const FAILURES_MIN: u64 = 3;
+/// Faults seldom cause exceptions, so fewer of those will do.
+const EXCEPTIONS_MIN: u64 = 2;
 /// The only error of the cluster that is caused by the user's code.
 const START_FAILED: &str = "actor_wake_retries_exceeded";
 
@@ -46,12 +48,12 @@ impl Regressions {
             // An action may refuse for good, as when a shop has sold out.
             ensure!(
                 next.successes > 0
-                    || next.exceptions < FAILURES_MIN && (next.calls < FAILURES_MIN || back.successes == 0),
+                    || next.exceptions < EXCEPTIONS_MIN && (next.calls < FAILURES_MIN || back.successes == 0),
                 "the next code does not work after the deploy: all {} calls of {name} have failed",
                 next.calls
             );
             ensure!(
-                back.successes > 0 || back.exceptions < FAILURES_MIN,
+                back.successes > 0 || back.exceptions < EXCEPTIONS_MIN,
                 "the first code does not work after the roll-back: all {} calls of {name} have failed",
                 back.calls
             );
