@@ -186,8 +186,9 @@ impl Run {
         } else {
             done.elapsed
         };
-        // Slow calls make the step longer, too, without any backlog.
-        let slack = self.length.mul_f64(PRECISION) + Duration::from_secs_f64(p50_ms.unwrap_or(0.0) / 1000.0);
+        // Slow calls make the step longer, too, without any backlog. The closed loop of a search has shown how slow they can be.
+        let slow_ms = self.steps.first().map_or(p50_ms, |closed| closed.max_ms);
+        let slack = self.length.mul_f64(PRECISION) + Duration::from_secs_f64(slow_ms.unwrap_or(0.0) / 1000.0);
         let p99_us = match self.limit_ms.is_some() && offered.is_none() {
             true => tally.corrected_p99_us(),
             false => latency.map(|latency| latency.p99_us),

@@ -23,7 +23,8 @@ function time() {
 }
 
 Date.now = time;
-globalThis.Date = Date.prototype.constructor = new Proxy(Date, {
+Date.prototype.constructor = new Proxy(Date, {
   apply: (real) => `${new real(time())}`,
   construct: (real, given, target) => Reflect.construct(real, given.length > 0 ? given : [time()], target),
 });
+Object.assign(globalThis, { Date: Date.prototype.constructor });
