@@ -9,8 +9,20 @@ const LIMIT: &str = "limit/";
 const LIMITS_MAX: usize = 1024;
 /// Has the 32 bytes of the secret that signs scoped tokens.
 const SCOPED_SECRET: &str = "scoped-secret";
+/// Marks a cluster that was created with `cluster.shards`. It has no value.
+const CHOSEN_SHARDS: &str = "chosen-shards";
 
 impl ClusterState {
+    /// Notes in the first state of a cluster that the user has chosen its number of shards. More nodes are then no reason for a split in
+    /// the first region.
+    pub fn keep_shard_count(&mut self) {
+        self.notes.insert(CHOSEN_SHARDS.to_owned(), Vec::new());
+    }
+
+    pub(crate) fn keeps_shard_count(&self) -> bool {
+        self.notes.contains_key(CHOSEN_SHARDS)
+    }
+
     /// The secret that signs scoped tokens. `None` before the first one is issued, and after all were revoked.
     pub fn scoped_secret(&self) -> Option<&[u8; 32]> {
         self.notes.get(SCOPED_SECRET)?.first_chunk()

@@ -62,19 +62,21 @@ impl ClusterState {
         slots[slots.len().div_ceil(2)..].to_vec()
     }
 
-    /// The shard to split next, so that each node can own one: the one with most slots. `None` if there are enough, or while
-    /// replicas move.
+    /// The shard to split next, so that each node can own one: the one with most slots. `None` if there are enough, if the user
+    /// has chosen their number, or while replicas move.
     pub fn shard_for_more_nodes(&self) -> Option<ShardId> {
         if self.has_regions() {
-            let mut regions = self.each_region();
+            let mut regions = self
+                .each_region()
+                .filter(|region| region.id != self.region || !self.keeps_shard_count());
             return regions.find_map(|region| {
                 let shard = self.part(region.id).shard_for_more_nodes()?;
                 Some(in_block(region.block, shard)).filter(|_| self.split().is_none())
             });
         }
         let is_settled = |at: &ShardPlacement| at.actual == at.desired;
-        let nodes = self.placeable().count();
-        if self.split().is_some() || self.shards.len() >= nodes || !self.shards.values().all(is_settled) {
+        let are_enough = self.keeps_shard_count() || self.shards.len() >= self.placeable().count();
+        if self.split().is_some() || are_enough || !self.shards.values().all(is_settled) {
             return None;
         }
         let slots = |shard: &ShardId| self.slots.iter().filter(|at| *at == shard).count();

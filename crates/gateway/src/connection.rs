@@ -35,7 +35,7 @@ use crate::http::drain_body;
 use crate::http::error::HttpError;
 use crate::http::short_reads::ShortReads;
 use crate::http::tls::{Accepted, Tls};
-use crate::http::write_timeout::{PROXY_TIMEOUT, STREAM_TIMEOUT, WriteTimeout};
+use crate::http::write_timeout::{LONG_TIMEOUT, PROXY_STREAM_TIMEOUT, WriteTimeout};
 use crate::limits::backlog::{Backlog, Streamed};
 use crate::limits::connection_limit::{ConnectionSlot, Requests};
 use crate::limits::in_transit::InTransit;
@@ -235,8 +235,9 @@ impl Shared {
         let is_h2 = request.version() == Version::HTTP_2;
         self.has_requests.store(true, Ordering::Relaxed);
         self.is_h2.store(is_h2, Ordering::Relaxed);
-        if request.headers().contains_key(FORWARDED_FOR) {
-            self.context.reading.allow(PROXY_TIMEOUT);
+        let is_proxied = request.headers().contains_key(FORWARDED_FOR);
+        if is_proxied {
+            self.context.reading.allow(LONG_TIMEOUT);
         }
         // hyper limits only its buffer, and one read may bring more than that.
         let is_too_large = !is_h2 && head_bytes(&request) > self.max_header_bytes;
@@ -292,7 +293,11 @@ impl Shared {
                 self.has_switched.store(true, Ordering::Relaxed);
             }
             if response.extensions().get::<Streamed>().is_some() {
-                self.context.reading.allow(STREAM_TIMEOUT);
+                self.context.reading.allow(if is_proxied {
+                    PROXY_STREAM_TIMEOUT
+                } else {
+                    LONG_TIMEOUT
+                });
             }
             let mut response = self.backlog.count(response, pending);
             if let Some(far) = response.extensions_mut().remove::<InTransit>() {

@@ -19,6 +19,7 @@ use crate::http::cors;
 use crate::http::error::HttpError;
 use crate::http::write_timeout::Reading;
 use crate::limits::backlog::Backlogs;
+use crate::limits::in_transit::InTransit;
 use crate::limits::per_address::Client;
 use crate::limits::rate::OverLimit;
 use crate::metric_names::RequestMetrics;
@@ -95,6 +96,12 @@ impl Gateway {
             self.metrics.shed.increment(1);
             HttpError::overloaded(what, self.config.max_in_flight)
         })
+    }
+
+    /// The mark of a streamed response that has this window.
+    pub(crate) fn in_transit(&self, window: usize) -> InTransit {
+        let memory = self.memory.clone();
+        InTransit { window, memory }
     }
 
     /// A permit for a WebSocket or a streamed body.

@@ -1,4 +1,4 @@
-//! An actor whose one-way sends fail.
+//! An actor whose one-way sends fail, each in the middle of a batch.
 
 use clinch::FailedSend;
 use clinch::prelude::*;
@@ -9,6 +9,13 @@ use serde::{Deserialize, Serialize};
 pub struct Sender {
     sent: Vec<u64>,
     failed: Vec<u64>,
+    /// The sends around the failing ones that it has received. They are numbered from 0.
+    got: Vec<usize>,
+}
+
+impl Sender {
+    /// The sends that succeed for each one that fails.
+    pub const AROUND: usize = 3;
 }
 
 #[clinch::actor(name = "sender", sleep_after = "1s")]
@@ -16,8 +23,12 @@ impl Sender {
     /// Returns the time of the turn.
     #[action]
     pub fn post(&mut self, c: &Ctx<Self>, number: u64, to: u64) -> Result<u64> {
+        let (to, first) = (c.get::<Self>(to), Self::AROUND * self.sent.len());
         self.sent.push(number);
-        c.get::<Self>(to).refuse(number).send()?;
+        to.accept(first).send()?;
+        to.accept(first + 1).send()?;
+        to.refuse(number).send()?;
+        to.accept(first + 2).send()?;
         Ok(c.now().0)
     }
 
@@ -27,10 +38,15 @@ impl Sender {
         Err(Error::user("refused", "this action always fails"))
     }
 
-    /// Returns both lists.
     #[action]
-    pub fn lists(&self) -> (Vec<u64>, Vec<u64>) {
-        (self.sent.clone(), self.failed.clone())
+    fn accept(&mut self, place: usize) {
+        self.got.push(place);
+    }
+
+    /// Returns all lists.
+    #[action]
+    pub fn lists(&self) -> (Vec<u64>, Vec<u64>, Vec<usize>) {
+        (self.sent.clone(), self.failed.clone(), self.got.clone())
     }
 
     /// The cluster keeps the sends of odd numbers.

@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 82] = [
+pub const BUGS: [Bug; 83] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -115,6 +115,10 @@ pub const BUGS: [Bug; 82] = [
         "the answer to a push into a queue is not remembered",
     ),
     bug("send-new-id", "each try of a one-way send has a new request id"),
+    bug(
+        "batch-skips-error",
+        "a batch of sends counts one that has failed or must wait as arrived",
+    ),
     bug("sends-forgotten", "a new owner does not load the outbox"),
     bug(
         "early-events",
@@ -132,10 +136,14 @@ pub const BUGS: [Bug; 82] = [
         "told-forgotten",
         "a new owner does not load the events that connections have not received yet",
     ),
-    bug(
-        "told-once",
-        "an owner deletes an event for a connection when it has sent it, not when it has arrived",
-    ),
+    Bug {
+        // An answer must be lost while its owner stays.
+        faults: &[Fault::ClientCut, Fault::Bridge, Fault::Loss],
+        ..bug(
+            "told-once",
+            "an owner deletes an event for a connection when it has sent it, not when it has arrived",
+        )
+    },
     bug(
         "resume-skips",
         "a program's connection takes what its next owner has for it for what it has heard already",

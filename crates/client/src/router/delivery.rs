@@ -68,7 +68,7 @@ impl Router {
         };
         let (now, limit) = (Instant::now(), self.time_limit(timeout));
         self.keep_fresh(now);
-        let (ticket, floor) = self.inner.session.open();
+        let (ticket, floor) = self.inner.near.open(now);
         let body = encode(&call.request(ticket.request(), floor));
         let first = self.remote(node, kind::CALL, body, limit).await;
         match self.if_final(shard, node, first) {
@@ -225,7 +225,7 @@ impl Router {
             };
             let body = if planted!("retry-under-new-id") {
                 let mut anew = request.clone();
-                anew.request = self.inner.session.open().0.request();
+                anew.request = self.inner.near.open(Instant::now()).0.request();
                 encode_for(shard, &anew)
             } else {
                 body

@@ -35,7 +35,7 @@ use tokio::time::Instant;
 
 use crate::exchange::FarUploads;
 use crate::metric_names::CALL_RETRIES;
-use crate::session::{Session, Ticket};
+use crate::session::{Sessions, Ticket};
 use call::Patience;
 pub use call::{LocalShards, RoutedCall, RouterConfig};
 use failure::{Failure, NOT_SUPPORTED, of_shard};
@@ -59,9 +59,9 @@ pub struct Router {
 struct Inner {
     config: RouterConfig,
     transport: Transport,
-    session: Session,
+    near: Sessions,
     /// For calls to other regions. A call that waits there would otherwise keep the records of all answers in this region.
-    far: Session,
+    far: Sessions,
     far_uploads: FarUploads,
     local: Option<Arc<dyn LocalShards>>,
     /// Addresses for requesting the routes while no node is known.
@@ -105,8 +105,8 @@ impl Router {
             inner: Arc::new(Inner {
                 config,
                 transport,
-                session: Session::new(session),
-                far: Session::new(SessionId(hash_128(&[b"far", &session.0.to_be_bytes()]))),
+                near: Sessions::new(session),
+                far: Sessions::new(SessionId(hash_128(&[b"far", &session.0.to_be_bytes()]))),
                 far_uploads: FarUploads::new(),
                 local,
                 seeds,
@@ -141,7 +141,7 @@ impl Router {
 
     /// Draws a new connection id. It is unique, and cannot be guessed without the session's id.
     pub fn draw_conn(&self) -> ConnId {
-        let drawn = self.inner.session.open().0.request();
+        let drawn = self.inner.near.open(Instant::now()).0.request();
         let (session, number) = (drawn.session.0.to_be_bytes(), drawn.seq.to_be_bytes());
         ConnId(hash_128(&[b"connection", &session, &number]))
     }
@@ -188,8 +188,8 @@ impl Router {
         let deadline = now + self.time_limit(call.timeout);
         let ticket = call.needs_id.then(|| {
             let (ticket, floor) = match self.is_far(&call.request.target) {
-                true => self.inner.far.open(),
-                false => self.inner.session.open(),
+                true => self.inner.far.open(now),
+                false => self.inner.near.open(now),
             };
             (call.request.request, call.request.acked_below) = (ticket.request(), floor);
             ticket

@@ -21,7 +21,6 @@ use crate::http::body::ACTION_MAX;
 use crate::http::error::HttpError;
 use crate::http::flow::Flow;
 use crate::idempotency::{self, RequestKey};
-use crate::limits::in_transit::InTransit;
 use crate::limits::per_actor;
 use crate::routes::actor::raw;
 use crate::state::Gateway;
@@ -139,7 +138,7 @@ async fn pass(
         began.elapsed(),
         &answered,
     );
-    idempotency::tell(Ok(respond(&parts, answered?, permit)?), idempotency)
+    idempotency::tell(Ok(respond(gateway, &parts, answered?, permit)?), idempotency)
 }
 
 /// The body of a raw request: whole if it is short and there at once.
@@ -182,6 +181,7 @@ async fn streamed(gateway: &Gateway, body: Body) -> Result<Upload, HttpError> {
 }
 
 fn respond(
+    gateway: &Gateway,
     request: &Parts,
     answer: clinch_runner::Response,
     permit: Option<tokio::sync::OwnedSemaphorePermit>,
@@ -223,7 +223,7 @@ fn respond(
     if is_streamed {
         response
             .extensions_mut()
-            .insert(InTransit(clinch_runner::WINDOW as usize));
+            .insert(gateway.in_transit(clinch_runner::WINDOW as usize));
     }
     Ok(response)
 }

@@ -17,10 +17,10 @@ use tokio::time::{Instant, Sleep};
 
 /// Longest time in which a client may take nothing.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
-/// The same after a streamed response. A client's system takes nothing until some 100 KB are read.
-pub(crate) const STREAM_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same behind a proxy. It takes nothing until its client has read a good part of its buffers, and has a timeout of its own.
-pub(crate) const PROXY_TIMEOUT: Duration = Duration::from_secs(300);
+/// The same after a streamed response, or behind a proxy. A client's system takes nothing until some 100 KB are read.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(300);
+/// The same with both. A proxy takes nothing until its client has read a megabyte or more, and has a timeout of its own.
+pub(crate) const PROXY_STREAM_TIMEOUT: Duration = Duration::from_secs(1800);
 /// Time between two looks at a write that waits.
 const LOOK: Duration = Duration::from_secs(1);
 

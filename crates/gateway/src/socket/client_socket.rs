@@ -112,6 +112,18 @@ impl ClientSocket {
 
     pub(super) fn send_with(&mut self, message: Message, load: Load) {
         self.writer.push(message, load);
+        self.extend_write_timeout();
+    }
+
+    fn extend_write_timeout(&self) {
+        if self.timeouts() > 1 {
+            self.reading.allow(WRITE_TIMEOUT * self.timeouts());
+        }
+    }
+
+    /// See [`FrameWriter::timeouts`].
+    pub(super) fn timeouts(&self) -> u32 {
+        self.writer.timeouts()
     }
 
     /// Writes what the socket takes now, which saves its task a round. [`ClientSocket::next`] does the rest, and reports errors.
@@ -193,8 +205,8 @@ impl ClientSocket {
             Ok(None) => return self.poll_bytes(cx),
             Ok(Some(Message::Ping(payload))) => self.send(Message::Pong(payload)),
             Ok(Some(Message::Pong(_))) => {
-                if let Some(left) = self.writer.pings.checked_sub(1) {
-                    self.writer.pings = left;
+                if self.writer.answered() {
+                    self.extend_write_timeout();
                     self.reading.note();
                 }
             }
@@ -276,7 +288,7 @@ impl ClientSocket {
             // A pong to a closed socket would reset the connection, and the client would lose what it has not read.
             if pings.replace(self.writer.pings) != Some(self.writer.pings) {
                 let patience = if self.writer.pings > 0 {
-                    WRITE_TIMEOUT
+                    WRITE_TIMEOUT * self.timeouts()
                 } else {
                     CLOSE_MAX
                 };

@@ -15,6 +15,8 @@ use tokio_tungstenite::tungstenite::Message;
 use crate::limits::backlog::{Backlog, Unread};
 
 const PING_BYTES: usize = 64 << 10;
+/// Bytes that a client must read within one timeout: 1.1 KB/s with the default.
+const TIMEOUT_BYTES: usize = 16 << 10;
 /// Frames in one write.
 const WRITE_FRAMES: usize = 64;
 /// A single frame up to this size is copied, because a plain write is cheaper than a vectored one.
@@ -90,6 +92,9 @@ pub(super) struct FrameWriter {
     since_ping: usize,
     /// Pings without an answer.
     pub(super) pings: u32,
+    /// The bytes before the first of them, and the most between two of them.
+    before_ping: usize,
+    between_pings: usize,
     /// The sums over all messages so far.
     pub(super) added: Load,
     pub(super) written: Load,
@@ -139,7 +144,28 @@ impl FrameWriter {
         self.queue.push_back(frame);
     }
 
+    /// Notes a pong. Returns `false` if no ping waits for it.
+    pub(super) fn answered(&mut self) -> bool {
+        let Some(left) = self.pings.checked_sub(1) else {
+            return false;
+        };
+        if left == 0 {
+            self.between_pings = 0;
+        }
+        (self.pings, self.before_ping) = (left, self.between_pings);
+        true
+    }
+
+    /// How many timeouts the next pong may take, because the client must first read what lies before its ping.
+    pub(super) fn timeouts(&self) -> u32 {
+        self.before_ping.clamp(1, PING_BYTES).div_ceil(TIMEOUT_BYTES) as u32
+    }
+
     fn ping(&mut self) {
+        match self.pings {
+            0 => self.before_ping = self.since_ping,
+            _ => self.between_pings = self.between_pings.max(self.since_ping),
+        }
         (self.since_ping, self.pings) = (0, self.pings.saturating_add(1));
         self.queue
             .push_back(Frame::new(FINAL | PING, Bytes::new(), Load::default()));

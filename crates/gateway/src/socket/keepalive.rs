@@ -42,7 +42,7 @@ impl KeepAlive {
         if socket.was_active() || !reads {
             self.unanswered = 0;
         }
-        if self.unanswered >= self.max {
+        if self.unanswered >= self.max.saturating_mul(socket.timeouts()) {
             return false;
         }
         self.unanswered += 1;

@@ -37,7 +37,7 @@ struct Relay {
 struct State {
     seats: BTreeMap<u64, Seat>,
     next: u64,
-    /// Members whose end the owner has not been told.
+    /// Members that have left since the last change was sent to the owner.
     left: Vec<u64>,
 }
 
@@ -132,7 +132,7 @@ impl Drop for Membership {
 }
 
 impl Seat {
-    fn tell(&self, change: impl FnOnce(&mut Inbox)) {
+    fn update_inbox(&self, change: impl FnOnce(&mut Inbox)) {
         let mut inbox = self.inbox.lock();
         change(&mut inbox);
         if let Some(waker) = inbox.waker.take() {
@@ -142,7 +142,7 @@ impl Seat {
     }
 
     fn end(self, error: CallError) {
-        self.tell(|inbox| inbox.end = Some(Box::new((error, self.member.epoch))));
+        self.update_inbox(|inbox| inbox.end = Some(Box::new((error, self.member.epoch))));
     }
 }
 
@@ -188,12 +188,13 @@ impl Relay {
 
     /// Begins a relay at the owner, and serves it until it has ended there. An error ends all members.
     async fn follow_owner(&self, gateway: &Arc<Gateway>, actor: ActorId) -> Result<(), CallError> {
-        let mut told = 0;
-        let relay = self.tell_changes(gateway, actor, None, &mut told).await?;
+        let mut first_new = 0;
+        let relay = self.send_changes(gateway, actor, None, &mut first_new).await?;
         let changes = async {
             loop {
                 self.changed.notified().await;
-                self.tell_changes(gateway, actor, Some(relay), &mut told).await?;
+                self.send_changes(gateway, actor, Some(relay), &mut first_new)
+                    .await?;
             }
         };
         let polls = async {
@@ -222,17 +223,17 @@ impl Relay {
         }
     }
 
-    /// Tells the owner who has left, and who has joined from the number `told` on. Returns the relay.
-    async fn tell_changes(
+    /// Sends the owner the members that have left or joined. It knows those below the number `first_new`. Returns the relay.
+    async fn send_changes(
         &self,
         gateway: &Arc<Gateway>,
         actor: ActorId,
         relay: Option<(ConnId, Epoch)>,
-        told: &mut u64,
+        first_new: &mut u64,
     ) -> Result<(ConnId, Epoch), CallError> {
         let (change, new) = {
             let mut state = self.state.lock();
-            let new = std::mem::replace(told, state.next)..state.next;
+            let new = std::mem::replace(first_new, state.next)..state.next;
             let joined = state
                 .seats
                 .range(new.clone())
@@ -291,7 +292,7 @@ impl Relay {
                 .filter(|(_, seat)| !seat.staged.is_empty())
             {
                 let items = std::mem::take(&mut seat.staged);
-                seat.tell(|inbox| match inbox.items.is_empty() {
+                seat.update_inbox(|inbox| match inbox.items.is_empty() {
                     true => inbox.items = items,
                     false => inbox.items.extend(items),
                 });

@@ -263,7 +263,7 @@ async fn a_web_socket_whose_client_answers_no_ping_is_ended() {
     }
 }
 
-/// A proxy that takes up to a MiB at once, and then nothing until its client has read that, at 8 KiB a second.
+/// A proxy that takes up to a MiB at once, and then nothing until its client has read that, at 1.2 KB a second.
 fn behind_proxy(gateway: DuplexStream) -> DuplexStream {
     let (client, ours) = tokio::io::duplex(BETWEEN);
     let ((mut from_client, mut to_client), (mut from_gateway, mut to_gateway)) =
@@ -277,7 +277,7 @@ fn behind_proxy(gateway: DuplexStream) -> DuplexStream {
             )
             .await;
             tokio::time::sleep(Duration::from_millis(100)).await;
-            for piece in buffer.chunks(8 << 10) {
+            for piece in buffer.chunks(1200) {
                 to_client.write_all(piece).await.unwrap();
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }

@@ -110,21 +110,18 @@ impl Link {
         drop(self.up.send((id, up)));
     }
 
-    fn deliver(&self, recent: &mut Recent, id: TunnelId, down: Down) {
-        let Some(tunnels) = &mut *self.tunnels.lock() else {
-            return;
-        };
+    /// `None` if the link must end, because the other node repeats what this one does not know.
+    fn deliver(&self, recent: &mut Recent, id: TunnelId, down: Down) -> Option<()> {
+        let mut tunnels = self.tunnels.lock();
+        let tunnels = tunnels.as_mut()?;
         match &down {
             Down::Message(frame) => recent.add(frame),
             Down::Repeat { age, to } => {
-                for (_, tunnel) in to
-                    .ranges()
-                    .flat_map(|ids| tunnels.range(TunnelId(*ids.start())..=TunnelId(*ids.end())))
-                {
-                    let lost = || Down::perhaps("the node of the runner has repeated an unknown message");
-                    drop(tunnel.send(recent.get(*age).cloned().map_or_else(lost, Down::Message)));
+                let (ids, frame) = (recent.successors.unpack(to)?, recent.get(*age)?);
+                for tunnel in ids.into_iter().filter_map(|id| tunnels.get(&TunnelId(id))) {
+                    drop(tunnel.send(Down::Message(frame.clone())));
                 }
-                return;
+                return Some(());
             }
             _ => {}
         }
@@ -133,6 +130,7 @@ impl Link {
         if is_last {
             tunnels.remove(&id);
         }
+        Some(())
     }
 }
 
@@ -212,6 +210,7 @@ impl Runners {
                     .zip([up])
                     .for_each(|(inbox, up)| inbox.up(id, up)),
             }
+            Some(())
         });
         let mut recent = Recent::default();
         let writing = write(out, &mut downs, |batch| {
@@ -235,8 +234,8 @@ impl Runners {
     }
 }
 
-/// Reads messages until the stream breaks, or has something else.
-async fn read<T: Decode<()>>(mut input: InStream, mut take: impl FnMut(T)) -> Option<()> {
+/// Reads messages until the stream breaks or has something else, or `take` returns `None`.
+async fn read<T: Decode<()>>(mut input: InStream, mut take: impl FnMut(T) -> Option<()>) -> Option<()> {
     let mut buffer = BytesMut::new();
     loop {
         buffer.extend_from_slice(&input.read().await.ok()??);
@@ -248,7 +247,7 @@ async fn read<T: Decode<()>>(mut input: InStream, mut take: impl FnMut(T)) -> Op
                 message,
                 bincode::config::standard().with_limit::<LINK_MESSAGE_MAX>(),
             );
-            take(decoded.ok().filter(|(_, read)| *read == len)?.0);
+            take(decoded.ok().filter(|(_, read)| *read == len)?.0)?;
             buffer.advance(size_of::<u32>() + len);
             if len > 4 * WRITE_BYTES {
                 // Frees the memory of a long message.

@@ -5,13 +5,13 @@
 
 mod link;
 mod repeats;
+mod successors;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bincode::{Decode, Encode};
 use clinch_types::keyed::CallKey;
-use clinch_types::relay::Recipients;
 use clinch_types::{ActorId, CallError, NodeId};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -102,7 +102,7 @@ pub(crate) enum Down {
     /// The [`Down::Message`] that came so many before the last one is for these tunnels, too. Only on a link that has asked for it.
     Repeat {
         age: u8,
-        to: Recipients,
+        to: Vec<successors::Run>,
     },
 }
 

@@ -6,9 +6,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use clinch_types::relay::Recipients;
-
 use super::Down;
+use super::successors::Successors;
 use crate::protocol::{Frame, TunnelId};
 
 const RECENT_MAX: usize = 256;
@@ -20,6 +19,7 @@ const RECENT_BYTES: usize = 4 << 20;
 pub(super) struct Recent {
     frames: VecDeque<Arc<Frame>>,
     bytes: usize,
+    pub(super) successors: Successors,
 }
 
 impl Recent {
@@ -46,7 +46,7 @@ impl Recent {
                     let is_same =
                         |(_, next): &(_, Down)| matches!(next, Down::Message(next) if next == frame);
                     let more = std::iter::from_fn(|| downs.next_if(is_same)).map(|(id, _)| id.0);
-                    let to = Recipients::new(more.chain([id.0]).collect(), |_| false);
+                    let to = self.successors.pack([id.0].into_iter().chain(more));
                     short.push((TunnelId(0), Down::Repeat { age, to }));
                     continue;
                 }
@@ -87,7 +87,7 @@ mod tests {
                             receiver.add(&frame);
                             (0, vec![id.0])
                         }
-                        Down::Repeat { age, to } => (age, to.ranges().flatten().collect()),
+                        Down::Repeat { age, to } => (age, receiver.successors.unpack(&to).unwrap()),
                         other => panic!("{other:?}"),
                     };
                     for id in ids {

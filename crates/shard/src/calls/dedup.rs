@@ -49,6 +49,19 @@ struct Session {
     actors: u64,
 }
 
+impl Session {
+    /// Drops the answers below the floor. The last send of a queue keeps its answer, so that the floor lasts for the long window too.
+    fn drop_settled(&mut self, session: SessionId, garbage: &mut Vec<RequestId>) {
+        while let Some((&seq, done)) = self.done.first_key_value()
+            && seq < self.floor
+            && !(done.long && self.done.len() == 1)
+        {
+            self.done.pop_first();
+            garbage.push(RequestId { session, seq });
+        }
+    }
+}
+
 /// One of 64 bits, by the random end of the id.
 fn bit(actor: ActorId) -> u64 {
     1 << (actor.as_bytes()[15] % 64)
@@ -57,6 +70,7 @@ fn bit(actor: ActorId) -> u64 {
 #[derive(Debug)]
 struct Done {
     seq: u64,
+    long: bool,
     reply: Arc<CallReply>,
 }
 
@@ -117,6 +131,7 @@ impl Dedup {
             request.seq,
             Done {
                 seq: 0,
+                long: record.long,
                 reply: Arc::new(record.reply),
             },
         );
@@ -217,14 +232,23 @@ impl Dedup {
             return;
         }
         entry.floor = acked_below;
-        let before = self.garbage.len();
-        while let Some(done) = entry.done.first_entry().filter(|done| *done.key() < acked_below) {
-            let (seq, _) = done.remove_entry();
-            self.garbage.push(RequestId { session, seq });
-        }
-        if self.garbage.len() > before {
+        if entry
+            .done
+            .first_key_value()
+            .is_some_and(|(seq, _)| *seq < acked_below)
+        {
+            entry.drop_settled(session, &mut self.garbage);
             self.raised.push(session);
         }
+    }
+
+    /// The highest number of a session that has an answer, or 0.
+    pub(crate) fn last_answered(&self, session: SessionId) -> u64 {
+        let last = self
+            .sessions
+            .get(&session)
+            .and_then(|session| session.done.last_key_value());
+        last.map_or(0, |(seq, _)| *seq)
     }
 
     /// Records an answer whose effects are in batch `seq`.
@@ -239,7 +263,10 @@ impl Dedup {
         let session = self.sessions.entry(request.session).or_default();
         session.used = now;
         session.actors |= bit(reply.meta.actor);
-        session.done.insert(request.seq, Done { seq, reply });
+        session.done.insert(request.seq, Done { seq, long, reply });
+        if long && request.seq == session.floor {
+            session.drop_settled(request.session, &mut self.garbage);
+        }
         let queue = if long {
             &mut self.by_age_long
         } else {

@@ -51,14 +51,17 @@ pub(crate) enum Admission {
     Joined,
     /// It is a retry of an executed call. The answer may leave when batch `seq` is committed.
     Known { seq: u64, answer: Release },
-    /// It is a late retry: the caller has acknowledged the answer.
-    Settled(ReplyTo),
+    /// It is a late retry: the caller has acknowledged the answer, or a later send of its queue was admitted. That may not be committed
+    /// yet, so the answer waits for all executed turns.
+    Settled(Release),
 }
 
-/// The error for [`Admission::Settled`].
-pub(crate) fn settled(id: RequestId) -> CallError {
-    let message = format!("request {id} was answered and acknowledged before");
-    ActorError::new(group::GUARD, "request_settled", message).into()
+/// The code of the error of [`Admission::Settled`].
+pub(crate) const SETTLED: &str = "request_settled";
+
+/// Whether this is the error of [`Admission::Settled`].
+pub(crate) fn is_settled(error: &CallError) -> bool {
+    matches!(error, CallError::Failed(error) if error.is(group::GUARD, SETTLED))
 }
 
 impl Calls {
@@ -117,20 +120,58 @@ impl Calls {
             None => match self.dedup.look(id) {
                 Known::New => None,
                 Known::Answered { seq, reply } => Some((seq, Ok((*reply).clone()))),
-                Known::Settled => return Admission::Settled(reply),
+                Known::Settled => {
+                    let message = format!("request {id} was answered and acknowledged before");
+                    let error = ActorError::new(group::GUARD, SETTLED, message);
+                    return Admission::Settled(Release::call(
+                        RequestId::default(),
+                        reply,
+                        Err(error.into()),
+                        None,
+                    ));
+                }
             },
         };
         if let Some((seq, result)) = known {
-            let answer = Release::Call {
-                request: id,
-                reply,
-                result,
-                mark: None,
-            };
+            let answer = Release::call(id, reply, result, None);
             return Admission::Known { seq, answer };
         }
         self.pending.insert(id, Vec::new());
         Admission::Run(reply)
+    }
+
+    /// Call it before a send is admitted. The answer to a send settles all earlier ones of its queue, even in the promoted copy of a
+    /// namespace, which has no floors.
+    pub(crate) fn settle_earlier_sends(&mut self, session: SessionId) {
+        self.dedup.acknowledge(session, self.dedup.last_answered(session));
+    }
+
+    /// Records the success of a send whose turn has stored nothing. It could otherwise run again after later sends. Returns whether the
+    /// answer must wait for the batch being filled.
+    pub(crate) fn record_send(
+        &mut self,
+        commit: &mut Commit,
+        send: RequestId,
+        reply: &CallReply,
+        now: WallMs,
+    ) -> bool {
+        if self.dedup.look(send) != Known::New {
+            // The effects and the answer are only in memory. The floor is stored no later than the state.
+            self.dedup.acknowledge(send.session, send.seq + 1);
+            return false;
+        }
+        // A sender reads only the output of `on_send_failed`, which is one byte.
+        let output = reply.output.iter().copied().take(1).collect();
+        self.record(
+            commit,
+            (send, true),
+            &CallReply {
+                meta: reply.meta,
+                output,
+            },
+            now,
+        );
+        true
     }
 
     /// Whether [`Calls::admit`] would take this request for a retry.

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::PendingCall;
 use crate::overview::Mark;
+use crate::sends::incoming::BatchReply;
 
 /// A caller that is connected over the network.
 pub trait RemoteCaller: Send {
@@ -31,6 +32,8 @@ pub enum ReplyTo {
     Keyed(Idempotency, Box<ReplyTo>),
     /// To the sender of a raw HTTP request. Bodies are streamed beside the answer.
     Exchange(Box<HttpSeat>),
+    /// To the batch in which a send has come.
+    Batched(BatchReply),
 }
 
 /// The caller's side of a raw HTTP request: it has the body of the request, and receives the answer with its body.
@@ -68,6 +71,7 @@ impl ReplyTo {
             Self::Remote(caller) => caller.answer(result),
             // The caller may have gone. What is committed stays committed.
             Self::Local(sender) => drop(sender.send(result)),
+            Self::Batched(mut batch) => batch.report(result.map(drop)),
             Self::Conn(_, inner) => inner.send(result),
             Self::Keyed(idempotency, inner) => {
                 keyed::attach(&mut result, idempotency);
@@ -84,7 +88,7 @@ impl ReplyTo {
     pub(crate) fn take_body(&mut self) -> Option<Body> {
         match self {
             Self::Exchange(seat) => seat.body.take(),
-            Self::Remote(_) | Self::Local(_) | Self::Conn(..) | Self::Keyed(..) => None,
+            Self::Remote(_) | Self::Local(_) | Self::Conn(..) | Self::Keyed(..) | Self::Batched(_) => None,
         }
     }
 
@@ -127,11 +131,25 @@ pub(crate) enum Release {
 impl Release {
     /// The answer to this call.
     pub(crate) fn answer(call: PendingCall, result: Result<CallReply, CallError>) -> Self {
+        let mark = call.mark.map(|mark| (mark, call.arrived));
+        Self::call(call.request, call.reply, result, mark)
+    }
+
+    /// An answer whose effects are in a batch. The next send of its queue need not wait for their commit.
+    pub(crate) fn call(
+        request: RequestId,
+        mut reply: ReplyTo,
+        result: Result<CallReply, CallError>,
+        mark: Option<(Mark, Instant)>,
+    ) -> Self {
+        if let ReplyTo::Batched(batch) = &mut reply {
+            batch.executed(&result);
+        }
         Self::Call {
-            request: call.request,
-            reply: call.reply,
-            mark: call.mark.map(|mark| (mark, call.arrived)),
+            request,
+            reply,
             result,
+            mark,
         }
     }
 }

@@ -170,6 +170,7 @@ impl Connections<'_> {
         let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
             return false;
         };
+        subscriber.awaits_gateway = false;
         if !(planted!("told-again") && is_new) {
             subscriber.forget(seen);
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use clinch_actor::Audience;
 use clinch_types::{ActorId, ConnItem, codec, planted};
 use tokio::time::Instant;
 
@@ -54,6 +55,7 @@ impl Connections<'_> {
             let record: ConnRecord =
                 codec::decode(&value).map_err(|e| bad(&format!("record of connection {conn}: {e}")))?;
             let mut subscriber = Subscriber::new(actor, Arc::new(record.seat(conn)), record.opened, due);
+            subscriber.awaits_gateway = true;
             for (event, mark) in record.subscriptions {
                 subscriber.subscriptions.entry(event).or_default().push(mark);
             }
@@ -107,7 +109,11 @@ impl Connections<'_> {
             of_actor.delivered = version;
             for emitted in items {
                 let (to, place, item) = (emitted.to(), self.table.places.draw(), Arc::new(emitted.item));
-                for conn in &of_actor.conns {
+                let conns = match to {
+                    Audience::One(conn) => of_actor.conns.range(conn..=conn),
+                    Audience::Everyone | Audience::EveryoneBut(_) => of_actor.conns.range(..),
+                };
+                for conn in conns {
                     if let Some(subscriber) = self.table.subscribers.get_mut(conn)
                         && subscriber.hears(to, &item, version)
                     {

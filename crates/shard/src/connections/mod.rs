@@ -5,9 +5,10 @@
 //! continues where the old one ended. A connection that cannot get all of its events is closed; none is skipped silently.
 //! Connections neither wake their actor nor keep it awake.
 //! The folder also has their table in memory (`subscribers`), their records (`records`, `loading`), the polls of gateways (`delivery`, `relays`),
-//! their part in a move (`moves`), and the listeners in this process (`events`).
+//! their limit (`capacity`), their part in a move (`moves`), and the listeners in this process (`events`).
 //! Not here: the turns that open, use and end connections (`shard::connection_hooks`), sockets (crate `clinch_gateway`).
 
+mod capacity;
 mod delivery;
 pub(crate) mod events;
 mod loading;
@@ -405,6 +406,9 @@ impl Connections<'_> {
             return;
         };
         of_actor.conns.remove(&conn);
+        if let Some(capacity::GatewayCheck::Ended { uncounted, .. }) = &mut of_actor.check {
+            uncounted.remove(&conn);
+        }
         if of_actor.conns.is_empty()
             && let Some(of_actor) = self.table.by_actor.remove(&actor)
         {

@@ -47,6 +47,8 @@ struct Relay {
     poll: Option<PendingCall>,
     /// Entries up to this one are on the way. `None` if the gateway does not use a feed.
     sent: Option<u64>,
+    /// When the last poll came.
+    polled: Instant,
     due: Instant,
 }
 
@@ -71,6 +73,10 @@ impl Relays {
         self.all.contains_key(&id)
     }
 
+    pub(super) fn is_silent_since(&self, id: ConnId, since: Instant) -> bool {
+        self.all.get(&id).is_some_and(|relay| relay.polled < since)
+    }
+
     pub(super) fn take_polls(&mut self) -> impl Iterator<Item = PendingCall> {
         self.all.values_mut().filter_map(|relay| relay.poll.take())
     }
@@ -92,6 +98,7 @@ impl Relays {
             last: 0,
             poll: None,
             sent: None,
+            polled: Instant::now(),
             due,
         };
         self.all.insert(id, relay);
@@ -321,6 +328,15 @@ impl Connections<'_> {
         self.answer_polled(actor, call, page);
     }
 
+    /// Answers the waiting poll of a relay without items. A gateway that is alive polls again at once.
+    pub(super) fn ask_for_poll(&mut self, id: ConnId) {
+        let relay = self.table.relays.all.get_mut(&id);
+        if let Some((actor, call)) = relay.and_then(|relay| Some((relay.actor, relay.poll.take()?))) {
+            self.table.relays.set_due(id, Instant::now() + LOST);
+            self.answer_polled(actor, call, Vec::new());
+        }
+    }
+
     /// As [`Connections::poll`], for a relay.
     pub(super) fn poll_relay(
         &mut self,
@@ -339,6 +355,7 @@ impl Connections<'_> {
             return self.answer(call, Err(unknown(id).into()));
         };
         let (actor, was_fed) = (relay.actor, std::mem::replace(&mut relay.sent, sent).is_some());
+        relay.polled = Instant::now();
         let older = relay.poll.replace(call);
         self.end_poll(actor, older, was_fed);
         self.acknowledge(id, seen);

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use clinch_actor::{Audience, ConnSeat};
-use clinch_types::{ActorId, ConnId, ConnItem, code, group, limit, limits};
+use clinch_types::{ActorId, ConnId, ConnItem, limit};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::PendingCall;
+use crate::connections::capacity::GatewayCheck;
 use crate::connections::records::ConnRecord;
 use crate::connections::relays::Relays;
-use crate::memory::Memory;
 
 /// What an item counts besides its content.
 pub(super) const ITEM_BYTES: usize = 64;
@@ -112,34 +112,6 @@ impl ConnectionTable {
         self.by_actor.contains_key(&actor)
     }
 
-    /// Refuses a further connection if the actor has the maximum, or the node has no memory for it.
-    pub(crate) fn check_conns(&self, actor: ActorId, memory: &dyn Memory) -> Result<(), clinch_actor::Error> {
-        if let Some(shortage) = memory.for_connection(self.subscribers.len()) {
-            return Err(clinch_actor::Error::new(
-                group::GUARD,
-                code::OVERLOADED,
-                shortage.to_string(),
-            ));
-        }
-        let of_actor = self.by_actor.get(&actor).map(|of_actor| &of_actor.conns);
-        if of_actor.is_none_or(|conns| conns.len() < limits::CONNS_MAX) {
-            return Ok(());
-        }
-        // Connections that have ended do not count.
-        let conns = of_actor.into_iter().flatten();
-        let open = conns.filter(|conn| self.actor_of(**conn).is_some()).count();
-        if open < limits::CONNS_MAX {
-            return Ok(());
-        }
-        let max = limits::CONNS_MAX;
-        let message = format!("actor {actor} has {open} open connections, at most {max} are allowed");
-        Err(clinch_actor::Error::new(
-            group::ACTOR,
-            "too_many_connections",
-            message,
-        ))
-    }
-
     /// The actor of a connection that has not ended.
     pub(crate) fn actor_of(&self, conn: ConnId) -> Option<ActorId> {
         let subscriber = self.subscribers.get(&conn);
@@ -183,6 +155,8 @@ pub(crate) struct Subscriber {
     pub(super) phase: Phase,
     /// Whether the close is queued, or was. Until then, a connection that a turn has ended still waits for its close.
     pub(super) has_end: bool,
+    /// Whether an earlier owner has opened it, and its gateway has not asked this one for its items yet.
+    pub(super) awaits_gateway: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -203,6 +177,7 @@ pub(super) struct ActorConnections {
     pub(super) stored_bytes: usize,
     /// Items up to this version have been added to the queues of the connections.
     pub(super) delivered: u64,
+    pub(super) check: Option<GatewayCheck>,
 }
 
 /// Items of a turn and their recipients, to be delivered after the commit.
@@ -241,6 +216,7 @@ impl Subscriber {
             due,
             phase: Phase::Open,
             has_end: false,
+            awaits_gateway: false,
         }
     }
 

@@ -74,7 +74,7 @@ pub(crate) struct Backlogs(HashMap<ActorId, Backlog>);
 
 impl Backlogs {
     /// Whether the actor has sends that have not arrived.
-    pub(crate) fn has(&self, id: ActorId) -> bool {
+    pub(super) fn has(&self, id: ActorId) -> bool {
         self.0.contains_key(&id)
     }
 
@@ -82,9 +82,9 @@ impl Backlogs {
         self.0.entry(id).or_default().count += sends;
     }
 
-    pub(super) fn remove_one(&mut self, id: ActorId) {
+    pub(super) fn remove(&mut self, id: ActorId, sends: usize) {
         match self.0.get_mut(&id) {
-            Some(backlog) if backlog.count > 1 => backlog.count -= 1,
+            Some(backlog) if backlog.count > sends => backlog.count -= sends,
             _ => drop(self.0.remove(&id)),
         }
     }

@@ -1,12 +1,15 @@
 //! One-way sends between actors.
 //!
 //! The sender's shard delivers them (`outbox`, `stored`), limits their number (`backlog`), keeps those that fail for good (`failed`), and
-//! shows them to operators (`admin`, `gauges`). The target's shard says with its error whether a send waits (`refusals`).
+//! shows them to operators (`admin`, `gauges`). Sends of one queue share a call (`batch`). The target's shard runs them in order
+//! (`incoming`), and says with its error whether a send waits (`refusals`).
 
 pub(crate) mod admin;
 pub(crate) mod backlog;
+pub(crate) mod batch;
 pub(crate) mod failed;
 mod gauges;
+pub(crate) mod incoming;
 pub(crate) mod outbox;
 mod ready;
 pub(crate) mod refusals;

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a send is written in the batch of its turn and deleted when its target has answered. Its request id is made of
 //! source, target and number, so the target accepts it once, however often it is sent: together this is exactly once. Sends
-//! from one actor to the same target leave one after the other, so they arrive in order.
+//! from one actor to the same target form a queue, which has one call in flight, so they arrive in order.
 //! A send waits for as long as its target asks for that. One whose target says nothing for [`EXPIRE`] fails, before the target could
 //! forget that it has received it.
 //! Not here: how the call reaches its target (the router), sends that have failed (`failed`).
@@ -14,25 +14,32 @@ use std::time::Duration;
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::sends::{SendId, SendStatus};
 use clinch_types::{
-    ActorError, ActorId, CallOp, CallRequest, Reaction, RequestId, Target, Trailing, Version, WallMs, code,
-    group, keyed, limit, planted,
+    ActorError, ActorId, CallRequest, Reaction, RequestId, Target, Trailing, Version, WallMs, code, group,
+    keyed, limit, limits, planted,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::backlog::Backlogs;
+use super::batch::{self, BatchedSend};
 use super::failed::{FailedSends, bounded};
 use super::gauges::{Counts, Gauges, Labels, labels_of};
 use super::ready::Ready;
 use super::stored::{StoredSend, id_in, own_queue, session_of, with_own_key};
+use crate::calls::SETTLED;
 use crate::context::Ownership;
 use crate::store::commit::Commit;
 use crate::store::kinds::RecordKind;
 use crate::store::records::{self, SendRecord};
 use crate::{Context, Ended, Finished, Release};
 
-/// Sends of one shard that may be in flight at the same time.
+/// Calls of one shard that may be in flight at the same time.
 const IN_FLIGHT_MAX: usize = 512;
+/// Sends in one call, and the bytes of their records. A larger send travels alone.
+const BATCH_MAX: usize = 256;
+const BATCH_BYTES: usize = limits::ARGS_MAX - (64 << 10);
+/// Sends that have arrived, and may wait for the next batch of turns to be deleted.
+const ARRIVED_MAX: usize = 1024;
 /// Timeout of one attempt.
 const TRY_MAX: Duration = Duration::from_secs(30);
 /// First pause after a failed attempt. Doubles with each further failure.
@@ -56,6 +63,8 @@ struct Queue {
     /// None of its sends had arrived at this time.
     unsent_at: WallMs,
     delay: Option<Box<Delay>>,
+    /// Limits the next call after one whose sends have not all arrived. They would otherwise travel many times.
+    window: Option<usize>,
 }
 
 /// The failed attempts of the first send of a queue.
@@ -74,6 +83,8 @@ pub(crate) struct Outbox {
     pub(crate) backlogs: Backlogs,
     pub(super) failed: FailedSends,
     ready: Ready,
+    /// Sends that have arrived and are still stored. Their deletion is not worth a round of its own.
+    arrived: Vec<SendId>,
     /// Queues that pause after a failed attempt.
     paused: BTreeSet<(Instant, QueueId)>,
     /// Since when sends may leave. `None` while the cluster is quiet after a restore.
@@ -84,13 +95,22 @@ pub(crate) struct Outbox {
     lost: CancellationToken,
 }
 
-/// The end of an attempt to deliver a send.
+/// The end of an attempt to deliver the first sends of a queue.
 pub(crate) struct Attempt {
     queue: QueueId,
-    id: SendId,
+    first: SendId,
+    sent: usize,
     ownership: Ownership,
-    /// Whether `on_send_failed` has dismissed its send.
-    result: Result<bool, Error>,
+    /// An error is that of the first send.
+    result: Result<Arrived, Error>,
+}
+
+enum Arrived {
+    /// So many sends that [may be batched](StoredSend::may_be_batched).
+    Batched(usize),
+    Alone,
+    /// The call of `on_send_failed`, which has dismissed its send.
+    Dismissal,
 }
 
 /// The id of a request, if it comes from an outbox.
@@ -114,6 +134,7 @@ impl Outbox {
             backlogs: Backlogs::default(),
             failed: FailedSends::new(),
             ready: Ready::default(),
+            arrived: Vec::new(),
             paused: BTreeSet::new(),
             lost: CancellationToken::new(),
             resumed,
@@ -196,22 +217,34 @@ impl Outbox {
         commit.end_with(source, Release::Sends { source, numbers });
     }
 
-    /// The turn of these sends is committed, so they may leave.
+    /// The turn of these sends is committed, so they may leave with the next [`Outbox::pump`].
     pub(crate) fn committed(&mut self, commit: &mut Commit, source: ActorId, numbers: Vec<u64>) {
         for id in numbers.into_iter().map(|number| SendId { source, number }) {
             match StoredSend::read(commit, id) {
                 Some(send) => self.add(id, &send),
-                None => self.backlogs.remove_one(source),
+                None => self.backlogs.remove(source, 1),
             }
         }
-        self.pump(commit);
+    }
+
+    /// Whether sends of this actor are stored.
+    pub(crate) fn has(&self, source: ActorId) -> bool {
+        self.backlogs.has(source) || self.arrived.iter().any(|id| id.source == source)
+    }
+
+    /// Adds the deletion of the sends that have arrived to the batch being filled.
+    pub(crate) fn delete_arrived(&mut self, commit: &mut Commit) {
+        for id in self.arrived.drain(..) {
+            commit.delete(records::send(id.source, id.number));
+        }
     }
 
     /// Since when and why a send waits.
     pub(super) fn delay_of(&self, id: SendId, send: &StoredSend) -> Option<(WallMs, ActorError)> {
         let delay = self
             .queues
-            .get(&(id.source, send.queue(id.number)))?
+            .get(&(id.source, send.queue(id.number)))
+            .filter(|queue| queue.numbers.front() <= Some(&id.number))?
             .delay
             .as_ref()?;
         Some((delay.since, delay.error.clone()))
@@ -225,6 +258,7 @@ impl Outbox {
 
     /// Ends the pauses that are over, and counts the sends that have not arrived.
     pub(crate) fn tick(&mut self, commit: &mut Commit) {
+        self.delete_arrived(commit);
         self.pump(commit);
         let now = self.context.clock.wall();
         if let Err(error) = self.failed.step(commit, now, self.resumed.unwrap_or(now)) {
@@ -244,7 +278,7 @@ impl Outbox {
     }
 
     /// Starts as many sends as allowed.
-    fn pump(&mut self, commit: &mut Commit) {
+    pub(crate) fn pump(&mut self, commit: &mut Commit) {
         let (Some(resumed), now) = (self.resumed, Instant::now()) else {
             return;
         };
@@ -256,7 +290,7 @@ impl Outbox {
         }
         while let Some(queue) = self.ready.pop(limit!("outbox.in_flight", IN_FLIGHT_MAX)) {
             let Some((id, mut send)) = self.first_of(commit, queue) else {
-                self.advance(queue);
+                self.advance(queue, 1);
                 continue;
             };
             let unsent_at = &mut self.queues.entry(queue).or_default().unsent_at;
@@ -284,7 +318,7 @@ impl Outbox {
                     send.write(commit, id);
                     commit.end(id.source);
                 }
-                self.launch(queue, id, send);
+                self.launch(commit, queue, id, send);
             }
         }
     }
@@ -296,38 +330,69 @@ impl Outbox {
         Some((id, StoredSend::read(commit, id)?))
     }
 
-    fn launch(&mut self, queue: QueueId, id: SendId, send: StoredSend) {
-        self.ready.launched(queue);
+    /// The sends behind the first of a queue that may share its call.
+    fn followers(&self, commit: &mut Commit, id: QueueId, first: &StoredSend) -> Vec<BatchedSend> {
+        let Some(queue) = self.queues.get(&id).filter(|queue| queue.numbers.len() > 1) else {
+            return Vec::new();
+        };
+        let size = |send: &StoredSend| send.to_bytes().map_or(BATCH_BYTES, |bytes| bytes.len());
+        let (mut bytes, most) = (size(first), limit!("outbox.batch", BATCH_MAX));
+        let numbers = queue.numbers.iter().take(queue.window.unwrap_or(most).min(most));
+        let followers = numbers.skip(1).map_while(|&number| {
+            let send = StoredSend::read(commit, SendId { source: id.0, number })?;
+            bytes += size(&send);
+            let fits =
+                bytes <= BATCH_BYTES && send.may_be_batched() && send.record.target == first.record.target;
+            fits.then(|| send.into_call(number).1)
+        });
+        followers.collect()
+    }
+
+    fn launch(&mut self, commit: &mut Commit, queue: QueueId, first: SendId, send: StoredSend) {
         let name = if planted!("send-new-id") {
             self.context.rng.u128()
         } else {
             queue.1
         };
-        let (session, seq, is_notice) = (session_of(id.source, name), id.number, send.is_notice());
-        let cause = send
-            .cause
-            .0
-            .filter(|_| !matches!(send.record.op, CallOp::Keyed(_)));
-        let sent = self.context.caller.call(OutgoingCall {
-            params: cause.and_then(clinch_actor::cause_as_params),
+        let (session, seq, is_notice) = (session_of(first.source, name), first.number, send.is_notice());
+        let is_batched = send.may_be_batched() && (self.context.has_layout_8)();
+        let mut sends = match is_batched {
+            true => self.followers(commit, queue, &send),
+            false => Vec::new(),
+        };
+        let (target, send) = send.into_call(seq);
+        sends.insert(0, send);
+        let (sent, Ok((op, params))) = (sends.len(), batch::pack(sends)) else {
+            return commit.fail(format!("the batch of send {first} cannot be encoded"));
+        };
+        self.ready.launched(queue);
+        let call = self.context.caller.call(OutgoingCall {
+            params: params.map(Into::into),
             timeout: Some(TRY_MAX),
             // All earlier sends have arrived, or will not be sent again. By this, the target also recognises a send.
             request: Some(OwnRequest {
                 id: RequestId { session, seq },
                 acked_below: seq,
             }),
-            ..OutgoingCall::new(send.record.target, send.record.op)
+            ..OutgoingCall::new(target, op)
         });
-        let sent = self.lost.clone().run_until_cancelled_owned(sent);
+        let call = self.lost.clone().run_until_cancelled_owned(call);
         let (ended, ownership) = (self.context.ended.clone(), self.ownership);
         self.context.tasks.spawn_until_stop(async move {
-            let is_dismissed =
-                |output: &[u8]| is_notice && clinch_actor::decode("the reply", output).unwrap_or(false);
-            let Some(result) = sent.await else { return };
-            let result = result.map(|reply| is_dismissed(&reply.output));
+            let Some(result) = call.await else { return };
+            let result = match result.map(|reply| reply.output) {
+                Ok(output) if sent > 1 => Ok(Arrived::Batched(batch::arrived_in(&output).min(sent))),
+                Ok(_) if is_batched => Ok(Arrived::Batched(1)),
+                Ok(output) if is_notice && clinch_actor::decode("the reply", &output).unwrap_or(false) => {
+                    Ok(Arrived::Dismissal)
+                }
+                Err(error) if !error.is(group::GUARD, SETTLED) => Err(error),
+                Ok(_) | Err(_) => Ok(Arrived::Alone),
+            };
             let attempt = Attempt {
                 queue,
-                id,
+                first,
+                sent,
                 ownership,
                 result,
             };
@@ -343,17 +408,25 @@ impl Outbox {
             return;
         }
         let Attempt {
-            queue, id, result, ..
+            queue,
+            first,
+            sent,
+            result,
+            ..
         } = attempt;
         self.ready.ended(queue);
+        if result.is_err()
+            && let Some(queue) = self.queues.get_mut(&queue)
+        {
+            queue.window = Some(1);
+        }
         match result {
-            Ok(is_dismissed) => {
-                if is_dismissed && (self.context.has_layout_7)() {
-                    self.failed.delete(commit, id);
-                }
-                self.arrived(commit, queue, id);
+            Ok(Arrived::Batched(count)) => self.batch_arrived(commit, queue, count, sent),
+            Ok(Arrived::Dismissal) if (self.context.has_layout_7)() => {
+                self.failed.delete(commit, first);
+                self.arrived(commit, queue, first);
             }
-            Err(error) if error.is(group::GUARD, "request_settled") => self.arrived(commit, queue, id),
+            Ok(Arrived::Alone | Arrived::Dismissal) => self.arrived(commit, queue, first),
             // With a full batch, the next attempt gets the same error.
             Err(error) if error.delays_work() || commit.full() => self.delay(commit, queue, &error),
             Err(error) => self.fail(commit, queue, error.to_actor_error()),
@@ -361,11 +434,24 @@ impl Outbox {
         self.pump(commit);
     }
 
+    fn batch_arrived(&mut self, commit: &mut Commit, id: QueueId, count: usize, sent: usize) {
+        if let Some(queue) = self.queues.get_mut(&id) {
+            let numbers = queue.numbers.iter().take(count);
+            self.arrived
+                .extend(numbers.map(|&number| SendId { source: id.0, number }));
+            queue.window = (count < sent).then_some(2 * count);
+        }
+        if self.arrived.len() >= ARRIVED_MAX {
+            self.delete_arrived(commit);
+        }
+        self.advance(id, count);
+    }
+
     /// Tries the first send of a queue again after a pause.
     fn delay(&mut self, commit: &mut Commit, id: QueueId, error: &Error) {
         tracing::debug!(source = %id.0, %error, "a send is tried again");
         let (Some((_, send)), Some(queue)) = (self.first_of(commit, id), self.queues.get_mut(&id)) else {
-            return self.advance(id);
+            return self.advance(id, 1);
         };
         let now = self.context.clock.wall();
         // The target's owner has looked for an earlier answer before it gave such an error.
@@ -395,7 +481,7 @@ impl Outbox {
     /// Ends the first send of a queue, and keeps it.
     fn fail(&mut self, commit: &mut Commit, queue: QueueId, error: ActorError) {
         let Some((id, send)) = self.first_of(commit, queue) else {
-            return self.advance(queue);
+            return self.advance(queue, 1);
         };
         if send.is_notice() {
             tracing::error!(send = %id, error = error.to_string(), "on_send_failed has failed; the send is not dismissed");
@@ -410,24 +496,18 @@ impl Outbox {
         commit.end_with(id.source, Release::NextSend(queue));
     }
 
-    /// The failure of the first send of a queue is committed.
-    pub(crate) fn failure_committed(&mut self, commit: &mut Commit, queue: QueueId) {
-        self.advance(queue);
-        self.pump(commit);
-    }
-
     fn arrived(&mut self, commit: &mut Commit, queue: QueueId, id: SendId) {
         commit.delete(records::send(id.source, id.number));
         commit.end(id.source);
-        self.advance(queue);
+        self.advance(queue, 1);
     }
 
-    /// Removes the first send of a queue, and lets the next one leave.
-    fn advance(&mut self, id: QueueId) {
-        self.backlogs.remove_one(id.0);
+    /// Removes the first sends of a queue, and lets the next ones leave.
+    pub(crate) fn advance(&mut self, id: QueueId, count: usize) {
+        self.backlogs.remove(id.0, count);
         match self.queues.get_mut(&id) {
-            Some(queue) if queue.numbers.len() > 1 => {
-                queue.numbers.pop_front();
+            Some(queue) if queue.numbers.len() > count => {
+                queue.numbers.drain(..count);
                 queue.delay = None;
                 self.ready.push(id);
             }

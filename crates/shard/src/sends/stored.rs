@@ -7,11 +7,13 @@ use std::io;
 use bincode::{Decode, Encode};
 use clinch_actor::SEND_FAILED;
 use clinch_types::codec::{self, CodecError};
+use clinch_types::keyed::KeyedOp;
 use clinch_types::sends::SendId;
 use clinch_types::{
     ActorError, ActorId, CallOp, Key, RequestId, SessionId, Target, Trailing, WallMs, hash_128, hosted, keyed,
 };
 
+use super::batch::BatchedSend;
 use crate::store::commit::Commit;
 use crate::store::keys;
 use crate::store::kinds::RecordKind;
@@ -70,6 +72,27 @@ impl StoredSend {
     /// Whether it is the call of `on_send_failed`, which has taken the place of a failed send.
     pub(super) fn is_notice(&self) -> bool {
         matches!(&self.record.op, CallOp::Action { name, .. } if name == SEND_FAILED)
+    }
+
+    /// Whether it may share a call with other sends. A send to a TypeScript actor needs commits of its own before it runs.
+    pub(super) fn may_be_batched(&self) -> bool {
+        let action = match &self.record.op {
+            CallOp::Action { name, .. } => name,
+            CallOp::Keyed(call) => match &call.op {
+                KeyedOp::Action { name, .. } => name,
+                KeyedOp::Push { .. } | KeyedOp::Step(_) => "",
+            },
+            _ => "",
+        };
+        self.retries == 0 && action != SEND_FAILED && action != hosted::CALL
+    }
+
+    /// Its target, and the rest of its call.
+    pub(super) fn into_call(self, number: u64) -> (Target, BatchedSend) {
+        let SendRecord { target, op, .. } = self.record;
+        let cause = self.cause.0.filter(|_| !matches!(op, CallOp::Keyed(_)));
+        let params = cause.and_then(clinch_actor::cause_as_params).map(Vec::from);
+        (target, BatchedSend { number, op, params })
     }
 
     /// The name of its queue, whose sends arrive in order. A retry and a notice are alone in theirs: they have an old number, which the

@@ -17,6 +17,8 @@ use super::repair::Repair;
 use super::{Prefetched, Shard};
 use crate::calls::Admission;
 use crate::calls::keyed::Arrived;
+use crate::sends::batch;
+use crate::sends::outbox::id_of_send;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{PendingCall, ReplyTo, Work};
 
@@ -87,6 +89,19 @@ impl Shard {
         if let Err(error) = request.check() {
             return reply.send(Err(error.into()));
         }
+        if let Some(send) = id_of_send(&request) {
+            if let Some(sends) = batch::unpack(&request) {
+                let meta = self.call_meta(ActorId::default(), Default::default(), false);
+                let first = self
+                    .incoming
+                    .begin(&mut self.commit, (request, deadline, reply), sends, meta);
+                if let Some((request, deadline, reply)) = first {
+                    self.admit(request, found, deadline, reply);
+                }
+                return;
+            }
+            self.calls.settle_earlier_sends(send.session);
+        }
         let reply = crate::find::with_page(reply.over(&request), &request.op, &self.context, deadline);
         let keyed = Arrived::take(&mut request);
         let id = request.request;
@@ -94,7 +109,7 @@ impl Shard {
             Admission::Run(reply) => reply,
             Admission::Joined => return,
             Admission::Known { seq, answer } => return self.commit.after(seq, answer),
-            Admission::Settled(reply) => return reply.send(Err(crate::calls::settled(id))),
+            Admission::Settled(answer) => return self.commit.after(self.commit.horizon(), answer),
         };
         fp!("owner.admitted");
         if let Err(error) = self.dispatch(request, keyed, found, deadline, reply) {

@@ -113,6 +113,7 @@ impl Shard {
         self.end_timed_out_senders();
         self.save_due(now);
         self.outbox.tick(&mut self.commit);
+        self.incoming.tick(&mut self.commit);
         for update in std::mem::take(&mut self.delayed) {
             self.internal(update);
         }

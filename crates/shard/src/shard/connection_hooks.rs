@@ -213,8 +213,8 @@ impl Shard {
 
     /// Opens a connection.
     pub(super) fn start_connect(&mut self, id: ActorId, mut call: PendingCall, seat: ConnSeat) {
-        if let Err(error) = self.connections.check_conns(id, &*self.context.memory) {
-            let error = self.explain(id, call.request, &error);
+        let memory = self.context.memory.clone();
+        if let Err(error) = self.connections().check_capacity(id, &*memory) {
             return self.answer(call, Err(error));
         }
         let Some(activation) = self.actors.get(&id) else {

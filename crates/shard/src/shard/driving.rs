@@ -168,16 +168,22 @@ impl Shard {
         self.commit.take_fault().map_or(Ok(()), Err)
     }
 
-    /// Gives all actors a new time slice, and continues those that wait for it.
+    /// Gives all actors a new time slice, and continues those that wait for it. Then admits the next sends of batches.
     pub fn next_round(&mut self) {
         for id in self.slices.next_round() {
             self.pump(id);
         }
+        for _ in 0..crate::sends::incoming::ROUND_MAX {
+            let Some((request, deadline, reply)) = self.incoming.next(&mut self.commit) else {
+                return;
+            };
+            self.admit(request, Prefetched::default(), deadline, reply);
+        }
     }
 
-    /// Whether an actor waits for [`Shard::next_round`].
+    /// Whether an actor or a send waits for [`Shard::next_round`].
     pub fn has_deferred(&self) -> bool {
-        self.slices.has_deferred()
+        self.slices.has_deferred() || self.incoming.is_ready()
     }
 
     /// Whether the batch being filled takes more turns.
@@ -203,6 +209,7 @@ impl Shard {
     /// # Errors
     /// When the batch is too long to be sent to a follower. The ownership must end.
     pub fn next_batch(&mut self) -> Result<Batch, Fault> {
+        self.outbox.delete_arrived(&mut self.commit);
         self.calls.clear(&mut self.commit, self.context.clock.wall());
         self.purges.weigh(&self.commit);
         self.exports.note(&self.commit);

@@ -177,10 +177,7 @@ impl Shard {
                 .close_conns_of(id, "the actor is replaced by an image");
             let is_on_runner = name.is_hosted()
                 && hosted::State::stored(self.commit.store(), id)?.is_some_and(|state| state.is_on_runner());
-            stop.hold_unless(
-                self.connections.has(id) || self.outbox.backlogs.has(id),
-                is_on_runner,
-            );
+            stop.hold_unless(self.connections.has(id) || self.outbox.has(id), is_on_runner);
             self.imports.tasks.insert(hash, Task::Stop(stop));
             if stop.is_held && self.actors.get(&id).is_some_and(|actor| !actor.falls_asleep()) {
                 self.enqueue(id, Work::Sleep);

@@ -66,6 +66,7 @@ use crate::runtime::host::{Internal, ShardHost};
 use crate::runtime::offload::LongActions;
 use crate::runtime::slices::Slices;
 use crate::runtime::wakes::Wakes;
+use crate::sends::incoming::IncomingBatches;
 use crate::sends::outbox::Outbox;
 use crate::split::splitting::SplitState;
 use crate::store::commit::Commit;
@@ -95,6 +96,7 @@ pub struct Shard {
     schedules: Schedules,
     queue_waiters: QueueWaiters,
     outbox: Outbox,
+    incoming: IncomingBatches,
     /// Updates of background work that wait for room in the outbox of their actor.
     delayed: Vec<Internal>,
     pauses: Pauses,
@@ -147,6 +149,7 @@ impl Shard {
             schedules: Schedules::default(),
             queue_waiters: QueueWaiters::default(),
             outbox: Outbox::new(context.clone(), ownership, quiet.resumed()),
+            incoming: IncomingBatches::default(),
             delayed: Vec::new(),
             pauses: Pauses::default(),
             moves: Moves::default(),
@@ -213,19 +216,26 @@ impl Shard {
 
     /// Answers once batch `seq` is committed and the lease is known to hold.
     pub(super) fn answer_after(&mut self, seq: u64, call: PendingCall, result: Result<CallReply, CallError>) {
-        if let Some(send) = &call.send
-            && let Err(CallError::Failed(error)) = &result
-            && !clinch_types::delays_work(error)
-        {
-            // Its sender may compensate it, so no other attempt may take effect.
-            let (error, now) = (crate::sends::failed::bounded(error.clone()), self.clock.steady());
-            self.calls
-                .record_rejection(&mut self.commit, (**send, true), &error, now);
-            return self
+        let is_recorded = match (call.send.as_deref(), &result) {
+            (Some(send), Ok(reply)) => {
+                self.calls
+                    .record_send(&mut self.commit, *send, reply, self.clock.steady())
+            }
+            (Some(send), Err(CallError::Failed(error))) if !clinch_types::delays_work(error) => {
+                // Its sender may compensate it, so no other attempt may take effect.
+                let (error, now) = (crate::sends::failed::bounded(error.clone()), self.clock.steady());
+                self.calls
+                    .record_rejection(&mut self.commit, (*send, true), &error, now);
+                true
+            }
+            _ => false,
+        };
+        match is_recorded {
+            true => self
                 .commit
-                .end_with(ActorId::default(), Release::answer(call, result));
+                .end_with(ActorId::default(), Release::answer(call, result)),
+            false => self.commit.answer_after(seq, call, result),
         }
-        self.commit.answer_after(seq, call, result);
     }
 
     /// Sends an answer, or starts what else waited for its commit.
@@ -252,7 +262,7 @@ impl Shard {
             }
             Release::Deliver(deliveries) => self.connections().deliver(deliveries),
             Release::Sends { source, numbers } => self.outbox.committed(&mut self.commit, source, numbers),
-            Release::NextSend(queue) => self.outbox.failure_committed(&mut self.commit, queue),
+            Release::NextSend(queue) => self.outbox.advance(queue, 1),
         }
     }
 
@@ -280,6 +290,7 @@ impl Shard {
             self.let_go(release);
             fp!("owner.answered");
         }
+        self.outbox.pump(&mut self.commit);
         self.after_commit(&batch.actors);
         self.continue_imports();
         if self.copies.is_promoting() {
@@ -292,6 +303,7 @@ impl Shard {
     /// The ownership is lost. Answers each pending call with `Perhaps` or `Moved`, and drops the rest.
     pub fn abandon(mut self, owner: Option<NodeId>, map_version: u64) {
         self.cancelled.cancel();
+        self.incoming.abandon();
         let (shard, epoch) = (self.context.id, self.epoch);
         let moved = || CallError::Moved {
             shard,

@@ -123,6 +123,8 @@ impl Shard {
     /// Writes all unsaved states before the shard moves. Stops when the batch is full, so it must be called again until nothing
     /// is left.
     pub fn save_all(&mut self) {
+        self.incoming.cut_short();
+        self.outbox.delete_arrived(&mut self.commit);
         while !self.commit.full()
             && let Some(id) = self.background.take_unsaved(None)
         {

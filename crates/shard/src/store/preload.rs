@@ -50,15 +50,16 @@ pub fn preload_call(
     is_awake: bool,
 ) -> impl Future<Output = ()> + Send + use<> {
     let (callee, inside) = (Callee::of(&request.target), context.clone());
-    let (keyed, pushes) = match &request.op {
-        CallOp::Keyed(call) => (
-            Some((request.target.clone(), call.key.text.clone())),
-            matches!(call.op, KeyedOp::Push { .. }),
-        ),
-        op => (None, matches!(op, CallOp::Push { .. })),
-    };
+    let (sends, mut keyed, mut pushes) = (crate::sends::batch::unpack(request), Vec::new(), false);
+    for op in sends.iter().flatten().map(|send| &send.op).chain([&request.op]) {
+        pushes |= matches!(op, CallOp::Push { .. });
+        if let CallOp::Keyed(call) = op {
+            pushes |= matches!(call.op, KeyedOp::Push { .. });
+            keyed.push((request.target.clone(), call.key.text.clone()));
+        }
+    }
     context.reader.preload(move || {
-        if let Some((target, text)) = keyed {
+        for (target, text) in keyed {
             answer(&inside.reader, &target, &text);
         }
         if !is_awake {

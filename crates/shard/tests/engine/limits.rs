@@ -177,6 +177,12 @@ async fn connection_limit_refuses_one_more() {
     for number in 1..=max as u64 {
         open(number).await.unwrap();
     }
+    // The owner first checks whether all their gateways are alive.
+    assert!(matches!(
+        open(max as u64 + 1).await,
+        Err(CallError::Overloaded { .. })
+    ));
+    tokio::time::sleep(std::time::Duration::from_millis(600)).await;
     match open(max as u64 + 1).await.unwrap_err() {
         CallError::Failed(error) => names(&error.into(), "actor", "too_many_connections", [max, max]),
         other => panic!("{other:?}"),

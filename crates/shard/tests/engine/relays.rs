@@ -130,3 +130,38 @@ async fn owner_without_memory_refuses_further_connections_and_serves_the_open_on
     assert!(error.to_string().contains("no further connection"), "{error}");
     sockets[0].act("say", ("hello",)).await.unwrap();
 }
+
+/// A room without hooks, which fills quickly.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Hall {}
+
+#[clinch::actor(name = "hall")]
+impl Hall {
+    #[action]
+    fn nothing(&self) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_room_admits_as_many_clients_as_a_dead_gateway_had_also_at_its_next_owner() {
+    let engine = Engine::start(Registry::new().actor::<Hall>());
+    let (open, mut sockets) = (
+        async || Socket::open(&engine, &target("hall", "a"), "x").await,
+        Vec::new(),
+    );
+    for _ in 0..clinch_types::limits::CONNS_MAX {
+        sockets.push(open().await.unwrap());
+    }
+    let mut dead = relay_of(&sockets[..3]).await;
+    tokio::spawn(async move { dead.poll().await });
+    for _owner in 0..2 {
+        let (mut alive, began) = (relay_of(&sockets[3..]).await, tokio::time::Instant::now());
+        tokio::spawn(async move { while alive.poll().await.is_ok() {} });
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        for _ in 0..3 {
+            open().await.unwrap();
+        }
+        assert_eq!(refusal(open().await), "actor.too_many_connections");
+        assert!(began.elapsed() < Duration::from_secs(1));
+        engine.take_over_again();
+    }
+}

@@ -1,6 +1,6 @@
 //! One-way sends that their targets refuse.
 //!
-//! A36: the sender learns of each failure once.
+//! A36: the sender learns of each failure once. The other sends of its batch arrive once, and in order.
 //! A37: while only one node has a wrong clock, no turn sees a time in the future.
 
 use std::sync::Arc;
@@ -100,7 +100,17 @@ impl FailedSends {
 
 async fn check(cluster: &Cluster, acknowledged: &[u64]) -> anyhow::Result<()> {
     for key in 0..SENDERS {
-        let (mut sent, mut failed) = cluster.get::<Sender>(key).lists().timeout(CALL_MAX).await?;
+        let (mut sent, mut failed, _) = cluster.get::<Sender>(key).lists().timeout(CALL_MAX).await?;
+        let (.., got) = cluster
+            .get::<Sender>((key + 1) % SENDERS)
+            .lists()
+            .timeout(CALL_MAX)
+            .await?;
+        let count = Sender::AROUND * sent.len();
+        anyhow::ensure!(
+            got.iter().copied().eq(0..count),
+            "sender {key} has made {count} sends that succeed, and {got:?} have arrived"
+        );
         sent.sort_unstable();
         failed.sort_unstable();
         let has_all = acknowledged

@@ -98,7 +98,7 @@ pub struct ClusterConfig {
     pub expect_nodes: u32,
     /// Number of shards of a new cluster (only read with `bootstrap`). Each shard runs its actors on one processor at a time, and
     /// has its own batches, so few shards are faster until a processor is busy. `clinch shard split` makes more of them at any time,
-    /// and the cluster does so when there are more nodes than shards. 0: one for each node of `expect-nodes`, at least 2. Default: 0.
+    /// and the cluster does so for load or size. 0: one for each node of `expect-nodes`, at least 2, and more as nodes join. Default: 0.
     pub shards: u32,
     /// Number of replicas of each shard (only read with `bootstrap`). With fewer nodes there are fewer replicas, until further
     /// nodes join. If 1 is set and the first node is alone, the second node that joins changes this to 3. Default: 3.

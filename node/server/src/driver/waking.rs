@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_shard::memory::{Pressure, Room, is_send, needs_memory};
-use clinch_shard::{Callee, Context, Prefetched, ReplyTo, Shard, preload_call};
-use clinch_types::{CallError, CallOp, CallRequest, Slot};
+use clinch_shard::{Callee, Context, Prefetched, ReplyTo, Shard, has_keys, preload_call};
+use clinch_types::{CallError, CallRequest, Slot};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -67,7 +67,7 @@ impl Waking {
         let (callee, slot) = (Callee::of(&call.0.target), call.0.target.slot());
         let line = self.lines.get(&slot);
         let waits = match owner.awake(callee) {
-            Some(_) if is_cold && line.is_none() => matches!(call.0.op, CallOp::Keyed(_)),
+            Some(_) if is_cold && line.is_none() => has_keys(&call.0),
             Some(id) => line
                 .into_iter()
                 .flatten()

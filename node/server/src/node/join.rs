@@ -149,9 +149,13 @@ fn first_state(
         expect_nodes: config.cluster.expect_nodes,
     };
     let state = ClusterState::new(cluster, &config.cluster.name, config.region, settings, now)?;
-    Ok(state
+    let mut state = state
         .apply(Command::Join { record })?
-        .apply(Command::set_layout(clinch_membership::LAYOUT_NEWEST, now))?)
+        .apply(Command::set_layout(clinch_membership::LAYOUT_NEWEST, now))?;
+    if config.cluster.shards > 0 {
+        state.keep_shard_count();
+    }
+    Ok(state)
 }
 
 fn own_record(config: &NodeConfig, identity: &Identity, registry: &Registry) -> NodeRecord {

@@ -32,6 +32,7 @@ pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange,
         Ok(request) => request,
         Err(refusal) => return crate::warn!(%from, reason = refusal.message, "a raw request is refused"),
     };
+    // Each exchange holds a clone until it ends, so the reference count is the number of open ones.
     let open = dispatcher.raw_requests.clone();
     let wanted = Arc::new(Notify::new());
     let body = announced(&request).map(|length| incoming(input, length, wanted.clone()));
@@ -49,7 +50,8 @@ pub(crate) async fn serve(dispatcher: Arc<Dispatcher>, inbound: InboundExchange,
             let reply = ReplyTo::Exchange(Box::new(seat));
             let memory = dispatcher.parts.load().memory.clone();
             match memory.and_then(|check| check(Arc::strong_count(&open))) {
-                // With this code, a caller whose earlier attempt may have run is still told so.
+                // The shard has not looked for an earlier attempt. So this is `actor.overloaded`, which the router turns into
+                // `Perhaps` if one may have run.
                 Some(shortage) => reply.send(Err(ActorError::new(
                     group::ACTOR,
                     code::OVERLOADED,

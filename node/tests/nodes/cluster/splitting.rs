@@ -146,3 +146,20 @@ async fn a_shard_with_more_data_than_the_limit_is_split_by_itself() {
         assert_eq!(shelf.filled().await.unwrap(), bytes);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chosen_number_of_shards_is_kept_although_there_are_more_nodes() {
+    let mut cluster = TestCluster::prepare(2, registry());
+    cluster.tuning.cluster.load_average = Duration::from_secs(3);
+    cluster.configs[0].cluster.shards = 1;
+    for index in 0..2 {
+        cluster.start_node(index).await;
+    }
+    cluster.ready().await;
+    // The control leader looks for a shard to split several times meanwhile.
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    assert_eq!(
+        cluster.node(0).status()["shards"].as_array().map(Vec::len),
+        Some(1)
+    );
+}

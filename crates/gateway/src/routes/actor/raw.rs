@@ -23,7 +23,6 @@ use crate::http::error::HttpError;
 use crate::http::flow::Flow;
 use crate::limits::backlog::Streamed;
 use crate::limits::connection_limit::Requests;
-use crate::limits::in_transit::InTransit;
 use crate::limits::per_actor::{self, ActorPermit};
 use crate::state::{ConnectionContext, Gateway, NoStream};
 
@@ -92,7 +91,7 @@ pub(crate) async fn answer(
     })?;
     let mut response = response(&parts, reply, download, Some(permit))?;
     if let Some(window) = window {
-        response.extensions_mut().insert(InTransit(window));
+        response.extensions_mut().insert(gateway.in_transit(window));
     }
     Ok(response)
 }

@@ -379,7 +379,7 @@ impl Keys<'_> {
             }
             Admission::Joined => {}
             Admission::Known { seq, answer } => self.commit.after(seq, answer),
-            Admission::Settled(reply) => reply.send(Err(crate::calls::settled(request))),
+            Admission::Settled(answer) => self.commit.after(self.commit.horizon(), answer),
         }
         None
     }

@@ -227,7 +227,7 @@ impl Shard {
         }
         let (has_conns, has_sends, is_awake) = (
             closes_conns && self.connections.has(id),
-            self.outbox.backlogs.has(id),
+            self.outbox.has(id),
             self.actors.contains(&id),
         );
         let Some(outgoing) = self.moves.outgoing.get_mut(&id) else {

@@ -99,6 +99,7 @@ impl Driver {
     /// Commits what may be committed, and releases what waited for it.
     fn commit(&mut self) {
         loop {
+            self.shard.next_round();
             self.shard.settle_all().expect("sound records");
             if let Some(waiting) = self.shard.waiting_batch() {
                 let batch = self.shard.next_batch().expect("a batch that fits into a frame");
@@ -108,6 +109,9 @@ impl Driver {
             }
             for held in self.shard.take_held() {
                 self.shard.release(held);
+            }
+            if self.shard.has_deferred() {
+                continue;
             }
             if !*self.commits.borrow() {
                 return;

@@ -1,5 +1,7 @@
 //! Accounts that pay each other by sends: at the limits (`waiting`), and with payments that fail (`failing`).
+//! `batches` has sends that share a call.
 
+mod batches;
 mod failing;
 mod waiting;
 
