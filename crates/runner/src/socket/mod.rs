@@ -11,6 +11,7 @@
 
 mod actor;
 mod admission;
+mod gather;
 mod generation;
 mod moving;
 mod probe;

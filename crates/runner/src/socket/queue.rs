@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::Socket;
 use super::actor::FENCE_MISMATCH;
+use super::gather::Gather;
 use crate::protocol::{KvAnswer, KvOp, SqlOp, SqliteAnswer, SqliteOp, SqliteRequest, ToRunner};
 use crate::sql::Engine;
 use crate::storage::messages::FencedChange;
@@ -46,7 +47,7 @@ pub(super) struct Queue<'a> {
 impl Queue<'_> {
     /// Runs until the sender is dropped and all steps are done.
     pub(super) async fn run(mut self, mut steps: mpsc::UnboundedReceiver<Step>) {
-        let mut ahead = None;
+        let (mut ahead, mut gather) = (None, Gather::default());
         loop {
             let step = match ahead.take() {
                 Some(step) => step,
@@ -57,15 +58,8 @@ impl Queue<'_> {
             };
             match step {
                 Step::Output(first) => {
-                    let mut held = vec![first];
-                    while ahead.is_none()
-                        && let Ok(step) = steps.try_recv()
-                    {
-                        match step {
-                            Step::Output(next) => held.push(next),
-                            other => ahead = Some(other),
-                        }
-                    }
+                    let held;
+                    (held, ahead) = gather.group(first, &mut steps).await;
                     self.release(held).await;
                 }
                 Step::Kv(request, op, _share) => {

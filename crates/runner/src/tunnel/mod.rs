@@ -165,6 +165,16 @@ impl Downlink {
         }))
     }
 
+    /// One whose gateway is gone.
+    #[cfg(test)]
+    pub(crate) fn unread(id: u64) -> Self {
+        Self::new(
+            TunnelId(id),
+            NodeId(1),
+            DownTo::Local(mpsc::unbounded_channel().0),
+        )
+    }
+
     pub(crate) fn id(&self) -> TunnelId {
         self.0.id
     }

@@ -146,20 +146,14 @@ impl Calls {
         self.dedup.acknowledge(session, self.dedup.last_answered(session));
     }
 
-    /// Records the success of a send whose turn has stored nothing. It could otherwise run again after later sends. Returns whether the
-    /// answer must wait for the batch being filled.
+    /// Records the success of a send whose turn has stored nothing. It could otherwise run again after later sends.
     pub(crate) fn record_send(
         &mut self,
         commit: &mut Commit,
         send: RequestId,
         reply: &CallReply,
         now: WallMs,
-    ) -> bool {
-        if self.dedup.look(send) != Known::New {
-            // The effects and the answer are only in memory. The floor is stored no later than the state.
-            self.dedup.acknowledge(send.session, send.seq + 1);
-            return false;
-        }
+    ) {
         // A sender reads only the output of `on_send_failed`, which is one byte.
         let output = reply.output.iter().copied().take(1).collect();
         self.record(
@@ -171,7 +165,6 @@ impl Calls {
             },
             now,
         );
-        true
     }
 
     /// Whether [`Calls::admit`] would take this request for a retry.

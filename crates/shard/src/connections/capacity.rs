@@ -12,11 +12,11 @@ use clinch_types::{ActorError, ActorId, CallError, ConnId, code, group};
 use tokio::time::Instant;
 
 use super::Connections;
-use super::subscribers::Phase;
+use super::subscribers::{ActorConnections, Phase};
 use crate::memory::Memory;
 
 /// How long a gateway may take to poll again. New connections wait meanwhile.
-const POLL_WITHIN: Duration = Duration::from_millis(500);
+pub(super) const POLL_WITHIN: Duration = Duration::from_millis(500);
 /// How long the result of a check refuses connections, and how long it admits them.
 const REFUSES_FOR: Duration = Duration::from_millis(500);
 const ADMITS_FOR: Duration = Duration::from_secs(5);
@@ -29,6 +29,16 @@ pub(super) enum GatewayCheck {
         /// Connections that have ended, or whose gateway has not polled.
         uncounted: BTreeSet<ConnId>,
     },
+}
+
+impl ActorConnections {
+    /// The result of the last check. It must follow connections that end, and gateways that poll late.
+    pub(super) fn uncounted(&mut self) -> Option<&mut BTreeSet<ConnId>> {
+        match self.check.as_mut()? {
+            GatewayCheck::Ended { uncounted, .. } => Some(uncounted),
+            GatewayCheck::Begun(_) => None,
+        }
+    }
 }
 
 impl Connections<'_> {

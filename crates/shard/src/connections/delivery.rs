@@ -171,6 +171,9 @@ impl Connections<'_> {
             return false;
         };
         subscriber.awaits_gateway = false;
+        if !gone && let Some(uncounted) = self.table.by_actor.get_mut(&actor).and_then(|it| it.uncounted()) {
+            uncounted.remove(&conn);
+        }
         if !(planted!("told-again") && is_new) {
             subscriber.forget(seen);
         }

@@ -368,6 +368,9 @@ impl Connections<'_> {
         let phase = std::mem::replace(&mut subscriber.phase, Phase::Gone);
         self.seats.remove(actor, conn);
         if !is_over && matches!(phase, Phase::Closing(..)) {
+            if let Some(uncounted) = self.table.by_actor.get_mut(&actor).and_then(|it| it.uncounted()) {
+                uncounted.insert(conn);
+            }
             if !planted!("leaves-again") {
                 let mark = bytes::Bytes::from_static(&[codec::FORMAT]);
                 self.commit.put(records::disconnect_mark(actor, conn), mark);
@@ -406,7 +409,7 @@ impl Connections<'_> {
             return;
         };
         of_actor.conns.remove(&conn);
-        if let Some(capacity::GatewayCheck::Ended { uncounted, .. }) = &mut of_actor.check {
+        if let Some(uncounted) = of_actor.uncounted() {
             uncounted.remove(&conn);
         }
         if of_actor.conns.is_empty()

@@ -14,6 +14,7 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
+use super::capacity::POLL_WITHIN;
 use super::delivery::{AGAIN, HOLD, LOST};
 use super::subscribers::ITEM_BYTES;
 use super::{Connections, unknown};
@@ -355,7 +356,13 @@ impl Connections<'_> {
             return self.answer(call, Err(unknown(id).into()));
         };
         let (actor, was_fed) = (relay.actor, std::mem::replace(&mut relay.sent, sent).is_some());
-        relay.polled = Instant::now();
+        if std::mem::replace(&mut relay.polled, Instant::now()).elapsed() >= POLL_WITHIN
+            && let Some(uncounted) = self.table.by_actor.get_mut(&actor).and_then(|it| it.uncounted())
+        {
+            for conn in relay.members.values().flatten() {
+                uncounted.remove(conn);
+            }
+        }
         let older = relay.poll.replace(call);
         self.end_poll(actor, older, was_fed);
         self.acknowledge(id, seen);

@@ -4,7 +4,7 @@
 //! source, target and number, so the target accepts it once, however often it is sent: together this is exactly once. Sends
 //! from one actor to the same target form a queue, which has one call in flight, so they arrive in order.
 //! A send waits for as long as its target asks for that. One whose target says nothing for [`EXPIRE`] fails, before the target could
-//! forget that it has received it.
+//! forget that it has received it. The target is first asked whether it still knows the send.
 //! Not here: how the call reaches its target (the router), sends that have failed (`failed`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -65,6 +65,8 @@ struct Queue {
     delay: Option<Box<Delay>>,
     /// Limits the next call after one whose sends have not all arrived. They would otherwise travel many times.
     window: Option<usize>,
+    /// Whether the target was asked for an expired send, and has confirmed none since.
+    has_inquired: bool,
 }
 
 /// The failed attempts of the first send of a queue.
@@ -100,6 +102,7 @@ pub(crate) struct Attempt {
     queue: QueueId,
     first: SendId,
     sent: usize,
+    is_inquiry: bool,
     ownership: Ownership,
     /// An error is that of the first send.
     result: Result<Arrived, Error>,
@@ -293,7 +296,11 @@ impl Outbox {
                 self.advance(queue, 1);
                 continue;
             };
-            let unsent_at = &mut self.queues.entry(queue).or_default().unsent_at;
+            let Queue {
+                unsent_at,
+                has_inquired,
+                ..
+            } = self.queues.entry(queue).or_default();
             // A restored send has not been tried since its backup.
             let resumed = if planted!("restore-old-sends") {
                 WallMs(0)
@@ -305,6 +312,10 @@ impl Outbox {
             let is_renewed = send.record.at.after(RENEW) <= *unsent_at;
             if (is_expired || is_renewed) && commit.full() {
                 self.paused.insert((now + PAUSE_MIN, queue));
+            } else if is_expired && send.may_be_batched() && !std::mem::replace(has_inquired, true) {
+                // It may have arrived just before this shard went down.
+                send.make_inquiry();
+                self.launch(commit, queue, (id, send), true);
             } else if is_expired {
                 let message = "the target has not answered for 23 hours; the send may have arrived";
                 self.fail(
@@ -318,7 +329,7 @@ impl Outbox {
                     send.write(commit, id);
                     commit.end(id.source);
                 }
-                self.launch(commit, queue, id, send);
+                self.launch(commit, queue, (id, send), false);
             }
         }
     }
@@ -348,7 +359,13 @@ impl Outbox {
         followers.collect()
     }
 
-    fn launch(&mut self, commit: &mut Commit, queue: QueueId, first: SendId, send: StoredSend) {
+    fn launch(
+        &mut self,
+        commit: &mut Commit,
+        queue: QueueId,
+        (first, send): (SendId, StoredSend),
+        is_inquiry: bool,
+    ) {
         let name = if planted!("send-new-id") {
             self.context.rng.u128()
         } else {
@@ -356,7 +373,7 @@ impl Outbox {
         };
         let (session, seq, is_notice) = (session_of(first.source, name), first.number, send.is_notice());
         let is_batched = send.may_be_batched() && (self.context.has_layout_8)();
-        let mut sends = match is_batched {
+        let mut sends = match is_batched && !is_inquiry {
             true => self.followers(commit, queue, &send),
             false => Vec::new(),
         };
@@ -393,6 +410,7 @@ impl Outbox {
                 queue,
                 first,
                 sent,
+                is_inquiry,
                 ownership,
                 result,
             };
@@ -411,14 +429,16 @@ impl Outbox {
             queue,
             first,
             sent,
+            is_inquiry,
             result,
             ..
         } = attempt;
         self.ready.ended(queue);
-        if result.is_err()
-            && let Some(queue) = self.queues.get_mut(&queue)
-        {
-            queue.window = Some(1);
+        if let Some(queue) = self.queues.get_mut(&queue) {
+            match result {
+                Ok(_) => queue.has_inquired = false,
+                Err(_) => queue.window = Some(1),
+            }
         }
         match result {
             Ok(Arrived::Batched(count)) => self.batch_arrived(commit, queue, count, sent),
@@ -427,6 +447,7 @@ impl Outbox {
                 self.arrived(commit, queue, first);
             }
             Ok(Arrived::Alone | Arrived::Dismissal) => self.arrived(commit, queue, first),
+            Err(_) if is_inquiry => self.ready.push(queue),
             // With a full batch, the next attempt gets the same error.
             Err(error) if error.delays_work() || commit.full() => self.delay(commit, queue, &error),
             Err(error) => self.fail(commit, queue, error.to_actor_error()),

@@ -87,6 +87,15 @@ impl StoredSend {
         self.retries == 0 && action != SEND_FAILED && action != hosted::CALL
     }
 
+    /// Makes it a question whether it has arrived. No actor has this action, so only a recorded answer is a success.
+    pub(super) fn make_inquiry(&mut self) {
+        let (name, args) = ("$hasArrived".to_owned(), Vec::new());
+        match &mut self.record.op {
+            CallOp::Keyed(call) => call.op = KeyedOp::Action { name, args },
+            op => *op = CallOp::Action { name, args },
+        }
+    }
+
     /// Its target, and the rest of its call.
     pub(super) fn into_call(self, number: u64) -> (Target, BatchedSend) {
         let SendRecord { target, op, .. } = self.record;

@@ -219,7 +219,8 @@ impl Shard {
         let is_recorded = match (call.send.as_deref(), &result) {
             (Some(send), Ok(reply)) => {
                 self.calls
-                    .record_send(&mut self.commit, *send, reply, self.clock.steady())
+                    .record_send(&mut self.commit, *send, reply, self.clock.steady());
+                true
             }
             (Some(send), Err(CallError::Failed(error))) if !clinch_types::delays_work(error) => {
                 // Its sender may compensate it, so no other attempt may take effect.

@@ -164,6 +164,23 @@ async fn slow_send_is_not_overtaken_and_those_before_it_leave_the_outbox() {
     );
 }
 
+#[tokio::test(start_paused = true)]
+async fn sends_that_arrived_before_a_long_outage_do_not_expire() {
+    let engine = start();
+    post(&engine, "aakak", 0).await;
+    tokio::time::sleep(Duration::from_millis(1)).await;
+    engine.jump_clock(Duration::from_hours(23));
+    engine.take_over_again();
+    pass(10).await;
+    assert_eq!(
+        (
+            got(&engine).await.len(),
+            sends(&engine, SendStatus::Failed, None).await
+        ),
+        (5, vec![])
+    );
+}
+
 /// One attempt of a send from another shard.
 async fn attempt(engine: Engine, seq: u64, action: &str) -> Result<(), CallError> {
     let (name, args) = (action.into(), vec![0x82, seq as u8, 0x60]);
