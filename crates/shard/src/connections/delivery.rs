@@ -170,6 +170,10 @@ impl Connections<'_> {
         let Some(subscriber) = self.table.subscribers.get_mut(&conn) else {
             return false;
         };
+        subscriber.awaits_gateway = false;
+        if !gone && let Some(uncounted) = self.table.by_actor.get_mut(&actor).and_then(|it| it.uncounted()) {
+            uncounted.remove(&conn);
+        }
         if !(planted!("told-again") && is_new) {
             subscriber.forget(seen);
         }

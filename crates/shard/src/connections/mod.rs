@@ -5,9 +5,10 @@
 //! continues where the old one ended. A connection that cannot get all of its events is closed; none is skipped silently.
 //! Connections neither wake their actor nor keep it awake.
 //! The folder also has their table in memory (`subscribers`), their records (`records`, `loading`), the polls of gateways (`delivery`, `relays`),
-//! their part in a move (`moves`), and the listeners in this process (`events`).
+//! their limit (`capacity`), their part in a move (`moves`), and the listeners in this process (`events`).
 //! Not here: the turns that open, use and end connections (`shard::connection_hooks`), sockets (crate `clinch_gateway`).
 
+mod capacity;
 mod delivery;
 pub(crate) mod events;
 mod loading;
@@ -367,6 +368,9 @@ impl Connections<'_> {
         let phase = std::mem::replace(&mut subscriber.phase, Phase::Gone);
         self.seats.remove(actor, conn);
         if !is_over && matches!(phase, Phase::Closing(..)) {
+            if let Some(uncounted) = self.table.by_actor.get_mut(&actor).and_then(|it| it.uncounted()) {
+                uncounted.insert(conn);
+            }
             if !planted!("leaves-again") {
                 let mark = bytes::Bytes::from_static(&[codec::FORMAT]);
                 self.commit.put(records::disconnect_mark(actor, conn), mark);
@@ -405,6 +409,9 @@ impl Connections<'_> {
             return;
         };
         of_actor.conns.remove(&conn);
+        if let Some(uncounted) = of_actor.uncounted() {
+            uncounted.remove(&conn);
+        }
         if of_actor.conns.is_empty()
             && let Some(of_actor) = self.table.by_actor.remove(&actor)
         {
