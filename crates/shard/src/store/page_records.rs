@@ -2,9 +2,10 @@
 //!
 //! The key of a patch is that of the database's head, and the number of the page. So a wake reads the first patches together with the head.
 //! Its value is the CRC of the packed page (little endian), and the steps that make that page of the packed base.
-//! Invariant: the batch that writes or deletes a base also deletes its patch. Images and exports have only whole pages.
+//! Invariant: the batch that writes or deletes a base also deletes its patch. Moves, images and exports have only whole pages.
 //! Not here: which pages are valid (`durable::pages`), the steps (`patch`).
 
+use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
@@ -102,6 +103,23 @@ pub(crate) fn join(base: &[u8], patch: &[u8]) -> Option<Vec<u8>> {
     let (crc, steps) = patch.split_first_chunk()?;
     let page = Pieces::of(base).patched(steps).ok()?.join();
     (crc32c::crc32c(&page) == u32::from_le_bytes(*crc)).then_some(page)
+}
+
+/// Joins the patches among these records with their bases. One that does not fit stays, so that its page is still known to be damaged.
+pub(crate) fn join_all(rows: &mut Vec<(Vec<u8>, Vec<u8>)>) {
+    let patches = rows.extract_if(.., |(key, _)| {
+        RecordKind::PageHead.has(key) && PageRecords::of(key).is_some()
+    });
+    let mut patches: BTreeMap<_, _> = patches.collect();
+    for (key, base) in rows.iter_mut() {
+        if let Some(patch_key) = PageRecords::of(key).map(PageRecords::patch_key)
+            && let Some(page) = patches.get(&patch_key).and_then(|patch| join(base, patch))
+        {
+            *base = page;
+            patches.remove(&patch_key);
+        }
+    }
+    rows.extend(patches);
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use crate::regions::moves::{
 use crate::shard::Shard;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::store::kinds::RecordKind;
+use crate::store::page_records;
 use crate::store::states::Head;
 use crate::{Ended, Finished, PendingCall};
 
@@ -284,6 +285,8 @@ impl Shard {
         };
         let (to, note) = (outgoing.to, outgoing.note);
         let mut rows = moves::rows_at(&self.commit, id, KeyHash(note.hash), <[u8]>::to_vec)?;
+        // Patches must not bring a database over the limits.
+        page_records::join_all(&mut rows);
         // Events that wait for connections count only with their bytes: a busy actor always has many. So do idempotency keys.
         let count = rows
             .iter()

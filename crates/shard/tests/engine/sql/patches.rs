@@ -68,14 +68,16 @@ async fn sql_insert_logs_little_with_layout_8_and_whole_pages_without() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sql_patches_move_with_their_actor_and_end_with_it() {
+async fn sql_patches_move_as_whole_pages_and_end_with_their_actor() {
     let ((old, base), (new, _)) = (start_with_log(0), start_with_log(1));
     old.send_moves_to(&new);
     insert(&base, 0..50).await;
     let (id, patches) = (base.resolve().await.unwrap(), count(&old));
     crate::record_kinds::move_actor(id, &old, &new, RegionId(1)).await;
-    assert!(patches > 0 && count(&new) == patches && records(&old, b'd') == 0);
+    assert!(patches > 0 && count(&new) == 0 && records(&old, b'd') == 0);
     let base = new.get_by_id::<Base>(id);
+    insert(&base, 50..52).await;
+    assert!(count(&new) > 0);
     assert_sound(&base).await;
     base.destroy().await.unwrap();
     assert_eq!(records(&new, b'd'), 0);
