@@ -366,12 +366,13 @@ fn a_new_owner_does_not_search_long_logs_for_their_ends() -> anyhow::Result<()> 
     let shard = shard(&mut sim)?;
     let first = owner(&sim, 0, shard).context("the shard has no owner")?;
     let other = (first + 1) % 3;
-    let node = sim.node(first).context("the owner is off")?;
-    node.hand_over(shard, NodeId(other as u64 + 1));
-    drop(node);
     let (mut pause, deadline) = (Duration::ZERO, sim.now() + Duration::from_secs(60));
     while owner(&sim, other, shard).is_none_or(|owner| owner == first) {
         anyhow::ensure!(sim.now() < deadline, "the shard stays");
+        // Repeated, because the shard may return to its preferred owner before the next check.
+        let node = sim.node(first).context("the owner is off")?;
+        node.hand_over(shard, NodeId(other as u64 + 1));
+        drop(node);
         pause = pause.max(slowest(&mut sim)?);
     }
     // A search among 2,000 entries takes eight round trips more.
@@ -420,6 +421,8 @@ fn elections_succeed_on_slow_disks_and_are_quick_again_afterwards() -> anyhow::R
     for _ in 0..3 {
         sim.advance(Duration::from_secs(60));
     }
+    // A client without a connection to the owner would wait for the timeout of dialling it.
+    sim.run(|cluster| async move { cluster.get::<Tally>("a").count().await })??;
     assert!(fail_over(&mut sim)? < Duration::from_secs(2));
     assert_eq!(
         sim.run(|cluster| async move { cluster.get::<Tally>("a").count().await })??,

@@ -300,7 +300,22 @@ impl Scene {
             "left by the move"
         );
         let sent = [Role::Data, Role::Connection];
-        assert_eq!(with_roles(&arrived, &sent), with_roles(&self.records, &sent));
+        let mut expected = with_roles(&self.records, &sent);
+        // A page arrives with its patch applied. `sql::patches` checks its content.
+        let head = [RecordKind::PageHead.prefix(), self.id.as_bytes()].concat();
+        for patch in self
+            .records
+            .keys()
+            .filter(|key| key.starts_with(&head) && key.len() > head.len())
+        {
+            let base = [RecordKind::Page.prefix(), &patch[1..]].concat();
+            expected.remove(patch);
+            expected
+                .get_mut(&base[..])
+                .unwrap()
+                .clone_from(&arrived[&base[..]]);
+        }
+        assert_eq!(with_roles(&arrived, &sent), expected);
         let rewritten = kinds_of(&with_roles(&arrived, &[Role::OfRegion, Role::Bookkeeping]));
         assert_eq!(rewritten, [RecordKind::Answer, RecordKind::EpochOffset].into());
     }

@@ -219,7 +219,13 @@ async fn a_node_without_replicas_says_which_shards_have_lost_their_majority() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_node_names_the_owners_of_all_shards() {
-    let cluster = TestCluster::start(5, Registry::new().actor::<Counter>()).await;
+    let mut cluster = TestCluster::prepare(5, Registry::new().actor::<Counter>());
+    // The default: one for each node.
+    cluster.configs[0].cluster.shards = 0;
+    for index in 0..5 {
+        cluster.start_node(index).await;
+    }
+    cluster.ready().await;
     for index in 0..5 {
         let gateway = cluster.node(index).gateways()[0];
         eventually("each node owns a shard", || async move {
