@@ -136,14 +136,10 @@ pub const BUGS: [Bug; 83] = [
         "told-forgotten",
         "a new owner does not load the events that connections have not received yet",
     ),
-    Bug {
-        // An answer must be lost while its owner stays.
-        faults: &[Fault::ClientCut, Fault::Bridge, Fault::Loss],
-        ..bug(
-            "told-once",
-            "an owner deletes an event for a connection when it has sent it, not when it has arrived",
-        )
-    },
+    bug(
+        "told-once",
+        "an owner deletes an event for a connection before its gateway has acknowledged it",
+    ),
     bug(
         "resume-skips",
         "a program's connection takes what its next owner has for it for what it has heard already",

@@ -322,9 +322,6 @@ impl Connections<'_> {
         let Some(call) = relay.poll.take_if(|_| !page.is_empty()) else {
             return;
         };
-        if planted!("told-once") {
-            self.acknowledge(id, page.last().map_or(0, |(number, _)| *number));
-        }
         self.table.relays.set_due(id, Instant::now() + LOST);
         self.answer_polled(actor, call, page);
     }
@@ -365,7 +362,7 @@ impl Connections<'_> {
         }
         let older = relay.poll.replace(call);
         self.end_poll(actor, older, was_fed);
-        self.acknowledge(id, seen);
+        self.acknowledge(id, if planted!("told-once") { u64::MAX } else { seen });
         self.table.relays.set_due(id, Instant::now() + HOLD);
         self.answer_relay(id);
     }
