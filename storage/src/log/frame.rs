@@ -192,6 +192,16 @@ pub(crate) fn parse_header(bytes: &[u8], seed: u32) -> Option<Header> {
     Some(header)
 }
 
+/// The header of a frame whose only damage is one flipped bit in that header. Both checksums confirm it. Leaves `bytes` as they are.
+pub(crate) fn correct_header(bytes: &mut [u8], seed: u32) -> Option<Header> {
+    (0..HEADER.min(bytes.len()) * 8).find_map(|bit| {
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let header = parse(bytes, seed).map(|(header, _)| header);
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        header
+    })
+}
+
 /// Whether `bytes` start with zeros: the regular end of the data in a new segment.
 pub(crate) fn is_end(bytes: &[u8]) -> bool {
     bytes.iter().take(HEADER).all(|&b| b == 0)

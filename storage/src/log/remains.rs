@@ -1,7 +1,7 @@
 //! Reads every intact frame of a damaged log.
 //!
 //! Invariant: an entry counts as the successor of another only if both have one term, or if no frame between them is missing. A missing
-//! one may have replaced entries.
+//! one may have replaced entries. A damaged frame is not missing if its header shows that it has replaced none.
 //! Not here: the new log that is made of them (`repair`).
 
 use std::collections::BTreeMap;
@@ -25,8 +25,8 @@ struct Found {
     after: Option<LogId>,
     /// The number of gaps before its frame.
     gaps: u64,
-    segment: Arc<Segment>,
-    offset: u64,
+    /// `None` if the frame is damaged, and only its header is known.
+    place: Option<(Arc<Segment>, u64)>,
 }
 
 /// The last of each kind that was found of a group, and its entries.
@@ -49,6 +49,41 @@ pub(crate) struct Remains {
     /// The number and the length of the newest file.
     pub(super) newest: (u64, u64),
     gaps: u64,
+    /// As `end`, but including damaged frames that are no gap.
+    known_end: (u64, u64),
+}
+
+impl GroupRemains {
+    fn add(&mut self, header: &Header, gaps: u64, place: Option<(Arc<Segment>, u64)>) {
+        let Header { term, index, .. } = *header;
+        self.entries.split_off(&index);
+        let last = self
+            .entries
+            .last_key_value()
+            .filter(|(_, last)| last.gaps == gaps);
+        let after = last.map(|(index, last)| log_id(last.term, *index));
+        let after = self
+            .purged
+            .filter(|id| Some(id.index) == index.checked_sub(1))
+            .or(after);
+        self.entries.insert(
+            index,
+            Found {
+                term,
+                after,
+                gaps,
+                place,
+            },
+        );
+    }
+}
+
+/// Where the frame before this one ends.
+fn follows(header: &Header, body: &[u8], own: (u64, u64)) -> Option<(u64, u64)> {
+    match header.kind {
+        Kind::Segment => codec::decode(body).ok().and_then(|head: SegmentHead| head.prev),
+        _ => Some(own),
+    }
 }
 
 impl Remains {
@@ -65,30 +100,51 @@ impl Remains {
                 continue;
             };
             let file = disk.open(&format!("{dir}/{name}"), false)?;
-            let (bytes, seed, mut at) = (disk::read_all(&*file)?, frame::seed(seq), 0);
+            let (mut bytes, seed, mut at) = (disk::read_all(&*file)?, frame::seed(seq), 0);
             let segment = Arc::new(Segment { seq, file });
             remains.newest = (seq, bytes.len() as u64);
             while at + HEADER <= bytes.len() {
                 let Some((header, body)) = frame::parse(&bytes[at..], seed) else {
-                    // The body of a damaged entry is a client's data, which may look like frames.
-                    at += frame::parse_header(&bytes[at..], seed).map_or(1, |header| header.len);
+                    at += remains.damaged(&mut bytes[at..], (seq, at as u64));
                     continue;
                 };
-                let follows = match header.kind {
-                    Kind::Segment => codec::decode(body).ok().and_then(|head: SegmentHead| head.prev),
-                    _ => Some((seq, at as u64)),
-                };
+                let follows = follows(&header, body, (seq, at as u64));
+                remains.gaps += u64::from(follows != Some(remains.known_end));
                 if follows != Some(remains.end) {
-                    remains.gaps += 1;
                     remains.continued = follows.and_then(bounds_at);
                 }
                 remains.frame(&header, body, &segment, at as u64);
                 at += header.len;
                 remains.end = (seq, at as u64);
+                remains.known_end = remains.end;
                 remains.continued = remains.continued.or_else(|| bounds_at(remains.end));
             }
         }
         Ok(remains)
+    }
+
+    /// Notes what the header of an invalid frame shows. Returns the bytes to skip: its body is a client's data, which may look like frames.
+    fn damaged(&mut self, bytes: &mut [u8], (seq, at): (u64, u64)) -> usize {
+        let (seed, is_expected) = (frame::seed(seq), at == 0 || (seq, at) == self.known_end);
+        let (header, body) = if let Some(header) = frame::parse_header(bytes, seed) {
+            (header, &[][..])
+        } else if is_expected && let Some(header) = frame::correct_header(bytes, seed) {
+            (header, &bytes[HEADER..header.len])
+        } else {
+            return 1;
+        };
+        if follows(&header, body, (seq, at)) != Some(self.known_end) {
+            return header.len;
+        }
+        match (header.kind, self.groups.get_mut(&header.group)) {
+            (Kind::Entry, Some(group)) if group.entries.range(header.index..).next().is_none() => {
+                group.add(&header, self.gaps, None);
+            }
+            (Kind::Entry | Kind::Truncate | Kind::Purge | Kind::Forget, _) => return header.len,
+            (Kind::Segment | Kind::Group | Kind::Vote | Kind::Committed | Kind::Synced, _) => {}
+        }
+        self.known_end = (seq, at + header.len as u64);
+        header.len
     }
 
     fn frame(&mut self, header: &Header, body: &[u8], segment: &Arc<Segment>, offset: u64) {
@@ -125,28 +181,7 @@ impl Remains {
                     .entries
                     .split_off(&head.range.map_or(0, |(_, last)| last.saturating_add(1)));
             }
-            Kind::Entry => {
-                found.entries.split_off(&index);
-                let last = found
-                    .entries
-                    .last_key_value()
-                    .filter(|(_, last)| last.gaps == self.gaps);
-                let after = last.map(|(index, last)| log_id(last.term, *index));
-                let after = found
-                    .purged
-                    .filter(|id| Some(id.index) == index.checked_sub(1))
-                    .or(after);
-                found.entries.insert(
-                    index,
-                    Found {
-                        term,
-                        after,
-                        gaps: self.gaps,
-                        segment: Arc::clone(segment),
-                        offset,
-                    },
-                );
-            }
+            Kind::Entry => found.add(header, self.gaps, Some((Arc::clone(segment), offset))),
             Kind::Truncate => {
                 drop(
                     found
@@ -173,8 +208,69 @@ impl Remains {
             if last.is_some_and(|last| term_of(&last) != found.term && found.after != Some(last)) {
                 return None;
             }
+            let (segment, offset) = found.place.as_ref()?;
             last = Some(log_id(found.term, index));
-            Some(found.segment.read(found.offset, group, found.term, index))
+            Some(segment.read(*offset, group, found.term, index))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::SimDisk;
+
+    const GROUP: GroupId = GroupId(1);
+    const FRAME: usize = HEADER + 1;
+
+    /// Whether entry 2, of term 3, is known to follow `last`. The frame before it has these bits flipped.
+    fn is_continued((kind, term, index): (Kind, u64, u64), bits: &[usize], last: LogId) -> bool {
+        let first = u64::from(kind != Kind::Entry);
+        let mut bytes = Vec::new();
+        for (kind, term, index) in [(Kind::Entry, 1, first), (kind, term, index), (Kind::Entry, 3, 2)] {
+            let at = frame::open(&mut bytes);
+            bytes.push(0);
+            frame::close(
+                &mut bytes,
+                at,
+                frame::seed(1),
+                1,
+                Head {
+                    group: GROUP,
+                    kind,
+                    term,
+                    index,
+                },
+            );
+        }
+        for bit in bits {
+            bytes[FRAME + bit / 8] ^= 1 << (bit % 8);
+        }
+        let disk = SimDisk::new(1);
+        disk.overwrite(&segment::name(1), bytes);
+        let remains = Remains::read(&*disk.mount(), segment::DIR, None).unwrap();
+        remains.after(GROUP, Some(last)).next().is_some()
+    }
+
+    #[test]
+    fn a_flipped_bit_hides_a_change_of_term_only_if_its_frame_may_have_replaced_entries() {
+        let (hint, entry) = ((Kind::Committed, 1, 0), (Kind::Entry, 2, 1));
+        for bit in 0..FRAME * 8 {
+            assert!(is_continued(hint, &[bit], log_id(1, 1)), "{bit}");
+            assert!(is_continued(entry, &[bit], log_id(2, 1)), "{bit}");
+            assert!(!is_continued(entry, &[bit], log_id(1, 1)), "another entry 1");
+            assert!(
+                !is_continued(entry, &[bit], log_id(1, 0)),
+                "the damaged entry itself"
+            );
+            assert!(
+                !is_continued((Kind::Truncate, 1, 0), &[bit], log_id(1, 1)),
+                "{bit}"
+            );
+        }
+        assert!(
+            !is_continued(hint, &[200, 300], log_id(1, 1)),
+            "the header is lost"
+        );
     }
 }
