@@ -84,7 +84,7 @@ impl Exchange {
                     std::mem::take(&mut self.awaits_answer) && matches!(status[0], b'2' | b'3');
                 if let Some(outcomes) = self.action.take().and_then(|name| actions.get_mut(&name)) {
                     outcomes.successes += u64::from(self.is_in_answer);
-                    outcomes.exceptions += u64::from(status == b"500");
+                    outcomes.exceptions += u64::from(status == b"500" && !is_user_error(bytes));
                 }
                 if self.is_in_answer {
                     Received::Answer
@@ -96,6 +96,14 @@ impl Exchange {
     }
 }
 
+/// Whether an answer has an error of the group `user`, in JSON, CBOR or BARE. RivetKit gives those the status of an exception.
+fn is_user_error(answer: &[u8]) -> bool {
+    let groups: [&[u8]; 3] = [br#""group":"user""#, b"\x65group\x64user", b"\0\x04user"];
+    groups
+        .iter()
+        .any(|group| answer.windows(group.len()).any(|part| part == *group))
+}
+
 #[cfg(test)]
 mod tests {
     use super::Received::{Answer, Other, Output};
@@ -104,7 +112,7 @@ mod tests {
     #[test]
     fn only_the_first_bytes_after_a_call_are_its_answer() {
         let (mut exchange, mut actions) = (Exchange::default(), Actions::new());
-        let steps: [(&[u8], &[u8], _); 9] = [
+        let steps: [(&[u8], &[u8], _); 10] = [
             (b"GET /metadata HTTP/1.1", b"HTTP/1.1 200 OK", Other),
             (
                 b"POST /gateway/a/action/b?rvt-method=get ",
@@ -116,6 +124,11 @@ mod tests {
             (
                 b"POST /action/b HTTP/1.1\r\nX-Rivet-Actor: a",
                 b"HTTP/1.1 500 ",
+                Other,
+            ),
+            (
+                b"POST /action/b HTTP/1.1\r\nX-Rivet-Actor: a",
+                b"HTTP/1.1 500 \r\n\r\n{\"group\":\"user\"}",
                 Other,
             ),
             (b"GET /gateway/a/connect HTTP/1.1", b"HTTP/1.1 101 ", Other),
