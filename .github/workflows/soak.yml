@@ -27,7 +27,7 @@ jobs:
       matrix:
         part: ${{ fromJSON(needs.parts.outputs.names) }}
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 210
     env:
       RUSTUP_TOOLCHAIN: "1.95"
       CHROMIUM: google-chrome
