@@ -65,8 +65,10 @@ struct Scan {
     damaged: BTreeSet<usize>,
     /// The end of the valid frames.
     end: usize,
-    /// Valid frames after that end: the offset after the frame, and the newest batch that they prove to be synced.
-    tail: Option<(usize, u64)>,
+    /// The newest batch that valid frames after that end prove to be synced.
+    tail: Option<u64>,
+    /// The offset after the last valid frame or header.
+    tail_end: usize,
     /// The head of the segment, if it is complete.
     head: Option<SegmentHead>,
 }
@@ -171,7 +173,7 @@ fn read(disk: &dyn Disk, seqs: &[u64], synced: End, stored: Option<Stored<'_>>) 
             .map_err(OpenError::io(format!("open {name}")))?;
         let bytes = disk::read_all(&*file).map_err(OpenError::io(format!("read {name}")))?;
         let mut found = scan(bytes, seq, 0);
-        if let Some((_, proven)) = found.tail.filter(|_| stored.is_some()) {
+        if let Some(proven) = found.tail.filter(|_| stored.is_some()) {
             found = scan(found.bytes, seq, proven);
         }
         check(&name, &found, prev.as_ref(), at + 1 == seqs.len())?;
@@ -234,7 +236,7 @@ fn drop_torn_creation(disk: &dyn Disk, seqs: &mut Vec<u64>, synced: End) -> Resu
         return Ok(());
     }
     let first_batch = scan.frames.first().map(|(_, h)| h.batch);
-    if let Some((_, proven)) = scan.tail
+    if let Some(proven) = scan.tail
         && first_batch.is_none_or(|first| proven >= first)
         && (first_batch.is_some() || scan.tail_spans_batches(seq))
     {
@@ -313,20 +315,19 @@ fn scan(bytes: Vec<u8>, seq: u64, tolerated: u64) -> Scan {
         damaged,
         end: at,
         tail: None,
+        tail_end: at,
         head: None,
     };
     while at + HEADER <= scan.bytes.len() {
-        match frame::parse(&scan.bytes[at..], seed) {
-            Some((header, _)) => {
+        match frame::parse_header(&scan.bytes[at..], seed) {
+            Some(header) if frame::parse(&scan.bytes[at..], seed).is_some() => {
                 at += header.len;
-                let proven = if header.kind == Kind::Synced {
-                    header.batch
-                } else {
-                    header.batch.saturating_sub(1)
-                };
-                let proven = scan.tail.map_or(proven, |(_, p)| p.max(proven));
-                scan.tail = Some((at, proven));
+                let proven = header
+                    .batch
+                    .saturating_sub(u64::from(header.kind != Kind::Synced));
+                (scan.tail, scan.tail_end) = (scan.tail.max(Some(proven)), at);
             }
+            Some(_) => (scan.tail_end, at) = (at + HEADER, at + 1),
             None => at += 1,
         }
     }
@@ -373,7 +374,7 @@ fn check(name: &str, scan: &Scan, prev: Option<&(u64, Scan)>, newest: bool) -> R
             _ => {}
         }
     }
-    if let Some((_, proven)) = scan.tail
+    if let Some(proven) = scan.tail
         && proven >= scan.open_batch()
     {
         return Err(OpenError::damaged(
@@ -409,16 +410,10 @@ fn cut(segment: Arc<Segment>, scan: &Scan) -> Result<(Current, End), OpenError> 
     let end = scan.end as u64;
     let mut head = [0; HEADER];
     let there = segment.file.read_at(end, &mut head).map_err(failed)?;
-    // Valid frames of the torn batch must not become part of the log again after shorter new frames. Remains of other
-    // data can never become valid, so erasing one header is enough there.
-    let erase_to = scan.tail.map_or(
-        if frame::is_end(&head[..there]) {
-            end
-        } else {
-            end + HEADER as u64
-        },
-        |t| t.0 as u64,
-    );
+    // Valid frames of the torn batch must not become part of the log again after shorter new frames, and a repair must not
+    // believe its headers. Remains of other data can never become valid, so erasing one header is enough there.
+    let other_data = if frame::is_end(&head[..there]) { 0 } else { HEADER };
+    let erase_to = scan.tail_end.max(scan.end + other_data) as u64;
     if erase_to > end {
         tracing::info!(%name, end, "cutting the torn tail of the log");
         let len =
@@ -670,5 +665,42 @@ fn keep_range(group: &WriterGroup, entries: &mut BTreeMap<u64, Found>) {
     match group.range {
         None => entries.clear(),
         Some((first, last)) => entries.retain(|index, _| (first..=last).contains(index)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::SimDisk;
+
+    #[test]
+    fn no_header_of_a_torn_batch_stays() {
+        let (mut bytes, seed) = (Vec::new(), frame::seed(1));
+        for index in 0..2 {
+            let at = frame::open(&mut bytes);
+            bytes.push(1);
+            let (group, kind, term) = (GroupId(1), Kind::Entry, 1);
+            frame::close(
+                &mut bytes,
+                at,
+                seed,
+                1,
+                frame::Head {
+                    group,
+                    kind,
+                    term,
+                    index,
+                },
+            );
+            bytes[at + HEADER] = 0;
+        }
+        let disk = SimDisk::new(1);
+        disk.overwrite(&segment::name(1), bytes.clone());
+        let file = disk.mount().open(&segment::name(1), false).unwrap();
+        let (current, _) = cut(Arc::new(Segment { seq: 1, file }), &scan(bytes, 1, 0)).unwrap();
+        assert_eq!(
+            disk::read_all(&*current.segment.file).unwrap(),
+            [0; 2 * (HEADER + 1)]
+        );
     }
 }
