@@ -26,8 +26,8 @@ use crate::http::write_timeout::{Reading, WRITE_TIMEOUT};
 use crate::limits::backlog::{Backlog, Unread};
 use crate::state::ConnectionContext;
 
-/// An incomplete message is counted from twice this size on, in bytes.
-const INCOMPLETE_MIN: usize = 2 << 10;
+/// An incomplete message is counted from about this size on, in bytes.
+const INCOMPLETE_MIN: usize = 4 << 10;
 const READ_BYTES: usize = 16 << 10;
 /// Bytes of messages that are read before the gateway wants them, to find the pongs behind them.
 const AHEAD_MAX: usize = 64 << 10;
@@ -65,9 +65,11 @@ pub(super) struct ClientSocket {
     /// Counts the incomplete message of the client, with the size that is counted.
     incomplete: Option<(usize, Unread)>,
     /// What was read before the gateway wanted it, with its size.
-    ahead: VecDeque<(Read, usize)>,
+    ahead: VecDeque<(Read, usize, Unread)>,
     ahead_bytes: usize,
-    /// The first of these waits until so many answers are written.
+    /// Whether reading has stopped at [`AHEAD_MAX`].
+    is_paused: bool,
+    /// The next message waits until so many answers are written.
     waits_for: Option<u64>,
     has_sent: bool,
     pub(super) wakes: Arc<Wakes>,
@@ -88,6 +90,7 @@ impl ClientSocket {
             incomplete: None,
             ahead: VecDeque::new(),
             ahead_bytes: 0,
+            is_paused: false,
             waits_for: None,
             has_sent: false,
             wakes: Arc::default(),
@@ -170,22 +173,26 @@ impl ClientSocket {
                 }
                 return Poll::Ready(Event::Read(read));
             }
-            if self.input == Input::Ended
-                || self.wakes.is_pending(Source::Input)
-                || self.ahead_bytes >= AHEAD_MAX
-            {
+            self.is_paused =
+                self.ahead_bytes + self.reader.len() >= AHEAD_MAX && !(reads && self.has_written_answers());
+            if self.input == Input::Ended || self.wakes.is_pending(Source::Input) || self.is_paused {
                 return Poll::Pending;
             }
             ready!(self.poll_read(cx));
         }
     }
 
+    /// Whether the answers before the next message are written.
+    fn has_written_answers(&mut self) -> bool {
+        self.writer.written.answers >= *self.waits_for.get_or_insert(self.writer.added.answers)
+    }
+
     fn take_ahead(&mut self) -> Option<Read> {
         self.ahead.front()?;
-        if self.writer.written.answers < *self.waits_for.get_or_insert(self.writer.added.answers) {
+        if !self.has_written_answers() {
             return None;
         }
-        let (read, bytes) = self.ahead.pop_front()?;
+        let (read, bytes, _) = self.ahead.pop_front()?;
         (self.waits_for, self.ahead_bytes) = (None, self.ahead_bytes - bytes);
         if self.ahead.is_empty() {
             self.ahead = VecDeque::new();
@@ -196,7 +203,7 @@ impl ClientSocket {
     fn put_ahead(&mut self, read: Read) {
         let bytes = size_of::<Read>() + read.iter().flatten().map(Message::len).sum::<usize>();
         self.ahead_bytes += bytes;
-        self.ahead.push_back((read, bytes));
+        self.ahead.push_back((read, bytes, self.hold(bytes)));
     }
 
     /// Reads a message, or some bytes.
@@ -251,12 +258,11 @@ impl ClientSocket {
     /// Counts the received part of a long message: a client that never completes one holds memory, too.
     fn count_incomplete(&mut self) {
         let len = self.reader.len();
-        if len
-            >= 2 * self
-                .incomplete
-                .as_ref()
-                .map_or(INCOMPLETE_MIN, |(counted, _)| *counted)
-        {
+        let counted = self
+            .incomplete
+            .as_ref()
+            .map_or(INCOMPLETE_MIN, |(counted, _)| *counted);
+        if len >= counted + counted / 8 {
             self.incomplete = None;
             self.incomplete = Some((len, self.backlog.hold(len)));
         }
@@ -264,9 +270,7 @@ impl ClientSocket {
 
     /// Whether the client has sent or taken bytes since the last call of this, or may have sent some that are not read.
     pub(super) fn was_active(&mut self) -> bool {
-        std::mem::take(&mut self.has_sent)
-            | std::mem::take(&mut self.writer.has_moved)
-            | (self.ahead_bytes >= AHEAD_MAX)
+        std::mem::take(&mut self.has_sent) | std::mem::take(&mut self.writer.has_moved) | self.is_paused
     }
 
     /// Closes the socket after all frames, for as long as the client goes on reading them: the last frames of an actor

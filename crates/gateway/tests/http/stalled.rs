@@ -151,6 +151,20 @@ async fn incomplete_message_counts_as_unread_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn long_message_is_not_read_before_it_can_be_taken() {
+    let (client, _served, _tracker) = connection();
+    let mut socket = opened(SOCKET, client).await;
+    let call = json!({"id": 0, "name": "slow", "args": [1, "x".repeat(32 << 10)]});
+    let frame = json!({"body": {"tag": "ActionRequest", "val": call}});
+    socket.send(Message::text(frame.to_string())).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let sent = timeout(UNREAD.1, socket.send(Message::binary(vec![7; 200_000]))).await;
+    assert!(sent.is_err(), "read although the answer waits: {sent:?}");
+    while socket.next().await.unwrap().unwrap().len() < 32 << 10 {}
+    timeout(UNREAD.1, socket.flush()).await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
 async fn pings_are_answered_while_no_further_call_is_read() {
     let (client, _served, _tracker) = connection();
     let mut socket = opened(SOCKET, client).await;
