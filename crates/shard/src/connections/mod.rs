@@ -39,6 +39,8 @@ use crate::store::keys;
 /// Most bytes that may wait for a connection when another turn has something for it. With more, the client reads too slowly and
 /// is disconnected.
 const WAITING_MAX: usize = 4 << 20;
+/// Most bytes of an actor's events in the store. Well above [`WAITING_MAX`], because many quick readers may each get their own messages.
+const STORED_BYTES_MAX: usize = 32 << 20;
 /// Most turns of an actor whose events are kept in the store, so that they can be delivered again. As many small events as fit into
 /// [`WAITING_MAX`]: a busy actor has thousands of turns before a quick reader in another region can acknowledge the first.
 const STORED_TURNS_MAX: usize = 65_536;
@@ -249,7 +251,7 @@ impl Connections<'_> {
             let Some(&(oldest, len)) = of_actor.stored.front() else {
                 break;
             };
-            let full = of_actor.stored.len() > STORED_TURNS_MAX || of_actor.stored_bytes > WAITING_MAX;
+            let full = of_actor.stored.len() > STORED_TURNS_MAX || of_actor.stored_bytes > STORED_BYTES_MAX;
             // These are not in the queues yet, so a later owner may have to deliver them.
             if oldest > of_actor.delivered || (oldest >= needed && !full) {
                 break;

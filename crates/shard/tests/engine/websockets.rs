@@ -320,6 +320,25 @@ async fn slow_reader_is_closed_with_a_reason() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn reader_is_not_closed_for_the_messages_of_others() {
+    let engine = Engine::start(registry());
+    let mut sockets = Vec::new();
+    for _ in 0..24 {
+        let mut socket = Socket::open_with(&engine, &target("raw", "a"), None, ConnKind::Raw, Vec::new())
+            .await
+            .unwrap();
+        socket.next().await;
+        let (conn, text, data) = (socket.conn, true, vec![b'x'; 500_000]);
+        socket.op(CallOp::Message { conn, text, data }).await.unwrap();
+        sockets.push(socket);
+    }
+    for mut socket in sockets {
+        let items = socket.next().await;
+        assert!(items[0].starts_with("text:XXX"), "{items:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn reader_gets_the_small_events_of_thousands_of_turns_between_two_polls() {
     let engine = Engine::start(registry());
     let room = target("room", "a");
