@@ -110,6 +110,14 @@ pub(crate) struct Memory {
     pub(crate) per_added_actor: f64,
 }
 
+/// A p99 for the readable line. Fewer than a hundred independent samples have none.
+fn p99_of(samples: u64, ms: f64, digits: usize) -> String {
+    match samples {
+        ..100 => String::new(),
+        _ => format!(" p99 {ms:.digits$}"),
+    }
+}
+
 /// Waiting times of callers after owners were killed, in ms.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub(crate) struct Failover {
@@ -296,7 +304,8 @@ impl Record {
         let _ = write!(line, " {:>9.0}/s", self.rate);
         if let Some(l) = self.latency {
             let ms = [l.p50_us, l.p99_us, l.max_us].map(|us| us / 1000.0);
-            let _ = write!(line, "  p50 {:.3} p99 {:.3} max {:.1} ms", ms[0], ms[1], ms[2]);
+            let p99 = p99_of(self.ops, ms[1], 3);
+            let _ = write!(line, "  p50 {:.3}{p99} max {:.1} ms", ms[0], ms[2]);
         }
         let cpu: Vec<String> = self
             .cpu_us_per_op
@@ -326,8 +335,13 @@ impl Record {
         if let Some(f) = self.failover {
             let _ = write!(
                 line,
-                "\n     {} nodes ended, {} waits: p50 {:.0} p99 {:.0} max {:.0} ms; others at most {:.0} ms",
-                f.kills, f.waits, f.p50_ms, f.p99_ms, f.max_ms, f.others_max_ms
+                "\n     {} nodes ended, {} waits: p50 {:.0}{} max {:.0} ms; others at most {:.0} ms",
+                f.kills,
+                f.waits,
+                f.p50_ms,
+                p99_of(f.kills, f.p99_ms, 0),
+                f.max_ms,
+                f.others_max_ms
             );
         }
         if let Some(t) = self.timers {

@@ -129,10 +129,10 @@ fn beside_peers(results: &Results) -> String {
         );
     }
     if let Some(pauses) = &results.pauses {
-        let (p50, p99, kills) = (pauses.percentile(50), pauses.percentile(99), pauses.kills);
+        let (p50, max, kills) = (pauses.percentile(50), pauses.percentile(100), pauses.kills);
         let _ = writeln!(
             text,
-            "\nNext answer of Clinch after `kill -9` of a durable runner: {p50} ms at p50, {p99} ms at p99 ({kills} kills)."
+            "\nNext answer of Clinch after `kill -9` of a durable runner: {p50} ms at p50, at most {max} ms ({kills} kills)."
         );
     }
     text
