@@ -44,6 +44,20 @@ const GOLDEN: &str = concat!(
     "090909090909090909090909090909090909090909090909090909090909090902"
 );
 
+#[test]
+fn the_note_of_a_chosen_shard_count_never_changes() {
+    let mut state = cluster(Settings {
+        shards: 1,
+        replicas: 1,
+        expect_nodes: 1,
+    });
+    state.keep_shard_count();
+    assert_eq!(
+        Vec::from_iter(state.notes),
+        [("chosen-shards".to_owned(), vec![])]
+    );
+}
+
 /// Nodes of other releases send these bytes.
 #[test]
 fn the_encoded_commands_never_change() {
