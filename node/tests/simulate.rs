@@ -259,6 +259,30 @@ fn g1_the_last_node_with_a_write_stops_and_keeps_it() -> anyhow::Result<()> {
     Ok(())
 }
 
+#[test]
+fn g1_node_stops_also_if_the_others_have_used_its_term_again() -> anyhow::Result<()> {
+    for (seed, before, after) in [(202, 1, 3), (203, 3, 1), (204, 1, 3)] {
+        let mut sim = Registry::new().actor::<Tally>().simulate(seed).nodes(3).start()?;
+        sim.run(add_to_all)??;
+        (0..3).for_each(|node| sim.kill(node));
+        let image = sim.disk(0).image();
+        for (other, rounds) in [(1, before), (2, after)] {
+            sim.kill(1);
+            sim.put_back(0, &image);
+            sim.restart(0)?;
+            sim.restart(other)?;
+            for _ in 0..rounds {
+                sim.run(add_to_all)??;
+            }
+        }
+        let _may_end_at_once = sim.restart(1);
+        sim.advance(Duration::from_secs(5));
+        assert!(sim.disk(1).read("diverged").is_some(), "seed {seed}");
+        assert_eq!(sim.run(counts)??, [1 + after; 12]);
+    }
+    Ok(())
+}
+
 /// Sends the request of an operator to the gateway of a node, and returns the response.
 fn ask(sim: &mut Simulation, through: usize, path: &str) -> anyhow::Result<String> {
     let (machine, node) = (

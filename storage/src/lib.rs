@@ -41,6 +41,7 @@ pub use digest::Digest;
 pub use disk::{Disk, DiskFile, FileDisk};
 #[cfg(any(test, feature = "test-util"))]
 pub use disk::{SimCounts, SimDisk, SimFaults};
+pub use diverged::EntryDigest;
 pub use error::{OpenError, Poisoned};
 pub use group::GroupId;
 pub use layout::RegionsMark;

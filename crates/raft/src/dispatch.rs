@@ -26,7 +26,9 @@ use crate::message::{SnapshotHeader, frame, last_of, split};
 use crate::rebuild::{self, Pulls};
 use crate::rejoin::{self, Doubts, Gate};
 use crate::replica::Replica;
-use crate::{Belonging, Claim, Claimant, Fence, Pace, Raft, Span, any_leader, kinds, respond, retire};
+use crate::{
+    Belonging, Claim, Claimant, Fence, Pace, Raft, Span, any_leader, kinds, respond, retire, returning,
+};
 use clinch_seams::Tasks;
 
 type Append = openraft::raft::AppendEntriesRequest<TypeConfig>;
@@ -255,6 +257,7 @@ impl RaftDispatcher {
             || [
                 kinds::ENTRIES,
                 kinds::TERMS,
+                kinds::COMPARE,
                 kinds::PULL,
                 kinds::MEMBER,
                 kinds::CLAIM,
@@ -332,14 +335,12 @@ impl RaftDispatcher {
         let gate = self.doubts().gate(group.0);
         let dispatcher = self.clone();
         self.inner.tasks.spawn_until_stop(async move {
-            let Replica { raft, unheard, .. } = &replica;
+            let (raft, stored) = (&replica.raft, (&dispatcher.inner.storage, group));
             let answer = match inbound.kind {
                 kinds::APPEND if gate.follows() => {
-                    answer(&body, |rpc| {
-                        append(raft, unheard, (&dispatcher.inner.storage, group), rpc)
-                    })
-                    .await
+                    answer(&body, |rpc| append(&replica, stored, cluster, rpc)).await
                 }
+                kinds::COMPARE => returning::answer(&replica, stored, &body).map_err(|e| e.to_string()),
                 kinds::VOTE | kinds::PRE_VOTE => {
                     let is_real = inbound.kind == kinds::VOTE;
                     answer(&body, |rpc| vote(&replica, gate, rpc, is_real)).await
@@ -517,11 +518,12 @@ impl RaftDispatcher {
 
 /// Appends entries of the leader. While the log is full, accepts only heartbeats.
 async fn append(
-    raft: &Raft,
-    unheard: &Unheard,
+    replica: &Replica,
     (storage, group): (&Storage, GroupId),
+    cluster: u64,
     rpc: Append,
 ) -> Result<Appended, String> {
+    let Replica { raft, unheard, .. } = replica;
     let has_writes = || {
         rpc.entries
             .iter()
@@ -535,6 +537,8 @@ async fn append(
         fp!("append.log_full");
         return Err("the log of this replica is full until its next checkpoint".to_owned());
     }
+    let compared = returning::compare(replica, (storage, group), cluster, rpc.vote).await;
+    compared.map_err(|e| e.to_string())?;
     let named = rpc
         .prev_log_id
         .into_iter()

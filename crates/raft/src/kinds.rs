@@ -42,6 +42,8 @@ pub const PULL: u8 = 47;
 pub const ENTRIES: u8 = 85;
 /// Ask the sender of a snapshot where its terms began. Releases before 0.1.2 refuse this kind.
 pub const TERMS: u8 = 86;
+/// Ask a leader whether its log has the last entries of the sender. Releases before 0.1.2 refuse this kind.
+pub const COMPARE: u8 = 87;
 /// Ask whether the node knows splits of shards. Earlier releases refuse this kind.
 pub const CAN_SPLIT: u8 = 50;
 /// Ask the leader of a group whether the sender is a member. Earlier releases refuse this kind.

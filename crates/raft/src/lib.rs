@@ -25,6 +25,7 @@ mod rejoin;
 mod remains;
 mod replica;
 mod retire;
+mod returning;
 mod slow_votes;
 mod spare_follower;
 mod stored;

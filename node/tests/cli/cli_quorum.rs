@@ -118,6 +118,30 @@ fn g2_node_with_a_new_address_makes_no_majority_unless_it_is_trusted() {
 }
 
 #[test]
+fn g1_trusted_address_does_not_hide_a_rollback() {
+    let (nodes, mut running, _) = start(3, 3);
+    kill(&mut running, 3);
+    // A snapshot of the block device is not known as a copy.
+    let mut snapshot = std::process::Command::new("sh");
+    snapshot
+        .args(["-c", "cp -a data-3 data-4 && rm data-4/place*"])
+        .current_dir(nodes.dir.path());
+    assert!(snapshot.status().unwrap().success());
+    running[2] = nodes.start(3, "");
+    nodes.wait_for(2, "/cluster", 200, "\"incarnation\":2");
+    nodes.wait_for(3, "/ready?replicas=all", 200, "");
+    (1..=3).for_each(|node| kill(&mut running, node));
+    running[2] = nodes.start(4, "node = 3");
+    nodes.wait_for(4, "/ready", 503, "trust-new-address");
+    running[1] = nodes.start(2, "");
+    nodes.wait_for(4, "/ready", 503, "node 2 knows of later data");
+    kill(&mut running, 2);
+    kill(&mut running, 3);
+    running[2] = nodes.start(4, "node = 3\ncluster.trust-new-address = true");
+    nodes.wait_for(4, "/ready", 503, "node 2 knows of later data");
+}
+
+#[test]
 fn recovery_ends_the_wait_of_a_survivor_for_a_lost_node() {
     let (nodes, mut running, _) = start(3, 3);
     kill(&mut running, 3);

@@ -338,7 +338,13 @@ impl Log {
         self.load(group, found)
     }
 
-    fn read(&self, group: GroupId, start: u64, end: u64, bytes_max: u64) -> io::Result<Vec<Entry>> {
+    pub(crate) fn read(
+        &self,
+        group: GroupId,
+        start: u64,
+        end: u64,
+        bytes_max: u64,
+    ) -> io::Result<Vec<Entry>> {
         self.shared.poison.check()?;
         let found = self.shared.state.lock().read(group, start, end, bytes_max);
         self.load(group, found)

@@ -41,7 +41,7 @@ struct Question {
 #[derive(Debug, Clone, Encode, Decode)]
 pub(super) struct Testimony {
     /// The latest incarnation of the asking node that is known here.
-    incarnation: Incarnation,
+    pub(super) incarnation: Incarnation,
     pub(super) groups: BTreeMap<u32, Standing>,
 }
 
@@ -192,6 +192,7 @@ impl Doubts {
         let lost = self.inner.lost.borrow().clone();
         let mut groups = testimony.groups.iter().filter(|(group, _)| !lost.has(**group));
         testimony.incarnation >= incarnation
+            || self.has_skipped(testimony.incarnation)
             || groups.any(|(group, theirs)| {
                 let (vote, last) = self.inner.storage.standing(GroupId(*group));
                 let (vote, last) = (vote.map(Ballot::of), last.map(at).max(self.lacking(*group)));
@@ -385,6 +386,6 @@ pub(crate) async fn ask_late(
     std::future::pending().await
 }
 
-fn knows_more(node: NodeId) -> String {
+pub(super) fn knows_more(node: NodeId) -> String {
     format!("node {node} knows of later data of this node than are here")
 }

@@ -30,7 +30,8 @@ const TOLD_EVERY: u32 = 3;
 pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> anyhow::Result<()> {
     let doubts = dispatcher.doubts();
     let (mut outdated, mut round) = (BTreeSet::new(), 0u32);
-    while !doubts.is_over()? {
+    let has_waited = !doubts.is_over(dispatcher)?;
+    while !doubts.is_over(dispatcher)? {
         let mut open = Vec::new();
         for (group, replica) in dispatcher.replicas() {
             if doubts.gate(group) != Gate::Open
@@ -76,6 +77,10 @@ pub(crate) async fn keep(dispatcher: &RaftDispatcher, transport: &Transport) -> 
             .filter(|(group, ..)| doubts.gate_by_reports(*group) != Gate::Open);
         doubts.say(left.count(), &doubts.missing(&open), &outdated);
         tokio::time::sleep(ROUND).await;
+    }
+    // A recovery may have ended the last doubt between two rounds.
+    if has_waited {
+        doubts.explain(None);
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ mod proof;
 mod reopen_tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -118,9 +118,8 @@ struct Inner {
     gates: RwLock<BTreeMap<u32, Gate>>,
     /// The former last entry of each group whose damaged log has lost it.
     lacking: RwLock<BTreeMap<GroupId, LogId>>,
-    /// Whether all replicas are open that the cluster state places on this node. Set only when the control group is not
-    /// in doubt, because the cluster state may be old otherwise.
-    are_opened: AtomicBool,
+    /// See [`Doubts::note_placed`].
+    placed: Mutex<Option<Vec<GroupId>>>,
     /// Whether the node has a new address, and has not reached enough voters yet.
     may_be_clone: AtomicBool,
     /// See [`Doubts::until_may_join`].
@@ -155,7 +154,7 @@ impl Doubts {
                 lost: watch::channel(lost).0,
                 gates: RwLock::new(gates),
                 lacking: RwLock::new(storage.lacking_entries()),
-                are_opened: AtomicBool::new(false),
+                placed: Mutex::default(),
                 opened: watch::channel(()).0,
                 said: watch::channel(None).0,
                 others: Mutex::default(),
@@ -278,24 +277,41 @@ impl Doubts {
         }
     }
 
-    /// Notes that all replicas are open that the cluster state, as this node knows it, places on this node.
-    pub fn all_opened(&self) {
-        if self.gate(GroupId::CONTROL.0) == Gate::Open {
-            self.inner.are_opened.store(true, Ordering::Relaxed);
-        }
+    /// Notes the shards that the cluster state places on this node. `None` unless all are open, and the state has recorded this start.
+    pub fn note_placed(&self, groups: Option<Vec<GroupId>>) {
+        *self.inner.placed.lock() = groups;
     }
 
-    /// Whether no replica is in doubt, and none can be from now on, because groups that are opened later are new.
-    fn is_over(&self) -> anyhow::Result<bool> {
-        let (is_empty, has_unseen) = {
+    /// Whether no replica is in doubt, and none can be from now on: this node is a new member of each group that it opens later. So the
+    /// doubts of the groups that it has left end here.
+    fn is_over(&self, dispatcher: &RaftDispatcher) -> anyhow::Result<bool> {
+        let (left, has_unseen) = {
             let kept = self.inner.kept.lock();
-            (kept.groups.is_empty(), kept.has_unseen)
+            (
+                Vec::from_iter(kept.groups.keys().copied().map(GroupId)),
+                kept.has_unseen,
+            )
         };
-        if is_empty && has_unseen && self.inner.are_opened.load(Ordering::Relaxed) {
-            self.change(|kept| *kept = Kept::default())?;
+        if left.is_empty() && !has_unseen {
             return Ok(true);
         }
-        Ok(is_empty && !has_unseen)
+        let placed = self.inner.placed.lock().clone();
+        let is_over = !self.has(GroupId::CONTROL)
+            && placed.is_some_and(|placed| {
+                !left
+                    .iter()
+                    .any(|group| placed.contains(group) || dispatcher.is_open(*group))
+            });
+        if is_over {
+            self.forget_skipped()?;
+            let mut ended = Kept::default();
+            self.change(|kept| ended = std::mem::take(kept))?;
+            ended
+                .groups
+                .keys()
+                .for_each(|group| self.put_gate(dispatcher, *group, Gate::Open));
+        }
+        Ok(is_over)
     }
 
     /// Explains why replicas take no part in their groups, and what the operator can do. Covers this node, and other

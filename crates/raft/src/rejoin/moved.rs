@@ -3,23 +3,27 @@
 //! Not here: how the other nodes keep the original out (`fence`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_storage::GroupId;
 use clinch_transport::{Class, Transport};
-use clinch_types::{NodeId, codec};
+use clinch_types::{Incarnation, NodeId, codec};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::ask::{ANSWER_MAX, Testimony, ask_at};
+use super::ask::{ANSWER_MAX, Testimony, ask_at, knows_more};
 use super::hearing::{Hearing, Stage, Voters};
 use super::{Doubts, Kept};
 use crate::{RaftDispatcher, Replica, kept_addresses, kinds};
 
 /// The key of the address in the metadata of the node.
 const KEY: &str = "own-address";
+/// The key of the ranges of incarnations that this directory has left out after a move, and the most ranges.
+const SKIPPED: &str = "skipped-incarnations";
+const SKIPPED_MAX: usize = 64;
 pub(super) const REASON: &str =
     "it has a new address, as a clone would (set `cluster.trust-new-address` if no other copy of it can run)";
 /// Interval and timeout of the search for other nodes.
@@ -56,6 +60,42 @@ impl Doubts {
         self.inner.may_be_clone.store(may_be_clone, Ordering::Relaxed);
         self.delay_join(may_be_clone);
         Ok(may_be_clone)
+    }
+
+    /// Notes that no start on this directory has had these incarnations. A node that knows one of them proves that the directory is old.
+    ///
+    /// # Errors
+    /// When the disk fails.
+    pub fn note_skipped(&self, range: Range<Incarnation>) -> anyhow::Result<()> {
+        let mut skipped = self.skipped();
+        skipped.truncate(SKIPPED_MAX - 1);
+        skipped.push((range.start.0, range.end.0));
+        Ok(self
+            .inner
+            .storage
+            .node_meta_put(SKIPPED, &codec::encode(&skipped)?)?)
+    }
+
+    fn skipped(&self) -> Vec<(u64, u64)> {
+        let bytes = self.inner.storage.node_meta_get(SKIPPED);
+        bytes
+            .and_then(|bytes| codec::decode(&bytes).ok())
+            .unwrap_or_default()
+    }
+
+    pub(super) fn has_skipped(&self, known: Incarnation) -> bool {
+        self.skipped()
+            .iter()
+            .any(|(from, to)| (from..to).contains(&&known.0))
+    }
+
+    pub(super) fn forget_skipped(&self) -> anyhow::Result<()> {
+        if !self.skipped().is_empty() {
+            self.inner
+                .storage
+                .node_meta_put(SKIPPED, &codec::encode(&Vec::<(u64, u64)>::new())?)?;
+        }
+        Ok(())
     }
 
     fn delay_join(&self, is_delayed: bool) {
@@ -98,7 +138,17 @@ pub(super) async fn too_few_answer(
             )
         };
         for (node, answer) in next.iter().zip(join_all(next.iter().map(ask)).await) {
-            if let Ok(Ok(Testimony { mut groups, .. })) = answer.map(|bytes| codec::decode(&bytes)) {
+            if let Ok(Ok(Testimony {
+                mut groups,
+                incarnation,
+            })) = answer.map(|bytes| codec::decode(&bytes))
+            {
+                if doubts.has_skipped(incarnation) && doubts.inner.kept.lock().reason == REASON {
+                    // No setting waives this reason. An error has poisoned the storage.
+                    doubts
+                        .change(|kept| kept.reason = knows_more(NodeId(*node)))
+                        .ok()?;
+                }
                 hearing.note(*node, groups.remove(&control).unwrap_or_default());
             }
         }

@@ -57,8 +57,17 @@ impl Identity {
     /// Raises the incarnation above every number that the cluster may know, because this directory has forgotten some
     /// starts.
     pub(crate) fn outrun(&mut self, storage: &Storage, clock: &dyn Clock) -> anyhow::Result<()> {
+        self.raise_to(storage, self.above_forgotten(clock))
+    }
+
+    /// The incarnation after [`Self::outrun`].
+    pub(crate) fn above_forgotten(&self, clock: &dyn Clock) -> Incarnation {
         // A node starts less than once per millisecond, so the time is always higher than the number of its starts.
-        self.incarnation = Incarnation(clock.wall().0.max(self.incarnation.0 + FORGOTTEN_MAX));
+        Incarnation(clock.wall().0.max(self.incarnation.0 + FORGOTTEN_MAX))
+    }
+
+    pub(crate) fn raise_to(&mut self, storage: &Storage, incarnation: Incarnation) -> anyhow::Result<()> {
+        self.incarnation = incarnation;
         storage.node_meta_put("incarnation", &codec::encode(&self.incarnation)?)?;
         Ok(())
     }

@@ -167,7 +167,10 @@ impl Node {
         let doubts = Doubts::open(&storage, config.node, is_copy)?;
         let addresses = format!("{} {}", config.advertised(), config.listen);
         if doubts.note_address(&addresses, tuning.cluster.trust_new_address)? {
-            identity.outrun(&storage, &*clock)?;
+            // In this order, because a crash in between must not lose the proof of a rollback.
+            let next = identity.above_forgotten(&*clock);
+            doubts.note_skipped(identity.incarnation..next)?;
+            identity.raise_to(&storage, next)?;
         }
         let (certificate, from_files) = match platform.identity {
             Some(identity) => (identity, None),

@@ -137,7 +137,7 @@ impl LocalReplicas {
                 {
                     crate::error!(%error, "the layout of the data directory cannot be written");
                 }
-                for id in mine {
+                for &id in &mine {
                     let _opening = self.opening.lock().await;
                     if self.groups.lock().contains_key(&id) {
                         continue;
@@ -153,15 +153,15 @@ impl LocalReplicas {
                         empty.insert(id);
                     }
                 }
-                if are_open {
-                    self.parts.dispatcher.doubts().all_opened();
-                }
                 metrics::gauge!(REPLICAS).set(state.shards_on(self.config.node).count() as f64);
                 self.map_version.store(state.version, Ordering::Relaxed);
                 let mut homes = state.homes();
                 // The cluster has recorded this start, so the state is not older than it.
                 let me = state.nodes.get(&self.config.node);
                 homes.copies.may_be_old = me.is_none_or(|me| me.incarnation != self.dispatcher.incarnation());
+                let placed =
+                    (are_open && !homes.copies.may_be_old).then(|| mine.into_iter().map(group_of).collect());
+                self.parts.dispatcher.doubts().note_placed(placed);
                 self.router.set_maps(state.route_map(&self.owners.all()), homes);
                 for id in empty.extract_if(.., |id| state.has_records(*id)) {
                     if let Some(shard) = self.dispatcher.shard(id) {
