@@ -279,8 +279,7 @@ fn write(shard: &mut Copies<'_>, part: Part, version: Version) -> io::Result<()>
             Last {
                 actor,
                 version,
-                // The seconds since 2026. A runner refuses a generation that an earlier import of the same image has given it.
-                generation: u32::try_from(version.0 / 1_000_000).ok(),
+                generation: None,
                 kv_bytes,
             }
             .write(shard.commit, &value)?;

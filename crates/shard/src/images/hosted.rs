@@ -26,8 +26,6 @@ const OF_GENERATIONS: [&str; 8] = [
     "failures",
     "losses",
 ];
-/// How many generations an actor may have had since its image, if it is destroyed and so cannot tell.
-const UNKNOWN_GENERATIONS: u32 = 1 << 16;
 
 /// The KV key that tells the first start of a fork to renew its inspector token.
 pub(super) const FORKED: [u8; 2] = [0xff, b'f'];
@@ -97,12 +95,14 @@ impl State {
         to_cbor(&Value::Map(self.0))
     }
 
-    /// The state after an import. `replaced` is the last generation under its id, if that is known.
-    pub(super) fn imported(mut self, replaced: Option<u32>) -> Vec<u8> {
-        let generation = match replaced {
-            Some(replaced) => replaced.max(self.generation()).saturating_add(1),
-            None => self.generation().saturating_add(UNKNOWN_GENERATIONS),
-        };
+    /// The state after the import with this version. `replaced` is the last generation under its id, if that is known.
+    pub(super) fn imported(mut self, replaced: Option<u32>, version: Version) -> Vec<u8> {
+        // The seconds since 2026. A runner refuses a generation that an earlier import of the same image has given it.
+        let by_time = u32::try_from(version.0 / 1_000_000).unwrap_or(0);
+        let generation = replaced
+            .unwrap_or(by_time)
+            .max(self.generation())
+            .saturating_add(1);
         let restart = self.is_awake();
         self.0
             .retain(|(name, _)| name.as_text().is_none_or(|name| !OF_GENERATIONS.contains(&name)));

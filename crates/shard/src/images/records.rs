@@ -68,7 +68,7 @@ impl Last<'_> {
         if self.actor.name.is_hosted()
             && let Some(hosted) = hosted::State::read(&state)
         {
-            state = hosted.imported(self.generation).into();
+            state = hosted.imported(self.generation, self.version).into();
         }
         if self.kv_bytes > 0 {
             commit.put_encoded(

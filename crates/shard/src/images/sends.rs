@@ -8,7 +8,7 @@ use std::io;
 use clinch_types::{ActorId, RequestId, SessionId, Target, Version, WallMs, codec};
 
 use crate::sends::outbox::TURN_BITS;
-use crate::sends::stored::{FailedRecord, StoredSend, session_of};
+use crate::sends::stored::{FailedRecord, StoredSend, is_dismissal, session_of};
 use crate::store::keys::{self, DedupRecord};
 use crate::store::kinds::RecordKind;
 
@@ -33,6 +33,11 @@ pub(super) fn arrived_below(key: &[u8], value: &[u8]) -> Option<(SessionId, u64)
             .then(|| seq.saturating_add(1))?,
     };
     Some((session, below))
+}
+
+/// Whether the value of a [`RecordKind::Answer`] is that with which `on_send_failed` dismisses a send.
+pub(super) fn may_dismiss(value: &[u8]) -> bool {
+    codec::decode::<DedupRecord>(value).is_ok_and(|answer| is_dismissal(&answer.reply.output))
 }
 
 /// The row of a send that waits, or has failed.
@@ -70,6 +75,12 @@ impl SendRow {
             Record::Waiting(send) => Some(session_of(source, send.queue(self.number))),
             Record::Failed(_) => None,
         }
+    }
+
+    /// The session in which its `on_send_failed` would have answered. `None` if it waits.
+    pub(super) fn session_of_notice(&self, source: ActorId) -> Option<SessionId> {
+        matches!(self.record, Record::Failed(_))
+            .then(|| session_of(source, self.send().queue_of_notice(self.number)))
     }
 
     pub(super) fn send(&self) -> &StoredSend {

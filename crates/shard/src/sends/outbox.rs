@@ -25,7 +25,7 @@ use super::batch::{self, BatchedSend};
 use super::failed::{FailedSends, bounded};
 use super::gauges::{Counts, Gauges, Labels, labels_of};
 use super::ready::Ready;
-use super::stored::{StoredSend, id_in, own_queue, session_of, with_own_key};
+use super::stored::{StoredSend, id_in, is_dismissal, own_queue, session_of, with_own_key};
 use crate::calls::SETTLED;
 use crate::context::Ownership;
 use crate::store::commit::Commit;
@@ -400,9 +400,7 @@ impl Outbox {
             let result = match result.map(|reply| reply.output) {
                 Ok(output) if sent > 1 => Ok(Arrived::Batched(batch::arrived_in(&output).min(sent))),
                 Ok(_) if is_batched => Ok(Arrived::Batched(1)),
-                Ok(output) if is_notice && clinch_actor::decode("the reply", &output).unwrap_or(false) => {
-                    Ok(Arrived::Dismissal)
-                }
+                Ok(output) if is_notice && is_dismissal(&output) => Ok(Arrived::Dismissal),
                 Err(error) if !error.is(group::GUARD, SETTLED) => Err(error),
                 Ok(_) | Err(_) => Ok(Arrived::Alone),
             };

@@ -115,6 +115,16 @@ impl StoredSend {
             } => queue_by_key(namespace, name, key),
         }
     }
+
+    /// The name of the queue of its `on_send_failed`.
+    pub(crate) fn queue_of_notice(&self, number: u64) -> u128 {
+        own_queue(number, self.retries, true)
+    }
+}
+
+/// Whether this output of `on_send_failed` dismisses its send.
+pub(crate) fn is_dismissal(output: &[u8]) -> bool {
+    clinch_actor::decode("the reply", output).unwrap_or(false)
 }
 
 /// Gives a send to a TypeScript actor an idempotency key, unless the application has. Its request id alone cannot tell the next owner

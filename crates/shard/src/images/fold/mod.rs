@@ -47,6 +47,8 @@ enum Table {
     Arrived,
     /// Id: the identity of a destroyed actor that stores sends.
     Destroyed,
+    /// Session: a mark that it has got the answer `true`. That of `on_send_failed` dismisses its send.
+    Dismissed,
 }
 
 impl Table {

@@ -30,6 +30,10 @@ impl Fold {
             if self.get(&key)? < Some(below) {
                 self.put(&key, &below)?;
             }
+            if sends::may_dismiss(value) {
+                self.map
+                    .set(&Table::Dismissed.key(0, &[&session.0.to_be_bytes()]), Some(&[]))?;
+            }
         } else if sends::KINDS.iter().any(|kind| kind.has(key)) && self.slots.has(key, &[]) {
             self.map
                 .set(&Table::Senders.key(self.source, &[&key[1..17]]), Some(&[]))?;
@@ -141,6 +145,15 @@ impl Fold {
             .session(sender.id)
             .filter(|_| !planted!("export-repeats-sends"))
             && self.get(&Table::Arrived.key(0, &[&session.0.to_be_bytes()]))? > Some(send.number)
+        {
+            return Ok(false);
+        }
+        // The outbox deletes a dismissed send only a commit after its hook.
+        if let Some(session) = send.session_of_notice(sender.id)
+            && self
+                .map
+                .get(&Table::Dismissed.key(0, &[&session.0.to_be_bytes()]))?
+                .is_some()
         {
             return Ok(false);
         }

@@ -124,3 +124,60 @@ async fn namespace_is_neither_served_early_nor_filled_late_by_an_owner_with_an_o
     write(&new, version, part).await.unwrap_err();
     assert_eq!(book.ring().await.unwrap(), 5);
 }
+
+/// Counts its refunds.
+#[derive(Default, Serialize, Deserialize)]
+struct Refunder(u32);
+
+#[clinch::actor(name = "refunder")]
+impl Refunder {
+    #[action]
+    fn pay(&mut self, c: &Ctx<Self>) -> Result<()> {
+        [true, false]
+            .into_iter()
+            .try_for_each(|is_refunded| c.me().refuse(is_refunded).send())
+    }
+
+    #[action]
+    fn refuse(&mut self, _is_refunded: bool) -> Result<()> {
+        Err(Error::user("no", "never"))
+    }
+
+    #[hook]
+    fn on_send_failed(&mut self, _c: &Ctx<Self>, send: clinch::FailedSend) -> Result<()> {
+        if send.args::<(bool,)>()?.0 {
+            self.0 += 1;
+            send.dismiss();
+        }
+        Ok(())
+    }
+
+    #[action]
+    fn refunds(&self) -> u32 {
+        self.0
+    }
+}
+
+fn registry() -> Registry {
+    super::registry().actor::<Refunder>()
+}
+
+#[tokio::test(start_paused = true)]
+async fn namespace_of_any_moment_refunds_once_and_keeps_no_dismissed_send() {
+    let old = Engine::start_in(registry(), RegionId(0));
+    old.get::<Refunder>("a").pay().await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    let log = old.log();
+    let has_send = |batch: &Batch| batch.mutations().any(|write| write.unwrap().key[0] == b'O');
+    let first = log.iter().position(has_send).unwrap() + 1;
+    for cut in first..=log.len() {
+        let new = Engine::start(registry());
+        fill(&new, &export(&log[..cut])).await;
+        open(&new).await;
+        let failed = new
+            .reader()
+            .scan(Bound::Included(b"f"), Bound::Excluded(b"g"), 9, false);
+        let refunds = new.get::<Refunder>("a").refunds().await.unwrap();
+        assert_eq!((refunds, failed.unwrap().len()), (1, 1), "cut {cut}");
+    }
+}
