@@ -1,38 +1,57 @@
-//! The causes of the work that a turn starts: sends, calls, queue messages, schedules and runs. Their keys for side effects come from these.
+//! The causes of the work that a turn starts: sends, queue messages, schedules and runs. Their keys for side effects come from these.
 //!
-//! Invariant: a cause depends only on the cause of the turn, the name of the actor, and what is started. It has no actor id, version or
-//! present time, because a restore changes those.
-//! Not here: the keys of steps (`workflow::keys`), storing causes (`clinch-shard`).
+//! Invariant: no two committed turns derive the same cause. The commit of a turn uses its base up: it answers the request, removes the
+//! schedule or message, or raises a stored count. Any other turn draws random causes.
+//! A derived cause has no actor id, version or present time, because a restore changes those.
+//! Not here: the counts (`work_counts`), the keys of steps (`workflow::keys`), storing causes (`clinch-shard`).
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use clinch_types::{CallOp, CallRequest, Consistency, RequestId, Target, codec, hash_128};
+use clinch_types::{CallOp, CallRequest, RequestId, Target, codec, hash_128};
 
+use super::work_counts::{self, WorkCounts};
 use crate::cbor::with_sorted_maps;
-use crate::{ActorMeta, Error, MessageId, OutgoingCall, Stored, Turn, derived_request};
+use crate::{ActorMeta, Error, MessageId, Stored, Turn, derived_request};
 
 /// What a turn knows about causes.
 #[derive(Default)]
 pub(super) struct Causes {
     /// Its own key, if that is not the id of its request.
     pub(super) own: Option<RequestId>,
-    /// What its work comes from, if that is not its own key.
-    base: Option<u128>,
-    /// Whether that is a message which it has popped.
-    has_popped: bool,
+    base: Base,
     /// How often it has started the same work.
     started: BTreeMap<u128, u64>,
-    updates: u64,
     /// The messages that it has received, and may still work on.
     received: Vec<Received>,
+    /// The counts that this update has used.
+    counts: Option<WorkCounts>,
+    has_updates: bool,
+    sorts_maps: bool,
 }
 
+/// What the work of a turn comes from.
+#[derive(Default, Clone)]
+enum Base {
+    /// The key of the turn.
+    #[default]
+    Own,
+    /// The message that it has popped last.
+    Popped { key: u128, has_cause: bool },
+    /// It is an update of a consumer that holds only this message.
+    Held(Received),
+    /// It is an update of the action with this key.
+    Action(RequestId),
+    /// It may commit again under the same key, and nothing counts that.
+    Random,
+}
+
+#[derive(Clone)]
 struct Received {
     queue: String,
     id: MessageId,
     key: u128,
-    updates: u64,
 }
 
 impl ActorMeta {
@@ -67,7 +86,7 @@ pub fn cause_in(request: RequestId) -> Option<u128> {
     (request.seq > 0).then(|| hash_128(&[&request.session.0.to_be_bytes(), &request.seq.to_be_bytes()]))
 }
 
-/// Begins the cause of a call, which travels in place of connection parameters. No CBOR begins so.
+/// Begins the cause of a send, which travels in place of connection parameters. No CBOR begins so.
 const CAUSE: u8 = 0xff;
 
 /// The parameters of a call with this cause.
@@ -86,26 +105,25 @@ pub fn take_cause(request: &mut CallRequest) -> Option<Box<RequestId>> {
 impl Turn {
     /// Sets the key of this turn for side effects, before it runs.
     pub fn set_cause(&self, cause: RequestId) {
-        self.causes(|causes| causes.own = Some(cause));
+        self.causes(|causes| (causes.own, causes.base) = (Some(cause), Base::Own));
+    }
+
+    /// For a turn that commits without answering its request, before it runs: a retry of the request commits it again.
+    pub fn draw_causes(&self) {
+        self.causes(|causes| causes.base = Base::Random);
     }
 
     /// Makes this turn the next update of `parent`, before it runs.
     pub fn set_parent(&self, parent: &Self) {
         let (own, base) = parent.causes(|causes| {
             causes.received.retain(|message| parent.works_on(message));
-            let (base, updates) = match &mut causes.received[..] {
-                [only] => (Some(only.key), &mut only.updates),
-                [] => (
-                    cause_in(causes.own.unwrap_or(parent.request)),
-                    &mut causes.updates,
-                ),
-                _ => (Some(parent.host.random_u128()), &mut causes.updates),
+            causes.has_updates = true;
+            let base = match (&causes.received[..], &causes.base, causes.own) {
+                ([only], ..) => Base::Held(only.clone()),
+                ([], Base::Own, Some(own)) => Base::Action(own),
+                _ => Base::Random,
             };
-            *updates += 1;
-            (
-                causes.own,
-                base.map(|base| hash_128(&[&base.to_be_bytes(), &updates.to_be_bytes()])),
-            )
+            (causes.own, base)
         });
         self.causes(|causes| (causes.own, causes.base) = (own, base));
     }
@@ -124,20 +142,22 @@ impl Turn {
                 queue: queue.to_owned(),
                 id,
                 key,
-                updates: 0,
             });
         });
     }
 
     /// The message is the cause of the rest of this turn.
     pub(super) fn note_popped(&self, message: &Stored) {
-        let key = message.key(&self.actor);
-        self.causes(|causes| (causes.base, causes.has_popped) = (Some(key), message.cause.is_some()));
+        let (key, has_cause) = (message.key(&self.actor), message.cause.is_some());
+        self.causes(|causes| causes.base = Base::Popped { key, has_cause });
     }
 
     /// The key of the last message that this turn has popped, if that had a cause.
     pub(crate) fn popped(&self) -> Option<u128> {
-        self.causes(|causes| causes.base.filter(|_| causes.has_popped))
+        self.causes(|causes| match causes.base {
+            Base::Popped { key, has_cause: true } => Some(key),
+            _ => None,
+        })
     }
 
     /// Whether it is a firing of a single schedule that was set before layout 8.
@@ -147,14 +167,22 @@ impl Turn {
 
     /// The cause of the next work that this turn starts.
     pub(crate) fn cause_of(&self, work: &[&[u8]], arguments: &[u8]) -> u128 {
-        let base = self
-            .causes(|causes| causes.base)
-            .or_else(|| cause_in(self.request_id()));
-        let Some(base) = base else {
-            return self.host.random_u128();
+        let derived = self.derived_cause(work, arguments);
+        derived.unwrap_or_else(|| self.host.random_u128())
+    }
+
+    fn derived_cause(&self, work: &[&[u8]], arguments: &[u8]) -> Option<u128> {
+        let (base, counts_key) = match self.causes(|causes| causes.base.clone()) {
+            Base::Own => (cause_in(self.request_id())?, None),
+            Base::Popped { key, .. } => (key, None),
+            Base::Action(request) => (cause_in(request)?, Some(work_counts::key_of_action(request))),
+            Base::Held(message) if self.is_queued(&message) => (
+                message.key,
+                Some(work_counts::key_of_message(&message.queue, message.id)),
+            ),
+            Base::Held(_) | Base::Random => return None,
         };
-        // The hooks of a connection may run in another turn of the same request.
-        let work = hash_128(
+        let mut work = hash_128(
             &[
                 &[&base.to_be_bytes()[..], self.what.as_bytes(), &[self.kind as u8]],
                 work,
@@ -162,6 +190,9 @@ impl Turn {
             ]
             .concat(),
         );
+        if let Some(key) = counts_key {
+            work = hash_128(&[&work.to_be_bytes(), &self.count_of(key, work)?.to_be_bytes()]);
+        }
         let count = self.causes(|causes| {
             *causes
                 .started
@@ -169,7 +200,7 @@ impl Turn {
                 .and_modify(|count| *count += 1)
                 .or_default()
         });
-        self.actor.key_for(work.wrapping_add(count.into()))
+        Some(self.actor.key_for(work.wrapping_add(count.into())))
     }
 
     /// As [`Turn::cause_of`]. `None` if the cluster cannot store it.
@@ -180,7 +211,7 @@ impl Turn {
     /// The request id that the target of a send without an idempotency key shows. `None` if it cannot be stored.
     pub(crate) fn cause_of_send(&self, target: &Target, op: &CallOp) -> Result<Option<RequestId>, Error> {
         let other = Some(target).filter(|target| **target != Target::Id(self.actor.id));
-        let other = codec::encode(&other).map_err(Error::internal)?;
+        let other = codec::encode(&other.map(with_sorted_input).as_deref()).map_err(Error::internal)?;
         let cause = match op {
             CallOp::Action { name, args } => {
                 self.stored_cause_of(&[b"action", &other, name.as_bytes()], args)
@@ -193,19 +224,68 @@ impl Turn {
         Ok(cause.map(|cause| derived_request(&[&cause.to_be_bytes()])))
     }
 
-    /// Gives an awaited call a cause as a send has, if a restore may repeat this turn.
-    pub(crate) fn add_cause(&self, call: &mut OutgoingCall) -> Result<(), Error> {
-        let is_plain = call.idempotency_key.is_none()
-            && call.params.is_none()
-            && call.door.is_none()
-            && call.consistency == Consistency::Linearizable
-            && matches!(call.op, CallOp::Action { .. } | CallOp::Push { .. });
-        // A turn without a deadline may run for months, and would count each of its calls.
-        if is_plain && self.deadline.is_some() && (self.fire.is_some() || self.own_cause().is_some()) {
-            call.params = self
-                .cause_of_send(&call.target, &call.op)?
-                .and_then(cause_as_params);
-        }
-        Ok(())
+    /// A message that has left its queue has no counts any more.
+    fn is_queued(&self, message: &Received) -> bool {
+        let page = self
+            .host
+            .queue_page(self.actor.id, &message.queue, false, message.id, 1);
+        page.is_ok_and(|page| page.first().is_some_and(|stored| stored.id == message.id))
     }
+
+    /// Counts this update for the work. `None` if the counts cannot be read or stored.
+    fn count_of(&self, key: Vec<u8>, work: u128) -> Option<u64> {
+        if self.causes(|causes| causes.counts.is_none()) && self.host.stores_causes() {
+            let counts = WorkCounts::read(self, key)?;
+            self.causes(|causes| causes.counts = Some(counts));
+        }
+        self.causes(|causes| Some(causes.counts.as_mut()?.raise(work)))
+    }
+
+    /// The code of the turn has succeeded. Stores the counts that it has used, and deletes those of the work that it ends.
+    pub(super) fn store_counts(&self) -> Result<(), Error> {
+        let (counts, ended) = self.causes(|causes| {
+            if causes.has_updates {
+                // A task that outlives the action would find no counts.
+                causes.base = Base::Random;
+            }
+            (causes.counts.clone(), causes.own.filter(|_| causes.has_updates))
+        });
+        work_counts::store(self, counts, ended)
+    }
+
+    /// Notes that no earlier release can have made calls under the key of this turn.
+    pub(crate) fn sort_maps_in_keys(&self) {
+        self.causes(|causes| causes.sorts_maps = true);
+    }
+
+    /// A value as it counts for the derived idempotency key of a call. Earlier releases have counted the order of its maps.
+    pub(crate) fn value_in_key<'a>(&self, value: &'a [u8]) -> Cow<'a, [u8]> {
+        match self.causes(|causes| causes.sorts_maps) {
+            true => with_sorted_maps(value),
+            false => Cow::Borrowed(value),
+        }
+    }
+
+    /// As [`Turn::value_in_key`], for a target with the input that would create it.
+    pub(crate) fn target_in_key<'a>(&self, target: &'a Target) -> Cow<'a, Target> {
+        match self.causes(|causes| causes.sorts_maps) {
+            true => with_sorted_input(target),
+            false => Cow::Borrowed(target),
+        }
+    }
+}
+
+fn with_sorted_input(target: &Target) -> Cow<'_, Target> {
+    let mut sorted = Cow::Borrowed(target);
+    if let Target::Key {
+        create: Some(create), ..
+    } = target
+        && let Some(input) = &create.input
+        && let Target::Key {
+            create: Some(create), ..
+        } = sorted.to_mut()
+    {
+        create.input = Some(with_sorted_maps(input).into_owned());
+    }
+    sorted
 }

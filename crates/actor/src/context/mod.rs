@@ -16,3 +16,4 @@ pub(crate) mod region;
 pub(crate) mod schedules;
 pub(crate) mod timing;
 pub(crate) mod turn;
+mod work_counts;

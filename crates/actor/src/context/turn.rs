@@ -721,6 +721,8 @@ impl Turn {
             );
             return Err(Error::new(group::ACTOR, "read_only", message));
         }
-        Ok(())
+        let may_count = ledger.causes.is_some() || !ledger.effects.queue.is_empty();
+        drop(ledger);
+        if may_count { self.store_counts() } else { Ok(()) }
     }
 }

@@ -260,8 +260,8 @@ impl RawHandle {
         let (Route::Turn(turn) | Route::Me(turn)) = &self.route else {
             return None;
         };
-        let target = clinch_types::codec::encode(self.target.as_ref().ok()?).ok()?;
-        let start = clinch_types::hash_128(&[&target, workflow.as_bytes(), arguments]);
+        let target = clinch_types::codec::encode(&*turn.target_in_key(self.target.as_ref().ok()?)).ok()?;
+        let start = clinch_types::hash_128(&[&target, workflow.as_bytes(), &turn.value_in_key(arguments)]);
         Some(format!(
             "{}-{start:x}-{}",
             turn.request_id(),
@@ -721,7 +721,6 @@ impl<R> Call<R> {
         if call.idempotency_key.is_none() {
             call.idempotency_key = crate::workflow::call_keys::of_call(&turn, &call);
         }
-        turn.add_cause(&mut call)?;
         if let Some(deadline) = turn.deadline {
             let left = deadline.saturating_duration_since(tokio::time::Instant::now());
             call.timeout = Some(call.timeout.map_or(left, |timeout| timeout.min(left)));

@@ -74,7 +74,7 @@ pub(super) async fn race<T>(run: &Arc<Run>, name: &str, branches: [BoxFuture<'_,
     });
     let mut branches = branches.map(Some);
     let (winner, output) = poll_fn(|context| {
-        let recorded = run.state().history.get(&race.path).map(|record| record.count);
+        let recorded = run.state().history.winner(&race.path);
         let end = |loser: usize, branches: &mut [Option<BoxFuture<'_, T>>; 2]| {
             if let Some(branch) = branches[loser].take() {
                 run.discard(branch);
@@ -101,7 +101,7 @@ pub(super) async fn race<T>(run: &Arc<Run>, name: &str, branches: [BoxFuture<'_,
         Poll::Pending
     })
     .await;
-    if run.state().history.get(&race.path).is_none() {
+    if run.state().history.winner(&race.path).is_none() {
         let turn = race.live().await;
         race.record.count = winner;
         let mut change = Change::default();
@@ -162,11 +162,6 @@ impl Operation {
         }
         Arc::new(Scope {
             prefix: self.inside(),
-            salt: self
-                .run
-                .state()
-                .salt_at(&self.scope, &self.path)
-                .of_round(&self.record),
             branches: self.scope.branches.clone(),
             version,
             races: self.scope.races.clone(),
@@ -177,8 +172,8 @@ impl Operation {
     async fn end_round(&mut self, value: Vec<u8>, progress: Progress) -> Result<(), Error> {
         let value = bounded(|| format!("the value of {:?}", shown(&self.path)), value)?;
         let turn = self.live().await;
-        self.is_new = false;
-        if turn.host.stores_causes() || self.record.cause.0.is_some() {
+        let follows_round = !std::mem::take(&mut self.is_new);
+        if follows_round && (turn.host.stores_causes() || self.record.cause.0.is_some()) {
             let result = if progress == Progress::Done {
                 &value[..]
             } else {

@@ -19,7 +19,11 @@ pub(crate) fn of_call(turn: &Turn, call: &OutgoingCall) -> Option<String> {
         CallOp::Action { .. } | CallOp::Push { .. } => 0,
         _ => return None,
     };
-    let what = hash_128(&[&codec::encode(&(&call.target, &call.op, attempt)).ok()?]);
+    let mut op = call.op.clone();
+    if let CallOp::Action { args: value, .. } | CallOp::Push { body: value, .. } = &mut op {
+        *value = turn.value_in_key(value).into_owned();
+    }
+    let what = hash_128(&[&codec::encode(&(&*turn.target_in_key(&call.target), op, attempt)).ok()?]);
     Some(format!(
         "{OF_STEP}{}-{what:x}-{}",
         turn.request_id(),

@@ -300,23 +300,18 @@ pub struct Step<A> {
     attempt: Attempt,
 }
 
-/// The key of the step with this path, in the scope of an attempt.
-fn key_at(attempt: &Attempt, path: &str) -> u128 {
-    attempt
-        .run
-        .state()
-        .salt_at(&attempt.scope, path)
-        .key(&attempt.turn.actor, path)
-}
-
 impl<A: Actor> Step<A> {
     fn new(attempt: Attempt) -> Self {
-        let session = SessionId(key_at(&attempt, &attempt.path));
+        let salt = attempt.run.state().salt_at(&attempt.path);
+        let session = SessionId(salt.key(&attempt.turn.actor, &attempt.path));
         let context = Ctx::new(
             attempt
                 .turn
                 .for_step(RequestId { session, seq: 1 }, attempt.number),
         );
+        if salt.is_cause {
+            context.turn().sort_maps_in_keys();
+        }
         Self { context, attempt }
     }
 
@@ -337,7 +332,8 @@ impl<A: Actor> Step<A> {
             let (actor, workflow) = (turn.actor.id, &*self.attempt.run.workflow);
             tracing::warn!(%actor, workflow, name, "`key_of` names a step without a record: it was not reached or was cancelled, or the name is wrong");
         }
-        format!("{:032x}", key_at(&self.attempt, &path))
+        let salt = self.attempt.run.state().salt_at(&path);
+        format!("{:032x}", salt.key(&turn.actor, &path))
     }
 
     /// The number of this attempt, from 1. One that a crash has interrupted does not count.

@@ -1,8 +1,9 @@
 //! The keys of steps. A key comes from the messages that the innermost round has taken before the step. Without any, it comes from the
 //! cause of the run, the number of the round, and what the round has read from the state.
 //!
-//! Invariant: the key of a step that has begun never changes. Its position decides which messages count, and the commit that takes
-//! a message records the position of each step that has begun and could see it.
+//! Invariant: the key of a step never changes, because its salt is committed before its code runs. The rules here only choose that salt,
+//! so that a step which a restore repeats chooses the same one.
+//! Before layout 8 no salt is stored. The commit that takes a message records the positions of such steps, which hides it from them.
 //! Not here: the causes of runs and messages (`context::causes`).
 
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use clinch_types::{Trailing, hash_128};
 
 use super::records::{Head, INSIDE, Kind, Progress, Record, UNDO};
-use super::run::{Scope, State};
+use super::run::{Change, Operation, Scope, State};
 use crate::cbor::with_sorted_maps;
 use crate::{ActorMeta, Error, Stored, Turn};
 
@@ -27,7 +28,7 @@ fn has_no_data(value: &[u8]) -> bool {
 pub(super) struct Salt {
     value: u128,
     /// Without a stored cause, keys are those of the releases before layout 8.
-    is_cause: bool,
+    pub(super) is_cause: bool,
 }
 
 impl Salt {
@@ -50,7 +51,7 @@ impl Salt {
     }
 
     /// That of the present round of a loop.
-    pub(super) fn of_round(self, repeat: &Record) -> Self {
+    fn of_round(self, repeat: &Record) -> Self {
         match repeat.cause.0 {
             Some((carried, _)) => Self::of_cause(carried),
             None => Self {
@@ -72,7 +73,42 @@ impl Salt {
 /// The joins and races around an operation: a number for each, and the branch.
 pub(super) type Branches = Vec<(u64, usize)>;
 
+impl Operation {
+    /// Commits the salt of a step or update that has none.
+    pub(super) async fn store_salt(&mut self, turn: &Turn) {
+        let may_store = turn.host.stores_causes() || self.run.state().salt.is_cause;
+        if self.record.salt().is_some() || !may_store {
+            return;
+        }
+        let salt = self.run.state().salt_at(&self.path);
+        self.record.cause = Trailing(Some((salt.value, salt.is_cause.into())));
+        let change = Change {
+            is_salt: true,
+            ..self.change()
+        };
+        self.commit(change).await;
+    }
+}
+
 impl Record {
+    fn may_have_salt(&self) -> bool {
+        matches!(self.kind, Kind::Step | Kind::Undo) || self.only_fixes_key()
+    }
+
+    /// The stored salt of a step, or of an update that is still to run.
+    pub(super) fn salt(&self) -> Option<Salt> {
+        let (value, is_cause) = self.cause.0.filter(|_| self.may_have_salt())?;
+        let is_cause = is_cause != 0;
+        Some(Salt { value, is_cause })
+    }
+
+    /// Whether it is of a step or update whose first attempt has not ended. New code need not ask for it.
+    pub(super) fn only_fixes_key(&self) -> bool {
+        matches!(self.kind, Kind::Step | Kind::Undo | Kind::Update)
+            && self.progress == Progress::Unfinished
+            && self.count == 0
+    }
+
     /// The cause that this operation has brought into its round, and the first position that sees it.
     pub(super) fn brought(&self) -> Option<(u128, u64)> {
         let by_id = || {
@@ -82,7 +118,7 @@ impl Record {
             ])
         };
         match self.kind {
-            _ if self.progress != Progress::Done => None,
+            _ if self.progress != Progress::Done || self.may_have_salt() => None,
             Kind::Receive if self.count > 0 => Some((by_id(), self.position + 1)),
             _ => self.cause.0,
         }
@@ -90,6 +126,9 @@ impl Record {
 
     /// Hides its cause from the operations that have begun. Returns whether it has one.
     pub(super) fn place_cause(&mut self, unused: u64) -> bool {
+        if self.may_have_salt() {
+            return false;
+        }
         let has_one = self.brought().is_some();
         match &mut self.cause.0 {
             Some((_, from)) => *from = unused + 1,
@@ -207,17 +246,21 @@ impl State {
         (self.loop_of(path).is_none() || self.taken_before(path, position).is_some()).then_some(position)
     }
 
-    /// The salt of an operation in this scope.
-    pub(super) fn salt_at(&self, scope: &Scope, path: &str) -> Salt {
-        let own = || self.history.get(path).map_or(u64::MAX, |record| record.position);
-        let position = self.compensated_at(path).unwrap_or_else(own);
-        let from_state = || {
-            let read = scope.salt.is_cause.then(|| self.read_before(path, position))??;
-            Some(scope.salt.with(&read.to_be_bytes()))
-        };
-        self.taken_before(path, position)
-            .or_else(from_state)
-            .map_or(scope.salt, Salt::of_cause)
+    /// The salt of an operation. Not during the replay, which may not know the branches of all records yet.
+    pub(super) fn salt_at(&self, path: &str) -> Salt {
+        let record = self.history.get(path);
+        if let Some(stored) = record.and_then(Record::salt) {
+            return stored;
+        }
+        let own = record.map_or(u64::MAX, |record| record.position);
+        let position = self.compensated_at(path).unwrap_or(own);
+        if let Some(taken) = self.taken_before(path, position) {
+            return Salt::of_cause(taken);
+        }
+        let of_round = |repeat| Some(self.salt_at(repeat).of_round(self.history.get(repeat)?));
+        let salt = self.loop_of(path).and_then(of_round).unwrap_or(self.salt);
+        let read = salt.is_cause.then(|| self.read_before(path, position)).flatten();
+        read.map_or(salt, |read| Salt::of_cause(salt.with(&read.to_be_bytes())))
     }
 
     /// What the round of a loop passes on to the next one, or with the `result` of the loop. `inside` begins its paths.

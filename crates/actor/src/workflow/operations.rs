@@ -103,9 +103,10 @@ impl Operation {
             self.is_new = false;
             if self.record.until.is_some() {
                 self.wait_for_time(&turn).await;
-                // Another branch may have parked the run meanwhile.
-                self.live().await;
             }
+            self.store_salt(&turn).await;
+            // Another branch may have parked the run meanwhile.
+            self.live().await;
             self.record.count += 1;
             self.record.until = None;
             let (error, may_repeat) = match self.attempt(&turn, policy.timeout, &mut work).await {
@@ -193,14 +194,14 @@ impl Operation {
             return;
         }
         let turn = self.live().await;
-        self.record.count = 1;
+        // Otherwise no commit comes between, so a replay chooses the same salt.
+        if !self.run.state().changes.is_empty() {
+            self.store_salt(&turn).await;
+        }
+        (self.record.count, self.record.cause.0) = (1, None);
         self.finish(Progress::Done, &turn);
         let path = self.path.clone();
-        let key = self
-            .run
-            .state()
-            .salt_at(&self.scope, &path)
-            .key(&turn.actor, &path);
+        let key = self.run.state().salt_at(&path).key(&turn.actor, &path);
         let change = Change {
             update: Some(Box::new(move |state, turn| {
                 turn.set_cause(crate::derived_request(&[&key.to_be_bytes()]));
@@ -292,7 +293,7 @@ impl Operation {
         record.value = found.message.as_ref().map(|stored| stored.body.to_vec());
         match &found.message {
             Some(message) if self.run.state().is_signal(&self.path, &message.body) => {
-                record.take_signal(self.run.state().salt_at(&self.scope, &self.path), message);
+                record.take_signal(self.run.state().salt_at(&self.path), message);
             }
             Some(message) => record.take_cause(turn, message)?,
             None => {}
@@ -316,7 +317,7 @@ impl Operation {
                 .scope
                 .races
                 .iter()
-                .filter(|(race, _)| state.history.get(race).is_none())
+                .filter(|(race, _)| state.history.winner(race).is_none())
             {
                 win(&mut change, race, record.clone(), turn.host.now());
             }

@@ -32,6 +32,9 @@ const MESSAGE_MAX: usize = 1024;
 /// Larger metadata of an error is not recorded.
 const METADATA_MAX: usize = 16 << 10;
 
+/// Bytes of the salt of a step. They do not count for the size of a history, so that the runs of earlier releases still fit.
+const SALT_BYTES: usize = 19;
+
 /// The latest run of one workflow.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Head {
@@ -187,6 +190,7 @@ pub(super) struct Record {
     /// The error of the last attempt that failed.
     pub(super) error: Option<Failure>,
     /// Layout 8: the cause of the message that it has taken, or that its last round has passed on, and the first position that sees it.
+    /// For a step, or an update that is still to run: its salt, and 1 if that is a cause.
     pub(super) cause: Trailing<(u128, u64)>,
 }
 
@@ -221,6 +225,12 @@ impl History {
         self.records.get(path).map(|(record, _)| record)
     }
 
+    /// The branch that has won a race.
+    pub(super) fn winner(&self, race: &str) -> Option<u64> {
+        let record = self.get(race)?;
+        (record.kind == Kind::Race).then_some(record.count)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Record)> {
         self.records.iter().map(|(path, (record, _))| (path, record))
     }
@@ -237,7 +247,7 @@ impl History {
     }
 
     pub(super) fn insert(&mut self, path: String, record: Record, encoded_len: usize) {
-        let size = path.len() + encoded_len;
+        let size = path.len() + encoded_len.saturating_sub(record.salt().map_or(0, |_| SALT_BYTES));
         self.bytes += size;
         self.causes
             .extend(record.brought().map(|cause| (path.clone(), cause)));

@@ -139,7 +139,9 @@ impl Execution {
         let state = self.run.state();
         let left = state.history.iter().filter(|(path, record)| {
             // A finished step of `on_failure` needs no code any more.
-            !(state.asked.contains(*path) || record.kind == Kind::Undo && record.progress == Progress::Done)
+            !(state.asked.contains(*path)
+                || record.only_fixes_key()
+                || record.kind == Kind::Undo && record.progress == Progress::Done)
         });
         let (path, _) = left.min_by_key(|(_, record)| record.position)?;
         let instead = match state.first_new.as_ref().or(state.held.keys().next()) {

@@ -34,8 +34,6 @@ const HISTORY_MAX: usize = 2 << 20;
 pub(super) struct Scope {
     /// What the paths of its operations begin with.
     pub(super) prefix: String,
-    /// That of its run or round, before any message.
-    pub(super) salt: Salt,
     pub(super) branches: Branches,
     pub(super) version: u32,
     /// The races around it, each with the record that would make this branch the winner.
@@ -56,6 +54,8 @@ pub(super) struct Change {
     pub(super) update: Option<UpdateFn>,
     /// The operation only waits after the commit.
     pub(super) begins_wait: bool,
+    /// It stores the salt of a step, and goes before the changes that could lead to another one.
+    pub(super) is_salt: bool,
 }
 
 impl Change {
@@ -87,6 +87,8 @@ pub(super) struct Undo {
 
 pub(super) struct State {
     pub(super) history: History,
+    /// That of the run, before any message.
+    pub(super) salt: Salt,
     /// The paths that the function has asked for.
     pub(super) asked: BTreeSet<String>,
     /// The first of them that has no record.
@@ -118,9 +120,13 @@ impl State {
         !(self.held.is_empty() && self.changes.is_empty() && self.running.is_empty() && self.waits.is_empty())
     }
 
-    /// Counts the records whose paths begin with `prefix` as asked for.
+    /// Counts the records whose paths begin with `prefix` as asked for in the current scope.
     pub(super) fn skip(&mut self, prefix: &str) {
-        self.asked.extend(self.history.paths_from(prefix).cloned());
+        for path in self.history.paths_from(prefix) {
+            if self.asked.insert(path.clone()) {
+                self.branches.insert(path.clone(), self.scope.branches.clone());
+            }
+        }
     }
 
     /// Frees the names inside a branch or round that has ended, and returns its steps of `on_failure`.
@@ -167,11 +173,11 @@ impl Run {
         let state = State {
             next_position: positions.max().unwrap_or(0),
             history,
+            salt: Salt::of_run(head),
             asked: BTreeSet::new(),
             first_new: None,
             scope: Arc::new(Scope {
                 prefix: String::new(),
-                salt: Salt::of_run(head),
                 branches: Vec::new(),
                 version: head.version,
                 races: Vec::new(),
@@ -296,7 +302,8 @@ impl Run {
             if kind == Kind::Step {
                 state.note_compensated(&scope, &path);
             }
-            match state.history.get(&path) {
+            let recorded = state.history.get(&path);
+            match recorded.filter(|record| record.kind == kind || !record.only_fixes_key()) {
                 Some(record) => (record.clone(), false),
                 None => {
                     if kind != Kind::Race && state.first_new.is_none() {
@@ -393,7 +400,13 @@ impl Operation {
 
     fn lack_of_room(&self) -> Option<String> {
         let state = self.run.state();
-        let count = state.history.len() + state.running.len() + state.changes.len();
+        let mut count = state.history.len() + state.running.len() + state.changes.len();
+        if count >= RECORDS_MAX {
+            // An operation with a stored salt was counted twice.
+            let changed = state.changes.iter().filter_map(|(change, _)| change.puts.first());
+            let pending = state.running.keys().chain(changed.map(|(path, _)| path));
+            count -= pending.filter(|path| state.history.get(path).is_some()).count();
+        }
         let bytes = state.history.bytes();
         (count >= RECORDS_MAX || bytes >= HISTORY_MAX).then(|| {
             format!(
@@ -420,7 +433,11 @@ impl Operation {
     /// Returns when the change is committed. An error means that its turn was rolled back.
     pub(super) async fn try_commit(&self, change: Change) -> Result<(), Error> {
         let (receipt, outcome) = oneshot::channel();
-        self.run.state().changes.push_back((change, receipt));
+        {
+            let changes = &mut self.run.state().changes;
+            let place = changes.partition_point(|(other, _)| other.is_salt || !change.is_salt);
+            changes.insert(place, (change, receipt));
+        }
         match outcome.await {
             Ok(outcome) => outcome,
             // The driver has ended, and drops the function.

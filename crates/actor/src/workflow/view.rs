@@ -188,7 +188,9 @@ pub(super) fn latest(turn: &Arc<Turn>, only: Option<&str>) -> Result<Vec<FlowHis
 
 fn history(turn: &Arc<Turn>, name: &str, head: &Head, entries_max: usize) -> Result<FlowHistory, Error> {
     let (stored, running) = (History::read(turn, name)?, turn.life.runs().running(name));
-    let recorded = stored.iter().filter(|(path, _)| !running.contains_key(*path));
+    let recorded = stored
+        .iter()
+        .filter(|(path, record)| !running.contains_key(*path) && !record.only_fixes_key());
     let mut all: Vec<_> = recorded.chain(&running).collect();
     all.sort_by_key(|(_, record)| record.position);
     let omitted = all.len().saturating_sub(entries_max);

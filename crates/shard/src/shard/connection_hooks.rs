@@ -208,7 +208,11 @@ impl Shard {
             return;
         };
         let future = Box::pin(visit(actor_type, turn.clone(), state, seat, inner));
-        self.launch(id, future, running(call), turn, deadline);
+        let running = running(call);
+        if matches!(running, Running::Guard { .. }) {
+            turn.draw_causes();
+        }
+        self.launch(id, future, running, turn, deadline);
     }
 
     /// Opens a connection.
@@ -236,6 +240,7 @@ impl Shard {
         else {
             return;
         };
+        turn.draw_causes();
         let hooks = actor_type.connect(state, turn.clone(), seat.clone());
         let future = Box::pin(timed("connect", limit, hooks));
         self.launch(

@@ -3,6 +3,7 @@
 
 mod batches;
 mod failing;
+mod keys;
 mod waiting;
 
 use std::sync::Arc;

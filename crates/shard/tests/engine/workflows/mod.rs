@@ -2,6 +2,7 @@
 
 mod changes;
 mod full_disk;
+mod keys;
 mod operations;
 mod orders;
 mod programs;
