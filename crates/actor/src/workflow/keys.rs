@@ -1,9 +1,9 @@
 //! The keys of steps. A key comes from the messages that the innermost round has taken before the step. Without any, it comes from the
 //! cause of the run, the number of the round, and what the round has read from the state.
 //!
-//! Invariant: the key of a step never changes, because its salt is committed before its code runs. The rules here only choose that salt,
-//! so that a step which a restore repeats chooses the same one.
-//! Before layout 8 no salt is stored. The commit that takes a message records the positions of such steps, which hides it from them.
+//! Invariant: the key of a step never changes. Its salt is committed before its code runs, unless the history alone decides it, or the
+//! cluster is before layout 8. The commit that takes a message records the positions of such steps, which hides it from them.
+//! The rules here choose the salt so that a step which a restore repeats chooses the same one.
 //! Not here: the causes of runs and messages (`context::causes`).
 
 use std::sync::Arc;
@@ -74,10 +74,20 @@ impl Salt {
 pub(super) type Branches = Vec<(u64, usize)>;
 
 impl Operation {
-    /// Commits the salt of a step or update that has none.
+    /// Whether it is a step in a plain sequence, whose salt comes only from the run or from committed messages.
+    fn has_settled_salt(&self) -> bool {
+        let state = self.run.state();
+        (self.record.kind, self.record.count) == (Kind::Step, 0)
+            && self.scope.branches.is_empty()
+            && !state.has_operations()
+            && (state.loop_of(&self.path).is_none()
+                || state.taken_before(&self.path, self.record.position).is_some())
+    }
+
+    /// Commits the salt of a step or update that has none, if timing or changed code could lead to another one.
     pub(super) async fn store_salt(&mut self, turn: &Turn) {
         let may_store = turn.host.stores_causes() || self.run.state().salt.is_cause;
-        if self.record.salt().is_some() || !may_store {
+        if self.record.salt().is_some() || !may_store || self.has_settled_salt() {
             return;
         }
         let salt = self.run.state().salt_at(&self.path);

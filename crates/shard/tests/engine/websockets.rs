@@ -328,13 +328,13 @@ async fn reader_is_not_closed_for_the_messages_of_others() {
             .await
             .unwrap();
         socket.next().await;
-        let (conn, text, data) = (socket.conn, true, vec![b'x'; 500_000]);
+        let (conn, text, data) = (socket.conn, true, vec![b'a'; 500_000]);
         socket.op(CallOp::Message { conn, text, data }).await.unwrap();
         sockets.push(socket);
     }
     for mut socket in sockets {
         let items = socket.next().await;
-        assert!(items[0].starts_with("text:XXX"), "{items:?}");
+        assert!(items[0].starts_with("text:AAA"), "{items:?}");
     }
 }
 

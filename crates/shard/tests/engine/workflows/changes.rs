@@ -118,15 +118,8 @@ fn check<A: Actor>(engine: &Engine, id: ActorId) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 pub(super) async fn workflow_with_a_new_step_is_parked_until_the_old_code_returns() {
-    CALLS.take();
-    CODE.set(Code::First);
-    let engine = Engine::start(Registry::new().actor::<Shop>());
-    // With layout 8, the commit of its key would hold the step back as well.
-    engine.set_layout_8(false);
+    let (engine, id) = waiting_run::<Shop>().await;
     let shop = engine.get::<Shop>("a");
-    shop.fulfil().launch().await.unwrap();
-    sleep(SECOND).await;
-    let id = shop.resolve().await.unwrap();
     CODE.set(Code::NewStep);
     engine.restart(Registry::new().actor::<Shop>()).await;
     shop.queue("approval").push(true).await.unwrap();

@@ -286,7 +286,7 @@ pub(super) async fn repeat_leaves_a_constant_size_and_gives_each_round_its_keys(
 }
 
 #[tokio::test(start_paused = true)]
-async fn step_is_two_commits_and_leaves_the_schedule_alone() {
+async fn step_is_one_commit_and_leaves_the_schedule_alone() {
     let engine = Engine::start_in(Registry::new().actor::<Lab>(), clinch_types::RegionId(0));
     engine.get::<Lab>("a").steps(100, 1).launch().await.unwrap();
     sleep(SECOND).await;
@@ -296,8 +296,8 @@ async fn step_is_two_commits_and_leaves_the_schedule_alone() {
         .map(|batch| batch.mutations().count())
         .collect();
     // The record, the size of the KV store, and the version of the actor.
-    assert_eq!(writes[1..201], [3; 200]);
-    assert_eq!(writes.len(), 202);
+    assert_eq!(writes[1..101], [3; 100]);
+    assert_eq!(writes.len(), 102);
 }
 
 #[tokio::test(start_paused = true)]
