@@ -353,6 +353,11 @@ async fn has_the_released_bytes(has_layout_8: bool, end_of_head: &str) {
     lab.flaky(SECOND).await.unwrap();
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let mut rows = rows_of(&engine, id);
+    if has_layout_8 {
+        // The salt of the step is the number of the run, and is a cause.
+        let salt = [&[1], &rows[1].value[1..10], &[1]].concat();
+        rows[2].value = rows[2].value.strip_suffix(&salt[..]).unwrap().to_vec().into();
+    }
     // The number of the run depends on the request.
     rows[1].value = [&rows[1].value[..2], &rows[1].value[10..]].concat().into();
     let rows: Vec<String> = rows
