@@ -34,7 +34,7 @@ const SLEEP_WAIT: Duration = Duration::from_secs(1);
 /// How long an actor goes on serving for its running actions, before a move that is not urgent. With [`MOVE_WAIT`], that is RivetKit's
 /// default timeout of an action.
 const ACTIONS_WAIT: Duration = Duration::from_secs(50);
-/// An actor with a request of this age is not moved only to spread the load.
+/// An action of this age delays such a move, even if it has begun after the move was asked for.
 const LONG_REQUEST: Duration = Duration::from_secs(1);
 /// How long a gateway may take to resume a WebSocket.
 const RESUME_MAX: Duration = Duration::from_secs(5);
@@ -314,17 +314,6 @@ impl Generation<'_> {
                 queue(Step::Sql(request, op, share));
             }
             Work::Leave(left) if self.must_leave() => self.leave(left),
-            Work::Spread { with_clients, stays } => {
-                let is_busy = if with_clients {
-                    self.tunnels.has_long_request(LONG_REQUEST)
-                } else {
-                    self.tunnels.len() > 0
-                };
-                match self.phase == Phase::Running && !is_busy {
-                    true => self.leave(stays),
-                    false => drop(stays.send(())),
-                }
-            }
             Work::Leave(_) => {}
             Work::Event(_, index, ..) if index <= self.events.0 => {}
             Work::Event(_, index, event, share) => {
@@ -625,7 +614,10 @@ impl Generation<'_> {
         if ended.is_err() && !is_closed {
             self.actor.end_later(self.store.fence.generation);
         }
+        // An actor that stops closes its database, so a call may have had effects without any commit.
+        let was_stopping = self.phase == Phase::Stopping || self.stop == Some(StopReason::Asked);
         let may_repeat = socket.info.is_durable
+            && !was_stopping
             && is_closed
             && failure.is_none()
             && !matches!(ended, Err(StoreError::Unreachable(_)));

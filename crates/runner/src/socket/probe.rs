@@ -8,13 +8,15 @@ use std::time::Duration;
 use clinch_types::ActorId;
 
 use super::Socket;
-use crate::protocol::{Close, RequestHead};
+use crate::protocol::{Close, RequestHead, TunnelId};
 use crate::tunnel::{Open, Purpose, Tunnel};
 
 /// How long a request runs before the probe is sent, and the time between two looks for its answer.
 const PAUSE: Duration = Duration::from_secs(3);
-/// Looks after which the runner is given up. They are counted, because this node may be paused.
-const LOOKS: u32 = 9;
+/// Looks after which a probe counts as unanswered. They are counted, because this node may be paused.
+const LOOKS: u32 = 2;
+/// Unanswered probes in a row that outlast RivetKit's default timeout of an action.
+const PROBES: u32 = 10;
 /// RivetKit's JavaScript refuses this without calling the program.
 pub(super) const PATH: &str = "/inspector/clinch-probe";
 
@@ -27,17 +29,29 @@ pub(super) async fn until_blocked(socket: &Socket) -> Close {
         let request = socket.state.lock().last_request;
         tokio::time::sleep(PAUSE).await;
         let unanswered = request.filter(|(id, _)| socket.state.lock().tunnels.contains_key(id));
-        if let Some((_, actor)) = unanswered
-            && is_blocked(socket, actor).await
+        if let Some((request, actor)) = unanswered
+            && stays_blocked(socket, request, actor).await
         {
             tracing::warn!(
                 runner = info.key,
-                "the event loop of a runner is blocked for 30 s, so its actors go to other runners: restart its process"
+                "the event loop of a runner is blocked for over 60 s, so its actors go to other runners: restart its process"
             );
             socket.set_blocked(true);
             return Close::new(1011, "ws.timed_out");
         }
     }
+}
+
+async fn stays_blocked(socket: &Socket, request: TunnelId, actor: ActorId) -> bool {
+    let mut probes = 0;
+    // The action may have a longer timeout.
+    while probes < PROBES || socket.state.lock().tunnels.contains_key(&request) {
+        if !is_blocked(socket, actor).await {
+            return false;
+        }
+        probes += 1;
+    }
+    true
 }
 
 async fn is_blocked(socket: &Socket, actor: ActorId) -> bool {

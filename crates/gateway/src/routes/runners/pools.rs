@@ -8,7 +8,7 @@ use axum::response::Response;
 use clinch_runner::{Eviction, Pool, Pools, Runners, Serverless};
 use clinch_types::code;
 use http::Uri;
-use http::header::HOST;
+use http::header::{ACCEPT, HOST, USER_AGENT};
 use http::request::Parts;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -188,6 +188,7 @@ pub(crate) async fn set(gateway: &Gateway, request: &RouteRequest) -> Result<Res
     gateway.backend.authorize_runner(request.token(), &namespace)?;
     let settings = from_json::read(&request.body).map_err(|_| HttpError::bad_request(EXPECTED))?;
     let (drains, serverless) = wanted(gateway, &request.head, settings)?;
+    let drains = drains.filter(|_| !is_from_starting_runner(request));
     if !matches!(serverless, Some(Some(_))) {
         runners.expect_runner(&namespace);
     }
@@ -197,6 +198,18 @@ pub(crate) async fn set(gateway: &Gateway, request: &RouteRequest) -> Result<Res
         runners.change_eviction(&namespace, &name, Some(eviction)).await?;
     }
     details(runners, &namespace, &name, &pools).await
+}
+
+/// RivetKit's native module sends its default at each start beside a local node. That must not undo what an operator has set.
+fn is_from_starting_runner(request: &RouteRequest) -> bool {
+    let headers = &request.head.headers;
+    let defaults = [
+        json!({ "drain_on_version_upgrade": true }),
+        json!({ "datacenters": { DATACENTER: { "drain_on_version_upgrade": true, "normal": {} } } }),
+    ];
+    !headers.contains_key(USER_AGENT)
+        && headers.get(ACCEPT).is_some_and(|accepted| accepted == "*/*")
+        && request.json().is_ok_and(|body: Value| defaults.contains(&body))
 }
 
 pub(crate) async fn remove(gateway: &Gateway, request: &RouteRequest) -> Result<Response, HttpError> {

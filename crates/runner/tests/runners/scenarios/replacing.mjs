@@ -1,4 +1,5 @@
 // Runners are replaced without harm: after a blocked event loop, in a deploy, and when their node stops.
+import { setTimeout as delay } from "node:timers/promises";
 import { assert, unique, until } from "../lib/checks.mjs";
 
 const actors = "as-on-rivet";
@@ -34,12 +35,24 @@ const scenarios = {
 		await until("its status", async () => (await t.cluster.gateway.runners()).some(({ status }) => status === "reserve"));
 	},
 
-	async "later runners get their share of the running actors"(t) {
+	async "a new runner takes no running actors"(t) {
 		const { gateway } = t.cluster;
+		await t.cluster.untilRunners(0);
 		await t.runner(1, { actors });
 		await Promise.all(Array.from({ length: 30 }, () => gateway.call("thing", unique(), "key")));
-		await Promise.all([2, 3].map((node) => t.runner(node, { actors })));
-		await until("spread actors", async () => (await gateway.runners()).every((runner) => runner.actors >= 6 && runner.actors <= 16));
+		await t.runner(2, { actors });
+		await delay(4000);
+		assert.ok((await gateway.runners()).some((runner) => runner.actors >= 30), "actors have moved");
+	},
+
+	async "the start of a runner keeps the settings of its pool"(t) {
+		const { cluster } = t;
+		const drains = async () => (await cluster.gateway.must("GET", "/pools/kept")).pool.drain_on_version_upgrade;
+		await cluster.command("pools", "set", "kept", "--drain-on-upgrade", "false");
+		await Promise.all(["3.0.0", "2.3.19"].map((rivetkit) => t.runner(1, { actors, rivetkit, pool: "kept" })));
+		assert.equal(await drains(), false, "after the starts");
+		await cluster.command("pools", "set", "kept", "--drain-on-upgrade", "true");
+		assert.equal(await drains(), true, "after the command");
 	},
 
 	async "actors stay on a runner that stops for the delay of their pool"(t) {
