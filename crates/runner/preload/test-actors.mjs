@@ -88,6 +88,13 @@ function inQueue(c, job) {
 /** A connection that all actors share. */
 let shared;
 
+/** Another one, which connects again by itself as a database driver does, and greets its server. */
+let driver;
+function connectDriver(port) {
+  driver = net.connect(port, "127.0.0.1", () => driver.write("hello"));
+  driver.on("error", () => {}).on("close", () => setTimeout(connectDriver, 10, port));
+}
+
 const probe = actor({
   state: { count: 0 },
   createVars: () => ({ chunks: 0 }),
@@ -171,6 +178,34 @@ const probe = actor({
     async write(c, text) {
       change(c);
       await new Promise((resolve) => (shared.write(text, resolve), at(c, "write")));
+    },
+    connectDriver: (_, port) => connectDriver(port),
+    useDriver(c, text) {
+      change(c);
+      driver.write(text);
+      return once(driver, "data").then(() => {}, () => new Promise(() => {}));
+    },
+    writeInTransaction: (c) =>
+      c.db.transaction(async () => {
+        await new Promise((resolve) => ((c.vars.proceed = resolve), at(c, "transaction")));
+        await new Promise((resolve) => shared.write("second", resolve));
+      }),
+    writeBesideTransaction: (c) => new Promise((resolve) => (shared.write("first", resolve), c.vars.proceed())),
+    async shareTransaction(c, end) {
+      await c.db.execute("BEGIN");
+      const job = await new Promise((resolve) => ((c.vars.give = resolve), at(c, "transaction")));
+      await job();
+      await delay(100);
+      await c.db.execute(end);
+    },
+    joinTransaction: (c) => new Promise((resolve) => c.vars.give(() => c.db.execute("CREATE TABLE joined (n)").then(resolve))),
+    async stopAndFetchLate(c, how) {
+      const [key] = c.key;
+      if (!process.env.TO_BE_KILLED) return "repeated";
+      c[how]();
+      await delay(2000);
+      await outside({ key: [key] });
+      await awaitKill({ key: [key] });
     },
     writeAndDestroy(c) {
       change(c);

@@ -185,6 +185,17 @@ const contexts = {
   queueOfIdleActor: (c) => void setTimeout(() => slotsOfNoActor.pop()?.(() => fetch(`${process.env.RIVET_ENDPOINT}/outside/none`).then(() => act(c))), 300),
   besideTransaction: (c) => act(c).finally(() => notesOf(c).commit()),
   queueBesideTransaction: (c) => notesOf(c).slot(() => act(c)).finally(() => notesOf(c).commit()),
+  // That transaction has a request in flight.
+  async afterJobInOtherTransaction(c) {
+    await new Promise((opened) => ((notesOf(c).opened = opened), c.schedule.after(0, "shareTransaction")));
+    const send = await notesOf(c).slot(() => makeChange(c));
+    setTimeout(notesOf(c).commit, 100);
+    return send();
+  },
+  async queryOnly(c) {
+    await c.db.execute("PRAGMA query_only = 1");
+    return [await act(c), await c.db.execute("PRAGMA query_only"), await c.db.execute("PRAGMA query_only = 0")];
+  },
   timer: (c) => void setTimeout(() => act(c)),
   scheduled: (c) => void c.schedule.after(0, "act"),
   run: (c) => void c.queue.send("jobs", 1),
@@ -243,6 +254,12 @@ const actions = {
   read: (c) => c.state.count + c.state.kept.count,
   // Until the output has left, or for 6 s after the change.
   openTransaction: (c) => new Promise((opened) => void c.db.transaction(() => new Promise((commit) => opened(void (notesOf(c).commit = commit))))),
+  shareTransaction: (c) => manually(c, async () => {
+    const request = http.request(`${process.env.RIVET_ENDPOINT}/outside/none`, { method: "POST" }, (response) => response.resume());
+    request.write("open");
+    await new Promise((commit) => Object.assign(notesOf(c), { slot: slot(), commit }).opened());
+    request.end();
+  }),
   listen: (c) => void (notesOf(c).conn = c.conn),
   begin: async (c) => answer(await contexts[c.key[0].split(".")[0]]?.(c)),
   act: (c) => act(c),

@@ -35,8 +35,8 @@ const REPEATABLE = [...ACTIONS, ...ADMISSIONS, "onBeforeActionResponse"];
 const BACKGROUND = ["onDisconnect", "onWebSocket", "listener", "onStateChange", "timer", "scheduled", "run", "step"];
 const BESIDE = ["besideTransaction", "queueBesideTransaction"];
 /** These get one request and one write to a socket. */
-const NARROW = [...BESIDE, "betweenTransactions", "whileTransactionWaits", "besideOwnTransaction", "queueOfRunningCall", "queueOfTimer"];
-const CONTEXTS = [...REPEATABLE, ...NARROW, "queueOfIdleActor", ...TRANSACTIONS, "onRequest", ...BACKGROUND, ...WITHOUT_CLIENTS];
+const NARROW = [...BESIDE, "betweenTransactions", "whileTransactionWaits", "besideOwnTransaction", "queueOfRunningCall", "queueOfTimer", "queryOnly"];
+const CONTEXTS = [...REPEATABLE, ...NARROW, "afterJobInOtherTransaction", "queueOfIdleActor", ...TRANSACTIONS, "onRequest", ...BACKGROUND, ...WITHOUT_CLIENTS];
 
 /** @param {Combination} combination */
 function isPossible({ context, change, output }) {
@@ -46,6 +46,7 @@ function isPossible({ context, change, output }) {
   if (output === "readBack") return TRANSACTIONS.includes(context) && isOfState;
   if (output === "expect" || output === "upload") return context === "action" && change === "state";
   if (NARROW.includes(context)) return change === "state" && ["post", "net"].includes(output);
+  if (context === "afterJobInOtherTransaction") return change === "sql" && ["reply", "error", "event", "post", "call"].includes(output);
   if (context === "queueOfIdleActor") return change === "kept" && output === "post";
   // The opening of its WebSocket has made the mark.
   if (change === "nothing") return REPEATABLE.includes(context) && REQUESTS.includes(output) && output !== "webSocket";

@@ -103,6 +103,8 @@ export function programOf(seed) {
     () => ofSql(WRITES),
     () => [["total", some(() => ofSql(WRITES))]],
     () => [["transaction", ofSql(WRITES.filter((sql) => !sql.includes("ROLLBACK")))], ...output(), ["sql", READS[0]]],
+    () => [["behindTransaction", below(999)]],
+    () => [["sql", "PRAGMA query_only = 1"], ...ofState(), ...output(), ["sql", "DELETE FROM items"], ["sql", "PRAGMA query_only = 0"]],
   ];
   const actions = Array.from({ length: 4 }, () => some(() => pick(parts)()));
   // No later save may cover up the loss of the last edit.
@@ -136,6 +138,12 @@ export async function perform(c, steps, outputs, db = c.db) {
     put: (number) => c.kv.put("key", `${number}`),
     sql: (text) => db.execute(text).catch((/** @type {Error} */ error) => error.message),
     transaction: (inner) => db.transaction((/** @type {unknown} */ sql) => perform(c, inner, outputs, sql)),
+    async behindTransaction(number) {
+      const first = db.transaction((/** @type {Context} */ sql) => sql.execute(`REPLACE INTO items VALUES (${number}, 'first')`));
+      // A plain runner needs a moment to queue it.
+      if (!(Symbol.for("clinch.durable") in process)) await first;
+      return Promise.all([first, db.execute(`UPDATE items SET note = note || ', second' WHERE n = ${number} RETURNING note`)]);
+    },
     async total(inner) {
       const before = await total();
       return [await perform(c, inner, outputs), (await total()) - before];

@@ -275,6 +275,28 @@ const behaviour = {
       assert.equal(socket.read(), one.key);
     }
   },
+  async "a driver connects again after the write of a failed actor"(key) {
+    const [failing, other] = await Promise.all([open("probe", `${key}-a`), open("probe", `${key}-b`)]);
+    const server = net.createServer((socket) => socket.setEncoding("utf8").on("error", ignore).on("data", (text) => server.emit("text", text, socket)));
+    const nextText = async (cause) => (await Promise.all([once(server, "text"), cause]))[0];
+    await nextText(failing.handle.connectDriver(await portOf(server)));
+    relay.refuseNext(failing.id);
+    relay.hold(failing.id);
+    assert.equal((await nextText(void failing.handle.useDriver("unsaved").catch(ignore)))[0], "hello");
+    await Promise.all([nextText().then(([, socket]) => socket.write("ok")), other.handle.useDriver("saved")]);
+  },
+  async "a transaction can use a shared socket on a node of release 0.1.1"(key) {
+    const { handle, id } = await open("probe", key);
+    await dial(handle);
+    relay.withoutMarks.add(id);
+    await Promise.all([reaches("transaction", key).then(() => handle.writeBesideTransaction()), handle.writeInTransaction()]);
+  },
+  async "a job inside the transaction of another call is acknowledged only if that commits"(key) {
+    const { handle } = await open("probe", key);
+    const join = (end) => Promise.all([reaches("transaction", key).then(() => handle.joinTransaction()), handle.shareTransaction(end)]);
+    await assert.rejects(join("ROLLBACK"), { code: "transaction_left_open" });
+    await join("COMMIT");
+  },
   async "writes to a socket cost an unrelated actor no commit"(key) {
     const [other, { handle }] = await Promise.all([open("probe", `${key}-other`), open("probe", key)]);
     const socket = await dial(handle);
@@ -526,8 +548,17 @@ const losses = {
   },
 };
 
+const fetchAfter = (how) => async (key) => {
+  const { handle } = await open("probe", key);
+  const answer = handle.stopAndFetchLate(how).catch(ignore);
+  await reaches("kill", key);
+  return async () => assert.notEqual(await answer, "repeated");
+};
+
 const kills = {
   ...losses,
+  "action with a call after c.destroy() is not repeated": fetchAfter("destroy"),
+  "action with a call after c.sleep() is not repeated": fetchAfter("sleep"),
   "step of a workflow that changes a kept object": messageUntilKill("keepingSteps", "work", 1),
   "insert with synchronous off": insertAfter("synchronous = OFF"),
   "insert with a write-ahead log": insertAfter("journal_mode = WAL"),

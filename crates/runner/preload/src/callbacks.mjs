@@ -5,7 +5,7 @@ import { withLog } from "./errors.mjs";
 import { Handler, handlers } from "./handler.mjs";
 import { MARK_PATH } from "./marks.mjs";
 import { SCHEDULE } from "./own-sql.mjs";
-import { adopt, gateOf } from "./ownership.mjs";
+import { HANDLER, adopt, gateOf } from "./ownership.mjs";
 import { restoreReceipts, settle, untilSettled } from "./receipts.mjs";
 import { activeGates, calledGates } from "./senders.mjs";
 import { features, refuseVersion } from "./versions.mjs";
@@ -31,6 +31,7 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
     const gate = gateOf(payload.ctx);
     const handler = new Handler(gate);
     handler.isLasting = isLasting;
+    if (isOfCall) payload.ctx[HANDLER] = handler;
     if (gate.transactions.current) gate.transactions.noteCause(handler, payload);
     if (isOfCall && !payload.scheduledFire) handler.call = ++gate.marks.calls;
     if (gate.ctx) activeGates.add(gate);
@@ -47,7 +48,7 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
     try {
       const result = await handlers.run(handler, callback, error, payload);
       handler.isRunning = false;
-      if (handler.statements && isOutput(payload, false)) await gate.database.finish(handler);
+      if ((handler.statements || handler.joined) && isOutput(payload, false)) await gate.database.finish(handler);
       failed = false;
       if (handler.callbackOf && payload.args && !payload.output && result instanceof Uint8Array) {
         handler.callbackOf.span.results.push({ output: Buffer.from(result), edits: handler.callbackOf.edits });
@@ -58,7 +59,7 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
       if (handler.statements && failed) await gate.database.abort(handler);
       gate.handlers.delete(handler);
       if (handler.receipts.length > 0) await settle(gate, handler.receipts.splice(0));
-      if (isOutput(payload, failed) && !gate.isOpen() && (handler.hasHeld || !gate.mayPassTransaction()) && !gate.transactions.includes(handler)) {
+      if (isOutput(payload, failed) && !gate.isOpen() && (handler.hasHeld || !gate.mayPassTransaction(handler)) && !gate.transactions.includes(handler)) {
         await gate.transactions.watch(gate.hold(() => {}), handler, true);
       }
     }
@@ -163,11 +164,13 @@ function lifeHooks({ actions, createState, onMigrate, onBeforeActorStart, onSlee
     },
     async onSleep(error, payload) {
       if (payload) await untilSettled(gateOf(payload.ctx), graceMs);
+      if (payload) await gateOf(payload.ctx).marks.beforeStop();
       return onSleep(error, payload);
     },
-    onDestroy(error, payload) {
+    async onDestroy(error, payload) {
       if (payload && features.certainDestroy) gateOf(payload.ctx).beginDestroy();
       else if (payload) gateOf(payload.ctx).takeOverSaves();
+      if (payload) await gateOf(payload.ctx).marks.beforeStop();
       return onDestroy(error, payload);
     },
   };

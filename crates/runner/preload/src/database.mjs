@@ -20,6 +20,10 @@ const LEFT_TRANSACTION_S = 5;
 /** Statements that RivetKit gets at once. It refuses more than 128. */
 const STATEMENTS_AT_ONCE = 64;
 
+const JOINED_AND_UNDONE =
+  "A shared queue has run a job of this call inside the SQL transaction of another call, which was rolled back. " +
+  "Use c.db.transaction(), or pass the job through AsyncResource.bind().";
+
 /**
  * A transaction that a statement has begun. RivetKit itself guards those of `db.transaction`.
  * @typedef {object} Transaction
@@ -28,6 +32,8 @@ const STATEMENTS_AT_ONCE = 64;
  * @property {number} [stepsAtError] Its statements by the time that its owner threw.
  * @property {Span} span
  * @property {() => void} end
+ * @property {number} writes
+ * @property {number} undos Counts its roll-backs, also those to a savepoint.
  * @property {number} idleSeconds
  * @property {boolean} isAwaited Whether the answer of its owner waits for its end.
  * @property {boolean} hasOutput Whether its owner has sent something that may tell of its rows.
@@ -40,9 +46,17 @@ const STATEMENTS_AT_ONCE = 64;
  */
 export class Database {
   counters = new Counters();
+  /** Counts what has begun inside transactions that a statement has opened. */
+  manualSteps = 0;
+  /** Whether the program has used `PRAGMA query_only`. */
+  mayBeQueryOnly = false;
+  /** @type {Span | undefined} The last `db.transaction` that was asked for. */
+  #lastAsked;
+  /** @type {Set<Span | undefined>} Those that RivetKit has not begun yet. */
+  #asked = new Set();
   /** @type {Transaction | undefined} */
   #transaction;
-  /** @type {{ handler?: Handler, isAlone: boolean, start: () => void }[]} */
+  /** @type {{ handler?: Handler, isAlone: boolean, after?: Span, start: () => void }[]} */
   #waiting = [];
   #running = 0;
   /** Writes of RivetKit that have begun inside a transaction. Only its own statements may pass them. */
@@ -83,7 +97,8 @@ export class Database {
       handler.beginning = span.prepared.catch(() => {});
       void handler.beginning.then(() => (handler.beginning = undefined));
     }
-    const enqueue = () => this.#enqueueScript(handler, script, run, span);
+    const after = this.#lastAsked;
+    const enqueue = () => this.#enqueueScript(handler, script, run, span, after);
     if (!handler.beginning) return enqueue();
     const result = handler.beginning.then(enqueue);
     handler.statements = Promise.allSettled([handler.statements, result]).then(() => {});
@@ -95,30 +110,65 @@ export class Database {
    * @param {Script} script
    * @param {(text: string) => Promise<Native>} run
    * @param {Span | undefined} span For the transaction that it may begin.
+   * @param {Span | undefined} after
    */
-  #enqueueScript(handler, script, run, span) {
-    const { begins, hidesChanges, dropsTriggers, counters } = script;
+  #enqueueScript(handler, script, run, span, after) {
+    const { begins, hidesChanges, dropsTriggers, setsQueryOnly, counters } = script;
+    this.mayBeQueryOnly ||= setsQueryOnly;
     if (counters.some(({ isTotal }) => isTotal)) this.counters.ownTotal ??= 0;
-    return this.#enqueue(handler, begins || hidesChanges || dropsTriggers || counters.length > 0, async () => {
+    return this.#enqueue(handler, begins || hidesChanges || dropsTriggers || setsQueryOnly || counters.length > 0, async () => {
       if (begins) handler.rollback = undefined;
       // The rest of its transaction would be committed without the beginning.
       if (handler.rollback) throw handler.rollback;
+      if (script.writes) this.#countWrite();
       let isOpen;
+      let hasFailed = true;
       try {
         const running = this.counters.run(script, run, (sql) => this.#ask(sql));
         const result = await (this.#transaction?.span.during(running) ?? running);
-        isOpen = script.leavesOpen;
+        [isOpen, hasFailed] = [script.leavesOpen, false];
         return result;
       } finally {
         if (begins || this.#transaction) {
-          if (isOpen ?? (await this.#hasTransaction())) this.#open(handler, span);
+          isOpen ??= await this.#hasTransaction();
+          if (this.#transaction && (script.rollsBack || (hasFailed && !isOpen))) this.#transaction.undos++;
+          if (isOpen) this.#open(handler, span);
           else this.#transaction?.end();
           if (span !== this.#transaction?.span) span?.end();
         }
         if (dropsTriggers) await this.native().execute(SQL.keepSchedules);
         if (dropsTriggers && this.gate.mayKeepMessages) await this.native().execute(SQL.keepMessages);
       }
-    });
+    }, after);
+  }
+
+  #countWrite() {
+    if (!this.#transaction) return;
+    this.#transaction.writes++;
+    this.gate.edits++;
+  }
+
+  /**
+   * Keeps later statements behind a `db.transaction` that waits in the preload. Returns what releases them.
+   * @param {Span} span
+   */
+  reserve(span) {
+    this.#asked.add((this.#lastAsked = span));
+    return () => {
+      this.#asked.delete(span);
+      if (this.#lastAsked === span) this.#lastAsked = undefined;
+      this.#startWaiting();
+    };
+  }
+
+  /**
+   * Notes that the running code uses the `c` of a handler. As the job of a shared queue, it may be inside the transaction of another.
+   * @param {Handler} handler
+   */
+  noteCodeOf(handler) {
+    const transaction = this.#transaction;
+    if (!transaction || transaction.owner === handler || handler.joined?.transaction === transaction || !this.isInTransaction) return;
+    handler.joined = { transaction, writes: transaction.writes, undos: transaction.undos };
   }
 
   /**
@@ -126,9 +176,9 @@ export class Database {
    * @template T
    * @param {() => Promise<T>} work
    */
-  run(work, onlyReads = false) {
+  run(work, onlyReads = false, isSql = false) {
     const handler = this.#caller(onlyReads);
-    return this.#enqueue(handler, false, () => (handler.rollback ? Promise.reject(handler.rollback) : work()));
+    return this.#enqueue(handler, false, () => (handler.rollback ? Promise.reject(handler.rollback) : work()), isSql ? this.#lastAsked : undefined);
   }
 
   /**
@@ -140,6 +190,7 @@ export class Database {
     const { result } = await this.run(async () => {
       this.counters.changes = undefined;
       if (!this.#transaction) return { result: await write() };
+      this.#countWrite();
       const result = write().finally(() => {
         this.#outlasting--;
         this.#startWaiting();
@@ -157,13 +208,28 @@ export class Database {
    */
   runOwn(write) {
     const { counters } = this;
-    if (counters.ownTotal === undefined) return this.#enqueue(undefined, false, write);
+    const run = this.mayBeQueryOnly ? () => this.#withoutQueryOnly(write) : write;
+    if (counters.ownTotal === undefined) return this.#enqueue(undefined, this.mayBeQueryOnly, run);
     return this.#enqueue(undefined, true, async () => {
       const before = await this.#ask("SELECT total_changes()");
-      const result = await write();
+      const result = await run();
       counters.ownTotal = (await this.#ask("SELECT total_changes()")) - before + (counters.ownTotal ?? 0);
       return result;
     });
+  }
+
+  /**
+   * @template T
+   * @param {() => Promise<T>} write
+   */
+  async #withoutQueryOnly(write) {
+    if (!(await this.#ask("PRAGMA query_only"))) return write();
+    await this.native().execute("PRAGMA query_only = 0");
+    try {
+      return await write();
+    } finally {
+      await this.native().execute("PRAGMA query_only = 1");
+    }
   }
 
   /** Notes that the running code has an output that waits. */
@@ -177,6 +243,12 @@ export class Database {
    * @param {Handler} handler
    */
   async finish(handler) {
+    const [{ joined }, open] = [handler, this.#transaction];
+    if (joined && open === joined.transaction && open.writes > joined.writes) {
+      open.isAwaited = true;
+      await open.span.ended;
+      if (open.undos > joined.undos) throw errorForCaller("transaction_left_open", JOINED_AND_UNDONE);
+    }
     await handler.statements;
     if (this.#transaction?.owner === handler) {
       this.#transaction.isAwaited = true;
@@ -262,7 +334,8 @@ export class Database {
     };
     const others = owner.hadTransaction || !owner.isRunning ? [...this.gate.handlers] : [];
     owner.hadTransaction = true;
-    this.#transaction = { owner, others, span, end, idleSeconds: 0, isAwaited: false, hasOutput: false };
+    this.manualSteps++;
+    this.#transaction = { owner, others, span, end, writes: 0, undos: 0, idleSeconds: 0, isAwaited: false, hasOutput: false };
     transactions.open(span);
   }
 
@@ -292,6 +365,7 @@ export class Database {
         `An open SQL transaction was rolled back, because ${reason}. ` +
         "End it in the handler that begins it, or use c.db.transaction().";
       transaction.owner.rollback = new Error(message);
+      transaction.undos++;
       this.gate.report(message);
       await this.native().execute("ROLLBACK").catch((/** @type {unknown} */ error) => {
         this.gate.fail(`its SQL transaction could not be rolled back (${error})`);
@@ -305,9 +379,10 @@ export class Database {
    * @param {Handler | undefined} handler
    * @param {boolean} isAlone
    * @param {() => Promise<T>} work
+   * @param {Span} [after] The `db.transaction` that it must not overtake.
    * @returns {Promise<T>}
    */
-  #enqueue(handler, isAlone, work) {
+  #enqueue(handler, isAlone, work, after) {
     const result = new Promise((resolve, reject) => {
       const start = async () => {
         try {
@@ -318,7 +393,7 @@ export class Database {
         this.#running--;
         this.#startWaiting();
       };
-      this.#waiting.push({ handler, isAlone, start });
+      this.#waiting.push({ handler, isAlone, after, start });
     });
     if (handler) handler.statements = Promise.allSettled([handler.statements, result]).then(() => {});
     this.#startWaiting();
@@ -329,13 +404,14 @@ export class Database {
     while (this.#running < STATEMENTS_AT_ONCE) {
       const transaction = this.#transaction;
       if (!transaction && this.#outlasting > 0) return;
-      const at = transaction ? this.#waiting.findIndex(({ handler }) => handler === transaction.owner) : 0;
+      const at = this.#waiting.findIndex(({ handler, after }) => (transaction ? handler === transaction.owner : !this.#asked.has(after)));
       const next = this.#waiting[at];
       if (!next || (this.#running > 0 && (this.#isAlone || next.isAlone))) return;
       this.#waiting.splice(at, 1);
       // Any statement may end a transaction by its error.
       this.#isAlone = next.isAlone || transaction !== undefined;
       if (transaction) transaction.idleSeconds = 0;
+      if (transaction) this.manualSteps++;
       this.#running++;
       next.start();
     }

@@ -117,22 +117,26 @@ export class Gate {
     return !this.#owesCommit && !this.findChange() && this.marks.cover(call);
   }
 
-  /** Whether a reply or a request may pass the open transaction of another handler, which may be waiting for it. */
-  mayPassTransaction() {
+  /**
+   * Whether a reply or a request may pass the open transaction of another handler, which may be waiting for it.
+   * @param {Handler | undefined} handler
+   */
+  mayPassTransaction(handler) {
     const span = this.transactions.current;
-    // In a shared queue, a statement may have joined a manual transaction of another handler.
-    if (!span || (span.isManual && span.requests.length === 0)) return false;
+    // In a shared queue, any statement of a manual transaction may be that of a handler that has begun before it.
+    if (!span || (span.isManual && (span.requests.length === 0 || handler?.stepsBefore !== this.database.manualSteps))) return false;
     return !this.#owesCommit && !this.findChange();
   }
 
   /**
    * What a request must wait for, if anything: the changes so far, and a mark after a call.
    * @param {number} call
+   * @param {Handler} [handler] The one that sends it.
    * @returns {Promise<unknown> | undefined}
    */
-  confirm(call, bytes = 0) {
-    const mark = () => (this.marks.cover(call) ? undefined : this.marks.extendTo(call));
-    return this.isOpen(bytes) || this.mayPassTransaction() ? mark() : this.hold(mark, bytes);
+  confirm(call, handler, bytes = 0, callsActor = false) {
+    const mark = () => (this.marks.cover(call) ? undefined : this.marks.extendTo(call, callsActor));
+    return this.isOpen(bytes) || this.mayPassTransaction(handler) ? mark() : this.hold(mark, bytes);
   }
 
   /** RivetKit decodes the state at its first use, which looks like a change. This has the next save do it. */

@@ -31,11 +31,19 @@ export class Handler {
 
   /** @type {{ span: Span, edits: number } | undefined} The transaction whose request has caused it, and the edits of the actor by then. */
   callbackOf;
+  /** @type {{ transaction: object, writes: number, undos: number } | undefined} The transaction of another handler in whose async context its code has run, and its counts by then. */
+  joined;
+  /** @type {number | undefined} When a request or a write in its async context was first refused. */
+  refusedAt;
+  /** Whether code in its async context has used the actor since then. */
+  isStillInUse = false;
 
   /** @param {Gate} gate */
   constructor(gate, isRunning = true) {
     this.gate = gate;
     this.isRunning = isRunning;
+    /** @type {number} The statements of manual transactions that cannot be its own. */
+    this.stepsBefore = gate.database.manualSteps;
   }
 }
 

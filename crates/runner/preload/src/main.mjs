@@ -23,7 +23,7 @@ import { ignoreStartEngine, noteGracePeriod, wrapServing } from "./serving.mjs";
 import { wrapSockets } from "./sockets.mjs";
 import { wrapStatements, wrapTransactions } from "./statements.mjs";
 import { checkNeeds, features, warnOfPlainRunner } from "./versions.mjs";
-import { startWatchdog } from "./watchdog.mjs";
+import { noteActionTimeout, startWatchdog } from "./watchdog.mjs";
 import { unwrapped, words, wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
@@ -39,6 +39,7 @@ function wrapRegistry(native) {
     construct(_, [callbacks, config]) {
       const graceMs = config?.sleepGracePeriodMs ?? 0;
       noteGracePeriod(graceMs);
+      noteActionTimeout(config?.actionTimeoutMs);
       const wrapped = wrapCallbacks(callbacks, graceMs);
       trials.push(findMisfit(callbacks.serializeState));
       return new NapiActorFactory(wrapped, config);

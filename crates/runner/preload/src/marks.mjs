@@ -9,6 +9,8 @@ import { askNode } from "./serving.mjs";
 /** @import { Gate } from "./gate.mjs" */
 
 export const MARK_PATH = "/.clinch-mark/";
+/** A mark that has taken longer is made again, and so is a request for one that has failed. */
+const MARK_AGAIN_MS = 1000;
 
 /** The marks of one generation of one actor. */
 export class Marks {
@@ -17,8 +19,10 @@ export class Marks {
   #marked = 0;
   /** @type {number | undefined} The node's commits at a first start, as long as RivetKit may be deferring later ones. */
   #commitsAtStart;
-  /** @type {Promise<void> | undefined} */
+  /** @type {Promise<boolean> | undefined} */
   #running;
+  /** @type {Promise<unknown> | undefined} The mark at the beginning of the actor's stop. The node repeats no call after it. */
+  #last;
 
   /** @type {Set<string>} The paths of the marks by request that are on their way. */
   #paths = new Set();
@@ -46,8 +50,7 @@ export class Marks {
    */
   cover(call) {
     const { ctx, phase } = this.gate;
-    // The node repeats no call of an actor that has stopped in order.
-    if (!ctx) return true;
+    if (!ctx) return !this.#last || this.#marked >= call;
     if (phase !== "starting" && this.#commitsAtStart !== undefined && this.#commits() !== this.#commitsAtStart) {
       this.#commitsAtStart = undefined;
     }
@@ -56,48 +59,78 @@ export class Marks {
 
   /**
    * Commits until the marks cover a call. Callers at the same time share a commit.
+   *
+   * A node of release 0.1.1 takes no mark during a transaction, which may need the output. As in that release, only a call to an actor then waits.
    * @param {number} call
    */
-  async extendTo(call) {
+  async extendTo(call, callsActor = false) {
     try {
-      while (!this.cover(call)) await (this.#running ??= this.#markEitherWay().finally(() => (this.#running = undefined)));
+      while (!(await this.#tryToCover(call)) && callsActor) await this.gate.transactions.current?.ended;
     } catch (error) {
-      // The destruction has closed the database.
-      if (this.gate.phase !== "destroying") throw error;
+      if (!this.#last || (this.gate.ctx && this.gate.phase !== "destroying")) throw error;
+      // The stop has closed the database.
+      await this.#last;
     }
   }
 
+  /** @param {number} call */
+  async #tryToCover(call) {
+    while (!this.cover(call)) {
+      if (!(await (this.#running ??= this.#markEitherWay().finally(() => (this.#running = undefined))))) return false;
+    }
+    return true;
+  }
+
+  /** A running call may outlive its actor, and send something when nothing can be committed any more. */
+  async beforeStop() {
+    const call = this.lastRunning;
+    const ended = (this.#last ??= call > 0 ? this.#tryToCover(call) : Promise.resolve()).catch(() => {});
+    // A transaction may be waiting for the hook of the stop.
+    if (!this.gate.transactions.current) await ended;
+  }
+
+  /** @returns {Promise<boolean>} False if a transaction is open, and the node takes no mark by request. */
   async #markEitherWay() {
-    const { current, onOpen } = this.gate.transactions;
-    if (current && (await this.#markByRequest())) return;
-    await new Promise((resolve, reject) => {
-      const ask = () => void this.#markByRequest().then((isMarked) => isMarked && resolve(undefined));
-      onOpen.add(ask);
-      this.#mark().then(resolve, reject).finally(() => onOpen.delete(ask));
+    const { transactions } = this.gate;
+    const isMarked = transactions.current && (await this.#markByRequest());
+    if (isMarked !== undefined) return isMarked;
+    let ask = () => {};
+    const timer = setInterval(() => transactions.current && ask(), MARK_AGAIN_MS).unref();
+    return new Promise((resolve, reject) => {
+      ask = () => void this.#markByRequest().then((result) => result === undefined || resolve(result));
+      transactions.onOpen.add(ask);
+      this.#mark().then(() => resolve(true), reject);
+    }).finally(() => {
+      clearInterval(timer);
+      transactions.onOpen.delete(ask);
     });
   }
 
-  /** Returns whether it has worked. It does not with a node of release 0.1.1. */
+  /** Returns whether the node has taken it as a mark, or nothing if the request has failed. */
   async #markByRequest() {
-    if (!this.cover(0) || this.gate.phase !== "running") return false;
+    if (!this.cover(0) || this.gate.phase !== "running") return undefined;
     const [path, { calls }] = [MARK_PATH + randomUUID(), this];
     this.#paths.add(path);
-    const response = await askNode(`/gateway/${this.gate.actorId}/request${path}`);
-    const isMarked = !this.#paths.delete(path) && response?.status === 204;
-    if (isMarked) this.#marked = Math.max(this.#marked, calls);
-    return isMarked;
+    const status = (await askNode(`/gateway/${this.gate.actorId}/request${path}`))?.status;
+    if (this.#paths.delete(path) || (status !== 204 && status !== 200)) return undefined;
+    if (status === 204) this.#marked = Math.max(this.#marked, calls);
+    return status === 204;
   }
 
   /** @param {{ uri: string, headers?: Record<string, string> }} request That of a mark. */
   answer({ uri, headers }) {
-    return { status: headers?.["x-clinch-marked"] && this.#paths.delete(uri) ? 204 : 404, headers: {} };
+    const status = headers?.["x-clinch-marked"] ? 204 : 200;
+    return { status: this.#paths.delete(uri) ? status : 404, headers: {} };
   }
 
   async #mark() {
     const { gate, calls } = this;
     const before = this.#commitsAtStart === undefined ? undefined : this.#commits();
     const isDeferred = () => before !== undefined && this.#commits() === before;
+    const began = Date.now();
     await gate.execute(SQL.mark);
+    // The process may have been paused since the commit, and the actor replaced or restored.
+    if (Date.now() - began > MARK_AGAIN_MS && gate.ctx) await gate.execute(SQL.mark);
     if (isDeferred()) {
       await gate.database.runOwn(() => gate.database.native().exec(SQL.sendDeferred(gate.actorId)));
       if (isDeferred()) gate.fail("the node has not confirmed the writes of its first start");

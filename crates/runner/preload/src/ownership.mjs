@@ -8,6 +8,8 @@ import { wrap } from "./wrap.mjs";
 
 /** The property of a native object that names the gate of its actor. */
 export const GATE = Symbol("gate");
+/** The property of a native context that names the handler for which it was made. */
+export const HANDLER = Symbol("handler");
 
 /** @type {WeakMap<object, Gate>} The gates, by the memory of their generation. */
 const gates = new WeakMap();
@@ -46,10 +48,11 @@ export function adopt(handle, gate) {
 export function wrapOwnership({ ActorContext, WebSocket }) {
   wrap(ActorContext, "kv queue schedule sql", (ctx, call) => adopt(call(), gateOf(ctx)));
   // RivetKit calls it at each use of the state.
-  wrap(ActorContext, "runtimeState", (_, call) => {
+  wrap(ActorContext, "runtimeState", (ctx, call) => {
     const memory = call();
     const gate = gates.get(memory);
     if (gate) noteUse(gate);
+    if (gate && ctx[HANDLER]) gate.database.noteCodeOf(ctx[HANDLER]);
     return memory;
   });
   wrap(ActorContext, "conns", (ctx, call) => {

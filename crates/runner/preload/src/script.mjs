@@ -66,6 +66,8 @@ export class Script {
     }
     /** Whether only SQLite can tell `changes()` after it. */
     this.hidesChanges = this.setsChanges && (!reportsChanges || /\bOR\s+FAIL\b/i.test(code));
+    this.rollsBack = /(^|;)\s*ROLLBACK\b/i.test(code);
+    this.setsQueryOnly = /\bPRAGMA\s[^;]*\bquery_only/i.test(code);
     /** Whether it may drop the temporary triggers that make receipts. */
     this.dropsTriggers = /\bPRAGMA\s[^;]*\btemp_store/i.test(code);
   }

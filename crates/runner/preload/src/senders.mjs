@@ -12,6 +12,8 @@ import { handlers } from "./handler.mjs";
 
 /** How long the other actors may delay a request. */
 const OTHERS_MS = 2000;
+/** For how long output is refused in an async context that a library or an endless loop may keep after its actor has failed. */
+const REFUSALS_MS = 10_000;
 
 /** @type {Set<Gate>} The actors that have a running call, or were used since they last owed nothing. */
 export const activeGates = new Set();
@@ -32,6 +34,7 @@ export function noteUse(gate) {
   activeGates.add(gate);
   const handler = handlers.getStore();
   if (handler && handler.gate !== gate) handler.otherGate = gate;
+  else if (handler?.refusedAt) handler.isStillInUse = true;
 }
 
 /** @param {Gate} gate That of a generation that has ended. */
@@ -47,7 +50,8 @@ export function dropGate(gate) {
  */
 export function beforeRequest(request, bytes = 0) {
   const handler = handlers.getStore();
-  return withOthers(handler, handler && ownWait(handler, request, bytes), "all");
+  const own = handler && limitRefusals(handler, ownWait(handler, request, bytes), !handler.isRunning && !handler.isStillInUse && !request.callsActor);
+  return withOthers(handler, own, "all");
 }
 
 /** The same for a write to a socket. Handlers share those, so it must not wait for a transaction, which may need the socket too. */
@@ -56,7 +60,23 @@ export function beforeWrite(isFetch = false) {
   const scope = isFetch ? "all" : handler?.isRunning ? undefined : "called";
   if (!handler || !(handler.gate.ctx || handler.isRunning)) return withOthers(handler, undefined, scope);
   const span = handler.gate.transactions.of(handler);
-  return withOthers(handler, span ? span.prepared : unlessInTransaction(handler.gate, handler.call), scope);
+  const own = span ? span.prepared : unlessInTransaction(handler.gate, handler.call);
+  return withOthers(handler, limitRefusals(handler, own, !handler.isRunning || handler.isLasting), scope);
+}
+
+/**
+ * RivetKit may never clean up a generation that has lost its database. Its async contexts must not break shared clients for good.
+ * @param {Handler} handler
+ * @param {Promise<unknown> | undefined} wait
+ * @param {boolean} mayNeverEnd
+ */
+function limitRefusals(handler, wait, mayNeverEnd) {
+  if (!wait || !mayNeverEnd) return wait;
+  const mayLeave = Date.now() > (handler.refusedAt ?? Infinity) + REFUSALS_MS;
+  return wait.catch((error) => {
+    handler.refusedAt ??= Date.now();
+    if (!mayLeave) throw error;
+  });
 }
 
 /**
@@ -86,8 +106,8 @@ function ownWait(handler, { callsActor }, bytes) {
   if (!gate.ctx && !handler.isRunning && !callsActor) return undefined;
   // A mark of its own keeps a generation that was replaced from calling other actors.
   const call = callsActor && gate.phase === "running" && !transactions.current ? ++marks.calls : Math.max(handler.call, marks.lastRunning);
-  if (transactions.includes(handler)) return marks.extendTo(call);
-  const wait = gate.confirm(call, bytes);
+  if (transactions.includes(handler)) return marks.extendTo(call, callsActor);
+  const wait = gate.confirm(call, handler, bytes, callsActor);
   if (wait) transactions.heldRequests++;
   return wait && transactions.watch(wait, handler, false);
 }

@@ -9,6 +9,9 @@ import { wrap } from "./wrap.mjs";
 /** @import { Handler } from "./handler.mjs" */
 /** @import { Native } from "./wrap.mjs" */
 
+/** Before a stream fails, the answers to its earlier writes get this time. A driver would fail or repeat those. */
+const LAST_ANSWERS_MS = 250;
+
 /** @type {WeakMap<object, Set<Handler | undefined>>} Whose writes a stream has buffered. It passes them on in another async context. */
 const bufferedWriters = new WeakMap();
 
@@ -24,6 +27,21 @@ function beforeFlush(stream) {
   // A response outside of any actor may be that of a serverless runner to its node.
   const waits = [...writers].map((writer) => (writer || !message) && handlers.run(writer, beforeWrite, pass?.isFetch));
   return waits.some(Boolean) ? Promise.all(waits) : undefined;
+}
+
+/**
+ * Fails a stream that other actors may share. Its driver hears of that outside of any actor, so that it can connect again.
+ * @param {Native} stream
+ * @param {() => void} fail
+ */
+function failWrite(stream, fail) {
+  setTimeout(() => {
+    // Its events have the async context in which it was connected.
+    const { emit } = stream;
+    stream.emit = (/** @type {unknown[]} */ ...event) => handlers.run(undefined, () => emit.apply(stream, event));
+    tails.delete(stream);
+    handlers.run(undefined, fail);
+  }, LAST_ANSWERS_MS);
 }
 
 /**
@@ -53,7 +71,7 @@ function wrapWrites(Stream) {
       admitted.run(pass, call);
       pass.isOpen = false;
     };
-    writeLater(stream, ready, write, done);
+    writeLater(stream, ready, write, (error) => failWrite(stream, () => done(error)));
   });
   // Without the gate, a write before it would have left.
   wrap(Stream, "_destroy", (stream, call, [error]) => {

@@ -36,6 +36,7 @@ export function wrapStatements({ JsActorStateTransaction, JsNativeDatabase, JsSq
       const ask = async (/** @type {string} */ sql) => Number((await execute.call(transaction, sql)).rows[0][0]);
       const script = new Script(args[0], reportsChanges);
       transaction[SPAN].hasWritten ||= script.writes;
+      transaction[GATE].database.mayBeQueryOnly ||= script.setsQueryOnly;
       return transaction[SPAN].during(transaction[GATE].database.counters.run(script, withText(call, args), ask));
     };
     wrap(type, "execute", inTransaction(true));
@@ -48,7 +49,7 @@ export function wrapStatements({ JsActorStateTransaction, JsNativeDatabase, JsSq
       const results = await call();
       database.counters.changes = results.at(-1)?.changes;
       return results;
-    });
+    }, false, true);
   });
 }
 
@@ -60,6 +61,7 @@ export function wrapTransactions(native) {
     const { transactions, database } = gate;
     // Inside a manual transaction nothing can be committed, and RivetKit has the error.
     const span = database.isInTransaction ? transactions.add(false) : transactions.prepare(false);
+    const release = span.prepared && database.reserve(span);
     try {
       // If that fails, its requests do.
       await span.prepared?.catch(() => {});
@@ -73,6 +75,8 @@ export function wrapTransactions(native) {
     } catch (error) {
       span.end();
       throw error;
+    } finally {
+      release?.();
     }
   };
   /** @param {Native} transaction */

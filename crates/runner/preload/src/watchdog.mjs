@@ -4,7 +4,12 @@ import { createRequire } from "node:module";
 import process from "node:process";
 import { Worker } from "node:worker_threads";
 
-const DEFAULT_BLOCKED_S = 30;
+/** An action may compute until its timeout. This is the longest one, and begins as RivetKit's default. */
+let longestActionS = 60;
+
+export function noteActionTimeout(timeoutMs = 0) {
+  longestActionS = Math.max(longestActionS, Math.ceil(timeoutMs / 1000));
+}
 
 /**
  * Runs in its own thread, so it uses nothing around it. It counts its ticks, because the whole process may be paused.
@@ -39,9 +44,9 @@ function isDebugged() {
 let hasWatchdog = false;
 
 export function startWatchdog() {
-  const given = process.env.CLINCH_BLOCKED_SECONDS || `${DEFAULT_BLOCKED_S}`;
+  const given = process.env.CLINCH_BLOCKED_SECONDS || `${longestActionS}`;
   const isValid = /^\d{1,9}$/.test(given);
-  const limit = isValid ? Number(given) : DEFAULT_BLOCKED_S;
+  const limit = isValid ? Number(given) : longestActionS;
   if (hasWatchdog || limit === 0 || isDebugged()) return;
   hasWatchdog = true;
   if (!isValid) console.error(`clinch: warning: CLINCH_BLOCKED_SECONDS is ${JSON.stringify(given)}, so ${limit} is used: give whole seconds, or 0 for no limit`);
