@@ -297,6 +297,16 @@ const behaviour = {
     await assert.rejects(join("ROLLBACK"), { code: "transaction_left_open" });
     await join("COMMIT");
   },
+  async "a call after a late confirmation needs another one"(key) {
+    const { handle, id } = await openWithCallee(key);
+    relay.hold(id);
+    const answer = handle.callOnly();
+    await once(relay, `commit ${id}`).then(() => delay(1100));
+    relay.refuseNext(id);
+    relay.release(id);
+    await assert.rejects(answer);
+    assert.equal(await client.callee.getOrCreate([key]).read(), 0);
+  },
   async "writes to a socket cost an unrelated actor no commit"(key) {
     const [other, { handle }] = await Promise.all([open("probe", `${key}-other`), open("probe", key)]);
     const socket = await dial(handle);

@@ -33,7 +33,7 @@ export class Handler {
   callbackOf;
   /** @type {{ transaction: object, writes: number, undos: number } | undefined} The transaction of another handler in whose async context its code has run, and its counts by then. */
   joined;
-  /** @type {number | undefined} When a request or a write in its async context was first refused. */
+  /** @type {number | undefined} Since when the requests and writes in its async context are refused. */
   refusedAt;
   /** Whether code in its async context has used the actor since then. */
   isStillInUse = false;

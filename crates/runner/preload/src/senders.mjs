@@ -73,7 +73,7 @@ export function beforeWrite(isFetch = false) {
 function limitRefusals(handler, wait, mayNeverEnd) {
   if (!wait || !mayNeverEnd) return wait;
   const mayLeave = Date.now() > (handler.refusedAt ?? Infinity) + REFUSALS_MS;
-  return wait.catch((error) => {
+  return wait.then(() => (handler.refusedAt = undefined), (error) => {
     handler.refusedAt ??= Date.now();
     if (!mayLeave) throw error;
   });
