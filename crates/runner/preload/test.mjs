@@ -13,9 +13,8 @@ import http from "node:http";
 import net from "node:net";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import {
-  PORT, PRELOAD, PROGRAM, VERSION, client, connectRunner, folder, importOption, isChosen, kill, limited, line, relay, runTests, start, startRunner, test,
-} from "./test-harness.mjs";
+import { PRELOAD, VERSION, client, connectRunner, folder, isChosen, kill, limited, line, relay, runTests, test } from "./test-harness.mjs";
+import { isListedAsDurable, loading, renamedFieldMakesPlain } from "./test-loading.mjs";
 import { programOf } from "./test-programs.mjs";
 
 const { SEED = 0, PROGRAMS = 11 } = process.env;
@@ -275,6 +274,38 @@ const behaviour = {
       assert.equal(socket.read(), one.key);
     }
   },
+  async "a driver connects again after the write of a failed actor"(key) {
+    const [failing, other] = await Promise.all([open("probe", `${key}-a`), open("probe", `${key}-b`)]);
+    const server = net.createServer((socket) => socket.setEncoding("utf8").on("error", ignore).on("data", (text) => server.emit("text", text, socket)));
+    const nextText = async (cause) => (await Promise.all([once(server, "text"), cause]))[0];
+    await nextText(failing.handle.connectDriver(await portOf(server)));
+    relay.refuseNext(failing.id);
+    relay.hold(failing.id);
+    assert.equal((await nextText(void failing.handle.useDriver("unsaved").catch(ignore)))[0], "hello");
+    await Promise.all([nextText().then(([, socket]) => socket.write("ok")), other.handle.useDriver("saved")]);
+  },
+  async "a transaction can use a shared socket on a node of release 0.1.1"(key) {
+    const { handle, id } = await open("probe", key);
+    await dial(handle);
+    relay.withoutMarks.add(id);
+    await Promise.all([reaches("transaction", key).then(() => handle.writeBesideTransaction()), handle.writeInTransaction()]);
+  },
+  async "a job inside the transaction of another call is acknowledged only if that commits"(key) {
+    const { handle } = await open("probe", key);
+    const join = (end) => Promise.all([reaches("transaction", key).then(() => handle.joinTransaction()), handle.shareTransaction(end)]);
+    await assert.rejects(join("ROLLBACK"), { code: "transaction_left_open" });
+    await join("COMMIT");
+  },
+  async "a call after a late confirmation needs another one"(key) {
+    const { handle, id } = await openWithCallee(key);
+    relay.hold(id);
+    const answer = handle.callOnly();
+    await once(relay, `commit ${id}`).then(() => delay(1100));
+    relay.refuseNext(id);
+    relay.release(id);
+    await assert.rejects(answer);
+    assert.equal(await client.callee.getOrCreate([key]).read(), 0);
+  },
   async "writes to a socket cost an unrelated actor no commit"(key) {
     const [other, { handle }] = await Promise.all([open("probe", `${key}-other`), open("probe", key)]);
     const socket = await dial(handle);
@@ -526,8 +557,17 @@ const losses = {
   },
 };
 
+const fetchAfter = (how) => async (key) => {
+  const { handle } = await open("probe", key);
+  const answer = handle.stopAndFetchLate(how).catch(ignore);
+  await reaches("kill", key);
+  return async () => assert.notEqual(await answer, "repeated");
+};
+
 const kills = {
   ...losses,
+  "action with a call after c.destroy() is not repeated": fetchAfter("destroy"),
+  "action with a call after c.sleep() is not repeated": fetchAfter("sleep"),
   "step of a workflow that changes a kept object": messageUntilKill("keepingSteps", "work", 1),
   "insert with synchronous off": insertAfter("synchronous = OFF"),
   "insert with a write-ahead log": insertAfter("journal_mode = WAL"),
@@ -679,90 +719,6 @@ async function testKills(prefix, cases, runner, options) {
   const successor = await connectRunner(options);
   await testAll(prefix, checks, async (check) => (await check)(options !== ""));
   await kill(successor);
-}
-
-// ---- Loading ----
-
-/** Runs before the preload, and changes the module `native`. */
-const otherVersion = (change) => importOption(`
-  const dlopen = process.dlopen;
-  process.dlopen = (module, ...rest) => {
-    dlopen(module, ...rest);
-    const native = module.exports;
-    if (native.ActorContext) { ${change} }
-  };`);
-const OTHER_VERSION = otherVersion("delete native.ActorContext.prototype.requestSaveAndWait");
-const WITHOUT_STORES = otherVersion(`
-  for (const type of ["Kv", "Queue", "QueueMessage"]) delete native[type];
-  for (const method of ["kv", "queue"]) delete native.ActorContext.prototype[method];`);
-/** Runs after the preload. */
-const LATER_NUMBER = otherVersion(`
-  const { serve } = native.CoreRegistry.prototype;
-  native.CoreRegistry.prototype.serve = function (config) {
-    return serve.call(this, { ...config, serverlessPackageVersion: "9.0.0" });
-  };`);
-
-/** Runs before the preload. RivetKit then keeps its field `persistState` under another name. */
-const RENAMED_FIELD = importOption(`
-  import { registerHooks } from "node:module";
-  registerHooks({
-    load(url, context, next) {
-      const loaded = next(url, context);
-      const isRivetKit = loaded.format === "module" && url.includes("/dist/tsup/");
-      return isRivetKit ? { ...loaded, source: String(loaded.source).replaceAll("persistState", "storedState") } : loaded;
-    },
-  });`);
-
-async function renamedFieldMakesPlain() {
-  const runner = await connectRunner(`${RENAMED_FIELD} ${PRELOAD}`);
-  try {
-    await open("callee", "with a renamed field");
-    assert.ok(!(await isListedAsDurable()));
-    assert.match(runner.lines.join(), /NOT durable, because its RivetKit keeps the state/);
-  } finally {
-    await kill(runner);
-  }
-}
-
-const loading = {
-  async "a version that does not fit is refused in one sentence"() {
-    const runner = startRunner(`${OTHER_VERSION} ${PRELOAD}`);
-    assert.equal((await runner.ended)[0], 1);
-    const sentences = runner.lines.filter((text) => text.startsWith("clinch:"));
-    assert.equal(sentences.length, 1);
-    assert.match(sentences[0], /requestSaveAndWait.*3\.0\.0 or 2\.3\.19.*--no-preload/);
-  },
-  async "a version whose KV cannot be wrapped is refused"() {
-    const runner = startRunner(`${otherVersion("delete native.Kv")} ${PRELOAD}`);
-    assert.equal((await runner.ended)[0], 1);
-    assert.match(runner.lines.join(), /lacks Kv;/);
-  },
-  async "a later version without KV and queues runs, and is called untested"() {
-    const runner = await connectRunner(`${WITHOUT_STORES} ${PRELOAD} ${LATER_NUMBER}`);
-    try {
-      await open("callee", "of a later version");
-      assert.ok(await isListedAsDurable());
-      assert.equal(runner.lines.filter((text) => text.includes("untested with RivetKit 9.0.0")).length, 1);
-    } finally {
-      await kill(runner);
-    }
-  },
-  async "a program without RivetKit and its worker run as ever"() {
-    const program = `
-      const { Worker } = require("node:worker_threads");
-      new Worker("fetch('data:,text').then((r) => r.text()).then(console.log)", { eval: true });`;
-    const child = start(process.execPath, ["-e", program], { NODE_OPTIONS: PRELOAD });
-    assert.equal((await child.ended)[0], 0);
-    assert.deepEqual(child.lines, ["text"]);
-  },
-};
-
-/** Whether the engine lists the one runner as durable. */
-async function isListedAsDurable() {
-  const args = ["runners", "ls", "--gateway", `http://127.0.0.1:${PORT}`, "--json"];
-  const list = start(path.resolve(PROGRAM), args);
-  await list.ended;
-  return JSON.parse(list.lines.join("").match(/"durable":\s*(\w+)/)[1]);
 }
 
 async function main() {
