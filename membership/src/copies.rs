@@ -10,6 +10,7 @@ use bincode::{Decode, Encode};
 use clinch_types::{CopiesSlot, RegionId};
 
 use crate::command::Rejected;
+use crate::imports::COPY_NOTE;
 use crate::state::ClusterState;
 
 /// The copies of a cluster. Empty until the first one is asked for.
@@ -95,6 +96,7 @@ impl ClusterState {
     /// Sets or removes the copy of a namespace.
     pub(crate) fn set_copy(&mut self, namespace: String, region: Option<RegionId>) -> Result<(), Rejected> {
         let Some(region) = region else {
+            self.notes.remove(&format!("{COPY_NOTE}{namespace}"));
             if self.copies.to.remove(&namespace).is_none() {
                 self.check_namespace(&namespace)?;
             }
@@ -200,9 +202,15 @@ impl ClusterState {
         Err(Rejected::CannotCopy { name, reason })
     }
 
-    /// A copied namespace whose actors may live in both regions, if there is one.
+    /// A copied namespace whose actors may live in both regions, if there is one. Its copy may wait for the end of an import.
     pub fn copied_both_ways(&self) -> Option<&String> {
-        self.copies.to.keys().find(|name| self.pinned_to(name).is_none())
+        let returns = |name: &&String| self.notes.contains_key(&format!("{COPY_NOTE}{name}"));
+        let mut copied = self
+            .copies
+            .to
+            .keys()
+            .chain(self.namespaces.keys().filter(returns));
+        copied.find(|name| self.pinned_to(name).is_none())
     }
 
     pub(crate) fn check_copies(&self) -> Result<(), String> {

@@ -11,7 +11,7 @@ use crate::{ClusterState, Rejected};
 /// With the name of a namespace: the fields of its [`Import`], in 16 and 8 bytes, lowest first.
 const NOTE: &str = "import/";
 /// With the name of a namespace: the region that gets its copy back after the import, in 2 bytes, lowest first.
-const COPY_NOTE: &str = "copy-after-import/";
+pub(crate) const COPY_NOTE: &str = "copy-after-import/";
 
 /// The import of a namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -110,8 +110,8 @@ impl ClusterState {
             self.notes.remove(&format!("{NOTE}{name}"));
             let copy = self.notes.remove(&format!("{COPY_NOTE}{name}"));
             let copy = copy.and_then(|copy| Some(RegionId(u16::from_le_bytes(*copy.first_chunk()?))));
-            if copy.is_some() && only.is_some() {
-                // The namespace opens even if the regions have changed meanwhile, and now allow no such copy.
+            if copy.is_some_and(|copy| !self.is_given_up(copy)) && only.is_some() {
+                // The namespace opens even if a region was given up meanwhile, so that there can be no such copy.
                 drop(self.set_copy(name.to_owned(), copy));
             }
         }

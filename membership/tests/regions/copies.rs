@@ -256,3 +256,39 @@ fn a_recovery_in_the_second_region_keeps_its_copies_for_their_promotion() {
         Some(US)
     );
 }
+
+#[test]
+fn copy_returns_after_an_import_unless_it_was_dropped_and_its_note_keeps_its_bytes() {
+    use clinch_membership::{AccessCommand, BeginImport, Import};
+
+    let (name, version) = (|| "default".to_owned(), clinch_types::Version(9));
+    let copy = |region| Command::SetCopy {
+        namespace: name(),
+        region,
+    };
+    let mut state = apply(&two_regions(), copy(Some(US)));
+    for node in state.nodes.values_mut() {
+        node.actor_types
+            .extend(clinch_membership::KNOWS_LAYOUTS.map(str::to_owned));
+    }
+    for layout in [7, 8] {
+        state = apply(&state, Command::set_layout(layout, WallMs(2)));
+    }
+    let begin = BeginImport {
+        namespace: name(),
+        region: EU,
+        now: WallMs(3),
+        base: state.version,
+        import: Import { image: 7, version },
+    };
+    let bytes = apply(&state, Command::Access(AccessCommand::BeginImport(begin)))
+        .encode()
+        .unwrap();
+    let note = [&b"\x19copy-after-import/default\x02"[..], &US.0.to_le_bytes()].concat();
+    assert!(bytes.windows(note.len()).any(|part| part == note));
+    let closed = ClusterState::decode(&bytes).unwrap();
+    assert!(closed.copies.to.is_empty() && closed.copied_both_ways().is_some());
+    let open = |state| apply(&state, Command::Access(AccessCommand::EndImport(name(), version))).copies;
+    assert!(open(apply(&closed, copy(None))).to.is_empty());
+    assert_eq!(open(closed), state.copies);
+}
