@@ -1,14 +1,14 @@
 //! What a node has of each group, and how one replica becomes a whole group while its cluster goes on.
 //!
 //! Invariant: the group continues far above every index and term that its lost replicas may have reached. So other replicas, backups
-//! and copies read all its data again, and no version of an actor is used twice.
+//! and copies read all its data again.
 //! Not here: which groups are recovered, and from which node (`clinch-server`, `api::recovery`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use clinch_storage::GroupId;
 use clinch_storage::raft::{LogId, log_id, term_of};
+use clinch_storage::{Batch, GroupId, GroupReader};
 use clinch_types::codec::{Decode, Encode};
 use openraft::async_runtime::{Instant as _, WatchReceiver as _};
 
@@ -39,6 +39,11 @@ pub struct Remains {
 }
 
 impl Remains {
+    /// Above the gaps of all earlier recoveries, in a cluster that has removed so many nodes. No running node may know them.
+    pub fn above_earlier_gaps(removed: u64) -> (u64, u64) {
+        (2 * removed * TERM_GAP, 2 * removed * INDEX_GAP)
+    }
+
     /// Those of all groups that this node has or should have.
     pub fn of_node(parts: &GroupParts) -> BTreeMap<u32, Self> {
         let open = parts
@@ -82,13 +87,19 @@ impl Remains {
 }
 
 /// Makes the closed replica of this node the only member of its group, above the highest term and index that any node has reported.
+/// The batches of `changes` are applied before that.
 ///
 /// # Errors
 /// When the storage fails.
-pub async fn refound(parts: &GroupParts, group: GroupId, (term, index): At) -> anyhow::Result<()> {
+pub async fn refound(
+    parts: &GroupParts,
+    group: GroupId,
+    (term, index): At,
+    changes: impl FnMut(&GroupReader) -> std::io::Result<Option<Batch>>,
+) -> anyhow::Result<()> {
     let own = Remains::of(parts, group).highest;
     let id = log_id(term.max(own.0) + TERM_GAP, index.max(own.1) + INDEX_GAP);
-    parts.storage.refound_at(group, parts.node.0, id).await?;
+    parts.storage.refound_at(group, parts.node.0, id, changes).await?;
     tracing::warn!(%group, "this node is now the only member of a group that had lost its majority");
     parts.dispatcher.doubts().end(&parts.dispatcher, group)
 }

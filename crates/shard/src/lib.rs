@@ -19,6 +19,7 @@
 //! | `space` | what turns add to the store, and the sizes of namespaces |
 //! | `split` | a shard's part in its split |
 //! | `backup` | which records a backup has, and how a restored shard waits |
+//! | `recovery` | what changes in a shard that has lost its last writes |
 //! | `images` | export and import of one actor |
 //! | `crashes` | turns that end or block the process |
 //! | `diagnostics` | turn log, warnings, wake failures |
@@ -44,6 +45,7 @@ pub mod images;
 pub mod memory;
 mod metric_names;
 pub mod overview;
+pub mod recovery;
 mod regions;
 mod runtime;
 mod seeded_map;

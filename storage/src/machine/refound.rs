@@ -13,7 +13,10 @@ use openraft::storage::RaftLogStorage as _;
 use openraft::type_config::TypeConfigExt as _;
 
 use crate::raft::{Entry, EntryPayload, IoFlushed, LeaderId, LogId, Membership, Vote, log_id, term_of};
-use crate::{Batch, GroupId, Storage, TypeConfig};
+use crate::{Batch, GroupId, GroupReader, Storage, TypeConfig};
+
+/// Bytes of changes after which a checkpoint frees their memory.
+const UNSAVED_MAX: usize = 16 << 20;
 
 impl Storage {
     /// Applies the whole log of a group to the state in memory.
@@ -49,11 +52,18 @@ impl Storage {
     }
 
     /// As [`Self::refound`], in a cluster that goes on. The group continues from the entry `id`, which must be above all that any replica
-    /// has. Without a whole state, it is empty. Durable on return.
+    /// has. Without a whole state, it is empty. The batches of `changes` are applied first, so a
+    /// crash before their end leaves a group that still has no majority. Durable on return.
     ///
     /// # Errors
     /// When the disk fails.
-    pub async fn refound_at(&self, group: GroupId, node: u64, id: LogId) -> io::Result<()> {
+    pub async fn refound_at(
+        &self,
+        group: GroupId,
+        node: u64,
+        mut id: LogId,
+        mut changes: impl FnMut(&GroupReader) -> io::Result<Option<Batch>>,
+    ) -> io::Result<()> {
         let _no_other_instance = self.open_group(group).await?;
         match self.last_whole_entry(group) {
             Some(_) => self.core().blocking(|| self.apply_log(group))?,
@@ -61,6 +71,19 @@ impl Storage {
         }
         self.vote_for(group, node, term_of(&id)).await?;
         let cell = self.core().cell(group)?;
+        let (reader, mut unsaved) = (self.group(group)?.2, 0);
+        while let Some(batch) = self.core().blocking(|| changes(&reader))? {
+            unsaved += batch.as_bytes().len();
+            cell.apply_entry(&Entry {
+                log_id: id,
+                payload: EntryPayload::Normal(batch),
+            })?;
+            id.index += 1;
+            if unsaved > UNSAVED_MAX {
+                self.core().blocking(|| self.checkpoint_blocking())?;
+                unsaved = 0;
+            }
+        }
         cell.apply_entry(&Entry {
             log_id: id,
             payload: only_member(node)?,

@@ -60,6 +60,14 @@ pub(crate) struct ConnRecord {
 }
 
 impl ConnRecord {
+    /// Closes it, because its client may have seen events, or made subscriptions, that the shard has lost.
+    pub(crate) fn after_loss(mut self) -> Self {
+        let reason = "the shard of the actor was recovered without its last writes";
+        self.closing
+            .get_or_insert((super::delivery::AGAIN, reason.to_owned()));
+        self
+    }
+
     pub(crate) fn seat(&self, id: ConnId) -> ConnSeat {
         ConnSeat {
             id,

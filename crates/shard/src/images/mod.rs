@@ -14,7 +14,7 @@
 //! | `fill`, `sends` | the import of a namespace, and its sends |
 //! | `records`, `versions` | from rows to records, for both |
 //! | `database` | the rows of an SQL database |
-//! | `hosted` | the state of a TypeScript actor's storage actor |
+//! | `hosted`, `generations` | the state of a TypeScript actor's storage actor |
 //!
 //! Not here: the life of actors (`shard::importing`), the file (`clinch-backup`), the commands (`clinch`).
 
@@ -23,6 +23,7 @@ mod database;
 pub(crate) mod export;
 pub(crate) mod fill;
 mod fold;
+pub(crate) mod generations;
 pub(crate) mod hosted;
 pub(crate) mod imports;
 mod protocol;

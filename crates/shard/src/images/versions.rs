@@ -5,12 +5,16 @@
 
 use std::io;
 
+use bytes::Bytes;
 use clinch_types::{Version, WallMs, codec};
 
 use crate::store::commit::Commit;
 use crate::store::kinds::RecordKind;
+use crate::store::states::Head;
 
-/// Only imported actors have a higher one.
+/// More turns than an actor has in the writes that a promotion or a recovery loses.
+const LOST_TURNS: u64 = 1 << 32;
+/// Only imported, promoted and recovered actors have a higher one.
 const IMPORTED_MIN: Version = Version(1 << 40);
 /// The beginning of 2026.
 const TIME_BEGINS: WallMs = WallMs(1_767_225_600_000);
@@ -19,6 +23,14 @@ const TIME_BEGINS: WallMs = WallMs(1_767_225_600_000);
 pub fn unused_version(known: Version, now: WallMs) -> Version {
     let by_time = now.0.saturating_sub(TIME_BEGINS.0).saturating_mul(1000);
     Version(known.max(IMPORTED_MIN).0.max(by_time).saturating_add(1))
+}
+
+/// The record of a state, with a version above those of its lost writes. `now` is the time, if an import may be among them.
+pub(crate) fn above_lost(state: &Bytes, now: Option<WallMs>) -> io::Result<Vec<u8>> {
+    let head = Head::read(state).map_err(io::Error::other)?;
+    let by_turns = Version(head.version.0 + LOST_TURNS);
+    let version = now.map_or(by_turns, |now| unused_version(by_turns, now));
+    Ok(Head { version, ..head }.write())
 }
 
 /// No actor that this shard has deleted had a higher version.

@@ -191,6 +191,7 @@ pub(crate) fn delete_moved_records(commit: &mut Commit, moved: &MovedRecords) {
 
 /// The records that a move sends of a sleeping actor, without those of its connections. The first one names the actor.
 /// `at` says where the records are: at their keys, or at those of copies.
+/// Some are missing only if the others exceed a limit of a move, even when each page is joined with its patch.
 pub(crate) fn rows_at(
     commit: &Commit,
     id: ActorId,
@@ -207,7 +208,7 @@ pub(crate) fn rows_at(
     let before = at(&[]).len();
     for kind in RecordKind::all().filter(|kind| kind.on_move() == OnMove::SendAll) {
         let range = Prefix::of(at(&keys::with_id(kind, id, &[])));
-        let left = (ROWS_MAX + 1).saturating_sub(rows.len());
+        let left = (2 * ROWS_MAX + 1).saturating_sub(rows.len());
         for (key, value) in commit.scan(range.start(), range.end(), left)? {
             if kind == RecordKind::StatePart
                 && key.last() != Some(&0)

@@ -144,8 +144,9 @@ impl SendsAdmin<'_> {
             (Some(SendsChange::Retry), _) => {
                 (send.record.at, send.retries) = (self.context.clock.wall(), send.retries.saturating_add(1));
                 send.record.op = with_own_key(send.record.op, id, send.retries);
-                self.outbox.failed.delete(self.commit, id);
+                // In this order for a copy, which knows the send of a destroyed actor only by its old record.
                 self.outbox.send_alone(self.commit, id, &send);
+                self.outbox.failed.delete(self.commit, id);
             }
         }
         self.commit.end(id.source);

@@ -377,6 +377,19 @@ impl Engine {
         self.0.group.apply(batch).expect("a sound batch");
     }
 
+    /// Applies batches to a stopped shard that takes the place of another one. It uses none of that one's ids again.
+    pub fn continue_from(&self, other: &Self, batches: &[Batch]) {
+        for batch in batches {
+            self.0.group.apply(batch.clone()).expect("a sound batch");
+        }
+        self.0
+            .calls
+            .store(other.0.calls.load(Ordering::Relaxed), Ordering::Relaxed);
+        for _ in 0..1000 {
+            self.0.rng.u128();
+        }
+    }
+
     /// Reads the committed records.
     pub fn reader(&self) -> GroupReader {
         self.0.group.reader()

@@ -1,6 +1,7 @@
 //! The rules of actors, tested on one shard without a cluster. Time is paused, so no test waits for it.
 
 mod background;
+mod carried;
 mod changed_code;
 mod collections;
 mod connections;

@@ -25,7 +25,7 @@ use self::kinds::{OnCompare, Owner, RecordKind};
 
 #[path = "../../src/store/kinds.rs"]
 #[expect(dead_code, reason = "the test has its own answers to most questions")]
-mod kinds;
+pub(crate) mod kinds;
 
 const OLD: RegionId = RegionId(0);
 const HOME: RegionId = RegionId(1);
@@ -148,7 +148,7 @@ fn with_roles(records: &Records, roles: &[Role]) -> Records {
     records
 }
 
-fn all_slots() -> SlotSet {
+pub(crate) fn all_slots() -> SlotSet {
     (0..Slot::COUNT).map(Slot).collect()
 }
 
@@ -409,12 +409,16 @@ impl Scene {
         discard(&self.home, &[Discard::Answers, Discard::Actors, Discard::Mark])
             .await
             .unwrap();
-        assert_eq!(self.kinds_in(&self.home), [].into(), "left by the discarding");
+        assert_eq!(
+            self.kinds_in(&self.home),
+            [RecordKind::MovedTo].into(),
+            "left by the discarding"
+        );
     }
 }
 
 /// Walks over a shard as the driver of a deletion does.
-async fn discard(engine: &Engine, parts: &[Discard]) -> Result<()> {
+pub(crate) async fn discard(engine: &Engine, parts: &[Discard]) -> Result<()> {
     for &part in parts {
         let mut step = DiscardStep {
             namespace: NAMESPACE.into(),

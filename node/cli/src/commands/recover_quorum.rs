@@ -34,6 +34,9 @@ pub(crate) struct Args {
     /// Proceed even if no node has a complete replica of some shards; their actors are lost
     #[arg(long)]
     lose_shards: bool,
+    /// Proceed although this whole region does not answer; its nodes can never return
+    #[arg(long, value_name = "REGION")]
+    lose_region: Vec<String>,
     #[command(flatten)]
     common: Common,
 }
@@ -76,7 +79,8 @@ pub(super) async fn run(args: &Args) -> Outcome {
             "the answer does not name exactly the lost nodes: nothing was changed",
         ));
     }
-    let consent = json!({ "lost": plan.lost, "loseShards": args.lose_shards });
+    let consent =
+        json!({ "lost": plan.lost, "loseShards": args.lose_shards, "loseRegions": args.lose_region });
     let done = client.ask::<Recovery>(Method::POST, PATH, Some(&consent)).await?;
     for node in &done.lost {
         remove(&client, *node, args.common.remote.timeout()).await?;

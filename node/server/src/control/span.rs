@@ -62,7 +62,7 @@ pub(crate) async fn refound_control(
     parts.dispatcher.close(GroupId::CONTROL).await;
     let _judging = control.inner.judging.lock().await;
     parts.dispatcher.close(GroupId::CONTROL).await;
-    refound(parts, GroupId::CONTROL, highest).await?;
+    refound(parts, GroupId::CONTROL, highest, |_| Ok(None)).await?;
     let group = open_group(parts, GroupId::CONTROL, control.group().span).await?;
     control.inner.group.send_replace(group);
     Ok(())

@@ -7,6 +7,7 @@ use std::io::Write;
 use anyhow::{Result, bail};
 use clinch_backup::image::Writer;
 use clinch_backup::{Archive, Manifest, rows};
+use clinch_membership::ClusterState;
 use clinch_shard::images::{Fold, Name, Reply, Step};
 use clinch_types::{ActorId, ShardId, hosted};
 use futures_util::TryStreamExt as _;
@@ -98,8 +99,12 @@ pub(super) async fn fold_cut(
     is_read: impl Fn(ShardId) -> bool,
     fold: &mut Fold,
 ) -> Result<()> {
+    let state = ClusterState::decode(cut.state())?;
+    let pinned = state.homes().pinned;
     for (shard, last_record, mut files) in archive.shards(cut) {
         if is_read(shard) && fold.begin_shard(Some(last_record))? {
+            let elsewhere = pinned.iter().filter(|(_, home)| **home != state.region_of(shard));
+            fold.elsewhere = elsewhere.map(|(name, _)| name.clone()).collect();
             while let Some(writes) = files.try_next().await? {
                 let mut rest = &writes[..];
                 while let Some((key, value)) = rows::next(&mut rest)? {

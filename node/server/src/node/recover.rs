@@ -26,6 +26,7 @@ use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
 use crate::driver::group_of;
 use crate::platform::SystemClock;
+use crate::replicas::rewrite::changes_of;
 
 /// How long another node may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -183,7 +184,15 @@ impl Survivor {
         for (shard, copy) in &copies {
             let group = group_of(*shard);
             match copy {
-                Some(_) => storage.refound(group, self.node.0, None).await?,
+                Some(_) => {
+                    storage.refound(group, self.node.0, None).await?;
+                    // Each replica may lack other writes.
+                    let mut changes = changes_of(&self.state, *shard, None, SystemClock.wall());
+                    while let Some(batch) = changes(&storage.group(group)?.2)? {
+                        storage.refound(group, self.node.0, Some(batch)).await?;
+                        storage.checkpoint_blocking()?;
+                    }
+                }
                 None => storage.remove_group(group).await?,
             }
             storage.checkpoint_blocking()?;

@@ -12,6 +12,7 @@ mod members;
 pub(crate) mod purge;
 pub(crate) mod recovery;
 mod reopen;
+pub(crate) mod rewrite;
 mod scrub;
 pub(crate) mod sizes;
 mod split;

@@ -3,20 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::ensure;
-use clinch_raft::{Remains, refound, respond};
+use anyhow::{Context as _, ensure};
+use clinch_raft::{Remains, refound};
 use clinch_storage::GroupId;
 use clinch_transport::{Inbound, Refusal, RefusalCode};
 use clinch_types::codec::{self, Decode, Encode};
-use clinch_types::{NodeId, ShardId};
+use clinch_types::{NodeId, RegionId, ShardId};
 
 use super::LocalReplicas;
+use super::rewrite::{PageRequest, changes_of, claims_for, read_page};
 use crate::control::refound_control;
 
 /// A node that has sent a message within this time is not lost.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
 
-/// The body of `kinds::RECOVER`. The answer is always a [`Report`].
+/// The body of `kinds::RECOVER`. The answer is a [`Report`], except for [`Request::Claims`].
 #[derive(Debug, Encode, Decode)]
 pub(crate) enum Request {
     Look,
@@ -27,7 +28,12 @@ pub(crate) enum Request {
         group: u32,
         whole: Option<(u64, u64)>,
         highest: (u64, u64),
+        /// The chosen node of each shard in this recovery.
+        recovered: BTreeMap<ShardId, NodeId>,
+        /// The regions that the operator has declared lost.
+        silent: BTreeSet<RegionId>,
     },
+    Claims(Box<PageRequest>),
 }
 
 /// What a node has, and which nodes it hears.
@@ -41,18 +47,23 @@ pub(crate) struct Report {
 pub(crate) async fn serve(replicas: &LocalReplicas, mut requests: tokio::sync::mpsc::Receiver<Inbound>) {
     while let Some(inbound) = requests.recv().await {
         match answer(replicas, &inbound.body).await {
-            Ok(report) => respond(inbound, &report),
+            Ok(answer) => inbound.respond(answer.into()),
             Err(error) => inbound.refuse(Refusal::new(RefusalCode::Invalid, format!("{error:#}"))),
         }
     }
 }
 
-async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Report> {
+async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Vec<u8>> {
+    if let Request::Claims(request) = codec::decode(body)? {
+        return Ok(codec::encode(&read_page(replicas, &request).await?)?);
+    }
     let parts = &replicas.parts;
     if let Request::Refound {
         group,
         whole,
         highest,
+        recovered,
+        silent,
     } = codec::decode(body)?
     {
         let now = Remains::of(parts, GroupId(group));
@@ -62,8 +73,11 @@ async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Report>
         );
         match group.checked_sub(1).map(ShardId) {
             Some(shard) => {
+                let state = replicas.control.state().context("it has no cluster state")?;
+                let claims = claims_for(replicas, &state, shard, &recovered, &silent).await?;
+                let changes = changes_of(&state, shard, Some(claims), replicas.clock.wall());
                 replicas
-                    .while_closed(shard, refound(parts, GroupId(group), highest))
+                    .while_closed(shard, refound(parts, GroupId(group), highest, changes))
                     .await?
             }
             None => refound_control(&replicas.control, parts, highest).await?,
@@ -79,10 +93,10 @@ async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Report>
         }
     }
     let nodes = state.iter().flat_map(|state| state.nodes.keys().copied());
-    Ok(Report {
+    Ok(codec::encode(&Report {
         groups: Remains::of_node(parts),
         heard: nodes
             .filter(|node| parts.dispatcher.heard().within(*node, HEARD_WITHIN))
             .collect(),
-    })
+    })?)
 }

@@ -17,6 +17,7 @@ use clinch_types::{ActorId, Slot, Version, WallMs, codec, hosted};
 use super::{Identity, Name, Row, rows};
 use crate::SlotSet;
 use crate::regions::copies::closed;
+use crate::regions::homes::GrantRecord;
 use crate::regions::moves::MovedRecords;
 use crate::split::slots::Given;
 use crate::store::keyed::{self, KeyedRecord};
@@ -39,6 +40,8 @@ enum Table {
     Keyed,
     /// Source, id: the records of an actor that comes from another region.
     Arriving,
+    /// Id, generation: a mark that the actor has left its old region under this grant.
+    Left,
     /// The place of an actor: a [`Folded`].
     Found,
     /// Source, id: a mark that the actor has had sends.
@@ -94,6 +97,10 @@ pub struct Fold {
     source: u32,
     slots: SlotSet,
     discarded: BTreeSet<Vec<u8>>,
+    /// The namespaces that live in another region than the shard whose writes are read. It has at most their old records.
+    pub elsewhere: BTreeSet<String>,
+    /// The arrivals that no shard has confirmed so far: their keys in [`Table::Left`] and in [`Table::Arriving`].
+    arrivals: Vec<(Vec<u8>, Vec<u8>)>,
     /// The namespace is closed, but the caller knows that none of its records has changed since.
     pub is_intact: bool,
     /// Whether it has found a TypeScript actor.
@@ -137,6 +144,8 @@ impl Fold {
             source: 0,
             slots: SlotSet::default(),
             discarded: BTreeSet::new(),
+            elsewhere: BTreeSet::new(),
+            arrivals: Vec::new(),
             is_intact: false,
             has_hosted: false,
         }
@@ -175,6 +184,15 @@ impl Fold {
                     .filter(|mark| !closed::has_ended(mark))
                     .map(|_| key.to_vec()),
             );
+        }
+        if kind == Some(RecordKind::MovedTo)
+            && self.slots.has(key, &[])
+            && let Some(Ok(GrantRecord { grant, .. })) = value.map(decode)
+        {
+            self.map.set(
+                &Table::Left.key(0, &[&key[1..], &grant.generation.to_be_bytes()]),
+                Some(&[]),
+            )?;
         }
         self.note_sends(key, value)?;
         // A kind of a later release is kept, so that the check of the rows refuses the actor.
@@ -236,10 +254,35 @@ impl Fold {
             )));
         }
         self.collect(true)?;
-        // An actor between two regions may be nowhere else.
         let (arriving, mut after) = (Table::Arriving.key(self.source, &[]), Vec::new());
         while let Some((key, value)) = self.map.next(&arriving, &after)? {
             let moved: MovedRecords = decode(&value)?;
+            if moved.namespace().is_some_and(|name| self.counts(&name)) {
+                let left = Table::Left.key(0, &[moved.id.as_bytes(), &moved.generation.to_be_bytes()]);
+                self.arrivals.push((left, [&arriving[..], &key].concat()));
+            }
+            after = key;
+        }
+        self.collect_arrivals()
+    }
+
+    /// Whether the shard's actors of a namespace are whole and current.
+    fn counts(&self, namespace: &str) -> bool {
+        !self.elsewhere.contains(namespace) && !self.discarded.contains(&keys::discarded(namespace))
+    }
+
+    /// An actor that has left its old region may be nowhere else. The records of any other move are those of an actor that has stayed
+    /// there, and may have been destroyed since.
+    fn collect_arrivals(&mut self) -> io::Result<()> {
+        self.slots = self.wanted_slots.clone();
+        self.discarded.clear();
+        self.elsewhere.clear();
+        for (left, arriving) in std::mem::take(&mut self.arrivals) {
+            if self.map.get(&left)?.is_none() {
+                self.arrivals.push((left, arriving));
+                continue;
+            }
+            let moved: MovedRecords = decode(&self.map.get(&arriving)?.unwrap_or_default())?;
             self.source += 1;
             for (key, value) in &moved.rows {
                 self.apply(key, Some(value))?;
@@ -251,7 +294,6 @@ impl Fold {
                 )?;
             }
             self.collect(false)?;
-            after = key;
         }
         Ok(())
     }
@@ -265,9 +307,7 @@ impl Fold {
                 version: Version(0),
                 source,
             };
-            let is_whole = !self
-                .discarded
-                .contains(&keys::discarded(&new.identity.name.namespace));
+            let is_whole = self.counts(&new.identity.name.namespace);
             let Some(state) = self
                 .map
                 .get(&new.key(RecordKind::State.prefix()))?

@@ -9,13 +9,14 @@ use std::io;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use clinch_actor::Error;
-use clinch_types::{ActorId, codec, limit};
+use clinch_types::{ActorId, Grant, codec, limit};
 use tokio::sync::oneshot;
 
 use super::PromotedActor;
 use super::state::Copies;
 use crate::Release;
 use crate::images::versions::note_deleted;
+use crate::regions::homes::put_grant;
 use crate::regions::moves::Moves;
 use crate::store::keyed::KeyedRecord;
 use crate::store::keys::{self, ActorRecord, KeyHash};
@@ -183,6 +184,7 @@ impl Copies<'_> {
                             // The next step goes on with this actor.
                             return Ok(());
                         }
+                        self.forward(id, &step.namespace);
                         true
                     }
                 }
@@ -197,6 +199,22 @@ impl Copies<'_> {
             (step.is_done, step.after) = (false, RecordKind::KeyedAnswer.prefix().to_vec());
         }
         Ok(())
+    }
+
+    /// Callers and other regions may remember that an actor is here. Its record has sent them to the new home so far.
+    fn forward(&mut self, id: ActorId, namespace: &str) {
+        if let Some(&region) = self.state.homes.pinned.get(namespace)
+            && region != self.context.region
+            && !self.state.removed.has(namespace)
+        {
+            let generation = Grant::PINNED;
+            put_grant(
+                self.commit,
+                self.context,
+                keys::moved_to(id),
+                Grant { region, generation },
+            );
+        }
     }
 
     fn is_in(&self, id: ActorId, namespace: &str) -> io::Result<bool> {

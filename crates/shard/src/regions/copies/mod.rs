@@ -4,7 +4,7 @@
 //! source shard says how far the copy is. The writes of a copy are those of the source's log, in their order. They are absolute, so
 //! repeating one is harmless.
 //! Invariant: once a copy is whole, it shows the source as it was after one entry of its log.
-//! This file chooses the records in the source. The region with the copy stores them (`store`, `upkeep`), and promotes them when the
+//! This file chooses the records in the source. The region with the copy stores them (`store`, `outliving`, `upkeep`), and promotes them when the
 //! source is lost (`promote`, `moving_in`, `serving`). Later, both sides can be compared (`summary`, `lost`, `contents`), and the old
 //! records discarded (`discard`).
 //! Not here: asking for the records (crate `clinch`).
@@ -16,6 +16,7 @@ mod lost;
 #[cfg(test)]
 mod lost_tests;
 mod moving_in;
+mod outliving;
 mod promote;
 mod removed;
 mod serving;
@@ -149,6 +150,17 @@ impl Wanted {
     /// When the store cannot be read.
     pub fn is_in(&self, shard: &GroupReader) -> io::Result<bool> {
         Ok(given_slots(shard)?.common(&self.slots).is_empty())
+    }
+
+    /// Whether an entry begins or ends the import of one of the namespaces. A copy that has missed the import must begin anew, or it
+    /// would count as whole with half of it.
+    pub fn is_imported_in(&self, batch: &Batch) -> bool {
+        batch.mutations().flatten().any(|mutation| {
+            let mark = mutation.key.strip_prefix(RecordKind::DiscardMark.prefix());
+            let name = mark.and_then(|mark| str::from_utf8(mark).ok()?.strip_suffix(removed::IMPORTED));
+            !matches!(mutation.write, Write::Delete)
+                && name.is_some_and(|name| self.namespaces.contains(name))
+        })
     }
 }
 

@@ -41,8 +41,11 @@ impl Copies<'_> {
                 return Ok(false);
             }
             if !incoming.is_missing && self.is_newer_than_copy(&moved)? {
-                for (key, _) in moves::rows_at(self.commit, id, moved.key(), copied)? {
-                    self.commit.delete(key);
+                // The copy may be from a time when the actor was too large for one read.
+                while let rows = moves::rows_at(self.commit, id, moved.key(), copied)?
+                    && !rows.is_empty()
+                {
+                    rows.into_iter().for_each(|(key, _)| self.commit.delete(key));
                 }
                 // The answers among the rows are floors, which no copy has.
                 let is_copied = |key: &[u8]| {

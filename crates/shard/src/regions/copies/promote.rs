@@ -10,28 +10,30 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::Error;
-use clinch_types::{ActorId, Version, codec, limit};
+use clinch_types::{ActorId, codec, limit};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::outliving::{namespace_in, outlives_actor};
 use super::serving::serves;
 use super::state::Copies;
 use super::{CopyMark, CopyPart, PromotedSums, missing_key, store_part};
 use crate::Release;
 use crate::images::imports::{Mark, is_of_import};
+use crate::images::versions::above_lost;
 use crate::regions::moves::Moves;
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 use crate::store::kinds::RecordKind;
 use crate::store::owners::owner_of;
+use crate::store::page_records;
 use crate::store::records::Prefix;
-use crate::store::states::Head;
 
 /// A part is stored only if the batch being filled stays below this size: one entry has to fit into a frame.
 const BATCH_MAX: usize = 6 << 20;
 /// Records that one step of a promotion writes, and about how many bytes.
 const STEP_MAX: usize = 1024;
 const STEP_BYTES: usize = 512 << 10;
-/// Versions and epochs of an actor grow by this with a promotion. The lost region may have used some that the copy does not have.
+/// The epochs of an actor grow by this with a promotion. The lost region may have used some that the copy does not have.
 pub(super) const JUMP: u64 = 1 << 32;
 
 /// How far the promotion of copies is.
@@ -194,6 +196,15 @@ impl Copies<'_> {
                         self.commit.put(key, Bytes::copy_from_slice(id.as_bytes()));
                     }
                 }
+                None if namespace_in(inner, value).is_some_and(|name| !namespaces.contains(&name)) => {
+                    continue;
+                }
+                None if outlives_actor(inner)
+                    && self.commit.get(&keys::record(id))?.is_none()
+                    && self.commit.get(inner)?.is_none() =>
+                {
+                    self.commit.put(inner.to_vec(), value.clone());
+                }
                 // The actor has come to this region since it was copied, or its key has another actor here.
                 None => {}
             }
@@ -246,13 +257,15 @@ impl Copies<'_> {
     fn promote_record(&mut self, id: ActorId, key: &[u8], value: &Bytes) -> io::Result<()> {
         let value = match RecordKind::of(key) {
             Some(RecordKind::State) => {
-                let head = Head::read(value).map_err(io::Error::other)?;
-                let version = Version(head.version.0 + JUMP);
-                Head { version, ..head }.write().into()
+                let now = (self.context.has_layout_7)().then(|| self.context.clock.wall());
+                above_lost(value, now)?.into()
             }
             // Written with the record of the actor.
             Some(RecordKind::EpochOffset) => return Ok(()),
             Some(RecordKind::Actor) => {
+                if self.commit.get(&keys::moved_to(id))?.is_some() {
+                    self.commit.delete(keys::moved_to(id));
+                }
                 let before = self.commit.get(&copied(&keys::epoch_offset(id)))?;
                 let before: u64 = before
                     .map_or(Ok(0), |epoch_offset| codec::decode(&epoch_offset))
@@ -303,14 +316,17 @@ impl Copies<'_> {
     }
 
     /// Keeps what an actor has when it moves away as its copy, until the other region sends newer records.
-    pub(crate) fn keep_as_copy(&mut self, rows: &[(Vec<u8>, Vec<u8>)]) -> io::Result<()> {
-        let Some((_, record)) = rows.first().filter(|_| !self.state.marks.is_empty()) else {
+    pub(crate) fn keep_as_copy(&mut self, mut rows: Vec<(Vec<u8>, Vec<u8>)>) -> io::Result<()> {
+        let Some((key, record)) = rows.first().filter(|_| !self.state.marks.is_empty()) else {
             return Ok(());
         };
         let record: ActorRecord = codec::decode(record).map_err(io::Error::other)?;
-        if self.state.has_copies_of(&record.namespace) {
+        // A copy of an earlier stay in the other region still gets the writes of that stay, which do not fit these records.
+        if self.state.has_copies_of(&record.namespace) && self.commit.get(&copied(key))?.is_none() {
+            // The other region deletes only the records that it has got.
+            page_records::join_all(&mut rows);
             for (key, value) in rows {
-                self.commit.put(copied(key), Bytes::copy_from_slice(value));
+                self.commit.put(copied(&key), value.into());
             }
         }
         Ok(())

@@ -7,6 +7,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use clinch_types::{ActorId, ShardId, codec, limit, planted};
 
+use super::outliving::{SENDS, is_send, namespace_in};
 use super::{CopyMark, CopyPart, Page};
 use crate::images::imports::{Mark, is_of_import};
 use crate::store::commit::Commit;
@@ -56,14 +57,22 @@ pub(crate) fn store_part(part: CopyPart, store: &mut impl CopyStore) -> io::Resu
     for (key, value) in rows {
         let copy = copied(&key);
         match value {
-            Some(value) if is_copied(store, &key, &value, &mut new)? => store.put(copy, value.into()),
-            None if is_deleted(store, &key)? => store.delete(copy),
+            Some(value) if is_copied(store, (&key, &value), &mark.namespaces, &mut new)? => {
+                store.put(copy, value.into())
+            }
+            None if is_deleted(store, &key)? => {
+                if RecordKind::Actor.has(&key) {
+                    // The answer to the call that destroys it follows.
+                    new.insert(keys::parse_actor(&key)?);
+                }
+                store.delete(copy);
+            }
             Some(_) | None => {}
         }
     }
     if let Some(page) = page {
         let others = of_other_regions(store, source)?;
-        mark.walked = store_page(page, store, &mut new, &others)?;
+        mark.walked = store_page(page, store, &mut new, (&mark.namespaces, &others))?;
     }
     if mark.namespaces.is_empty() && mark.walked.is_none() {
         // Nothing is copied any more, and the walk has deleted what was.
@@ -101,8 +110,8 @@ pub(crate) fn missing_key(store: &impl CopyStore, record: &ActorRecord) -> io::R
 /// Whether a record belongs to a copied actor. The source does not know this of an actor that was destroyed since.
 fn is_copied(
     store: &impl CopyStore,
-    key: &[u8],
-    value: &[u8],
+    (key, value): (&[u8], &[u8]),
+    namespaces: &BTreeSet<String>,
     new: &mut BTreeSet<ActorId>,
 ) -> io::Result<bool> {
     let Some(id) = owner_of(key, value) else {
@@ -114,7 +123,19 @@ fn is_copied(
     if RecordKind::Actor.has(key) {
         new.insert(id);
     }
-    Ok(new.contains(&id) || store.get(&copied(&keys::record(id)))?.is_some())
+    if new.contains(&id) || store.get(&copied(&keys::record(id)))?.is_some() {
+        return Ok(true);
+    }
+    // A send that fails, or is retried, gets its new record before it loses the old one.
+    for kind in SENDS.into_iter().filter(|_| is_send(key)) {
+        if store
+            .get(&copied(&[kind.prefix(), &key[1..]].concat()))?
+            .is_some()
+        {
+            return Ok(true);
+        }
+    }
+    Ok(namespace_in(key, value).is_some_and(|name| namespaces.contains(&name)))
 }
 
 /// The namespaces that this shard copies from other regions than that of the source. Their slots have the same numbers.
@@ -131,7 +152,7 @@ fn of_other_regions(store: &impl CopyStore, source: ShardId) -> io::Result<BTree
     Ok(names)
 }
 
-/// Whether a copied record belongs to an actor of these namespaces.
+/// Whether a copied record may belong to an actor of these namespaces.
 fn is_in(
     store: &impl CopyStore,
     namespaces: &BTreeSet<String>,
@@ -145,7 +166,9 @@ fn is_in(
         return Ok(mark.is_some_and(|mark| namespaces.contains(mark.namespace())));
     }
     let Some(record) = store.get(&copied(&keys::record(id)))? else {
-        return Ok(false);
+        return Ok(
+            namespace_in(&key[1..], value).map_or(is_send(&key[1..]), |name| namespaces.contains(&name))
+        );
     };
     let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
     Ok(namespaces.contains(&record.namespace))
@@ -156,7 +179,7 @@ fn store_page(
     page: Page,
     store: &mut impl CopyStore,
     new: &mut BTreeSet<ActorId>,
-    others: &BTreeSet<String>,
+    (namespaces, others): (&BTreeSet<String>, &BTreeSet<String>),
 ) -> io::Result<Option<Vec<u8>>> {
     let Page {
         after,
@@ -185,7 +208,9 @@ fn store_page(
         if upto.as_ref().is_some_and(|upto| key > upto) {
             break;
         }
-        if is_copied(store, key, value, new)? {
+        // Neither region knows the namespace of a destroyed actor's send to an id.
+        let may_be_needed = is_send(key) && namespace_in(key, value).is_none();
+        if may_be_needed || is_copied(store, (key, value), namespaces, new)? {
             store.put(copied(key), Bytes::copy_from_slice(value));
         }
     }

@@ -29,6 +29,17 @@ impl Shard {
             self.answer_after(self.commit.horizon(), call, Err(error));
             return Ok(None);
         }
+        if let (Target::Id(id), Some(Homing::Pinned)) = (target, homing)
+            && !self.actors.contains(id)
+            && let Some(moved) = self
+                .moved_to(*id)?
+                .filter(|moved| moved.generation == Grant::PINNED)
+            && self.commit.get(&keys::record(*id))?.is_none()
+        {
+            // This region was the new home, and was then lost itself.
+            self.answer_after(self.commit.horizon(), call, Err(moved.refusal()));
+            return Ok(None);
+        }
         let Some(Homing::Spread {
             directory,
             caller,
@@ -121,8 +132,8 @@ impl Shard {
             return Ok(Some(call));
         }
         match self.moved_to(id)? {
-            // The other region may just have said that all actors of the namespace live here.
-            Some(moved) if moved.region != self.context.region && grant != Some(Grant::PINNED) => {
+            // A call that follows the grant of a pinned namespace does not come here, so it cannot go in a circle.
+            Some(moved) if moved.region != self.context.region => {
                 let grant = moved;
                 self.answer_after(self.commit.horizon(), call, Err(grant.refusal()));
                 Ok(None)

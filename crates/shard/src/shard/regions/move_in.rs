@@ -157,13 +157,6 @@ impl Shard {
             grant,
         );
         self.commit.delete(keys::moved_to(id));
-        // The epochs of an actor grow with each owner, also over regions.
-        let epoch_offset = moved.epoch.0.saturating_add(1).saturating_sub(self.epoch.0);
-        if epoch_offset > 0 {
-            self.moves.epoch_offsets.insert(id, epoch_offset);
-            self.commit
-                .put_encoded(keys::epoch_offset(id), codec::encode(&epoch_offset), "an epoch");
-        }
         let now = self.clock.steady();
         for (key, value) in moved.rows {
             if let Some(floor) = keys::parse_dedup(&key) {
@@ -174,6 +167,13 @@ impl Shard {
                 self.schedules.arrived(due, actor, schedule);
             }
             self.commit.put(key, value.into());
+        }
+        // The epochs of an actor grow with each owner, also over regions. A copy takes this record only after that of the actor.
+        let epoch_offset = moved.epoch.0.saturating_add(1).saturating_sub(self.epoch.0);
+        if epoch_offset > 0 {
+            self.moves.epoch_offsets.insert(id, epoch_offset);
+            self.commit
+                .put_encoded(keys::epoch_offset(id), codec::encode(&epoch_offset), "an epoch");
         }
         for (request, record) in moved.answers {
             self.calls.take_answer(&mut self.commit, request, record, now);
@@ -195,7 +195,12 @@ impl Shard {
 
     /// The region to which an actor has moved.
     pub(in crate::shard) fn moved_to(&self, id: ActorId) -> io::Result<Option<Grant>> {
-        read_grant(&self.commit, &self.context, &keys::moved_to(id))
+        let grant = read_grant(&self.commit, &self.context, &keys::moved_to(id))?;
+        // A call would wait for the promotion of a copy of that region.
+        let is_void = |grant: &Grant| {
+            grant.generation == Grant::PINNED && (self.context.regions)().is_given_up(grant.region)
+        };
+        Ok(grant.filter(|grant| !is_void(grant)))
     }
 
     /// The incoming actor with this key.

@@ -380,13 +380,13 @@ impl Shard {
         let hash = KeyHash(note.hash);
         self.schedules.remove_all(&mut self.commit, id);
         let rows = moves::rows_at(&self.commit, id, hash, <[u8]>::to_vec)?;
-        self.copies().keep_as_copy(&rows)?;
         if let Some((_, record)) = rows.first() {
             self.moves.note_moved_away(id, to, record.clone());
         }
-        for (key, _) in rows {
-            self.commit.delete(key);
+        for (key, _) in &rows {
+            self.commit.delete(key.clone());
         }
+        self.copies().keep_as_copy(rows)?;
         self.commit.delete(keys::move_out(id));
         self.forget_epoch_offset(id);
         let grant = Grant {

@@ -11,10 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_gateway::RouteRequest;
 use clinch_membership::{ClusterState, Command, Desired};
-use clinch_raft::kinds;
+use clinch_raft::{Remains, kinds};
 use clinch_storage::GroupId;
 use clinch_transport::{Class, Handler as _, Inbound, PeerId};
-use clinch_types::{ActorError, NodeId, ShardId, code, codec, group};
+use clinch_types::{ActorError, NodeId, RegionId, ShardId, code, codec, group};
 use futures_util::future::try_join_all;
 use serde::Deserialize;
 
@@ -24,9 +24,9 @@ use crate::api::{NodeBackend, invalid};
 use crate::control::{CHANGE_MAX, nodes_that};
 use crate::replicas::recovery::{Report, Request};
 
-/// Timeouts of a report, and of the recovery of one group, which includes a checkpoint.
+/// Timeouts of a report, and of the recovery of one group, which writes the state of each actor.
 const LOOK_MAX: Duration = Duration::from_secs(5);
-const REFOUND_MAX: Duration = Duration::from_secs(60);
+const REFOUND_MAX: Duration = Duration::from_secs(600);
 
 /// The body of `POST /cluster/recovery`.
 #[derive(Debug, Deserialize)]
@@ -35,6 +35,8 @@ struct Consent {
     lost: BTreeSet<NodeId>,
     #[serde(default)]
     lose_shards: bool,
+    #[serde(default)]
+    lose_regions: BTreeSet<String>,
 }
 
 fn unavailable(reason: String) -> ActorError {
@@ -50,7 +52,7 @@ pub(crate) async fn look(node: &NodeBackend, _: &RouteRequest) -> Result<Recover
 pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Result<Recovery, ActorError> {
     let consent: Consent = request.json()?;
     let (groups, answering) = find(node).await?;
-    let recovery = shown(&groups);
+    let mut recovery = shown(&groups);
     if recovery.lost != consent.lost {
         let lost = Vec::from_iter(recovery.lost.iter().map(|node| node.0));
         return Err(invalid(format!(
@@ -60,9 +62,37 @@ pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Resul
     if let Some(refusal) = recovery.without_replica().filter(|_| !consent.lose_shards) {
         return Err(invalid(refusal));
     }
+    let state = node
+        .control
+        .state()
+        .ok_or_else(|| unavailable(node.lacks_state()))?;
+    let silent = silent_regions(&state, &recovery, &answering);
+    if let Some(region) = silent
+        .iter()
+        .find(|region| !consent.lose_regions.contains(&state.name_of(**region)))
+    {
+        let name = state.name_of(*region);
+        return Err(invalid(format!(
+            "region {name} must say which keys live there, and none of its nodes answers: start them. If it is lost for good, add \
+             --lose-region {name} (`loseRegions`): its nodes can then never return. Nothing was changed"
+        )));
+    }
     request.audit(serde_json::json!(recovery).to_string());
-    let give_up = Request::GiveUp(consent.lost);
+    let mut fenced = consent.lost;
+    fenced.extend(
+        state
+            .nodes
+            .values()
+            .filter(|record| silent.contains(&record.region))
+            .map(|record| record.id),
+    );
+    let give_up = Request::GiveUp(fenced);
     try_join_all(answering.iter().map(|id| ask(node, *id, &give_up, LOOK_MAX))).await?;
+    let recovered = BTreeMap::from_iter(
+        groups
+            .iter()
+            .filter_map(|(planned, _)| Some((planned.shard?, planned.node))),
+    );
     for (planned, stuck) in groups {
         if let Some(shard) = planned.shard {
             place(node, shard, planned.node).await?;
@@ -71,10 +101,32 @@ pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Resul
             group: planned.shard.map_or(GroupId::CONTROL, GroupId::shard).0,
             whole: stuck.best.map(|(_, last)| last),
             highest: stuck.highest,
+            recovered: recovered.clone(),
+            silent: silent.clone(),
         };
         ask(node, planned.node, &refound, REFOUND_MAX).await?;
     }
+    // The caller removes these one by one, which is refused for a whole region.
+    recovery.lost.retain(|id| {
+        state
+            .nodes
+            .get(id)
+            .is_none_or(|record| !silent.contains(&record.region))
+    });
     Ok(recovery)
+}
+
+/// The regions that a recovered shard would ask for their keys, and in which no node with replicas answers.
+fn silent_regions(state: &ClusterState, recovery: &Recovery, answering: &[NodeId]) -> BTreeSet<RegionId> {
+    let has_shards = recovery.groups.iter().any(|group| group.shard.is_some());
+    let answers = |region: &RegionId| {
+        let mut records = answering.iter().filter_map(|id| state.nodes.get(id));
+        records.any(|record| {
+            record.region == *region && (record.capacity > 0 || state.shards_on(record.id).next().is_some())
+        })
+    };
+    let regions = state.living_regions().map(|region| region.id);
+    regions.filter(|region| has_shards && !answers(region)).collect()
 }
 
 fn shown(groups: &[(RecoveredGroup, Stuck)]) -> Recovery {
@@ -117,7 +169,12 @@ async fn find(node: &NodeBackend) -> Result<(Vec<(RecoveredGroup, Stuck)>, Vec<N
             .iter()
             .map(|(id, report)| (*id, report.groups.get(&group).cloned().unwrap_or_default()));
         let remains: BTreeMap<_, _> = remains.collect();
-        let stuck = judge(&voters, &remains)?;
+        let mut stuck = judge(&voters, &remains)?;
+        if stuck.best.is_none() {
+            let removed = state.nodes.values().filter(|record| record.state.is_gone());
+            let (term, index) = Remains::above_earlier_gaps(removed.count() as u64);
+            stuck.highest = (stuck.highest.0.max(term), stuck.highest.1.max(index));
+        }
         let may_begin = |id: &&NodeId| {
             let record = &state.nodes[id];
             record.capacity > 0

@@ -174,7 +174,7 @@ impl LocalReplicas {
                 continue;
             }
             if answer.is_gone {
-                crate::info!(shard = %to, source = %from, "a copy begins anew: the log of its source begins later");
+                crate::info!(shard = %to, source = %from, "a copy begins anew: the log of its source begins later, or has an import");
                 continue;
             }
             let mut next = match known {

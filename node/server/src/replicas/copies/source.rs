@@ -46,7 +46,7 @@ pub(super) struct Answer {
     pub(super) upto: u64,
     pub(super) rows: Vec<Row>,
     pub(super) page: Option<Page>,
-    /// The log begins later: the copy has to begin anew.
+    /// The log begins later, or has an import: the copy has to begin anew.
     pub(super) is_gone: bool,
 }
 
@@ -98,6 +98,8 @@ impl Source {
                 return Ok(answer);
             }
             let entries = self.storage.writes_after(group.id, answer.index, answer.upto)?;
+            let entries =
+                entries.filter(|entries| !entries.iter().any(|(_, batch)| ask.wanted.is_imported_in(batch)));
             let Some(entries) = entries else {
                 answer.is_gone = true;
                 return Ok(answer);
