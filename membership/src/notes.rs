@@ -1,5 +1,7 @@
 //! The notes of a cluster with layout 7: small facts by name. A new kind of fact needs no new format of the cluster state.
 
+use clinch_types::ShardId;
+
 use crate::apply::shortened;
 use crate::{ClusterState, Rejected};
 
@@ -11,6 +13,8 @@ const LIMITS_MAX: usize = 1024;
 const SCOPED_SECRET: &str = "scoped-secret";
 /// Marks a cluster that was created with `cluster.shards`. It has no value.
 const CHOSEN_SHARDS: &str = "chosen-shards";
+/// Layout 8: precedes the id of a shard that a split has made. It has no value.
+const SPLIT_OFF: &str = "split-off/";
 
 impl ClusterState {
     /// Notes in the first state of a cluster that the user has chosen its number of shards. More nodes are then no reason for a split in
@@ -21,6 +25,22 @@ impl ClusterState {
 
     pub(crate) fn keeps_shard_count(&self) -> bool {
         self.notes.contains_key(CHOSEN_SHARDS)
+    }
+
+    pub(crate) fn note_split_off(&mut self, shard: ShardId) {
+        if self.has_layout_8() {
+            self.notes.insert(format!("{SPLIT_OFF}{}", shard.0), Vec::new());
+        }
+    }
+
+    /// Whether the log of a shard is known to begin with the copy of a split.
+    pub fn is_split_off(&self, shard: ShardId) -> bool {
+        self.notes.contains_key(&format!("{SPLIT_OFF}{}", shard.0))
+    }
+
+    /// For a cluster whose groups begin again.
+    pub(crate) fn forget_split_offs(&mut self) {
+        self.notes.retain(|name, _| !name.starts_with(SPLIT_OFF));
     }
 
     /// The secret that signs scoped tokens. `None` before the first one is issued, and after all were revoked.

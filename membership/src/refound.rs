@@ -53,6 +53,7 @@ impl ClusterState {
             self.shards.insert(shard, placement);
         }
         self.release_given_up();
+        self.forget_split_offs();
         self.cluster = cluster;
         self.restore
             .iter_mut()

@@ -131,6 +131,7 @@ impl ClusterState {
         self.insert_token(SPLIT_NOTE.to_owned(), note)?;
         self.table_mut(from).0.shards += 1;
         self.shards.insert(to, placement);
+        self.note_split_off(to);
         Ok(())
     }
 

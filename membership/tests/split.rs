@@ -156,3 +156,15 @@ fn the_token_table_protects_the_split_under_way() {
     };
     assert!(begun.apply(put).is_err());
 }
+
+/// Existing clusters contain the name of this note.
+#[test]
+fn new_shard_is_noted_with_layout_8_until_the_cluster_begins_again() {
+    assert!(begin(&formed(2), 0).unwrap().notes.is_empty());
+    let state = formed(2).apply(Command::set_layout(8, WallMs(2))).unwrap();
+    let state = finish(&begin(&state, 0).unwrap(), 2).unwrap();
+    assert!(state.notes["split-off/2"].is_empty());
+    assert!(state.is_split_off(ShardId(2)) && !state.is_split_off(ShardId(0)));
+    let state = state.refounded(NodeId(1), ClusterId(2), |_| true).unwrap();
+    assert!(!state.is_split_off(ShardId(2)));
+}

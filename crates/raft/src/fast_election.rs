@@ -11,7 +11,7 @@
 //! Not here: openraft's own election timers. Groups with longer timings have only those: an election there
 //! takes longer than the time after which this code asks again, and asking again would restart it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clinch_types::NodeId;
@@ -37,14 +37,24 @@ const STALL: Duration = Duration::from_millis(50);
 pub struct Heard(Mutex<BTreeMap<NodeId, Instant>>);
 
 impl Heard {
-    /// Notes that a Raft message of this node has arrived.
-    pub(crate) fn note(&self, node: NodeId) {
+    /// Notes that a message of this node has arrived.
+    pub fn note(&self, node: NodeId) {
         self.0.lock().insert(node, Instant::now());
     }
 
     /// Whether a message of this node has arrived within this time.
     pub fn within(&self, node: NodeId, time: Duration) -> bool {
         self.0.lock().get(&node).is_some_and(|at| at.elapsed() <= time)
+    }
+
+    /// The nodes of which a message has arrived within this time.
+    pub fn all_within(&self, time: Duration) -> BTreeSet<NodeId> {
+        let heard = self.0.lock();
+        heard
+            .iter()
+            .filter(|(_, at)| at.elapsed() <= time)
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// The nodes whose last message arrived at `since` or earlier, with its time, and the earliest last message of the

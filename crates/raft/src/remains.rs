@@ -28,6 +28,10 @@ type At = (u64, u64);
 pub struct Remains {
     /// The last entry, if the node has all data up to it.
     pub whole: Option<At>,
+    /// The last entry of a snapshot that it could send without a leader.
+    pub applied: Option<At>,
+    /// The entry that a snapshot must reach, if it has lost its state.
+    pub needs: Option<At>,
     /// The highest term and the highest index that it knows.
     pub highest: At,
     /// The voters as its open replica knows them, behind the entry that names them.
@@ -73,6 +77,8 @@ impl Remains {
         let answered = raft.and_then(|raft| raft.as_leader().ok()?.last_quorum_acked());
         Self {
             whole: storage.last_whole_entry(group).map(at),
+            applied: storage.applied_entry(group).map(at),
+            needs: storage.lost_upto(group).map(at),
             highest: (term.max(voted), index),
             voters: members.and_then(|members| {
                 Some((

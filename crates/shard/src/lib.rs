@@ -70,7 +70,7 @@ pub use regions::copies::{
 pub use sends::batch::has_keys;
 pub use sends::incoming::BatchReply;
 pub use shard::{Asked, Finished, Held, Prefetched, Shard, WaitingBatch};
-pub use split::slots::{first_record, given_slots, goes_along};
+pub use split::slots::{first_record, given_slots, goes_along, last_given_slots};
 pub use store::changes::Changes;
 pub use store::config::ProposerConfig;
 pub use store::fault::Fault;

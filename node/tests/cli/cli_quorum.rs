@@ -99,6 +99,20 @@ fn recovery_needs_no_control_group_and_empties_a_shard_only_on_request() {
     }
 }
 
+#[test]
+fn g1_node_that_has_missed_a_join_does_not_plan_a_recovery() {
+    let (nodes, mut running, _) = start(3, 3);
+    kill(&mut running, 3);
+    nodes.issue(4);
+    running.push(nodes.start(4, ""));
+    nodes.wait_for(4, "/ready", 200, "");
+    [1, 2, 4].into_iter().for_each(|node| kill(&mut running, node));
+    running[2] = nodes.start(3, "");
+    nodes.wait_for(3, "/cluster", 200, "");
+    running[3] = nodes.start(4, "");
+    nodes.wait_for(3, "/cluster/recovery", 400, "with the gateway of node 4");
+}
+
 /// The files are the same ones, as on a copy of the block device. The original could be running with node 1.
 #[test]
 fn g2_node_with_a_new_address_makes_no_majority_unless_it_is_trusted() {

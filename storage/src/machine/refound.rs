@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::BasicNode;
 use openraft::storage::RaftLogStorage as _;
 use openraft::type_config::TypeConfigExt as _;
 
 use crate::raft::{Entry, EntryPayload, IoFlushed, LeaderId, LogId, Membership, Vote, log_id, term_of};
-use crate::{Batch, GroupId, GroupReader, Storage, TypeConfig};
+use crate::{Batch, GroupId, GroupReader, Storage, TypeConfig, Write};
 
 /// Bytes of changes after which a checkpoint frees their memory.
 const UNSAVED_MAX: usize = 16 << 20;
@@ -41,6 +42,38 @@ impl Storage {
     /// The last entry of a group that is here. After a crash the state may be ahead of the log.
     pub fn last_entry(&self, group: GroupId) -> Option<LogId> {
         self.standing(group).1.max(self.core().applied(group))
+    }
+
+    /// The last entry that the state of a group contains.
+    pub fn applied_entry(&self, group: GroupId) -> Option<LogId> {
+        self.core().applied(group)
+    }
+
+    /// The value that a key would have after [`Self::apply_log`].
+    ///
+    /// # Errors
+    /// When the disk fails, or the state of the group is lost.
+    pub fn last_value(&self, group: GroupId, key: &[u8]) -> io::Result<Option<Bytes>> {
+        let mut next = self.applied_entry(group).map_or(0, |id| id.index + 1);
+        let (mut value, last) = (self.group(group)?.2.get(key)?, self.last_entry(group));
+        while last.is_some_and(|last| next <= last.index)
+            && let entries = self.core().blocking(|| self.core().log.next(group, next))?
+            && !entries.is_empty()
+        {
+            for entry in entries {
+                next = entry.log_id.index + 1;
+                let EntryPayload::Normal(batch) = entry.payload else {
+                    continue;
+                };
+                for (_, write) in batch.writes().flatten().filter(|(written, _)| *written == key) {
+                    value = match write {
+                        Write::Put(bytes) | Write::PutFresh(bytes) => Some(bytes),
+                        Write::Delete => None,
+                    };
+                }
+            }
+        }
+        Ok(value)
     }
 
     /// The last entry of a group, if its state and its log together give the data of one moment. They do not while the entries are

@@ -6,7 +6,7 @@
 use std::io;
 
 use bincode::{Decode, Encode};
-use clinch_storage::GroupReader;
+use clinch_storage::{GroupId, GroupReader, Storage};
 use clinch_types::codec::CodecError;
 use clinch_types::{Epoch, codec, planted};
 
@@ -60,6 +60,20 @@ pub fn first_record(epoch: Epoch) -> Result<(Vec<u8>, Vec<u8>), CodecError> {
 /// When the store cannot be read.
 pub fn given_slots(reader: &GroupReader) -> io::Result<SlotSet> {
     Given::load(reader).map(|given| given.slots)
+}
+
+/// The same at the end of the log here. `None` without a whole replica or without the record, which the new shard of a split gets after
+/// its copy.
+///
+/// # Errors
+/// When the store cannot be read.
+pub fn last_given_slots(storage: &Storage, group: GroupId) -> io::Result<Option<SlotSet>> {
+    if storage.last_whole_entry(group).is_none() {
+        return Ok(None);
+    }
+    let record = storage.last_value(group, &keys::given_slots())?;
+    // A restore keeps its progress under this key.
+    Ok(record.map(|bytes| codec::decode::<Given>(&bytes).unwrap_or_default().slots))
 }
 
 /// Whether the new shard of a split needs a record, when it gets these slots.

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use clinch_membership::ClusterState;
 use clinch_raft::{Doubts, STATE_KEY, read_state};
 use clinch_seams::{NodeRng, Tasks};
+use clinch_shard::{SlotSet, last_given_slots};
 use clinch_storage::raft::LogId;
 use clinch_storage::{BatchBuilder, GroupId, Storage};
 use clinch_transport::{Class, PeerId, RefuseAll, Transport, TransportConfig, TransportError, UdpSockets};
@@ -26,7 +27,7 @@ use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
 use crate::driver::group_of;
 use crate::platform::SystemClock;
-use crate::replicas::rewrite::changes_of;
+use crate::replicas::rewrite::{changes_of, needs_copy};
 
 /// How long another node may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -150,11 +151,20 @@ impl Survivor {
     /// The last entry of each shard that was not given up with its region. `None` if there is no complete replica here.
     pub fn copies(&self) -> BTreeMap<ShardId, Option<LogId>> {
         let shards = self.state.shards.iter();
+        // A store that cannot be read fails the recovery itself.
+        let given =
+            |shard| last_given_slots(&self.storage, group_of(shard)).unwrap_or(Some(SlotSet::default()));
+        let lacks_copy = |shard| {
+            needs_copy(&self.state, shard, |from| Vec::from_iter(given(from))) && given(shard).is_none()
+        };
         shards
             .filter(|(shard, _)| !self.state.is_shard_given_up(**shard))
             .map(|(shard, placement)| {
                 let last = self.storage.last_whole_entry(group_of(*shard));
-                (*shard, last.filter(|_| placement.votes_on(self.node)))
+                (
+                    *shard,
+                    last.filter(|_| placement.votes_on(self.node) && !lacks_copy(*shard)),
+                )
             })
             .collect()
     }

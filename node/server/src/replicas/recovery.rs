@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use clinch_membership::ClusterState;
 use clinch_raft::{Remains, refound};
+use clinch_shard::{SlotSet, last_given_slots};
 use clinch_storage::GroupId;
 use clinch_transport::{Inbound, Refusal, RefusalCode};
 use clinch_types::codec::{self, Decode, Encode};
@@ -16,6 +18,8 @@ use crate::control::refound_control;
 
 /// A node that has sent a message within this time is not lost.
 const HEARD_WITHIN: Duration = Duration::from_secs(1);
+/// A node without a leader reports itself to the others more often than this.
+const REPORTED_WITHIN: Duration = Duration::from_secs(15);
 
 /// The body of `kinds::RECOVER`. The answer is a [`Report`], except for [`Request::Claims`].
 #[derive(Debug, Encode, Decode)]
@@ -41,6 +45,24 @@ pub(crate) enum Request {
 pub(crate) struct Report {
     pub(crate) groups: BTreeMap<u32, Remains>,
     pub(crate) heard: BTreeSet<NodeId>,
+    /// The nodes that have asked it as members, also those that it does not know.
+    pub(crate) members: BTreeSet<NodeId>,
+    /// See [`last_given_slots`].
+    pub(crate) given: BTreeMap<ShardId, SlotSet>,
+    /// The version of its cluster state, and what that has.
+    pub(crate) state: Option<(u64, Outline)>,
+}
+
+/// The nodes of a cluster state, and its shards with slots.
+pub(crate) type Outline = (BTreeSet<NodeId>, BTreeSet<ShardId>);
+
+pub(crate) fn outline(state: &ClusterState) -> Outline {
+    let shards = state
+        .shards
+        .keys()
+        .copied()
+        .filter(|shard| state.has_slots(*shard));
+    (state.nodes.keys().copied().collect(), shards.collect())
 }
 
 /// Answers the requests, one at a time.
@@ -67,8 +89,11 @@ async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Vec<u8>
     } = codec::decode(body)?
     {
         let now = Remains::of(parts, GroupId(group));
+        let lacks_copy = whole.is_none()
+            && now.whole.is_some()
+            && last_given_slots(&parts.storage, GroupId(group))?.is_none();
         ensure!(
-            !now.leads && now.whole == whole,
+            !now.leads && (now.whole == whole || lacks_copy),
             "its replica has changed meanwhile"
         );
         match group.checked_sub(1).map(ShardId) {
@@ -76,9 +101,14 @@ async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Vec<u8>
                 let state = replicas.control.state().context("it has no cluster state")?;
                 let claims = claims_for(replicas, &state, shard, &recovered, &silent).await?;
                 let changes = changes_of(&state, shard, Some(claims), replicas.clock.wall());
-                replicas
-                    .while_closed(shard, refound(parts, GroupId(group), highest, changes))
-                    .await?
+                let work = async {
+                    if lacks_copy {
+                        let _no_other_instance = parts.storage.open_group(GroupId(group)).await?;
+                        parts.storage.remove_group(GroupId(group)).await?;
+                    }
+                    refound(parts, GroupId(group), highest, changes).await
+                };
+                replicas.while_closed(shard, Box::pin(work)).await?
             }
             None => refound_control(&replicas.control, parts, highest).await?,
         }
@@ -92,11 +122,19 @@ async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Vec<u8>
                 .give_up(&parts.storage, record.id, record.incarnation)?;
         }
     }
-    let nodes = state.iter().flat_map(|state| state.nodes.keys().copied());
+    let (groups, mut given) = (Remains::of_node(parts), BTreeMap::new());
+    for shard in groups
+        .keys()
+        .filter_map(|group| group.checked_sub(1))
+        .map(ShardId)
+    {
+        given.extend(last_given_slots(&parts.storage, GroupId::shard(shard))?.map(|slots| (shard, slots)));
+    }
     Ok(codec::encode(&Report {
-        groups: Remains::of_node(parts),
-        heard: nodes
-            .filter(|node| parts.dispatcher.heard().within(*node, HEARD_WITHIN))
-            .collect(),
+        groups,
+        heard: parts.dispatcher.heard().all_within(HEARD_WITHIN),
+        members: replicas.dispatcher.members.all_within(REPORTED_WITHIN),
+        given,
+        state: state.map(|state| (state.version, outline(&state))),
     })?)
 }

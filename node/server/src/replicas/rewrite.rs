@@ -42,16 +42,37 @@ fn slots_of(state: &ClusterState, shard: ShardId) -> SlotSet {
         .collect()
 }
 
-/// Returns the batches for a shard, one with each call. There are none while a split or a restore fills it.
+/// Whether a split has handed actors to this shard, so that a replica without the end of the copy is not complete. `given` has the slots
+/// that have left a shard, by each of its replicas.
+pub(crate) fn needs_copy(
+    state: &ClusterState,
+    shard: ShardId,
+    given: impl Fn(ShardId) -> Vec<SlotSet>,
+) -> bool {
+    match state.split().filter(|split| split.to == shard) {
+        Some(split) => {
+            let leaving = SlotSet::from_iter(state.leaving_slots(split.from));
+            given(split.from).iter().any(|slots| slots.includes(&leaving))
+        }
+        None => state.is_split_off(shard),
+    }
+}
+
+/// Returns the batches for a shard, one with each call. There are none while a restore fills it.
 pub(crate) fn changes_of(
     state: &ClusterState,
     shard: ShardId,
     claims: Option<Claims>,
     now: WallMs,
 ) -> impl FnMut(&GroupReader) -> io::Result<Option<Batch>> + use<> {
-    let slots = state.is_split().then(|| slots_of(state, shard));
+    let split = state.split().filter(|split| split.to == shard);
+    // A single shard that was split once has the slots of a cluster without splits.
+    let slots = (state.is_split() || state.has_layout_7()).then(|| match split {
+        Some(split) => SlotSet::from_iter(state.leaving_slots(split.from)),
+        None => slots_of(state, shard),
+    });
     let mut rewrite = Rewrite::new(slots, claims, state.has_layout_7().then_some(now));
-    let has_records = state.has_records(shard);
+    let has_records = state.has_records(shard) || split.is_some();
     move |reader| {
         if has_records {
             rewrite.next_batch(reader)

@@ -32,12 +32,12 @@ use clinch_types::{
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::control::{Control, Removed};
+use crate::control::{Control, JoinRequest, Removed};
 use crate::driver::{ListTo, NodeCalls, RemoteCall, ShardHandle};
 use crate::health::Health;
 use crate::platform::release::Release;
 use access::AccessReport;
-use clinch_raft::{RaftDispatcher, kinds, respond};
+use clinch_raft::{Heard, RaftDispatcher, kinds, respond};
 use clinch_seams::Tasks;
 pub(crate) use leaving::Leaving;
 use regions::Arrival;
@@ -69,6 +69,8 @@ pub(crate) struct Dispatcher {
     raw_requests: Arc<()>,
     pub(crate) calls: NodeCalls,
     pub(crate) health: Arc<Health>,
+    /// When other nodes have last sent a request that a new node does not send.
+    pub(crate) members: Heard,
     /// Requests read them without a lock.
     parts: ArcSwap<Parts>,
 }
@@ -113,6 +115,7 @@ impl Dispatcher {
             raw_requests: Arc::default(),
             calls: NodeCalls::begin(),
             health,
+            members: Heard::default(),
             parts: ArcSwap::from_pointee(Parts {
                 verifier: Some(Arc::new(Verifier::new(storage.clone()))),
                 storage: Some(storage),
@@ -282,6 +285,16 @@ impl Dispatcher {
         }));
     }
 
+    fn note_member(&self, inbound: &Inbound) {
+        let is_member = match inbound.kind {
+            kinds::JOIN => codec::decode(&inbound.body).is_ok_and(|join: JoinRequest| join.cluster.is_some()),
+            kind => kind == kinds::HEALTH || kind == kinds::STANDINGS,
+        };
+        if is_member && let PeerId::Node(node) = inbound.from {
+            self.members.note(node);
+        }
+    }
+
     fn service(&self, kind: u8) -> Option<Arc<dyn Service>> {
         let parts = self.parts.load();
         let service = if kind == kinds::BACKUP {
@@ -367,6 +380,7 @@ impl Handler for Dispatcher {
         if let Err(refusal) = self.removed.admit(&inbound.from, inbound.kind) {
             return inbound.refuse(refusal);
         }
+        self.note_member(&inbound);
         match inbound.kind {
             // Requests for a status have a kind of their own, so that earlier releases refuse them as unknown.
             kind::CALL | kind::LOOK => self.call_from_network(inbound, Arrival::Plain),

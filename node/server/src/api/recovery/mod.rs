@@ -22,7 +22,8 @@ use self::plan::{Stuck, judge};
 use crate::api::model::{RecoveredGroup, Recovery};
 use crate::api::{NodeBackend, invalid};
 use crate::control::{CHANGE_MAX, nodes_that};
-use crate::replicas::recovery::{Report, Request};
+use crate::replicas::recovery::{Report, Request, outline};
+use crate::replicas::rewrite::needs_copy;
 
 /// Timeouts of a report, and of the recovery of one group, which writes the state of each actor.
 const LOOK_MAX: Duration = Duration::from_secs(5);
@@ -164,11 +165,7 @@ async fn find(node: &NodeBackend) -> Result<(Vec<(RecoveredGroup, Stuck)>, Vec<N
     });
     let groups = [(None, Vec::new())].into_iter().chain(shards);
     let planned = groups.filter_map(|(shard, voters)| {
-        let group = shard.map_or(GroupId::CONTROL, GroupId::shard).0;
-        let remains = reports
-            .iter()
-            .map(|(id, report)| (*id, report.groups.get(&group).cloned().unwrap_or_default()));
-        let remains: BTreeMap<_, _> = remains.collect();
+        let remains = remains_of(&state, &reports, shard);
         let mut stuck = judge(&voters, &remains)?;
         if stuck.best.is_none() {
             let removed = state.nodes.values().filter(|record| record.state.is_gone());
@@ -196,6 +193,47 @@ async fn find(node: &NodeBackend) -> Result<(Vec<(RecoveredGroup, Stuck)>, Vec<N
     Ok((planned.collect(), reports.keys().copied().collect()))
 }
 
+/// What each node has of a shard, or of the control group.
+fn remains_of(
+    state: &ClusterState,
+    reports: &BTreeMap<NodeId, Report>,
+    shard: Option<ShardId>,
+) -> BTreeMap<NodeId, Remains> {
+    let group = shard.map_or(GroupId::CONTROL, GroupId::shard).0;
+    let given = |from| {
+        reports
+            .values()
+            .filter_map(|report| report.given.get(&from).cloned())
+            .collect()
+    };
+    let copied = shard.filter(|shard| needs_copy(state, *shard, given));
+    let of_node = |(id, report): (&NodeId, &Report)| {
+        let mut remains = report.groups.get(&group).cloned().unwrap_or_default();
+        if copied.is_some_and(|shard| !report.given.contains_key(&shard)) {
+            remains.whole = None;
+        }
+        (*id, remains)
+    };
+    reports.iter().map(of_node).collect()
+}
+
+/// A running node that knows nodes or shards which this state lacks. A plan without them could discard the latest replicas.
+fn later_node(state: &ClusterState, reports: &BTreeMap<NodeId, Report>) -> Option<NodeId> {
+    let mut members = reports
+        .values()
+        .flat_map(|report| report.members.union(&report.heard));
+    let is_later = |report: &Report| {
+        report
+            .state
+            .as_ref()
+            .is_some_and(|(version, theirs)| *version > state.version && *theirs != outline(state))
+    };
+    let later = reports.keys().find(|node| is_later(&reports[node]));
+    later
+        .or(members.find(|node| !state.nodes.contains_key(node)))
+        .copied()
+}
+
 /// The reports of all nodes that answer.
 async fn reports(node: &NodeBackend, state: &ClusterState) -> Result<BTreeMap<NodeId, Report>, ActorError> {
     let silent = node.control.roll_call(state).await.silent;
@@ -217,7 +255,14 @@ async fn reports(node: &NodeBackend, state: &ClusterState) -> Result<BTreeMap<No
             node.node
         )));
     }
-    Ok(answering.into_iter().zip(reports).collect())
+    let reports = answering.into_iter().zip(reports).collect();
+    match later_node(state, &reports) {
+        Some(later) => Err(invalid(format!(
+            "node {} has missed changes of the cluster that node {later} knows: run the command with the gateway of node {later}. Nothing was changed",
+            node.node
+        ))),
+        None => Ok(reports),
+    }
 }
 
 /// Lets a node keep its replica of a shard, unless it does already.

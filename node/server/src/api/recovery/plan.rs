@@ -21,10 +21,14 @@ pub(super) fn judge(recorded: &[NodeId], reports: &BTreeMap<NodeId, Remains>) ->
     let recorded = vec![recorded.iter().map(|node| node.0).collect()];
     let newest = reports.values().filter_map(|report| report.voters.as_ref()).max();
     let sets = newest.map_or(&recorded, |(_, sets)| sets);
+    let applied = reports
+        .values()
+        .filter_map(|report| report.whole.and(report.applied))
+        .max();
     let counts = |node: &&u64| {
         reports
             .get(&NodeId(**node))
-            .is_some_and(|report| !report.is_doubted)
+            .is_some_and(|report| !report.is_doubted && report.needs <= applied)
     };
     let has_majority = sets
         .iter()
@@ -53,6 +57,7 @@ mod tests {
         let sets = sets.iter().map(|set| set.iter().copied().collect()).collect();
         Remains {
             whole: Some(last),
+            applied: Some(last),
             highest: last,
             voters: Some((last, sets)),
             ..Remains::default()
@@ -102,12 +107,19 @@ mod tests {
         assert_eq!(judged(&[sound(), moving]), Some((vec![3, 4], Some(2))));
         let damaged = || Remains {
             whole: None,
+            needs: Some((2, 90)),
             ..sound()
         };
         assert_eq!(
             judged(&[damaged(), damaged(), sound()]),
             None,
             "they get a snapshot"
+        );
+        let behind = replica((2, 50), &[&[1, 2, 3]]);
+        assert_eq!(
+            judged(&[damaged(), behind]),
+            Some((vec![3], Some(2))),
+            "its snapshot is too old"
         );
         assert_eq!(judged(&[damaged(), damaged(), damaged()]), Some((vec![], None)));
     }
