@@ -4,11 +4,12 @@ import { createRequire } from "node:module";
 import process from "node:process";
 import { Worker } from "node:worker_threads";
 
-/** An action may compute until its timeout. This is the longest one, and begins as RivetKit's default. */
-let longestActionS = 60;
+const DEFAULT_ACTION_MS = 60_000;
+let defaultLimitS = 40;
 
+/** A program that has raised the timeout of its actions may compute for that long. */
 export function noteActionTimeout(timeoutMs = 0) {
-  longestActionS = Math.max(longestActionS, Math.ceil(timeoutMs / 1000));
+  if (timeoutMs > DEFAULT_ACTION_MS) defaultLimitS = Math.max(defaultLimitS, Math.ceil(timeoutMs / 1000));
 }
 
 /**
@@ -44,9 +45,9 @@ function isDebugged() {
 let hasWatchdog = false;
 
 export function startWatchdog() {
-  const given = process.env.CLINCH_BLOCKED_SECONDS || `${longestActionS}`;
+  const given = process.env.CLINCH_BLOCKED_SECONDS || `${defaultLimitS}`;
   const isValid = /^\d{1,9}$/.test(given);
-  const limit = isValid ? Number(given) : longestActionS;
+  const limit = isValid ? Number(given) : defaultLimitS;
   if (hasWatchdog || limit === 0 || isDebugged()) return;
   hasWatchdog = true;
   if (!isValid) console.error(`clinch: warning: CLINCH_BLOCKED_SECONDS is ${JSON.stringify(given)}, so ${limit} is used: give whole seconds, or 0 for no limit`);

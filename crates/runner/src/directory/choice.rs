@@ -47,6 +47,28 @@ impl RunnerInfo {
         self.actors.saturating_add(self.actors / 4 + NEAR_BONUS)
     }
 
+    /// How many actors it should give to a runner of the same program that has connected later.
+    pub(crate) fn surplus_over(&self, later: &Self) -> u32 {
+        let kind = |runner: &Self| {
+            (
+                runner.region,
+                runner.version,
+                runner.data_format(),
+                runner.is_durable,
+                runner.status,
+            )
+        };
+        let surplus = self.actors.saturating_sub(later.load_from_afar()) / 2;
+        let fits = surplus > 0
+            && later.connected > self.connected
+            && kind(later) == kind(self)
+            && self
+                .names
+                .iter()
+                .all(|name| later.takes(&self.namespace, &self.pool, name));
+        if fits { surplus } else { 0 }
+    }
+
     /// Whether a generation of such an actor may be started on it.
     pub(crate) fn takes(&self, namespace: &str, pool: &str, name: &str) -> bool {
         let is_open =

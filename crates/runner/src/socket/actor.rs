@@ -33,6 +33,11 @@ pub(super) enum Work {
     Output(TunnelId, Output, Share),
     /// The actor leaves if [`Socket::leaving`] includes it. The sender is dropped afterwards.
     Leave(oneshot::Sender<()>),
+    /// The actor leaves if it has no long request, and unless `with_clients`, no client at all. The sender is dropped afterwards.
+    Spread {
+        with_clients: bool,
+        stays: oneshot::Sender<()>,
+    },
 }
 
 impl Work {
@@ -88,7 +93,7 @@ impl Actor {
                 Work::Event(..) | Work::Kv(..) | Work::Sqlite(..) | Work::Sql(..) => {
                     Box::pin(self.adopt(work.generation())).await
                 }
-                Work::Up(..) | Work::Output(..) | Work::Leave(_) => None,
+                Work::Up(..) | Work::Output(..) | Work::Leave(_) | Work::Spread { .. } => None,
             };
             match begun {
                 Some((claimed, beginning)) => {
@@ -214,7 +219,8 @@ impl Actor {
             Work::Event(_, _, Event::Stopped { .. }, _)
             | Work::Up(..)
             | Work::Output(..)
-            | Work::Leave(_) => return,
+            | Work::Leave(_)
+            | Work::Spread { .. } => return,
             Work::Event(generation, ..) => stop(generation),
         };
         self.socket.send(&answer).await;

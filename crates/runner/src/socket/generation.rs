@@ -34,7 +34,7 @@ const SLEEP_WAIT: Duration = Duration::from_secs(1);
 /// How long an actor goes on serving for its running actions, before a move that is not urgent. With [`MOVE_WAIT`], that is RivetKit's
 /// default timeout of an action.
 const ACTIONS_WAIT: Duration = Duration::from_secs(50);
-/// An action of this age delays such a move, even if it has begun after the move was asked for.
+/// An actor with a request of this age is not moved only to spread the load.
 const LONG_REQUEST: Duration = Duration::from_secs(1);
 /// How long a gateway may take to resume a WebSocket.
 const RESUME_MAX: Duration = Duration::from_secs(5);
@@ -314,6 +314,18 @@ impl Generation<'_> {
                 queue(Step::Sql(request, op, share));
             }
             Work::Leave(left) if self.must_leave() => self.leave(left),
+            Work::Spread { with_clients, stays } => {
+                let is_busy = if with_clients {
+                    self.tunnels.has_long_request(LONG_REQUEST)
+                } else {
+                    self.tunnels.len() > 0
+                };
+                let has_restarted = self.store.fence.generation > 1;
+                match self.phase == Phase::Running && has_restarted && !is_busy {
+                    true => self.leave(stays),
+                    false => drop(stays.send(())),
+                }
+            }
             Work::Leave(_) => {}
             Work::Event(_, index, ..) if index <= self.events.0 => {}
             Work::Event(_, index, event, share) => {

@@ -1,12 +1,13 @@
-//! Moves actors away from a runner: because it stops or is drained, or to a higher version.
+//! Moves actors away from a runner: because it stops or is drained, to a higher version, or to runners that have connected after it.
 //!
-//! Invariant: no actor moves only to balance the load. A move interrupts its background work, which a node cannot see.
 //! Not here: how one actor stops (`generation`), and where it starts again (`directory`).
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use tokio::sync::oneshot;
 
@@ -19,6 +20,10 @@ use crate::eviction::Eviction;
 const SERVERLESS_PAUSE: Duration = Duration::from_secs(1);
 /// Actors that stop at the same time, when a runner is drained.
 const LEAVING_AT_ONCE: usize = 64;
+/// Time between two comparisons of loads. Those of other nodes are up to a second old.
+const SPREAD_PAUSE: Duration = Duration::from_secs(2);
+/// For how long after its start a runner counts as part of a deploy.
+const NEW_RUNNER_MS: u64 = 10 * 60 * 1000;
 /// How long a runner that stops waits for the settings of its pool.
 const SETTINGS_MAX: Duration = Duration::from_secs(1);
 
@@ -98,4 +103,58 @@ async fn eviction_of(socket: &Socket) -> Option<Eviction> {
     }
     let read = tokio::time::timeout(SETTINGS_MAX, runners.evictions(&own.namespace)).await;
     read.ok()?.ok()?.remove(&own.pool)
+}
+
+/// Gives some actors to later runners that have far fewer. Otherwise a deploy leaves them all on the runner that was replaced first.
+/// A move interrupts background work, which a node cannot see. So only a new runner gives actors away, and only restarted ones.
+pub(super) async fn spread(socket: &Socket) -> Infallible {
+    let runners = &socket.runners;
+    if socket.info.is_serverless {
+        return std::future::pending().await;
+    }
+    loop {
+        tokio::time::sleep(SPREAD_PAUSE).await;
+        let (own, now) = (socket.info_now(), runners.clock.wall());
+        if now.0.saturating_sub(own.connected.0) > NEW_RUNNER_MS {
+            return std::future::pending().await;
+        }
+        let new = runners.directory.all(|other| own.surplus_over(other) > 0);
+        let Some(surplus) = new.iter().map(|other| own.surplus_over(other)).max() else {
+            continue;
+        };
+        let pools = runners.pools.recent(&own.namespace).await;
+        if pools.is_ok_and(|pools| {
+            pools
+                .pools
+                .get(&own.pool)
+                .is_none_or(|pool| pool.drains_on_upgrade)
+        }) {
+            move_some(socket, LEAVING_AT_ONCE.min(surplus as usize)).await;
+        }
+    }
+}
+
+/// Moves up to `count` actors, first those without clients.
+async fn move_some(socket: &Socket, mut count: usize) {
+    for with_clients in [false, true] {
+        let mut actors = Vec::from_iter(socket.state.lock().actors.values().cloned());
+        // An actor may come back, if its storage is on this node.
+        let first = socket.runners.rng.u128() as usize % actors.len().max(1);
+        actors.rotate_left(first);
+        while count > 0 && !actors.is_empty() {
+            let asked = actors
+                .split_off(actors.len().saturating_sub(count))
+                .into_iter()
+                .map(|actor| {
+                    let (stays, answer) = oneshot::channel();
+                    actor.give(Work::Spread { with_clients, stays });
+                    answer
+                });
+            count -= join_all(asked)
+                .await
+                .iter()
+                .filter(|stays| stays.is_err())
+                .count();
+        }
+    }
 }

@@ -15,8 +15,8 @@ use crate::tunnel::{Open, Purpose, Tunnel};
 const PAUSE: Duration = Duration::from_secs(3);
 /// Looks after which a probe counts as unanswered. They are counted, because this node may be paused.
 const LOOKS: u32 = 2;
-/// Unanswered probes in a row that outlast RivetKit's default timeout of an action.
-const PROBES: u32 = 10;
+/// Unanswered probes in a row after which the runner is given up.
+const PROBES: u32 = 6;
 /// RivetKit's JavaScript refuses this without calling the program.
 pub(super) const PATH: &str = "/inspector/clinch-probe";
 
@@ -34,7 +34,7 @@ pub(super) async fn until_blocked(socket: &Socket) -> Close {
         {
             tracing::warn!(
                 runner = info.key,
-                "the event loop of a runner is blocked for over 60 s, so its actors go to other runners: restart its process"
+                "the event loop of a runner is blocked for 40 s, so its actors go to other runners: restart its process"
             );
             socket.set_blocked(true);
             return Close::new(1011, "ws.timed_out");
@@ -44,7 +44,7 @@ pub(super) async fn until_blocked(socket: &Socket) -> Close {
 
 async fn stays_blocked(socket: &Socket, request: TunnelId, actor: ActorId) -> bool {
     let mut probes = 0;
-    // The action may have a longer timeout.
+    // The action may still answer.
     while probes < PROBES || socket.state.lock().tunnels.contains_key(&request) {
         if !is_blocked(socket, actor).await {
             return false;

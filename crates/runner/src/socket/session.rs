@@ -49,6 +49,7 @@ pub(super) async fn run(
         close = read(socket, messages, &heard) => close.unwrap_or_else(gone),
         _ = Box::pin(moving::watch_other_runners(socket)) => gone(),
         _ = Box::pin(moving::move_actors_away(socket)) => gone(),
+        never = Box::pin(moving::spread(socket)) => match never {},
         close = Box::pin(probe::until_blocked(socket)) => close,
     };
     socket.state.lock().close.get_or_insert(close).clone()

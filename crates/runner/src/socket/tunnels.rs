@@ -129,6 +129,15 @@ impl Tunnels {
             )
     }
 
+    /// Whether a response is being streamed, or a request has run for this long.
+    pub(super) fn has_long_request(&self, long: Duration) -> bool {
+        self.open.values().any(|tunnel| match tunnel.kind {
+            Kind::Request { began, .. } => began.elapsed() >= long,
+            Kind::Response(..) => true,
+            Kind::WebSocket { .. } => false,
+        })
+    }
+
     /// RivetKit passes a request to an actor that stops only if it names no generation.
     fn recipient(&self) -> Recipient {
         (self.to.0.clone(), if self.is_stopping { 0 } else { self.to.1 })

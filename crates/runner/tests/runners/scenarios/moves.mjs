@@ -124,6 +124,7 @@ const scenarios = {
 		await cluster.untilRunners(2);
 		await ledger.progress();
 		await Promise.all([caught, ledger.stop()]);
+		// The runner has connected again, so the actor may have moved back to it, with a new start.
 		const late = ledger.calls.slice(1).filter(({ start }) => start === first.start);
 		assert.equal(late, [], "answers of the frozen actor");
 		// So that the state is read from the cluster, and not from the memory of a runner.

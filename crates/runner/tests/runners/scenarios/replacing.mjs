@@ -35,7 +35,7 @@ const scenarios = {
 		await until("its status", async () => (await t.cluster.gateway.runners()).some(({ status }) => status === "reserve"));
 	},
 
-	async "a new runner takes no running actors"(t) {
+	async "running actors are spread in a deploy, and not for an added runner"(t) {
 		const { gateway } = t.cluster;
 		await t.cluster.untilRunners(0);
 		await t.runner(1, { actors });
@@ -43,6 +43,12 @@ const scenarios = {
 		await t.runner(2, { actors });
 		await delay(4000);
 		assert.ok((await gateway.runners()).some((runner) => runner.actors >= 30), "actors have moved");
+		const next = { actors, variables: { RIVET_NODE_VERSION: "2" } };
+		const loads = async () => (await gateway.runners()).filter(({ version }) => version === 2).map((runner) => runner.actors);
+		await t.runner(1, next);
+		await until("moved actors", async () => (await loads())[0] >= 30);
+		await Promise.all([2, 3].map((node) => t.runner(node, next)));
+		await until("spread actors", async () => (await loads()).every((load) => load >= 6));
 	},
 
 	async "the start of a runner keeps the settings of its pool"(t) {
