@@ -1,7 +1,8 @@
-//! The causes of the work that a turn starts: sends, queue messages, schedules and runs. Their keys for side effects come from these.
+//! The causes of the work that a turn starts: sends, calls, queue messages, schedules and runs. Their keys for side effects come from these.
 //!
 //! Invariant: no two committed turns derive the same cause. The commit of a turn uses its base up: it answers the request, removes the
-//! schedule or message, or raises a stored count. Any other turn draws random causes.
+//! schedule or message, or raises a stored count. Any other turn draws random causes. The exceptions are an awaited call and the update of a
+//! step, which repeat their work when their caller or step runs again.
 //! A derived cause has no actor id, version or present time, because a restore changes those.
 //! Not here: the counts (`work_counts`), the keys of steps (`workflow::keys`), storing causes (`clinch-shard`).
 
@@ -9,11 +10,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use clinch_types::{CallOp, CallRequest, RequestId, Target, codec, hash_128};
+use clinch_types::{CallOp, CallRequest, Consistency, RequestId, Target, codec, hash_128};
 
 use super::work_counts::{self, WorkCounts};
 use crate::cbor::with_sorted_maps;
-use crate::{ActorMeta, Error, MessageId, Stored, Turn, derived_request};
+use crate::{ActorMeta, Error, MessageId, OutgoingCall, Stored, Turn, derived_request};
 
 /// What a turn knows about causes.
 #[derive(Default)]
@@ -27,7 +28,7 @@ pub(super) struct Causes {
     received: Vec<Received>,
     /// The counts that this update has used.
     counts: Option<WorkCounts>,
-    has_updates: bool,
+    updates: u64,
     sorts_maps: bool,
 }
 
@@ -43,6 +44,8 @@ enum Base {
     Held(Received),
     /// It is an update of the action with this key.
     Action(RequestId),
+    /// It is an update of a step. This comes from the key of the step, and the number of the update in its attempt.
+    Step(u128),
     /// It may commit again under the same key, and nothing counts that.
     Random,
 }
@@ -86,7 +89,7 @@ pub fn cause_in(request: RequestId) -> Option<u128> {
     (request.seq > 0).then(|| hash_128(&[&request.session.0.to_be_bytes(), &request.seq.to_be_bytes()]))
 }
 
-/// Begins the cause of a send, which travels in place of connection parameters. No CBOR begins so.
+/// Begins the cause of a call, which travels in place of connection parameters. No CBOR begins so.
 const CAUSE: u8 = 0xff;
 
 /// The parameters of a call with this cause.
@@ -115,12 +118,16 @@ impl Turn {
 
     /// Makes this turn the next update of `parent`, before it runs.
     pub fn set_parent(&self, parent: &Self) {
+        let step = parent.attempt_of_step().and_then(|_| cause_in(parent.request));
         let (own, base) = parent.causes(|causes| {
             causes.received.retain(|message| parent.works_on(message));
-            causes.has_updates = true;
+            causes.updates += 1;
             let base = match (&causes.received[..], &causes.base, causes.own) {
                 ([only], ..) => Base::Held(only.clone()),
                 ([], Base::Own, Some(own)) => Base::Action(own),
+                ([], ..) => step.map_or(Base::Random, |step| {
+                    Base::Step(hash_128(&[&step.to_be_bytes(), &causes.updates.to_be_bytes()]))
+                }),
                 _ => Base::Random,
             };
             (causes.own, base)
@@ -174,7 +181,7 @@ impl Turn {
     fn derived_cause(&self, work: &[&[u8]], arguments: &[u8]) -> Option<u128> {
         let (base, counts_key) = match self.causes(|causes| causes.base.clone()) {
             Base::Own => (cause_in(self.request_id())?, None),
-            Base::Popped { key, .. } => (key, None),
+            Base::Popped { key, .. } | Base::Step(key) => (key, None),
             Base::Action(request) => (cause_in(request)?, Some(work_counts::key_of_action(request))),
             Base::Held(message) if self.is_queued(&message) => (
                 message.key,
@@ -224,6 +231,22 @@ impl Turn {
         Ok(cause.map(|cause| derived_request(&[&cause.to_be_bytes()])))
     }
 
+    /// Gives an awaited call a cause as a send has, if a restore may repeat this turn.
+    pub(crate) fn add_cause(&self, call: &mut OutgoingCall) -> Result<(), Error> {
+        let is_plain = call.idempotency_key.is_none()
+            && call.params.is_none()
+            && call.door.is_none()
+            && call.consistency == Consistency::Linearizable
+            && matches!(call.op, CallOp::Action { .. } | CallOp::Push { .. });
+        // A turn without a deadline may run for months, and would count each of its calls.
+        if is_plain && self.deadline.is_some() && (self.fire.is_some() || self.own_cause().is_some()) {
+            call.params = self
+                .cause_of_send(&call.target, &call.op)?
+                .and_then(cause_as_params);
+        }
+        Ok(())
+    }
+
     /// A message that has left its queue has no counts any more.
     fn is_queued(&self, message: &Received) -> bool {
         let page = self
@@ -244,11 +267,11 @@ impl Turn {
     /// The code of the turn has succeeded. Stores the counts that it has used, and deletes those of the work that it ends.
     pub(super) fn store_counts(&self) -> Result<(), Error> {
         let (counts, ended) = self.causes(|causes| {
-            if causes.has_updates {
+            if causes.updates > 0 {
                 // A task that outlives the action would find no counts.
                 causes.base = Base::Random;
             }
-            (causes.counts.clone(), causes.own.filter(|_| causes.has_updates))
+            (causes.counts.clone(), causes.own.filter(|_| causes.updates > 0))
         });
         work_counts::store(self, counts, ended)
     }

@@ -721,6 +721,7 @@ impl<R> Call<R> {
         if call.idempotency_key.is_none() {
             call.idempotency_key = crate::workflow::call_keys::of_call(&turn, &call);
         }
+        turn.add_cause(&mut call)?;
         if let Some(deadline) = turn.deadline {
             let left = deadline.saturating_duration_since(tokio::time::Instant::now());
             call.timeout = Some(call.timeout.map_or(left, |timeout| timeout.min(left)));

@@ -76,10 +76,7 @@ impl Till {
     async fn order(&mut self, c: &Ctx<Self>) -> Result<()> {
         let cart = HashMap::from_iter((0..20).map(|item| (item.to_string(), item)));
         c.me().buy("at".into(), cart.clone()).at(c.now().after(SECOND))?;
-        c.get::<Till>("other")
-            .buy("awaited".into(), cart)
-            .idempotency_key(c.request_id().to_string())
-            .await
+        c.get::<Till>("other").buy("awaited".into(), cart).await
     }
 
     #[action]
@@ -262,7 +259,7 @@ async fn key_of_a_new_message_is_new_after_a_restore_at_layout_7() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn key_passes_through_a_keyed_call_and_ignores_due_times_and_the_order_of_maps() {
+async fn key_passes_through_an_awaited_call_and_ignores_due_times_and_the_order_of_maps() {
     let (engine, till, provider) = start();
     till.plan_order().await.unwrap();
     let image = export(&engine).await;

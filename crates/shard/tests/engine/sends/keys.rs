@@ -1,4 +1,5 @@
-//! Work that commits equal sends more than once, with a power cut at each commit: each committed send has a key of its own.
+//! Work that commits equal sends more than once, with a power cut at each commit: each committed send has a key of its own,
+//! unless a step or an awaited call has repeated it.
 
 use std::collections::BTreeSet;
 
@@ -75,11 +76,11 @@ impl Wallet {
 
 #[tokio::test(start_paused = true)]
 async fn keys_of_equal_sends_differ_if_their_work_commits_again_and_survive_a_restore() {
-    for (how, is_derived) in [
-        ("message", true),
-        ("updates", true),
-        ("step", false),
-        ("call", false),
+    for (how, is_repeated) in [
+        ("message", false),
+        ("updates", false),
+        ("step", true),
+        ("call", true),
     ] {
         let mut first = None;
         for batch in 1.. {
@@ -89,9 +90,13 @@ async fn keys_of_equal_sends_differ_if_their_work_commits_again_and_survive_a_re
             wallet.begin(how.into()).idempotency_key("begin").await.unwrap();
             pass(5).await;
             let (sent, keys) = wallet.books().await.unwrap();
-            assert_eq!(keys.len(), sent.max(1), "{how}, batch {batch}");
+            assert_eq!(
+                keys.len(),
+                if is_repeated { 1 } else { sent },
+                "{how}, batch {batch}"
+            );
             assert!(
-                !is_derived || keys.is_superset(first.get_or_insert(keys.clone())),
+                keys.is_superset(first.get_or_insert(keys.clone())),
                 "{how}, batch {batch}"
             );
             engine.stop().await;
