@@ -18,7 +18,7 @@ use crate::files::archive::REQUESTS_MAX;
 use crate::{Archive, Error, Event, Manifest, Report};
 
 /// A file that no cut has named is spared for this time before the oldest cut: another command may still need it.
-const SPARED: Duration = Duration::from_secs(24 * 3600);
+pub(super) const SPARED: Duration = Duration::from_secs(24 * 3600);
 /// How often all files are listed, to find such files.
 const SWEEP_EVERY: Duration = Duration::from_secs(3600);
 /// After a failure, `--follow` deletes nothing for a time that doubles from the first of these to the second.

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::keep::Keep;
+use super::leftovers::Leftovers;
 use crate::files::data;
 use crate::files::manifest::{Run, ShardFiles};
 use crate::protocol::Position;
@@ -216,5 +217,32 @@ async fn verify_takes_no_deletion_for_damage() {
         let (_, verified) = tokio::join!(target.run(200, ""), verify);
         assert_eq!(verified.damaged, []);
         assert_eq!(verified.newest.unwrap().number, 200);
+    }
+}
+
+#[tokio::test]
+async fn leftovers_are_the_old_files_that_no_cut_names() {
+    for last in 1..40 {
+        let target = Memory::default();
+        let archive = Archive::new(&target);
+        for number in 1..=40 {
+            target.add(number);
+            if number > last || number % 7 > 2 {
+                target.files.lock().remove(&Manifest::file(number.into()));
+            }
+        }
+        assert!(
+            Leftovers::of_others(archive, WallMs(1000))
+                .await
+                .unwrap()
+                .0
+                .is_empty()
+        );
+        target.files.lock().insert(Manifest::file(41), "damaged".into());
+        assert!(Leftovers::of_others(archive, FarAhead.wall()).await.is_none());
+        target.files.lock().remove(&Manifest::file(41));
+        let left = Leftovers::of_others(archive, FarAhead.wall()).await.unwrap();
+        assert!(left.delete(archive).await);
+        target.cuts().await;
     }
 }

@@ -7,6 +7,7 @@ mod cut_time;
 mod keep;
 #[cfg(test)]
 mod keep_tests;
+mod leftovers;
 mod pace;
 mod reader;
 mod retention;
@@ -23,6 +24,7 @@ use tokio::sync::{Mutex, RwLock, mpsc, watch};
 
 use self::cut_time::CutTimes;
 use self::keep::Keep;
+use self::leftovers::Leftovers;
 use self::reader::Reader;
 pub use self::retention::Thin;
 use self::store::Store;
@@ -83,10 +85,20 @@ pub async fn back_up(
 ) -> Result<(), Error> {
     let mut options = options.clone();
     loop {
-        match take(gateway, target, &options, report).await {
-            Ok(()) => return Ok(()),
-            Err(Stop::Failed(error)) => return Err(error),
-            Err(Stop::DamagedBase(error)) => {
+        let (archive, unnamed) = (Archive::new(target), parking_lot::Mutex::default());
+        let Err(stop) = take(gateway, archive, &options, report, &unnamed).await else {
+            return Ok(());
+        };
+        if unnamed.into_inner().delete(archive).await
+            && matches!(stop, Stop::Failed(Error::Target(_)))
+            && retention::age_min(&options).is_some()
+            && let Some(left) = Leftovers::of_others(archive, options.clock.wall()).await
+        {
+            left.delete(archive).await;
+        }
+        match stop {
+            Stop::Failed(error) => return Err(error),
+            Stop::DamagedBase(error) => {
                 report(Event::Note(format!("all shards are read again: {error}")));
                 (options.is_full, options.random) = (true, options.random.wrapping_add(1));
             }
@@ -134,9 +146,10 @@ impl From<Error> for Stop {
 
 async fn take(
     gateway: &dyn Gateway,
-    target: &dyn Target,
+    archive: Archive<'_>,
     options: &BackupOptions<'_>,
     report: Report<'_>,
+    unnamed: &parking_lot::Mutex<Leftovers>,
 ) -> Result<(), Stop> {
     let request = Request::Plan {
         without: options.without.clone(),
@@ -150,7 +163,6 @@ async fn take(
         }
         false => ask(gateway, &request, &[]).await?.0,
     };
-    let archive = Archive::new(target);
     let numbers = archive.numbers().await?;
     let last = match numbers.last() {
         Some(number) => Some(last_cut(archive, *number, &plan).await?),
@@ -167,6 +179,7 @@ async fn take(
         newest,
         making_room,
         storing,
+        unnamed,
     };
     let times = CutTimes {
         gateway,

@@ -11,6 +11,7 @@ use tokio::sync::{Mutex, RwLock, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::cut_time::CutTimes;
+use super::leftovers::Leftovers;
 use crate::files::manifest::ShardFiles;
 use crate::gateway::Patience;
 use crate::protocol::{Cut, Request};
@@ -40,6 +41,8 @@ pub(super) struct Store<'a> {
     pub(super) making_room: &'a RwLock<()>,
     /// Locked while a manifest is written and reported.
     pub(super) storing: &'a Mutex<()>,
+    /// The files of this command that no manifest names yet.
+    pub(super) unnamed: &'a parking_lot::Mutex<Leftovers>,
 }
 
 impl Store<'_> {
@@ -76,10 +79,12 @@ impl Store<'_> {
             (self.report)(Event::Note(format!("warning: {warning}")));
         }
         let written = move |upload: Upload| async move {
-            if let Upload::File(name, bytes) = &upload
-                && !store.create(name, bytes.clone()).await?
-            {
-                return Err(Error::Target(format!("{} exists already", archive.path(name))));
+            if let Upload::File(name, bytes) = &upload {
+                store.unnamed.lock().0.insert(name.clone());
+                if !store.create(name, bytes.clone()).await? {
+                    store.unnamed.lock().0.remove(name);
+                    return Err(Error::Target(format!("{} exists already", archive.path(name))));
+                }
             }
             Ok(upload)
         };
@@ -127,6 +132,7 @@ impl Store<'_> {
         let file = manifest
             .encode()
             .map_err(|error| Error::Target(error.to_string()))?;
+        self.unnamed.lock().spare(&manifest);
         if !self.create(&name, file.into()).await? {
             return Err(Error::Refused(format!(
                 "another command has written {} meanwhile: run only one `clinch backup` for each target",

@@ -61,7 +61,7 @@ impl Target for SharedDisk {
         }
         let text = format!(
             "the backup shares the disk of the data directory, and would leave {} MiB free, where the node needs {} MiB. Give it another \
-             disk or a bucket, or shorten `clinch set backup --keep`",
+             disk or a bucket, or keep fewer cuts with `clinch set backup TARGET --keep DURATION`",
             left >> 20,
             needed >> 20
         );
