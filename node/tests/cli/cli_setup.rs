@@ -230,6 +230,13 @@ fn setup_keeps_the_changes_of_an_operator() {
     site.ok("mv etc/clinch.toml etc/mine && ln -s mine etc/clinch.toml && chmod 640 etc/mine");
     site.ok("echo Nice=1 >>10.0.0.1/etc/systemd/system/clinch.service.d/backup.conf");
     site.ok("clinch cert issue --dir shop --node 1 --host extra.example --out shop/certs");
+    for out in ["elsewhere", "shop/certs"] {
+        site.says(
+            &format!("clinch cert issue --dir shop --node 1 --out {out} 2>&1"),
+            true,
+            "extra.example",
+        );
+    }
     // Release 0.1.1 keeps no copy of the last bundle, so `setup` cannot tell whether the operator changed a value.
     site.ok("mv etc/setup-record.toml record");
     site.says(install, false, "was edited");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand};
 use clinch_client::percent_encode;
-use clinch_transport::ClusterCa;
+use clinch_transport::{CertBundle, ClusterCa};
 use clinch_types::{Clock as _, NodeId};
 use http::Method;
 use serde_json::json;
@@ -58,7 +58,7 @@ enum CertCommand {
         /// Name of the client
         #[arg(long, value_name = "NAME")]
         client: Option<String>,
-        /// Host name or address of the node, which HTTPS clients check; may be repeated
+        /// Host name or address of the node, which HTTPS clients check; may be repeated; default: those of its last certificate
         #[arg(long, value_name = "HOST", requires = "node")]
         host: Vec<String>,
         /// How long it is valid, as in 365 or 1y, at most 10y; default: until the CA expires
@@ -123,7 +123,15 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 ca = ca.since(now).until(end);
             }
             let (bundle, stem) = match (node, client) {
-                (Some(node), _) => (ca.issue_node(NodeId(*node), host), format!("node-{node}")),
+                (Some(node), _) => {
+                    let stem = format!("node-{node}");
+                    let hosts = if host.is_empty() {
+                        &last_hosts(&ca, dir, out, &stem)
+                    } else {
+                        host
+                    };
+                    (ca.issue_node(NodeId(*node), hosts), stem)
+                }
                 (None, Some(name)) => (ca.issue_client(name), format!("client-{name}")),
                 (None, None) => return Err(Failure::usage("give either --node ID or --client NAME")),
             };
@@ -144,6 +152,28 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         }
         CertCommand::Revoke { client, undo, common } => revoke(client, *undo, common).await,
     }
+}
+
+/// The hosts in the certificate that a new one replaces, or else in the one that the folder of the CA has of this node.
+fn last_hosts(ca: &ClusterCa, dir: &Path, out: &Path, stem: &str) -> Vec<String> {
+    let hosts_in = |folder: &Path| {
+        // The key of the node may be gone from here. Any key will do for reading the names.
+        let last = CertBundle::load_files(
+            &dir.join("ca.pem"),
+            &folder.join(format!("{stem}.pem")),
+            &dir.join("ca.key"),
+        )
+        .ok()?;
+        Some(last.hosts()).filter(|hosts| !hosts.is_empty() && last.cluster() == ca.cluster())
+    };
+    let hosts = [out, &dir.join("certs"), dir].into_iter().find_map(hosts_in);
+    if let Some(hosts) = &hosts {
+        say(&format!(
+            "note: keeping the hosts of the last certificate: {}",
+            hosts.join(", ")
+        ));
+    }
+    hosts.unwrap_or_default()
 }
 
 fn refuse_replaced(ca: &ClusterCa, dir: &Path, out: &Path) -> Outcome {

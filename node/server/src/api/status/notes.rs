@@ -170,7 +170,8 @@ pub fn of_certificates(cluster: &ClusterStatus) -> Vec<Note> {
             true => Note::new(
                 format!("the certificate of node {node} {when}"),
                 format!(
-                    "install a new one from `clinch cert issue --node {node}`, and run `clinch reload` there"
+                    "run `clinch init DIR --renew`, and `clinch setup` with the new bundle. Without a folder of `init`, install one from \
+                     `clinch cert issue --node {node} --dir DIR --host HOST`, and run `clinch reload` there"
                 ),
             ),
             false => Note::new(
