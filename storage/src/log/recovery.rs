@@ -216,7 +216,9 @@ fn read_around(
         }
     };
     tracing::warn!(%damage, "the log is damaged, but the state store has all of that part: nothing is lost. Check the disk");
-    metrics::counter!(metric_names::REPAIRS).increment(1);
+    // A dropped entry stays in its segment until that is freed. Passing over it again is no repair.
+    let is_repair = first > 0 || !found.0.purges.is_empty();
+    metrics::counter!(metric_names::REPAIRS).increment(is_repair.into());
     Ok(found)
 }
 

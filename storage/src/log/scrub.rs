@@ -51,14 +51,19 @@ impl Storage {
             Ok(next) => return Some(next),
             Err(error) => error,
         };
-        let file = segment::name(seq);
-        tracing::error!(file, offset, %error, "the log is damaged: the state store replaces this part of it. Check the disk");
-        metrics::counter!(metric_names::REPAIRS).increment(1);
         let mut state = shared.state.lock();
-        state.segments.get_mut(&seq)?.is_damaged = true;
+        // Meanwhile the segment may have been freed, or reported by another call.
+        state
+            .segments
+            .get_mut(&seq)
+            .filter(|live| !live.is_damaged)?
+            .is_damaged = true;
         state.queue.push_back(Op::Leave { seq });
         drop(state);
         shared.wake();
+        let file = segment::name(seq);
+        tracing::error!(file, offset, %error, "the log is damaged: the state store replaces this part of it. Check the disk");
+        metrics::counter!(metric_names::REPAIRS).increment(1);
         None
     }
 }
