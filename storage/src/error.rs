@@ -58,6 +58,14 @@ impl OpenError {
         move |source| Self::Io { action, source }
     }
 
+    /// Adds a sentence to a report of damage.
+    pub(crate) fn with_advice(mut self, advice: &str) -> Self {
+        if let Self::Damaged { reason, .. } = &mut self {
+            *reason = format!("{reason}. {advice}");
+        }
+        self
+    }
+
     pub(crate) fn damaged(file: impl Into<String>, offset: u64, reason: impl Into<String>) -> Self {
         Self::Damaged {
             file: file.into(),

@@ -20,7 +20,7 @@ use crate::log::{Log, Stored, segment};
 use crate::node_meta::NodeMeta;
 use crate::raft::{Entry, LogId};
 use crate::wire::{LogIdWire, payload_len};
-use crate::{GroupId, OpenError, Storage, StorageOptions, layout, metric_names, place};
+use crate::{GroupId, OpenError, Space, Storage, StorageOptions, layout, metric_names, place};
 
 /// Keys in the metadata of the node.
 const HAS_PEERS: &str = "is-replicated";
@@ -118,19 +118,30 @@ pub(crate) fn open(
         )
     };
     match opened {
-        Err(damage @ OpenError::Damaged { .. }) if !is_copy => {
-            if repair(&**disk, meta, bounds.as_ref(), stored, &damage).map_err(failed())? {
+        Err(damage @ OpenError::Damaged { .. }) if !is_copy || options.lose_log_with.is_some() => {
+            let bounds = bounds.as_ref().filter(|_| !is_copy);
+            if repair(options, &**disk, meta, bounds, stored, &damage).map_err(failed())? {
                 Log::open(options, disk, poison.clone(), stored, None)
             } else {
-                Err(damage)
+                Err(damage.with_advice(remedy(meta)))
             }
         }
-        opened => opened.map_err(|error| place::explain(&**disk, error)),
+        opened => opened.map_err(|error| place::explain(&**disk, error).with_advice(remedy(meta))),
     }
 }
 
-/// Returns `false`, and changes nothing, if something is lost that no peer can replace.
+fn remedy(meta: &NodeMeta) -> &'static str {
+    if is_noted(meta, HAS_PEERS) {
+        "Move the data directory away, and start the node with an empty one: it then says how it gets its data from the other nodes"
+    } else {
+        "No other node has this log. Restore a backup, or copy the data directory and run `clinch shards recover --config FILE \
+         --lose-log`, which gives up the writes from the damage on"
+    }
+}
+
+/// Returns `false`, and changes nothing, if something is lost that no peer can replace, and the operator has not accepted that.
 fn repair(
+    options: &StorageOptions,
     disk: &dyn Disk,
     meta: &mut NodeMeta,
     bounds: Option<&Bounds>,
@@ -146,7 +157,11 @@ fn repair(
         }
     } else if !is_noted(meta, HAS_PEERS) || !layout::is_7(disk)? {
         // The releases of earlier layouts would not read the record.
-        return Repair::discard(disk).map(|()| false);
+        let Some((key, value)) = &options.lose_log_with else {
+            return Repair::discard(disk).map(|()| false);
+        };
+        tracing::warn!(%damage, aside, "giving up the log entries that cannot be read, and the later ones of their shards");
+        meta.put_all(disk, &[(key, value)])?;
     } else if repair.certainty == Certainty::Unknown || is_loss_unknown(meta) {
         tracing::error!(
             %damage, aside,
@@ -188,10 +203,30 @@ impl Storage {
     /// # Errors
     /// When the disk fails.
     pub fn note_replicated(&self, has_peers: bool) -> io::Result<()> {
-        if is_noted(&self.core.meta.lock(), HAS_PEERS) == has_peers {
+        if self.has_peers() == has_peers {
             return Ok(());
         }
         self.node_meta_put(HAS_PEERS, &[has_peers.into()])
+    }
+
+    /// Whether the cluster has other nodes, as last noted.
+    pub fn has_peers(&self) -> bool {
+        is_noted(&self.core.meta.lock(), HAS_PEERS)
+    }
+
+    /// Takes a last checkpoint on a node without peers, whose log would be the only copy of its latest writes. Blocks.
+    ///
+    /// # Errors
+    /// When the state store fails.
+    pub fn checkpoint_if_alone(&self) -> io::Result<()> {
+        let core = &self.core;
+        let is_healthy = core.poison.check().is_ok()
+            && core.condition.space() == Space::Ample
+            && core.condition.stalled().as_secs() == 0;
+        if !is_healthy || self.has_peers() {
+            return Ok(());
+        }
+        core.blocking(|| self.checkpoint_blocking())
     }
 
     /// Whether the log may have lost any vote and any entry.

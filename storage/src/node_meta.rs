@@ -67,7 +67,11 @@ impl NodeMeta {
                 Ok(meta)
             }
             (values, copy) => {
-                let values = values?.unwrap_or_default();
+                let advice = "It has no intact copy. If other nodes have the data, move the data directory away, and start the node with an \
+                              empty one. Otherwise restore a backup";
+                let values = values
+                    .map_err(|error| error.with_advice(advice))?
+                    .unwrap_or_default();
                 let is_from_earlier_release = copy
                     .map_or(!values.is_empty() && !values.contains_key(WRITES), |copy| {
                         copy != values && copy.get(WRITES) == values.get(WRITES)

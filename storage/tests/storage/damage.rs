@@ -527,3 +527,40 @@ async fn a_node_without_peers_does_not_start_without_its_log() {
     }
     assert!(matches!(with_store(&harmed), Err(OpenError::Damaged { .. })));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_peers_gives_up_damaged_entries_only_when_told_to() {
+    let (disk, storage, all) = stored(10).await;
+    storage.mark_place().unwrap();
+    for seq in 1..=4 {
+        let name = format!("log/{seq:016}.seg");
+        let whole = disk.read(&name).unwrap();
+        for frame in frames(&whole)
+            .iter()
+            .filter(|frame| frame.kind == KIND_ENTRY && frame.index >= 10)
+        {
+            for harmed in [disk.image(), disk.fork(2)] {
+                let mut bytes = whole.clone();
+                bytes[frame.end - 1] ^= 1;
+                harmed.overwrite(&name, bytes);
+                assert!(
+                    with_store(&harmed)
+                        .unwrap_err()
+                        .to_string()
+                        .contains("--lose-log")
+                );
+                let mut options = crate::util::small_options(Driver::Task);
+                options.lose_log_with = Some(("lost", vec![1]));
+                let store = clinch_storage::DiskStore::open(harmed.mount()).unwrap();
+                drop(Storage::open(options, harmed.mount(), Arc::new(store)).unwrap());
+                harmed.crash();
+                let storage = with_store(&harmed).unwrap();
+                assert_eq!(storage.node_meta_get("lost"), Some(vec![1]));
+                assert_eq!(
+                    log_of(&storage, A).await,
+                    (all[10..frame.index as usize].to_vec(), Some(vote(4)))
+                );
+            }
+        }
+    }
+}

@@ -33,7 +33,7 @@ pub(crate) enum Command {
 /// Make one node the whole cluster, because most replicas of its shards are lost for good
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The node must be stopped. Nothing changes before both questions are answered. It keeps only the data of this \
+    after_help = "The node must be stopped. Without --lose-log, nothing changes before both questions are answered. It keeps only the data of this \
                   node. If several disks are left, start their nodes, and run `clinch shards recover-quorum` instead.\n\n\
                   Examples:\n  clinch shards recover --config clinch.toml --look\n  clinch shards recover --config clinch.toml"
 )]
@@ -47,6 +47,9 @@ pub(crate) struct RecoverArgs {
     /// Proceed even if shards have no complete replica here; their actors are lost
     #[arg(long)]
     lose_shards: bool,
+    /// Give up the writes of a damaged log that no peer has; takes effect before the questions
+    #[arg(long, conflicts_with = "look")]
+    lose_log: bool,
     /// Confirm the cluster name without a prompt
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
@@ -88,7 +91,7 @@ async fn recover(args: &RecoverArgs) -> Outcome {
         .validate()
         .with_context(|| args.config.display().to_string())
         .usage()?;
-    let survivor = Survivor::open(&config, &tuning)?;
+    let survivor = Survivor::open(&config, &tuning, args.lose_log)?;
     let copies: Vec<(ShardId, Option<LogId>)> = survivor.copies().into_iter().collect();
     let (node, name) = (config.node, survivor.state.name.clone());
     let missing: Vec<String> = copies
@@ -136,6 +139,9 @@ async fn recover(args: &RecoverArgs) -> Outcome {
         )));
     }
     say_losses(&survivor.state, node, &missing);
+    if args.lose_log {
+        say("--lose-log has already replaced the log if it was damaged. The questions decide the rest.");
+    }
     ask("the name of the cluster", &args.cluster, &name)?;
     ask(
         "the number of its shards",

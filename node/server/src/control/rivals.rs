@@ -54,7 +54,7 @@ fn remedy(node: NodeId) -> String {
     format!(
         "If the disk of node {node} is not mounted, mount it. If it is lost, start the node with an empty data directory, and with \
          cluster.join instead of cluster.bootstrap: it then says how it gets its data. If most disks are lost, run `clinch shard \
-         recover` on a node that has its data"
+         recover-quorum` while all nodes that have their data run"
     )
 }
 

@@ -121,6 +121,16 @@ impl Problem {
         }
     }
 
+    pub(super) fn state_lost(node: NodeId, group: &str, further: usize) -> Self {
+        Self {
+            advice: format!(
+                "its data of {group} are damaged or missing. Stop no other node until one has sent them. If none has them, restore a \
+                 backup, or give them up with `clinch shards recover-quorum --lose-shards`"
+            ),
+            ..Self::replica_behind(node, group, further)
+        }
+    }
+
     pub(super) fn broken_link(node: NodeId, to: &BTreeSet<NodeId>) -> Self {
         let to: Vec<String> = to.iter().map(|node| format!("node {node}")).collect();
         Self::new(

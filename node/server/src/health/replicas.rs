@@ -64,7 +64,11 @@ impl Health {
         lasting.note(!groups.is_empty());
         let is_reported = (lasting.is_problem() || self.takes_no_writes()) && !self.is_disk_stalled();
         let first = groups.first().filter(|_| is_reported)?;
-        Some(Problem::replica_behind(self.me, &name(*first), groups.len() - 1))
+        let lost = parts.storage.needs_rebuild();
+        Some(match groups.iter().find(|group| lost.contains(group)) {
+            Some(group) => Problem::state_lost(self.me, &name(*group), groups.len() - 1),
+            None => Problem::replica_behind(self.me, &name(*first), groups.len() - 1),
+        })
     }
 
     /// The problem for which a node that answers has confirmed no writes for some seconds.

@@ -655,6 +655,9 @@ impl Node {
         #[cfg(feature = "simulate")]
         drop(dialled);
         checkpoints.ended().await;
+        if let Err(error) = storage.checkpoint_if_alone() {
+            crate::warn!(%error, "the last checkpoint failed");
+        }
         let closed = storage.closed();
         drop((
             storage, cluster, control, backend, events, raft, dispatcher, shutdown, refused,

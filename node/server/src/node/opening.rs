@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use clinch_storage::{Driver, FileDisk, FileStore, Storage, StorageOptions, Volume};
-use clinch_types::WallMs;
+use clinch_types::{WallMs, codec};
 use tokio::sync::oneshot;
 
+use super::identity::RECOVERING;
 use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
 use crate::memory::Budget;
@@ -53,7 +54,7 @@ fn open_to_serve(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Storage
     // For the threads of the storage in a program without the commands, which do this for the whole process.
     Folder::Data.create_files_for_owner(&config.data_dir);
     check_free_space(config)?;
-    let storage = open_files(config, tuning)?;
+    let storage = open_files(config, tuning, false)?;
     storage
         .watch_disk(&config.data_dir, reserve_bytes(config, tuning))
         .with_context(|| name(config))?;
@@ -97,7 +98,12 @@ fn log_bytes(config: &NodeConfig, tuning: &Tuning) -> u64 {
 }
 
 /// Opens the files in `data-dir`. Blocks.
-pub(crate) fn open_files(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Storage> {
+/// With `may_lose_log`, a damaged log loses what no peer can replace, and the node does not start again before it is recovered.
+pub(crate) fn open_files(
+    config: &NodeConfig,
+    tuning: &Tuning,
+    may_lose_log: bool,
+) -> anyhow::Result<Storage> {
     Folder::Data
         .check_access(&config.data_dir)
         .with_context(|| name(config))?;
@@ -117,10 +123,18 @@ pub(crate) fn open_files(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result
         let options = StorageOptions {
             retain_bytes: config.storage.retain_mib << 20,
             verify: tuning.storage.verify,
+            lose_log_with: may_lose_log.then_some((RECOVERING, codec::encode(&true)?)),
             waiting_bytes_max: usual.waiting_bytes_max.min(budget.waiting_writes()),
             ..usual
         };
-        Storage::open(options, Arc::new(disk), Arc::new(state))
+        let is_unreadable = !options.verify && state.set_aside().is_some();
+        let storage = Storage::open(options, Arc::new(disk), Arc::new(state))?;
+        anyhow::ensure!(
+            !is_unreadable || storage.has_peers() || storage.needs_rebuild().is_empty(),
+            "the state store is too damaged to open, even with `storage.verify = false`, so nothing can be salvaged from it: restore \
+             a backup. It was moved to `state.damaged-N`, and the next start goes on without it"
+        );
+        anyhow::Ok(storage)
     };
     let storage = open();
     // Where root cannot create files for another user.

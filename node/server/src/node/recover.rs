@@ -69,18 +69,18 @@ pub struct Survivor {
 }
 
 impl Survivor {
-    /// Opens the data directory of the node.
+    /// Opens the data directory of the node. With `may_lose_log`, the operator has agreed to give up the damaged part of its log.
     ///
     /// # Errors
     /// When the node runs, or when its directory has no cluster state.
-    pub fn open(config: &NodeConfig, tuning: &Tuning) -> anyhow::Result<Self> {
+    pub fn open(config: &NodeConfig, tuning: &Tuning, may_lose_log: bool) -> anyhow::Result<Self> {
         let dir = config.data_dir.display();
         // Opening an empty folder would create the files of a new node in it.
         anyhow::ensure!(
             config.data_dir.join("node.meta").exists(),
             "{dir} is no data directory of a node"
         );
-        let storage = open_files(config, tuning)?;
+        let storage = open_files(config, tuning, may_lose_log)?;
         identity::check_owner(&storage, config.node)?;
         if let Some(reason) = storage.superseded()? {
             anyhow::bail!("{dir} is not the data directory to recover: {reason}");
