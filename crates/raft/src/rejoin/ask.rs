@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use clinch_membership::ClusterState;
 use clinch_storage::GroupId;
 use clinch_transport::{Class, Inbound, PeerId, Refusal, RefusalCode, Transport, TransportError};
 use clinch_types::codec::{self, Decode, Encode};
@@ -21,7 +22,7 @@ use super::{Doubts, Gate};
 use crate::Replica;
 use crate::remains::INDEX_GAP;
 use crate::{RaftDispatcher, kinds, respond};
-use crate::{kept_addresses, known_addresses, stored_state};
+use crate::{STATE_KEY, kept_addresses, known_addresses, stored_state};
 
 /// Timeout of one request.
 pub(super) const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -148,7 +149,9 @@ impl Doubts {
             groups.insert(group, standing);
         }
         storage.sync_log().await?;
-        let state = stored_state(storage).ok().flatten();
+        // After a crash, this node may not know that its last entries are committed.
+        let state = storage.last_value(GroupId::CONTROL, STATE_KEY).ok().flatten();
+        let state = state.and_then(|bytes| ClusterState::decode(&bytes).ok());
         let known = state.and_then(|state| Some(state.nodes.get(&asking)?.incarnation));
         Ok(Testimony {
             incarnation: known.unwrap_or_default().max(dispatcher.fence().lowest(asking)),
