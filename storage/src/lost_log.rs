@@ -93,10 +93,13 @@ pub(crate) fn open(
     // The replicas of a copy ask their peers in any case.
     let is_relied_on = is_noted(meta, HAS_PEERS) && !is_loss_unknown(meta) && !is_copy;
     let files = disk.list(segment::DIR).map_err(OpenError::io("list the log"))?;
-    let had_segments = is_relied_on
-        || !is_copy && !is_noted(meta, HAS_PEERS) && bounds.as_ref().is_some_and(Bounds::has_segment);
+    let had_segments = || {
+        is_relied_on
+            || !is_noted(meta, HAS_PEERS)
+                && (bounds.as_ref().is_some_and(Bounds::has_segment) || stored(GroupId::CONTROL).is_some())
+    };
     let lacks_bounds = is_relied_on && bounds.is_none() && !meta.is_from_earlier_release;
-    let opened = if had_segments && files.iter().all(|name| segment::seq_of(name).is_none()) {
+    let opened = if files.iter().all(|name| segment::seq_of(name).is_none()) && had_segments() {
         Err(OpenError::damaged(
             segment::DIR,
             0,

@@ -520,12 +520,20 @@ async fn a_log_whose_own_records_are_lost_or_old_counts_as_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_without_peers_does_not_start_without_its_log() {
-    let (disk, _storage, _) = stored(10).await;
-    let harmed = disk.image();
-    for name in disk.names().iter().filter(|name| name.starts_with("log/")) {
-        harmed.mount().remove(name).unwrap();
+    let (disk, storage, all) = stored(10).await;
+    let (mut log, mut machine, _) = storage.group(GroupId::CONTROL).unwrap();
+    crate::util::append(&mut log, all[..1].to_vec()).await.unwrap();
+    crate::util::apply(&mut machine, all[..1].to_vec()).await.unwrap();
+    storage.checkpoint_blocking().unwrap();
+    storage.mark_place().unwrap();
+    for lost in ["log/", "log"] {
+        for harmed in [disk.image(), disk.fork(2)] {
+            for name in disk.names().iter().filter(|name| name.starts_with(lost)) {
+                harmed.mount().remove(name).unwrap();
+            }
+            assert!(matches!(with_store(&harmed), Err(OpenError::Damaged { .. })));
+        }
     }
-    assert!(matches!(with_store(&harmed), Err(OpenError::Damaged { .. })));
 }
 
 #[tokio::test(start_paused = true)]
