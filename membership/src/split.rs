@@ -84,6 +84,58 @@ impl ClusterState {
         shards.max_by_key(|shard| (slots(shard), Reverse(*shard)))
     }
 
+    /// Whether a new group on the desired nodes of this shard could have a majority.
+    pub fn can_form_like(&self, at: &ShardPlacement) -> bool {
+        let nodes = at.desired.iter().filter_map(|node| self.nodes.get(node));
+        nodes.filter(|node| !node.state.is_gone()).count() * 2 > at.desired.len()
+    }
+
+    /// The shards that have given slots away which this state still assigns to them. `has_given` knows that from their replicas.
+    pub fn split_ahead(&self, has_given: impl Fn(ShardId, Slot) -> bool) -> Vec<ShardId> {
+        let is_ahead = |shard: &ShardId| {
+            self.leaving_slots(*shard)
+                .last()
+                .is_some_and(|slot| has_given(*shard, *slot))
+        };
+        self.shards
+            .keys()
+            .copied()
+            .filter(|shard| self.has_records(*shard))
+            .filter(is_ahead)
+            .collect()
+    }
+
+    /// Records the splits of [`Self::split_ahead`], for a recovery from an older cluster state. Returns their new shards.
+    ///
+    /// # Errors
+    /// When their order is unknown, and so which new shard has which slots.
+    pub fn catch_up_with_splits(
+        &mut self,
+        has_given: impl Fn(ShardId, Slot) -> bool,
+    ) -> Result<Vec<ShardId>, Rejected> {
+        let mut new = Vec::new();
+        loop {
+            let ahead = self.split_ahead(&has_given);
+            match (self.split(), &ahead[..]) {
+                (_, []) => return Ok(new),
+                // A later split proves its end, too.
+                (Some(Split { from, to }), _) => {
+                    self.shards.insert(to, self.shards[&from].clone());
+                    self.finish_split(to)?;
+                    new.push(to);
+                }
+                (None, [only]) => self.begin_split(*only)?,
+                (None, [shard, other, ..]) => {
+                    let reason = format!("it is unknown whether shard {other} was split before it");
+                    return Err(Rejected::CannotSplit {
+                        shard: *shard,
+                        reason,
+                    });
+                }
+            }
+        }
+    }
+
     /// Adds the new shard, on the nodes of the old one.
     pub(crate) fn begin_split(&mut self, from: ShardId) -> Result<(), Rejected> {
         let refused = |reason: String| Rejected::CannotSplit { shard: from, reason };
@@ -101,6 +153,12 @@ impl ClusterState {
         }
         if at.actual.is_empty() {
             return Err(refused("its replicas have not formed a group yet".to_owned()));
+        }
+        if !self.can_form_like(at) {
+            return Err(refused(
+                "most of its nodes were removed: try again when `clinch shards` no longer lists them"
+                    .to_owned(),
+            ));
         }
         if self.leaving_slots(from).is_empty() {
             return Err(refused("it has only one slot".to_owned()));

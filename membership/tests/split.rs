@@ -168,3 +168,35 @@ fn new_shard_is_noted_with_layout_8_until_the_cluster_begins_again() {
     let state = state.refounded(NodeId(1), ClusterId(2), |_| true).unwrap();
     assert!(!state.is_split_off(ShardId(2)));
 }
+
+#[test]
+fn every_earlier_state_catches_up_with_the_splits_that_its_shards_know() {
+    let mut states = vec![formed(2)];
+    for (from, to) in [(0, 2), (2, 3)] {
+        states.push(begin(states.last().unwrap(), from).unwrap());
+        states.push(form(finish(states.last().unwrap(), to).unwrap()));
+    }
+    let last = states.last().unwrap().clone();
+    for mut state in states {
+        state
+            .catch_up_with_splits(|shard, slot| last.slots[usize::from(slot.0)] != shard)
+            .unwrap();
+        assert_eq!(
+            (&state.slots, &state.shards, state.split()),
+            (&last.slots, &last.shards, None)
+        );
+    }
+    assert!(
+        formed(2).catch_up_with_splits(|_, _| true).is_err(),
+        "the order is unknown"
+    );
+}
+
+#[test]
+fn shard_is_not_split_onto_removed_nodes() {
+    let mut state = formed(2);
+    for (node, is_possible) in [(3, true), (2, false)] {
+        state.nodes.get_mut(&NodeId(node)).unwrap().state = NodeState::Replaced;
+        assert_eq!(begin(&state, 0).is_ok(), is_possible);
+    }
+}

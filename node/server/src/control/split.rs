@@ -19,8 +19,12 @@ impl Control {
     /// Begins to split a shard, if every node of the cluster can take part. Returns when the cluster has recorded it.
     pub(crate) async fn split(&self, shard: ShardId) -> Result<(), ControlError> {
         // The voters of a new shard are recorded up to a second after it has begun to serve.
-        let has_voters =
-            |state: &ClusterState| state.shards.get(&shard).is_none_or(|at| !at.actual.is_empty());
+        let has_voters = |state: &ClusterState| {
+            state
+                .shards
+                .get(&shard)
+                .is_none_or(|at| !at.actual.is_empty() && state.can_form_like(at))
+        };
         let mut states = self.watch();
         let formed = states.wait_for(|state| state.as_deref().is_none_or(has_voters));
         drop(tokio::time::timeout(2 * ATTEMPT, formed).await);

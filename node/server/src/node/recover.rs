@@ -13,7 +13,6 @@ use bytes::Bytes;
 use clinch_membership::ClusterState;
 use clinch_raft::{Doubts, STATE_KEY, read_state};
 use clinch_seams::{NodeRng, Tasks};
-use clinch_shard::{SlotSet, last_given_slots};
 use clinch_storage::raft::LogId;
 use clinch_storage::{BatchBuilder, GroupId, Storage};
 use clinch_transport::{Class, PeerId, RefuseAll, Transport, TransportConfig, TransportError, UdpSockets};
@@ -27,7 +26,7 @@ use crate::config::NodeConfig;
 use crate::config::tuning::Tuning;
 use crate::driver::group_of;
 use crate::platform::SystemClock;
-use crate::replicas::rewrite::{changes_of, needs_copy};
+use crate::replicas::rewrite::{changes_of, given_by_shard};
 
 /// How long another node may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -68,6 +67,8 @@ pub struct Survivor {
     storage: Storage,
     /// The newest cluster state that the node has received.
     pub state: ClusterState,
+    /// The shards whose replica here has missed a part of the split that has made them.
+    unfilled: Vec<ShardId>,
 }
 
 impl Survivor {
@@ -92,11 +93,30 @@ impl Survivor {
             .context("the cluster state is lost here: recover another node")?;
         let (_, _, reader) = storage.group(GroupId::CONTROL)?;
         let state = read_state(&reader)?;
-        let state = state.with_context(|| format!("{dir} has no cluster state: recover another node"))?;
+        let mut state = state.with_context(|| format!("{dir} has no cluster state: recover another node"))?;
+        let given = given_by_shard(&storage)?;
+        let missed = || {
+            format!(
+                "the cluster state in {dir} lacks several splits: recover another node, or restore a backup"
+            )
+        };
+        let new = state
+            .catch_up_with_splits(|shard, slot| given.get(&shard).is_some_and(|slots| slots.contains(slot)))
+            .with_context(missed)?;
+        anyhow::ensure!(
+            new.is_empty() || given.keys().all(|shard| state.shards.contains_key(shard)),
+            missed()
+        );
+        let is_unfilled = |shard: &ShardId| {
+            (new.contains(shard) || state.is_split_off(*shard) && state.has_slots(*shard))
+                && !given.contains_key(shard)
+        };
+        let unfilled = state.shards.keys().copied().filter(is_unfilled).collect();
         Ok(Self {
             node: config.node,
             storage,
             state,
+            unfilled,
         })
     }
 
@@ -151,19 +171,13 @@ impl Survivor {
     /// The last entry of each shard that was not given up with its region. `None` if there is no complete replica here.
     pub fn copies(&self) -> BTreeMap<ShardId, Option<LogId>> {
         let shards = self.state.shards.iter();
-        // A store that cannot be read fails the recovery itself.
-        let given =
-            |shard| last_given_slots(&self.storage, group_of(shard)).unwrap_or(Some(SlotSet::default()));
-        let lacks_copy = |shard| {
-            needs_copy(&self.state, shard, |from| Vec::from_iter(given(from))) && given(shard).is_none()
-        };
         shards
             .filter(|(shard, _)| !self.state.is_shard_given_up(**shard))
             .map(|(shard, placement)| {
                 let last = self.storage.last_whole_entry(group_of(*shard));
                 (
                     *shard,
-                    last.filter(|_| placement.votes_on(self.node) && !lacks_copy(*shard)),
+                    last.filter(|_| placement.votes_on(self.node) && !self.unfilled.contains(shard)),
                 )
             })
             .collect()

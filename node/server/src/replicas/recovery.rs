@@ -13,7 +13,7 @@ use clinch_types::codec::{self, Decode, Encode};
 use clinch_types::{NodeId, RegionId, ShardId};
 
 use super::LocalReplicas;
-use super::rewrite::{PageRequest, changes_of, claims_for, read_page};
+use super::rewrite::{PageRequest, changes_of, claims_for, given_by_shard, read_page};
 use crate::control::refound_control;
 
 /// A node that has sent a message within this time is not lost.
@@ -122,19 +122,11 @@ async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Vec<u8>
                 .give_up(&parts.storage, record.id, record.incarnation)?;
         }
     }
-    let (groups, mut given) = (Remains::of_node(parts), BTreeMap::new());
-    for shard in groups
-        .keys()
-        .filter_map(|group| group.checked_sub(1))
-        .map(ShardId)
-    {
-        given.extend(last_given_slots(&parts.storage, GroupId::shard(shard))?.map(|slots| (shard, slots)));
-    }
     Ok(codec::encode(&Report {
-        groups,
+        groups: Remains::of_node(parts),
         heard: parts.dispatcher.heard().all_within(HEARD_WITHIN),
         members: replicas.dispatcher.members.all_within(REPORTED_WITHIN),
-        given,
+        given: given_by_shard(&parts.storage)?,
         state: state.map(|state| (state.version, outline(&state))),
     })?)
 }

@@ -11,9 +11,9 @@ use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use clinch_membership::ClusterState;
 use clinch_raft::kinds;
-use clinch_shard::SlotSet;
 use clinch_shard::recovery::{Claims, ClaimsPage, Rewrite};
-use clinch_storage::{Batch, GroupId, GroupReader};
+use clinch_shard::{SlotSet, last_given_slots};
+use clinch_storage::{Batch, GroupId, GroupReader, Storage};
 use clinch_transport::Class;
 use clinch_types::codec::{self, Decode, Encode};
 use clinch_types::{NodeId, RegionId, ShardId, WallMs};
@@ -40,6 +40,20 @@ fn slots_of(state: &ClusterState, shard: ShardId) -> SlotSet {
         .homes()
         .slots_of_shard(&state.route_map(&BTreeMap::new()), shard)
         .collect()
+}
+
+/// [`last_given_slots`] of all shards here.
+pub(crate) fn given_by_shard(storage: &Storage) -> io::Result<BTreeMap<ShardId, SlotSet>> {
+    let mut given = BTreeMap::new();
+    for shard in storage
+        .groups()
+        .iter()
+        .filter_map(|group| group.0.checked_sub(1))
+        .map(ShardId)
+    {
+        given.extend(last_given_slots(storage, GroupId::shard(shard))?.map(|slots| (shard, slots)));
+    }
+    Ok(given)
 }
 
 /// Whether a split has handed actors to this shard, so that a replica without the end of the copy is not complete. `given` has the slots

@@ -261,8 +261,24 @@ async fn reports(node: &NodeBackend, state: &ClusterState) -> Result<BTreeMap<No
             "node {} has missed changes of the cluster that node {later} knows: run the command with the gateway of node {later}. Nothing was changed",
             node.node
         ))),
-        None => Ok(reports),
+        None => check_splits(state, &reports).map(|()| reports),
     }
+}
+
+/// Refuses a state that lacks a split which a replica has made. No shard would serve the slots that have left.
+fn check_splits(state: &ClusterState, reports: &BTreeMap<NodeId, Report>) -> Result<(), ActorError> {
+    for (node, report) in reports {
+        let mut ahead = state
+            .split_ahead(|shard, slot| report.given.get(&shard).is_some_and(|slots| slots.contains(slot)));
+        ahead.retain(|shard| state.split().is_none_or(|split| split.from != *shard));
+        if let Some(shard) = ahead.first() {
+            return Err(invalid(format!(
+                "node {node} has split shard {shard}, and no running node has that in its cluster state: start one that has, or stop all \
+                 nodes and run `clinch shards recover` on node {node}. Nothing was changed"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Lets a node keep its replica of a shard, unless it does already.
