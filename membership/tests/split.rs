@@ -17,7 +17,7 @@ fn record(id: u64) -> NodeRecord {
         code_version: 1,
         capacity: 1,
         state: NodeState::Up,
-        actor_types: Vec::new(),
+        actor_types: clinch_membership::KNOWS_LAYOUTS.map(String::from).into(),
     }
 }
 
