@@ -10,9 +10,10 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use clinch_types::{CallOp, CallRequest, Consistency, RequestId, Target, codec, hash_128};
+use clinch_types::{ActorId, CallOp, CallRequest, Consistency, RequestId, Target, codec, hash_128};
 
-use super::work_counts::{self, WorkCounts};
+use super::start_keys::AttemptCounts;
+use super::work_counts::{self, Prefix, WorkCounts};
 use crate::cbor::with_sorted_maps;
 use crate::{ActorMeta, Error, MessageId, OutgoingCall, Stored, Turn, derived_request};
 
@@ -27,9 +28,17 @@ pub(super) struct Causes {
     /// The messages that it has received, and may still work on.
     received: Vec<Received>,
     /// The counts that this update has used.
-    counts: Option<WorkCounts>,
-    updates: u64,
-    sorts_maps: bool,
+    counts: WorkCounts,
+    pub(super) attempt: AttemptCounts,
+    has_updated: bool,
+    /// No earlier release can have made calls under its key, so their keys leave out the order of maps and the id of this actor.
+    has_stable_keys: bool,
+}
+
+impl Causes {
+    pub(super) fn has_cause(&self) -> bool {
+        self.own.is_some() || matches!(self.base, Base::Popped { has_cause: true, .. })
+    }
 }
 
 /// What the work of a turn comes from.
@@ -39,12 +48,16 @@ enum Base {
     #[default]
     Own,
     /// The message that it has popped last.
-    Popped { key: u128, has_cause: bool },
+    Popped {
+        key: u128,
+        has_cause: bool,
+        counts: Prefix,
+    },
     /// It is an update of a consumer that holds only this message.
     Held(Received),
     /// It is an update of the action with this key.
     Action(RequestId),
-    /// It is an update of a step. This comes from the key of the step, and the number of the update in its attempt.
+    /// It is an update of the step with this key.
     Step(u128),
     /// It may commit again under the same key, and nothing counts that.
     Random,
@@ -55,6 +68,13 @@ struct Received {
     queue: String,
     id: MessageId,
     key: u128,
+    has_cause: bool,
+}
+
+impl Received {
+    fn counts(&self) -> Prefix {
+        work_counts::key_of_message(&self.queue, self.id)
+    }
 }
 
 impl ActorMeta {
@@ -90,7 +110,7 @@ pub fn cause_in(request: RequestId) -> Option<u128> {
 }
 
 /// Begins the cause of a call, which travels in place of connection parameters. No CBOR begins so.
-const CAUSE: u8 = 0xff;
+pub(crate) const CAUSE: u8 = 0xff;
 
 /// The parameters of a call with this cause.
 pub fn cause_as_params(cause: RequestId) -> Option<Bytes> {
@@ -108,7 +128,11 @@ pub fn take_cause(request: &mut CallRequest) -> Option<Box<RequestId>> {
 impl Turn {
     /// Sets the key of this turn for side effects, before it runs.
     pub fn set_cause(&self, cause: RequestId) {
-        self.causes(|causes| (causes.own, causes.base) = (Some(cause), Base::Own));
+        self.causes(|causes| {
+            (causes.own, causes.base) = (Some(cause), Base::Own);
+            causes.attempt = AttemptCounts::default();
+            causes.has_stable_keys = cause != self.request;
+        });
     }
 
     /// For a turn that commits without answering its request, before it runs: a retry of the request commits it again.
@@ -119,27 +143,35 @@ impl Turn {
     /// Makes this turn the next update of `parent`, before it runs.
     pub fn set_parent(&self, parent: &Self) {
         let step = parent.attempt_of_step().and_then(|_| cause_in(parent.request));
-        let (own, base) = parent.causes(|causes| {
+        let may_run_again = parent.may_run_again();
+        let inherited = parent.causes(|causes| {
             causes.received.retain(|message| parent.works_on(message));
-            causes.updates += 1;
+            causes.has_updated = true;
             let base = match (&causes.received[..], &causes.base, causes.own) {
                 ([only], ..) => Base::Held(only.clone()),
                 ([], Base::Own, Some(own)) => Base::Action(own),
-                ([], ..) => step.map_or(Base::Random, |step| {
-                    Base::Step(hash_128(&[&step.to_be_bytes(), &causes.updates.to_be_bytes()]))
-                }),
+                ([], ..) => step.map_or(Base::Random, Base::Step),
                 _ => Base::Random,
             };
-            (causes.own, base)
+            Causes {
+                own: causes.own,
+                base,
+                attempt: match may_run_again {
+                    true => causes.attempt.for_update(),
+                    false => AttemptCounts::default(),
+                },
+                has_stable_keys: causes.has_stable_keys,
+                ..Causes::default()
+            }
         });
-        self.causes(|causes| (causes.own, causes.base) = (own, base));
+        self.causes(|causes| *causes = inherited);
     }
 
     fn works_on(&self, message: &Received) -> bool {
         !self.life.leases().is_free(&message.queue, message.id)
     }
 
-    pub(super) fn note_received(&self, queue: &str, id: MessageId, key: u128) {
+    pub(super) fn note_received(&self, queue: &str, id: MessageId, key: u128, has_cause: bool) {
         self.causes(|causes| {
             causes
                 .received
@@ -149,6 +181,7 @@ impl Turn {
                 queue: queue.to_owned(),
                 id,
                 key,
+                has_cause,
             });
         });
     }
@@ -156,13 +189,22 @@ impl Turn {
     /// The message is the cause of the rest of this turn.
     pub(super) fn note_popped(&self, message: &Stored) {
         let (key, has_cause) = (message.key(&self.actor), message.cause.is_some());
-        self.causes(|causes| causes.base = Base::Popped { key, has_cause });
+        let counts = work_counts::key_of_message(&message.queue, message.id);
+        self.causes(|causes| {
+            causes.base = Base::Popped {
+                key,
+                has_cause,
+                counts,
+            }
+        });
     }
 
     /// The key of the last message that this turn has popped, if that had a cause.
     pub(crate) fn popped(&self) -> Option<u128> {
         self.causes(|causes| match causes.base {
-            Base::Popped { key, has_cause: true } => Some(key),
+            Base::Popped {
+                key, has_cause: true, ..
+            } => Some(key),
             _ => None,
         })
     }
@@ -179,27 +221,51 @@ impl Turn {
     }
 
     fn derived_cause(&self, work: &[&[u8]], arguments: &[u8]) -> Option<u128> {
-        let (base, counts_key) = match self.causes(|causes| causes.base.clone()) {
-            Base::Own => (cause_in(self.request_id())?, None),
-            Base::Popped { key, .. } | Base::Step(key) => (key, None),
-            Base::Action(request) => (cause_in(request)?, Some(work_counts::key_of_action(request))),
-            Base::Held(message) if self.is_queued(&message) => (
-                message.key,
-                Some(work_counts::key_of_message(&message.queue, message.id)),
-            ),
+        let hash = |base: u128, code: &[&[u8]]| {
+            hash_128(
+                &[
+                    &[&base.to_be_bytes()[..]],
+                    code,
+                    work,
+                    &[&*with_sorted_maps(arguments)],
+                ]
+                .concat(),
+            )
+        };
+        let numbered = |work: u128, count: u128| hash_128(&[&work.to_be_bytes(), &count.to_be_bytes()]);
+        let counted = |counts, work| Some(numbered(work, self.count_of(counts, work)?));
+        // Hooks share a request with each other and with its action. A message is the same cause whichever code takes it.
+        let code = [self.what.as_bytes(), &[self.kind as u8]];
+        let work = match self.causes(|causes| causes.base.clone()) {
+            Base::Own => {
+                let work = hash(cause_in(self.request_id())?, &code);
+                work.wrapping_add(self.count_in_turn(work))
+            }
+            Base::Action(request) => counted(
+                work_counts::key_of_action(request),
+                hash(cause_in(request)?, &code),
+            )?,
+            Base::Held(message) if self.is_queued(&message) => {
+                counted(message.counts(), hash(message.key, &[]))?
+            }
+            Base::Popped { key, counts, .. } => {
+                let work = hash(key, &[]);
+                numbered(
+                    work,
+                    work_counts::read(self, counts, work)? + self.count_in_turn(work) + 1,
+                )
+            }
+            Base::Step(key) => {
+                let work = hash(key, &[]);
+                numbered(work, self.count_start(work).into())
+            }
             Base::Held(_) | Base::Random => return None,
         };
-        let mut work = hash_128(
-            &[
-                &[&base.to_be_bytes()[..], self.what.as_bytes(), &[self.kind as u8]],
-                work,
-                &[&*with_sorted_maps(arguments)],
-            ]
-            .concat(),
-        );
-        if let Some(key) = counts_key {
-            work = hash_128(&[&work.to_be_bytes(), &self.count_of(key, work)?.to_be_bytes()]);
-        }
+        Some(self.actor.key_for(work))
+    }
+
+    /// How often this turn has started the work before.
+    fn count_in_turn(&self, work: u128) -> u128 {
         let count = self.causes(|causes| {
             *causes
                 .started
@@ -207,7 +273,29 @@ impl Turn {
                 .and_modify(|count| *count += 1)
                 .or_default()
         });
-        Some(self.actor.key_for(work.wrapping_add(count.into())))
+        count.into()
+    }
+
+    /// Whether no other commit has the key of this turn.
+    pub(super) fn commits_once(&self) -> bool {
+        self.causes(|causes| matches!(causes.base, Base::Own))
+    }
+
+    /// The cause of the sent start with this hash, if the turn works on a message.
+    pub(super) fn cause_of_start_for_message(&self, start: u128) -> Option<u128> {
+        let derive = || self.derived_cause(&[b"start", &start.to_be_bytes()], &[]);
+        match self.causes(|causes| (causes.base.clone(), causes.attempt.is_of_parent())) {
+            (Base::Popped { .. }, _) | (Base::Held(_), false) => derive(),
+            // An action or step that runs again gets the run that it has started for this message. So the cause is stored among the counts.
+            (Base::Held(message), true) if message.has_cause => {
+                let entry = hash_128(&[self.numbered_key(start ^ message.key).as_bytes()]);
+                let stored = work_counts::read(self, message.counts(), entry)?;
+                let cause = if stored == 0 { derive()? } else { stored };
+                self.causes(|causes| causes.counts.insert((message.counts(), entry), cause));
+                Some(cause)
+            }
+            _ => None,
+        }
     }
 
     /// As [`Turn::cause_of`]. `None` if the cluster cannot store it.
@@ -226,7 +314,8 @@ impl Turn {
             CallOp::Push { queue, body, .. } => {
                 self.stored_cause_of(&[b"push", &other, queue.as_bytes()], body)
             }
-            keyed => self.stored_cause_of(&[&other, &codec::encode(keyed).map_err(Error::internal)?], &[]),
+            CallOp::Keyed(keyed) => self.stored_cause_of(&[b"keyed", &other, keyed.key.text.as_bytes()], &[]),
+            _ => None,
         };
         Ok(cause.map(|cause| derived_request(&[&cause.to_be_bytes()])))
     }
@@ -239,7 +328,7 @@ impl Turn {
             && call.consistency == Consistency::Linearizable
             && matches!(call.op, CallOp::Action { .. } | CallOp::Push { .. });
         // A turn without a deadline may run for months, and would count each of its calls.
-        if is_plain && self.deadline.is_some() && (self.fire.is_some() || self.own_cause().is_some()) {
+        if is_plain && self.deadline.is_some() && (self.fire.is_some() || self.has_cause()) {
             call.params = self
                 .cause_of_send(&call.target, &call.op)?
                 .and_then(cause_as_params);
@@ -255,45 +344,54 @@ impl Turn {
         page.is_ok_and(|page| page.first().is_some_and(|stored| stored.id == message.id))
     }
 
-    /// Counts this update for the work. `None` if the counts cannot be read or stored.
-    fn count_of(&self, key: Vec<u8>, work: u128) -> Option<u64> {
-        if self.causes(|causes| causes.counts.is_none()) && self.host.stores_causes() {
-            let counts = WorkCounts::read(self, key)?;
-            self.causes(|causes| causes.counts = Some(counts));
+    /// A number that this work has had in no update. `None` if the counts cannot be read or stored.
+    fn count_of(&self, counts: Prefix, work: u128) -> Option<u128> {
+        if !self.host.stores_causes() {
+            return None;
         }
-        self.causes(|causes| Some(causes.counts.as_mut()?.raise(work)))
+        let count = work_counts::read(self, counts, work)? + self.count_in_turn(work) + 1;
+        self.causes(|causes| causes.counts.insert((counts, work), count));
+        Some(count)
     }
 
     /// The code of the turn has succeeded. Stores the counts that it has used, and deletes those of the work that it ends.
     pub(super) fn store_counts(&self) -> Result<(), Error> {
         let (counts, ended) = self.causes(|causes| {
-            if causes.updates > 0 {
+            if causes.has_updated {
                 // A task that outlives the action would find no counts.
                 causes.base = Base::Random;
             }
-            (causes.counts.clone(), causes.own.filter(|_| causes.updates > 0))
+            (causes.counts.clone(), causes.own.filter(|_| causes.has_updated))
         });
         work_counts::store(self, counts, ended)
     }
 
     /// Notes that no earlier release can have made calls under the key of this turn.
-    pub(crate) fn sort_maps_in_keys(&self) {
-        self.causes(|causes| causes.sorts_maps = true);
+    pub(crate) fn use_stable_keys(&self) {
+        self.causes(|causes| causes.has_stable_keys = true);
     }
 
     /// A value as it counts for the derived idempotency key of a call. Earlier releases have counted the order of its maps.
     pub(crate) fn value_in_key<'a>(&self, value: &'a [u8]) -> Cow<'a, [u8]> {
-        match self.causes(|causes| causes.sorts_maps) {
+        match self.causes(|causes| causes.has_stable_keys) {
             true => with_sorted_maps(value),
             false => Cow::Borrowed(value),
         }
     }
 
-    /// As [`Turn::value_in_key`], for a target with the input that would create it.
+    /// As [`Turn::value_in_key`], for a target.
     pub(crate) fn target_in_key<'a>(&self, target: &'a Target) -> Cow<'a, Target> {
-        match self.causes(|causes| causes.sorts_maps) {
-            true => with_sorted_input(target),
+        match self.causes(|causes| causes.has_stable_keys) {
+            true => self.stable_target(target),
             false => Cow::Borrowed(target),
+        }
+    }
+
+    /// A target without what a restore changes: the id of this actor, and the order of maps in the input that would create it.
+    pub(super) fn stable_target<'a>(&self, target: &'a Target) -> Cow<'a, Target> {
+        match *target == Target::Id(self.actor.id) {
+            true => Cow::Owned(Target::Id(ActorId::default())),
+            false => with_sorted_input(target),
         }
     }
 }

@@ -456,8 +456,10 @@ impl<A: Actor> Ctx<A> {
     {
         self.check_interleaved("update")?;
         let boxed = Box::new(move |state: &mut crate::StateArc, turn: &Arc<Turn>| {
-            let value = update(unique::<A>(state)?, &Ctx::new(turn.clone())).map_err(E::into_action_error)?;
-            turn.verdict("the update")?;
+            let value = update(unique::<A>(state)?, &Ctx::new(turn.clone()))
+                .map_err(E::into_action_error)
+                .and_then(|value| turn.verdict("the update").map(|()| value))
+                .inspect_err(|_| turn.uncount_starts())?;
             Ok(Box::new(value) as Box<dyn Any + Send>)
         });
         let update = self.turn.host.update_state(self.id(), self.turn.clone(), boxed);

@@ -14,6 +14,7 @@ pub(crate) mod queue;
 pub(crate) mod queue_search;
 pub(crate) mod region;
 pub(crate) mod schedules;
+pub(crate) mod start_keys;
 pub(crate) mod timing;
 pub(crate) mod turn;
 mod work_counts;

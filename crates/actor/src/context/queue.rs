@@ -449,13 +449,15 @@ impl<M: DeserializeOwned> Queue<M> {
             }
             let put_off = match self.look(true)? {
                 Ok(stored) => {
+                    let has_cause = stored.cause.is_some();
                     // Another receiver may have taken the message since `look`.
                     if let Some(token) = self.leases().take(&stored.queue, stored.id, self.lease)
                         && let Some(message) = self.deliver(stored, token).await?
                     {
                         // The work on this message does not share its request id with the work before.
                         self.turn.pass_on_request();
-                        self.turn.note_received(&message.queue, message.id, message.key);
+                        self.turn
+                            .note_received(&message.queue, message.id, message.key, has_cause);
                         return Ok(Some(message));
                     }
                     continue;

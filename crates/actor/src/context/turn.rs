@@ -5,7 +5,6 @@
 //! Not here: running and committing turns (`clinch-shard`).
 
 use std::any::{Any, TypeId};
-use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -271,8 +270,6 @@ struct Ledger {
     lasting: u32,
     /// The number of the attempt, if the turn is that of a workflow's step.
     attempt: Option<u64>,
-    /// How often the turn has made a call whose key is derived, by the hash of actor, name and arguments.
-    starts: BTreeMap<u128, u64>,
     causes: Option<Box<Causes>>,
 }
 
@@ -368,6 +365,14 @@ impl Turn {
         self.ledger.lock().causes.as_ref()?.own
     }
 
+    pub(super) fn has_cause(&self) -> bool {
+        self.ledger
+            .lock()
+            .causes
+            .as_deref()
+            .is_some_and(Causes::has_cause)
+    }
+
     /// The key of this turn for effects outside; see [`Ctx::request_id`](crate::Ctx::request_id).
     pub(crate) fn request_id(&self) -> RequestId {
         if let Some(cause) = self.own_cause() {
@@ -395,18 +400,6 @@ impl Turn {
             .drawn
             .take()
             .map_or(self.request, |drawn| *drawn)
-    }
-
-    /// Counts one more call with this hash, and returns its number.
-    pub(crate) fn count_start(&self, start: u128) -> u64 {
-        if self.request == RequestId::default() && self.fire.is_none() && self.own_cause().is_none() {
-            // Such work is never repeated under its request id, and it may run for months.
-            return self.host.random_u128() as u64;
-        }
-        let mut ledger = self.ledger.lock();
-        let count = ledger.starts.entry(start).or_default();
-        *count += 1;
-        *count
     }
 
     /// A turn for the same background work, for an attempt of the step with this request id.
@@ -634,6 +627,11 @@ impl Turn {
 
     pub(crate) fn record(&self, effect: Effect) -> Result<(), Error> {
         self.record_all(vec![effect])
+    }
+
+    /// Records small KV entries of the engine, which leave the application its whole limit.
+    pub(super) fn record_unmetered(&self, entries: Vec<(Vec<u8>, Option<Bytes>)>) {
+        self.ledger.lock().effects.kv.extend(entries);
     }
 
     /// Records all effects or none.

@@ -1,57 +1,56 @@
 //! Counts the work that the committed updates for one message, or of one action without `self`, have started. Both can run again and
-//! commit equal work, which then needs another cause. The counts are a KV entry, so a restore sets them back together with that work.
+//! commit equal work, which then needs another cause. The counts are KV entries, so a restore sets them back together with that work.
 //!
-//! Invariant: the entry is written with the work, and deleted only by the commit that removes the message or answers the action.
+//! Invariant: an entry is written with the work, and deleted only by the commit that removes the message or answers the action.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use clinch_types::{RequestId, codec};
+use bytes::Bytes;
+use clinch_types::{RequestId, codec, hash_128};
 
 use super::kv::RESERVED;
-use super::turn::Effect;
 use crate::{Error, MessageId, QueueOp, Settle, Turn};
 
-pub(super) fn key_of_message(queue: &str, id: MessageId) -> Vec<u8> {
-    [&[RESERVED, b'u', b'm'][..], &id.0.to_be_bytes(), queue.as_bytes()].concat()
+/// The most counts that one commit deletes, which bounds its size. Any others stay, and only take space.
+const DELETED_MAX: usize = 100_000;
+
+/// The key of an empty entry that exists while a message or action has counts. Their keys begin with it.
+pub(super) type Prefix = [u8; 10];
+
+fn prefix(owner: &[&[u8]]) -> Prefix {
+    let mut prefix = [RESERVED, b'u', 0, 0, 0, 0, 0, 0, 0, 0];
+    prefix[2..].copy_from_slice(&(hash_128(owner) as u64).to_be_bytes());
+    prefix
 }
 
-pub(super) fn key_of_action(request: RequestId) -> Vec<u8> {
-    [
-        &[RESERVED, b'u', b'a'][..],
+pub(super) fn key_of_message(queue: &str, id: MessageId) -> Prefix {
+    prefix(&[b"message", &id.0.to_be_bytes(), queue.as_bytes()])
+}
+
+pub(super) fn key_of_action(request: RequestId) -> Prefix {
+    prefix(&[
+        b"action",
         &request.session.0.to_be_bytes(),
         &request.seq.to_be_bytes(),
-    ]
-    .concat()
+    ])
 }
 
-/// One entry, as an update sees it. Work is counted by one byte of its hash, which bounds the size.
-#[derive(Clone, Default)]
-pub(super) struct WorkCounts {
-    key: Vec<u8>,
-    before: BTreeMap<u8, u64>,
-    after: BTreeMap<u8, u64>,
+fn key_of_work(prefix: Prefix, work: u128) -> Vec<u8> {
+    [&prefix[..], &(work as u64).to_be_bytes()].concat()
 }
 
-impl WorkCounts {
-    pub(super) fn read(turn: &Turn, key: Vec<u8>) -> Option<Self> {
-        let before = match turn.host.kv_get(turn.actor.id, &key).ok()? {
-            Some(bytes) => codec::decode(&bytes).ok()?,
-            None => BTreeMap::new(),
-        };
-        let after = before.clone();
-        Some(Self { key, before, after })
-    }
+/// The entries that an update writes, by their prefix and the hash of their work.
+pub(super) type WorkCounts = BTreeMap<(Prefix, u128), u128>;
 
-    /// A number that no earlier update has had for this work.
-    pub(super) fn raise(&mut self, work: u128) -> u64 {
-        let count = self.before.get(&(work as u8)).map_or(1, |count| count + 1);
-        self.after.insert(work as u8, count);
-        count
-    }
+/// What earlier updates have stored for this work, or 0. `None` if it cannot be read.
+pub(super) fn read(turn: &Turn, prefix: Prefix, work: u128) -> Option<u128> {
+    let stored = turn.host.kv_get(turn.actor.id, &key_of_work(prefix, work)).ok()?;
+    stored.map_or(Some(0), |bytes| codec::decode(&bytes).ok())
 }
 
 /// Adds the counts to the effects of the turn. Deletes those of the messages that it removes, and of the action that it has `ended`.
-pub(super) fn store(turn: &Turn, counts: Option<WorkCounts>, ended: Option<RequestId>) -> Result<(), Error> {
+pub(super) fn store(turn: &Turn, counts: WorkCounts, ended: Option<RequestId>) -> Result<(), Error> {
     let mut unused = turn.peek(|effects| {
         Vec::from_iter(effects.queue.iter().filter_map(|op| match op {
             QueueOp::Settle {
@@ -63,15 +62,25 @@ pub(super) fn store(turn: &Turn, counts: Option<WorkCounts>, ended: Option<Reque
         }))
     });
     unused.extend(ended.map(key_of_action));
-    if let Some(counts) = counts.filter(|counts| !unused.contains(&counts.key)) {
-        let value = codec::encode(&counts.after).map_err(Error::internal)?;
-        turn.record(Effect::Kv(counts.key, Some(value.into())))?;
-    }
-    for key in unused {
-        if turn.host.kv_get(turn.actor.id, &key)?.is_some() {
-            turn.record(Effect::Kv(key, None))?;
+    let mut entries = Vec::new();
+    for prefix in &unused {
+        if entries.len() < DELETED_MAX && turn.host.kv_get(turn.actor.id, prefix)?.is_some() {
+            let last = key_of_work(*prefix, u128::MAX);
+            let (start, end) = (Bound::Included(&prefix[..]), Bound::Included(&last[..]));
+            let stored = turn
+                .host
+                .kv_scan(turn.actor.id, start, end, DELETED_MAX - entries.len(), false)?;
+            entries.extend(stored.into_iter().map(|(key, _)| (key, None)));
         }
     }
+    for ((prefix, work), count) in counts {
+        if !unused.contains(&prefix) {
+            let value = codec::encode(&count).map_err(Error::internal)?;
+            entries.push((prefix.to_vec(), Some(Bytes::new())));
+            entries.push((key_of_work(prefix, work), Some(value.into())));
+        }
+    }
+    turn.record_unmetered(entries);
     Ok(())
 }
 
@@ -81,13 +90,22 @@ mod tests {
 
     #[test]
     fn counts_keep_their_bytes() {
-        let mut counts = WorkCounts::default();
-        assert_eq!([counts.raise(0x107), counts.raise(7)], [1, 1]);
-        assert_eq!(codec::encode(&counts.after).unwrap(), [1, 1, 7, 1]);
-        assert_eq!(key_of_message("q", MessageId(2)), b"\xffum\0\0\0\0\0\0\0\x02q");
+        let entry = |owner: &[&[u8]]| {
+            [
+                &b"\xffu"[..],
+                &hash_128(owner).to_be_bytes()[8..],
+                b"\0\0\0\0\0\0\x01\x07",
+            ]
+            .concat()
+        };
         assert_eq!(
-            key_of_action(RequestId::default()),
-            [&b"\xffua"[..], &[0; 24]].concat()
+            key_of_work(key_of_message("q", MessageId(2)), 0x107),
+            entry(&[b"message", b"\0\0\0\0\0\0\0\x02", b"q"])
         );
+        assert_eq!(
+            key_of_work(key_of_action(RequestId::default()), 0x107),
+            entry(&[b"action", &[0; 16], &[0; 8]])
+        );
+        assert_eq!(codec::encode(&7_u128).unwrap(), [1, 7]);
     }
 }

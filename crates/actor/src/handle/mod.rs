@@ -255,18 +255,17 @@ impl RawHandle {
         }
     }
 
-    /// The idempotency key for the start of a workflow by a turn. It is the same when the turn runs again.
-    pub(crate) fn key_of_start(&self, workflow: &str, arguments: &[u8]) -> Option<String> {
+    /// [`Turn::key_of_start`], if the handle is from a turn.
+    pub(crate) fn key_of_start(
+        &self,
+        workflow: &str,
+        arguments: &[u8],
+        is_sent: bool,
+    ) -> Option<(String, Option<clinch_types::RequestId>)> {
         let (Route::Turn(turn) | Route::Me(turn)) = &self.route else {
             return None;
         };
-        let target = clinch_types::codec::encode(&*turn.target_in_key(self.target.as_ref().ok()?)).ok()?;
-        let start = clinch_types::hash_128(&[&target, workflow.as_bytes(), &turn.value_in_key(arguments)]);
-        Some(format!(
-            "{}-{start:x}-{}",
-            turn.request_id(),
-            turn.count_start(start)
-        ))
+        turn.key_of_start(self.target.as_ref().ok()?, workflow, arguments, is_sent)
     }
 
     pub(crate) fn is_outside(&self) -> bool {
@@ -437,7 +436,12 @@ impl<R> Call<R> {
             let message = format!("idempotency key has {len} bytes, it must have 1 to {IDEMPOTENCY_KEY_MAX}");
             self.call = Err(Error::invalid_request(message));
         }
-        self.with(|call| call.idempotency_key = Some(key))
+        self.with(|call| {
+            // The key replaces the cause of a `launch`.
+            call.params
+                .take_if(|params| params.first() == Some(&crate::context::causes::CAUSE));
+            call.idempotency_key = Some(key);
+        })
     }
 
     /// Sets how fresh a read must be.
@@ -460,7 +464,7 @@ impl<R> Call<R> {
         self.with(|call| call.door = Some(Box::new(door)))
     }
 
-    fn with(mut self, change: impl FnOnce(&mut OutgoingCall)) -> Self {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut OutgoingCall)) -> Self {
         self.call = self.call.map(|form| {
             let mut call = form.full();
             change(&mut call);

@@ -145,6 +145,7 @@ where
     match rounds.await {
         Ok(()) => repeat.result().await,
         Err(error) => {
+            run.state().failed_loops.insert(repeat.path.clone());
             repeat.end();
             Err(error)
         }

@@ -13,6 +13,7 @@ use super::operations::bounded;
 use super::records::{self, Failure, Head, History, Kind, Phase, Progress};
 use super::runs::nudge;
 use super::{GROUP, Workflow, ids, view};
+use crate::context::start_keys::OF_KEYED_START;
 use crate::context::turn::Effect;
 use crate::define::args;
 use crate::{Any, Args, Error, Kv, Origin, ScheduleEntry, ScheduleId, ScheduleOp, Turn, cbor};
@@ -97,7 +98,7 @@ fn number_of_run(turn: &Turn, cause: u64, before: Option<&Head>) -> u64 {
         return cause;
     };
     let has_expired = turn.origin == Origin::Call
-        && turn.request_id() == turn.request
+        && (turn.request_id() == turn.request || turn.request_id().seq == OF_KEYED_START)
         && before.began.after(KEY_KEPT) <= turn.now;
     before
         .run

@@ -310,7 +310,7 @@ impl<A: Actor> Step<A> {
                 .for_step(RequestId { session, seq: 1 }, attempt.number),
         );
         if salt.is_cause {
-            context.turn().sort_maps_in_keys();
+            context.turn().use_stable_keys();
         }
         Self { context, attempt }
     }

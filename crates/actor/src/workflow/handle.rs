@@ -58,7 +58,7 @@ impl<R> FlowCall<R> {
                 "no_turn",
                 "`start` needs a handle from the context of a turn: elsewhere use `launch().await`",
             )),
-            _ => self.launch().send(),
+            _ => self.call(true).send(),
         }
     }
 
@@ -66,16 +66,25 @@ impl<R> FlowCall<R> {
     /// when the actor has an unfinished run of this workflow. An action or a step that runs again, as after a crash, gets the run that
     /// it has started before.
     pub fn launch(self) -> Call<u64> {
+        self.call(false)
+    }
+
+    fn call(self, is_sent: bool) -> Call<u64> {
         let arguments = match self.arguments {
             Ok(arguments) => arguments,
             Err(error) => return self.workflow.actor.call(Err(error)),
         };
-        let key = self.workflow.actor.key_of_start(&self.workflow.name, &arguments);
+        let key = self
+            .workflow
+            .actor
+            .key_of_start(&self.workflow.name, &arguments, is_sent);
         let start = self
             .workflow
             .command(Command::Start(Any(ciborium::Value::Bytes(arguments))));
         match key {
-            Some(key) => start.idempotency_key(key),
+            Some((key, cause)) => start
+                .idempotency_key(key)
+                .with(|call| call.params = cause.and_then(crate::cause_as_params)),
             None => start,
         }
     }

@@ -23,6 +23,14 @@ fn has_no_data(value: &[u8]) -> bool {
     matches!(value, [FALSE..=0xf7])
 }
 
+/// Whether a path is inside a loop, at any depth. `None` is the whole run.
+fn is_within(path: &str, repeat: Option<&str>) -> bool {
+    repeat.is_none_or(|repeat| {
+        path.strip_prefix(repeat)
+            .is_some_and(|rest| rest.starts_with(INSIDE))
+    })
+}
+
 /// Tells the keys of steps from those of other work.
 #[derive(Clone, Copy)]
 pub(super) struct Salt {
@@ -80,6 +88,7 @@ impl Operation {
         (self.record.kind, self.record.count) == (Kind::Step, 0)
             && self.scope.branches.is_empty()
             && !state.has_operations()
+            && !state.sees_open_loop(&self.path, self.record.position)
             && (state.loop_of(&self.path).is_none()
                 || state.taken_before(&self.path, self.record.position).is_some())
     }
@@ -128,6 +137,8 @@ impl Record {
             ])
         };
         match self.kind {
+            // A loop that has failed stays unfinished.
+            Kind::Repeat => self.cause.0,
             _ if self.progress != Progress::Done || self.may_have_salt() => None,
             Kind::Receive if self.count > 0 => Some((by_id(), self.position + 1)),
             _ => self.cause.0,
@@ -206,13 +217,36 @@ impl State {
         })
     }
 
-    /// The sum of the causes that the round of this path has taken before a position.
-    fn taken_before(&self, path: &str, position: u64) -> Option<u128> {
+    /// The causes that the round of this path has taken before a position, also in inner loops that have not finished.
+    fn causes_before(&self, path: &str, position: u64) -> impl Iterator<Item = (&str, u128)> {
         let round = self.loop_of(path);
-        let seen = self.history.causes.iter().filter(|(other, (_, from))| {
-            *from <= position && self.loop_of(other) == round && !self.are_apart(other, path)
+        let seen = self.history.causes.iter().filter(move |(other, (_, from))| {
+            *from <= position && is_within(other, round) && !self.are_apart(other, path)
         });
-        seen.map(|(_, (cause, _))| *cause).reduce(u128::wrapping_add)
+        seen.map(|(other, (cause, _))| (other.as_str(), *cause))
+    }
+
+    /// The sum of these causes.
+    fn taken_before(&self, path: &str, position: u64) -> Option<u128> {
+        self.causes_before(path, position)
+            .map(|(_, cause)| cause)
+            .reduce(u128::wrapping_add)
+    }
+
+    /// Whether one of these causes is of an inner loop whose next round could replace it.
+    fn sees_open_loop(&self, path: &str, position: u64) -> bool {
+        let round = self.loop_of(path);
+        self.causes_before(path, position).any(|(other, _)| {
+            let around = std::iter::successors(Some(other), |inner| self.loop_of(inner));
+            around
+                .take_while(|outer| Some(*outer) != round)
+                .last()
+                .is_some_and(|outermost| {
+                    let record = self.history.get(outermost);
+                    record.is_some_and(|record| record.progress == Progress::Unfinished)
+                        && !self.failed_loops.contains(outermost)
+                })
+        })
     }
 
     /// The sum of what the updates and inner loops of a round have returned before a position. A loop may take its jobs from the state.
@@ -222,7 +256,7 @@ impl State {
             matches!(record.kind, Kind::Update | Kind::Repeat)
                 && record.progress == Progress::Done
                 && record.position < position
-                && self.loop_of(other) == round
+                && is_within(other, round)
                 && !self.are_apart(other, path)
         });
         let results =
@@ -294,6 +328,7 @@ impl State {
         clears: &[String],
     ) -> Vec<(String, Record)> {
         for prefix in clears {
+            self.failed_loops.retain(|path| !path.starts_with(prefix));
             self.unrecorded
                 .retain(|path, _| !path.trim_start_matches(UNDO).starts_with(prefix));
         }

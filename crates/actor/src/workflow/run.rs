@@ -109,6 +109,8 @@ pub(super) struct State {
     pub(super) next_position: u64,
     /// The number of joins and races so far, and the branches of each operation inside one.
     pub(super) joins: u64,
+    /// The loops that have returned an error. Their records no longer change.
+    pub(super) failed_loops: BTreeSet<String>,
     pub(super) branches: BTreeMap<String, Branches>,
     /// Steps that have begun, and have no record yet.
     pub(super) unrecorded: BTreeMap<String, Record>,
@@ -191,6 +193,7 @@ impl Run {
             parked: None,
             is_dropping: false,
             joins: 0,
+            failed_loops: BTreeSet::new(),
             branches: BTreeMap::new(),
             unrecorded: BTreeMap::new(),
         };

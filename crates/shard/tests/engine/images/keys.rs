@@ -128,15 +128,27 @@ impl Till {
         step(&w, "charge", &payer).await
     }
 
-    /// Takes each sale in an inner loop, which must pass its cause on.
+    /// Takes each sale in an inner loop, which must pass its cause on: when it breaks (1), fails (2), or fails a round later (3).
     #[workflow]
-    async fn serve(w: Flow<Self>, nests: bool) -> Result<()> {
+    async fn serve(w: Flow<Self>, nests: u8) -> Result<()> {
         w.repeat("day", (), |w, ()| async move {
-            let take =
-                |w: Flow<Self>, ()| async move { w.receive::<String>("sales").await.map(ControlFlow::Break) };
-            let payer = match nests {
-                true => w.repeat("basket", (), take).await?,
-                false => w.receive("sales").await?,
+            let take = |w: Flow<Self>, taken: Option<String>| async move {
+                let payer = match taken.clone() {
+                    Some(payer) => payer,
+                    None => w.receive("sales").await?,
+                };
+                match (nests, taken) {
+                    (1, _) => Ok(ControlFlow::Break(payer)),
+                    (3, None) => Ok(ControlFlow::Continue(Some(payer))),
+                    _ => Err(clinch::Error::user("declined", payer)),
+                }
+            };
+            let payer: String = match nests {
+                0 => w.receive("sales").await?,
+                _ => w
+                    .repeat("basket", None, take)
+                    .await
+                    .unwrap_or_else(|error| error.message().to_owned()),
             };
             step(&w, "charge", &payer).await?;
             Ok(ControlFlow::Continue(()))
@@ -197,7 +209,7 @@ async fn key_of_work_that_a_restore_repeats_is_the_same_and_that_of_a_fork_is_no
 
 #[tokio::test(start_paused = true)]
 async fn key_of_a_round_comes_from_its_message_also_in_a_run_from_before_layout_8() {
-    for nests in [false, true] {
+    for nests in 0..4 {
         let (engine, till, provider) = start();
         engine.set_layout_8(false);
         till.serve(nests).launch().await.unwrap();
@@ -248,7 +260,7 @@ async fn key_of_a_new_message_is_new_after_a_restore_at_layout_7() {
     engine.set_layout_8(false);
     // The versions of imports tell their time from the third week of 2026 on.
     engine.jump_clock(1000 * HOUR);
-    till.serve(false).launch().await.unwrap();
+    till.serve(0).launch().await.unwrap();
     let image = export(&engine).await;
     for (ticket, payer) in [(1, "ada"), (2, "bob"), (3, "cyd")] {
         till.queue("sales").push(payer).await.unwrap();

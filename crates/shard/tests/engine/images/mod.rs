@@ -1,6 +1,7 @@
 //! An actor is exported and imported, while it runs and while its shard changes its owner.
 
 mod holds;
+mod key_matrix;
 mod keys;
 mod namespace;
 mod promotion;
