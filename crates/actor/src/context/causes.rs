@@ -1,8 +1,8 @@
 //! The causes of the work that a turn starts: sends, calls, queue messages, schedules and runs. Their keys for side effects come from these.
 //!
 //! Invariant: no two committed turns derive the same cause. The commit of a turn uses its base up: it answers the request, removes the
-//! schedule or message, or raises a stored count. Any other turn draws random causes. The exceptions are an awaited call and the update of a
-//! step, which repeat their work when their caller or step runs again.
+//! schedule or message, or raises a stored count. Any other turn draws random causes. The exception is an awaited call, which repeats its work
+//! when its caller runs again.
 //! A derived cause has no actor id, version or present time, because a restore changes those.
 //! Not here: the counts (`work_counts`), the keys of steps (`workflow::keys`), storing causes (`clinch-shard`).
 
@@ -10,7 +10,9 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use clinch_types::{ActorId, CallOp, CallRequest, Consistency, RequestId, Target, codec, hash_128};
+use clinch_types::{
+    ActorId, CallOp, CallRequest, Consistency, RequestId, SessionId, Target, codec, hash_128,
+};
 
 use super::start_keys::AttemptCounts;
 use super::work_counts::{self, Prefix, WorkCounts};
@@ -58,7 +60,7 @@ enum Base {
     /// It is an update of the action with this key.
     Action(RequestId),
     /// It is an update of the step with this key.
-    Step(u128),
+    Step(RequestId),
     /// It may commit again under the same key, and nothing counts that.
     Random,
 }
@@ -142,7 +144,7 @@ impl Turn {
 
     /// Makes this turn the next update of `parent`, before it runs.
     pub fn set_parent(&self, parent: &Self) {
-        let step = parent.attempt_of_step().and_then(|_| cause_in(parent.request));
+        let step = parent.attempt_of_step().map(|_| parent.request);
         let may_run_again = parent.may_run_again();
         let inherited = parent.causes(|causes| {
             causes.received.retain(|message| parent.works_on(message));
@@ -255,13 +257,21 @@ impl Turn {
                     work_counts::read(self, counts, work)? + self.count_in_turn(work) + 1,
                 )
             }
-            Base::Step(key) => {
-                let work = hash(key, &[]);
-                numbered(work, self.count_start(work).into())
+            Base::Step(request) => {
+                counted(work_counts::key_of_action(request), hash(cause_in(request)?, &[]))?
             }
             Base::Held(_) | Base::Random => return None,
         };
         Some(self.actor.key_for(work))
+    }
+
+    /// Deletes the counts of the step with this key, in the commit that ends it.
+    pub(crate) fn end_step(&self, key: u128) -> Result<(), Error> {
+        let request = RequestId {
+            session: SessionId(key),
+            seq: 1,
+        };
+        work_counts::store(self, WorkCounts::new(), Some(request))
     }
 
     /// How often this turn has started the work before.

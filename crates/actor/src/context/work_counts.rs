@@ -1,7 +1,7 @@
-//! Counts the work that the committed updates for one message, or of one action without `self`, have started. Both can run again and
+//! Counts the work that the committed updates for one message, or of one step or action without `self`, have started. All can run again and
 //! commit equal work, which then needs another cause. The counts are KV entries, so a restore sets them back together with that work.
 //!
-//! Invariant: an entry is written with the work, and deleted only by the commit that removes the message or answers the action.
+//! Invariant: an entry is written with the work, and deleted only by the commit that removes the message, ends the step or answers the action.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

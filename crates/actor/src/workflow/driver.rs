@@ -327,8 +327,9 @@ impl Driver {
                 .cloned()
                 .collect()
         };
-        let exposed = run.state().exposed_steps(&puts, &clears);
+        let mut exposed = run.state().exposed_steps(&puts, &clears);
         let unused = run.state().next_position;
+        let ended = run.state().keys_of_ended_steps(&self.turn.actor, &puts);
         let has_update = update.is_some();
         let work = move |state: Option<&mut StateArc>, turn: &Arc<Turn>| {
             let name = &*name;
@@ -344,15 +345,8 @@ impl Driver {
                 has_cause |= record.place_cause(unused);
             }
             if has_cause {
-                puts.extend(exposed.into_iter().map(|(path, record)| {
-                    (
-                        path,
-                        Record {
-                            began: turn.now,
-                            ..record
-                        },
-                    )
-                }));
+                exposed.iter_mut().for_each(|(_, record)| record.began = turn.now);
+                puts.extend(exposed);
             }
             let mut effects: Vec<Effect> = messages.into_iter().map(Effect::Queue).collect();
             effects.extend(
@@ -368,6 +362,7 @@ impl Driver {
                 written.push((path, record, len));
             }
             turn.record_all(effects)?;
+            ended.into_iter().try_for_each(|key| turn.end_step(key))?;
             due.map(|due| control::plan(turn, name, due)).transpose()?;
             Ok::<_, Error>(Some((written, deletes)))
         };

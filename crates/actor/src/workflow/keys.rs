@@ -307,6 +307,16 @@ impl State {
         read.map_or(salt, |read| Salt::of_cause(salt.with(&read.to_be_bytes())))
     }
 
+    /// The keys of the steps that these writes end.
+    pub(super) fn keys_of_ended_steps(&self, actor: &ActorMeta, puts: &[(String, Record)]) -> Vec<u128> {
+        let ended = puts.iter().filter(|(_, record)| {
+            matches!(record.kind, Kind::Step | Kind::Undo) && record.progress != Progress::Unfinished
+        });
+        ended
+            .map(|(path, _)| self.salt_at(path).key(actor, path))
+            .collect()
+    }
+
     /// What the round of a loop passes on to the next one, or with the `result` of the loop. `inside` begins its paths.
     pub(super) fn carried(&self, inside: &str, repeat: &Record, result: &[u8]) -> Trailing<(u128, u64)> {
         let cause = self

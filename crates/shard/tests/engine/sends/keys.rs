@@ -1,5 +1,5 @@
 //! Work that commits equal sends more than once, with a power cut at each commit: each committed send has a key of its own,
-//! unless a step or an awaited call has repeated it.
+//! unless an awaited call has repeated it.
 
 use std::collections::BTreeSet;
 
@@ -79,7 +79,7 @@ async fn keys_of_equal_sends_differ_if_their_work_commits_again_and_survive_a_re
     for (how, is_repeated) in [
         ("message", false),
         ("updates", false),
-        ("step", true),
+        ("step", false),
         ("call", true),
     ] {
         let mut first = None;
