@@ -1,5 +1,6 @@
 // The actors of test.mjs. A line that begins with `at ` tells the test how far an actor has come.
 
+import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import http from "node:http";
@@ -29,10 +30,10 @@ function changeInBusyTurn(c) {
   return change(c);
 }
 
-/** Gives the test time to hold the commits of an actor whose id it does not know yet. */
+/** Waits until the test holds the commits of an actor whose id it does not know yet. */
 async function awaitHold(c) {
   at(c, `start ${c.actorId}`);
-  await delay(300);
+  while (!existsSync(c.key[0])) await delay(10);
 }
 
 function stream(pull) {
@@ -83,6 +84,15 @@ function inQueue(c, job) {
     const run = () => job().then(resolve, reject).then(() => (jobs.shift(), jobs[0]?.()));
     if (jobs.push(run) === 1) run();
   });
+}
+
+const stopped = new Set();
+/** The first run for an actor is aborted by its stop. */
+async function stopOnce(c) {
+  if (stopped.has(c.key[0])) return change(c);
+  stopped.add(c.key[0]);
+  c.sleep();
+  return delay(30_000, 0, { signal: c.abortSignal });
 }
 
 /** A connection that all actors share. */
@@ -198,7 +208,31 @@ const probe = actor({
       await delay(100);
       await c.db.execute(end);
     },
-    joinTransaction: (c) => new Promise((resolve) => c.vars.give(() => c.db.execute("CREATE TABLE joined (n)").then(resolve))),
+    async joinTransaction(c, table, isLate) {
+      const sql = c.db;
+      await new Promise((resolve) => c.vars.give(() => sql.execute(`CREATE TABLE ${table} (n)`).then(resolve)));
+      if (isLate) await sql.execute("SELECT 1");
+    },
+    undoState(c) {
+      const untilRead = () => new Promise((_, undo) => (change(c), (c.vars.proceed = undo), at(c, "transaction")));
+      return c.db.transaction(untilRead, { experimental: { includeState: true } }).catch(() => {});
+    },
+    readAndProceed: (c, reads) => [reads && c.state.count, c.vars.proceed()][0],
+    retryInTimer(c) {
+      const plain = { key: c.key };
+      setTimeout(async () => {
+        while (!existsSync(plain.key[0])) await delay(10);
+        change(c);
+        for (const ms of [0, 500, 10_000]) await delay(ms).then(() => outside(plain)).catch(() => {});
+        at(plain, "end");
+      });
+    },
+    tickDriver: (c) => void (change(c), setInterval(() => driver.write("unsaved"), 20)),
+    async spawnAndDie(c) {
+      execFileSync("true");
+      await awaitKill(c);
+    },
+    stopOnce: (c) => stopOnce(c),
     async stopAndFetchLate(c, how) {
       const [key] = c.key;
       if (!process.env.TO_BE_KILLED) return "repeated";
@@ -339,6 +373,15 @@ const consumer = (completable) =>
     options: { stateSaveInterval: 60_000 },
     async run(c) {
       for await (const message of c.queue.iter({ completable })) {
+        if (message.body === "stop") await stopOnce(c);
+        if (message.body === "poll") await c.queue.tryNext({ names: ["other"] }).then(() => awaitKill(c));
+        if (message.body === "undo" && !stopped.has(c.key[0])) {
+          stopped.add(c.key[0]);
+          await c.db.execute("BEGIN");
+          await c.db.execute("CREATE TABLE undone (n)");
+          await Promise.all([message.complete("done"), c.db.execute("ROLLBACK")]);
+          continue;
+        }
         // The answer to the sender would save the change. The test makes the file after that answer.
         while (message.body === "die" && !existsSync(c.key[0])) await delay(10);
         change(c);

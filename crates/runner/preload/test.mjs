@@ -108,6 +108,8 @@ async function startOf(key) {
   return (await line((text) => text.startsWith("at start ") && text.endsWith(key))).split(" ")[2];
 }
 
+const letProceed = (key) => fs.writeFileSync(path.join(folder, key), "");
+
 const afterWake = (arrival) => async (key) => {
   const [{ handle, id }] = await Promise.all([open("waking", key), open("callee", key)]);
   await Promise.all([reaches("sleep", key), handle.sleep()]);
@@ -115,7 +117,7 @@ const afterWake = (arrival) => async (key) => {
   const [started, answer] = [startOf(key), handle.read()];
   answer.catch(ignore);
   await started;
-  return { id, cause: () => arrival(answer, key) };
+  return { id, cause: () => (letProceed(key), arrival(answer, key)) };
 };
 
 const outputs = {
@@ -192,7 +194,7 @@ const outputsThatRivetKitHolds = {
   async "answer after createState"(key) {
     const [started, answer] = [startOf(key), client.creating.getOrCreate([key]).read()];
     answer.catch(ignore);
-    return { id: await started, cause: async () => assert.equal(await answer, 1) };
+    return { id: await started, cause: async () => (letProceed(key), assert.equal(await answer, 1)) };
   },
 };
 
@@ -283,6 +285,10 @@ const behaviour = {
     relay.hold(failing.id);
     assert.equal((await nextText(void failing.handle.useDriver("unsaved").catch(ignore)))[0], "hello");
     await Promise.all([nextText().then(([, socket]) => socket.write("ok")), other.handle.useDriver("saved")]);
+    relay.refuseNext(other.id);
+    relay.hold(other.id);
+    assert.equal((await nextText(void other.handle.tickDriver().catch(ignore)))[0], "hello");
+    assert.equal(await Promise.race([nextText().then(([text]) => text), delay(2 * EARLY_MS, "stays connected")]), "stays connected");
   },
   async "a transaction can use a shared socket on a node of release 0.1.1"(key) {
     const { handle, id } = await open("probe", key);
@@ -292,9 +298,18 @@ const behaviour = {
   },
   async "a job inside the transaction of another call is acknowledged only if that commits"(key) {
     const { handle } = await open("probe", key);
-    const join = (end) => Promise.all([reaches("transaction", key).then(() => handle.joinTransaction()), handle.shareTransaction(end)]);
-    await assert.rejects(join("ROLLBACK"), { code: "transaction_left_open" });
-    await join("COMMIT");
+    for (const isLate of [false, true]) {
+      const join = (end) => Promise.all([reaches("transaction", key).then(() => handle.joinTransaction(`late_${isLate}`, isLate)), handle.shareTransaction(end)]);
+      await assert.rejects(join("ROLLBACK"), { code: "transaction_left_open" });
+      await join("COMMIT");
+    }
+  },
+  async "a roll-back of the state fails only the calls that have read it"(key) {
+    const { handle } = await open("probe", key);
+    const during = (reads) => Promise.all([reaches("transaction", key).then(() => handle.readAndProceed(reads)), handle.undoState()]);
+    await during(false);
+    await assert.rejects(during(true), { code: "state_rolled_back" });
+    assert.equal(await handle.read(), 0);
   },
   async "a call after a late confirmation needs another one"(key) {
     const { handle, id } = await openWithCallee(key);
@@ -444,8 +459,25 @@ const behaviour = {
   },
 };
 
+const runsAgain = (type, cause, count) => async (key) => {
+  const { handle } = await open(type, key);
+  await cause(handle).catch(ignore);
+  while ((await handle.read().catch(() => 0)) < count) await delay(300);
+  await staysAt(handle, count);
+};
+
 /** These wait for seconds, so they run side by side. */
 const slowBehaviour = {
+  async "the retries of a failed actor never leave"(key) {
+    const { handle, id } = await open("probe", key);
+    await handle.retryInTimer();
+    relay.refuseNext(id);
+    letProceed(key);
+    assert.equal(await Promise.race([once(relay, `outside ${key}`).then(() => "left"), reaches("end", key).then(() => "refused")]), "refused");
+  },
+  "a schedule that a stop aborts runs again": runsAgain("probe", (handle) => handle.plan("stopOnce"), 1),
+  "a message that a stop aborts comes again": runsAgain("taking", (handle) => handle.send("jobs", "stop"), 2),
+  "a message that is completed before a roll-back comes again": runsAgain("completing", (handle) => handle.send("jobs", "undo"), 1),
   async "an error does not roll back the slow next job of a queue"(key) {
     const { handle } = await open("probe", key);
     await Promise.all([reaches("transaction", key).then(() => handle.book(2)), assert.rejects(handle.book(1, true), { message: "sold out" })]);
@@ -605,6 +637,13 @@ const kills = {
     await handle.sql("PRAGMA temp_store = DEFAULT", "PRAGMA temp_store = MEMORY");
     await Promise.all([reaches("kill", key), handle.plan()]);
     return countOf(handle, 1);
+  },
+  "message in work during a look into another queue": messageUntilKill("taking", "poll", 1),
+  async "action that has started a process is not repeated"(key) {
+    const { handle } = await open("probe", key);
+    const answer = handle.spawnAndDie().catch((error) => error.code);
+    await reaches("kill", key);
+    return async () => assert.equal(await answer, "request_timeout");
   },
   "completable message in work": messageUntilKill("completing", "die", 1),
   "step of a workflow": messageUntilKill("steps", "work", 2),

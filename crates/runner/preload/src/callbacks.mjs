@@ -1,13 +1,15 @@
 // Wraps the actions and hooks of an actor, so that their results pass its gate.
 
 import { Buffer } from "node:buffer";
-import { withLog } from "./errors.mjs";
+import { errorForCaller, withLog } from "./errors.mjs";
 import { Handler, handlers } from "./handler.mjs";
 import { MARK_PATH } from "./marks.mjs";
 import { SCHEDULE } from "./own-sql.mjs";
 import { HANDLER, adopt, gateOf } from "./ownership.mjs";
-import { restoreReceipts, settle, untilSettled } from "./receipts.mjs";
+import { READ_AND_UNDONE } from "./readers.mjs";
+import { restoreReceipts, settleHandler, untilSettled } from "./receipts.mjs";
 import { activeGates, calledGates } from "./senders.mjs";
+import { needsMarkFirst } from "./unheld.mjs";
 import { features, refuseVersion } from "./versions.mjs";
 import { words } from "./wrap.mjs";
 /** @import { Callback, Native } from "./wrap.mjs" */
@@ -31,6 +33,7 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
     const gate = gateOf(payload.ctx);
     const handler = new Handler(gate);
     handler.isLasting = isLasting;
+    handler.callback = callback;
     if (isOfCall) payload.ctx[HANDLER] = handler;
     if (gate.transactions.current) gate.transactions.noteCause(handler, payload);
     if (isOfCall && !payload.scheduledFire) handler.call = ++gate.marks.calls;
@@ -46,6 +49,7 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
     let failed = true;
     gate.handlers.add(handler);
     try {
+      if (handler.call && needsMarkFirst(callback, Boolean(payload.args))) await gate.marks.extendTo(handler.call);
       const result = await handlers.run(handler, callback, error, payload);
       handler.isRunning = false;
       if ((handler.statements || handler.joined) && isOutput(payload, false)) await gate.database.finish(handler);
@@ -58,10 +62,11 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
       handler.isRunning = false;
       if (handler.statements && failed) await gate.database.abort(handler);
       gate.handlers.delete(handler);
-      if (handler.receipts.length > 0) await settle(gate, handler.receipts.splice(0));
+      if (handler.receipts.length > 0 || handler.messages) await settleHandler(handler, failed);
       if (isOutput(payload, failed) && !gate.isOpen() && (handler.hasHeld || !gate.mayPassTransaction(handler)) && !gate.transactions.includes(handler)) {
         await gate.transactions.watch(gate.hold(() => {}), handler, true);
       }
+      if (handler.undoneReads > 0 && isOutput(payload, failed)) await Promise.reject(errorForCaller("state_rolled_back", READ_AND_UNDONE));
     }
   };
 }

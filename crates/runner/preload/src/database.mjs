@@ -3,6 +3,7 @@
 // All handlers of an actor, its KV, queues and schedules, and the saves of its state share one
 // connection to SQLite. So they share its open transaction and its counters of changed rows.
 
+import { setInterval as startInterval, clearInterval as endInterval } from "node:timers";
 import { Counters } from "./counters.mjs";
 import { errorForCaller } from "./errors.mjs";
 import { Handler, handlers } from "./handler.mjs";
@@ -50,6 +51,8 @@ export class Database {
   manualSteps = 0;
   /** Whether the program has used `PRAGMA query_only`. */
   mayBeQueryOnly = false;
+  /** @type {Handler | undefined} The call whose `c` was used last. */
+  lastUser;
   /** @type {Span | undefined} The last `db.transaction` that was asked for. */
   #lastAsked;
   /** @type {Set<Span | undefined>} Those that RivetKit has not begun yet. */
@@ -163,12 +166,21 @@ export class Database {
 
   /**
    * Notes that the running code uses the `c` of a handler. As the job of a shared queue, it may be inside the transaction of another.
-   * @param {Handler} handler
+   * @param {Handler | undefined} handler
    */
   noteCodeOf(handler) {
-    const transaction = this.#transaction;
-    if (!transaction || transaction.owner === handler || handler.joined?.transaction === transaction || !this.isInTransaction) return;
-    handler.joined = { transaction, writes: transaction.writes, undos: transaction.undos };
+    const [transaction, host] = [this.#transaction, handlers.getStore()];
+    this.lastUser = handler;
+    if (host) host.guest = handler;
+    if (!handler?.isRunning || !transaction || transaction.owner === handler || transaction.span.author === handler || !this.isInTransaction) return;
+    if (handler.joined?.at(-1)?.transaction !== transaction) (handler.joined ??= []).push({ transaction, writes: transaction.writes, undos: transaction.undos });
+  }
+
+  /** Returns what tells later whether the open transaction of the running code has undone writes from before now. */
+  watchUndo() {
+    const transaction = this.isInTransaction && this.#transaction?.writes ? this.#transaction : undefined;
+    const undos = transaction?.undos;
+    return () => transaction?.undos !== undos;
   }
 
   /**
@@ -243,11 +255,11 @@ export class Database {
    * @param {Handler} handler
    */
   async finish(handler) {
-    const [{ joined }, open] = [handler, this.#transaction];
-    if (joined && open === joined.transaction && open.writes > joined.writes) {
-      open.isAwaited = true;
-      await open.span.ended;
-      if (open.undos > joined.undos) throw errorForCaller("transaction_left_open", JOINED_AND_UNDONE);
+    for (const { transaction, writes, undos } of handler.joined ?? []) {
+      if (transaction.writes === writes) continue;
+      transaction.isAwaited = true;
+      await transaction.span.ended;
+      if (transaction.undos > undos) throw errorForCaller("transaction_left_open", JOINED_AND_UNDONE);
     }
     await handler.statements;
     if (this.#transaction?.owner === handler) {
@@ -326,9 +338,9 @@ export class Database {
     if (this.#transaction) return;
     const { transactions } = this.gate;
     const span = prepared ?? handlers.run(owner, () => transactions.add(true));
-    const timer = setInterval(() => this.#checkIdle(), 1000);
+    const timer = startInterval(() => this.#checkIdle(), 1000);
     const end = () => {
-      clearInterval(timer);
+      endInterval(timer);
       this.#transaction = undefined;
       span.end();
     };

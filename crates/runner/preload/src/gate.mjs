@@ -36,6 +36,12 @@ export class Gate {
   saved = 0;
   /** Counts the differences found in the state, and the other writes. Unlike `changes`, it counts nothing twice. */
   edits = 0;
+  /** Counts only the former. */
+  stateEdits = 0;
+  /** Whether it is this gate that reads the state. */
+  isComparing = false;
+  /** Whether the generation has ended with a change that it could not save. */
+  hasEndedUnsaved = false;
   /** Whether a save is needed for something that is not in the state, such as a connection. */
   mustSave = false;
   /** @type {Error | undefined} Why nothing may leave any more. */
@@ -150,7 +156,10 @@ export class Gate {
 
   /** Counts a change if the state differs from its snapshot, and returns whether it does. */
   findChange() {
+    this.isComparing = true;
     const differs = this.snapshot.update(this.memory.persistState?.state);
+    this.isComparing = false;
+    if (differs) this.stateEdits++;
     if (differs) this.changes++;
     if (differs) this.edits++;
     return differs;
@@ -159,7 +168,7 @@ export class Gate {
   /** Whether the state may have a change for which RivetKit has not yet asked for a save. */
   get mayHaveUncountedChange() {
     const state = this.memory.persistState;
-    return !features.flagSeen || state?.saveScheduled || state?.stateTransactionSaveDeferred;
+    return !features.flagSeen || this.phase === "ended" || state?.saveScheduled || state?.stateTransactionSaveDeferred;
   }
 
   /**
@@ -177,6 +186,8 @@ export class Gate {
       }
       if (this.failure) return refuse(this.failure);
       const release = () => {
+        // An earlier output of its batch may have closed the gate.
+        if (this.failure) return refuse(this.failure);
         this.#heldBytes -= bytes + OUTPUT_BYTES;
         try {
           resolve(/** @type {Awaited<T>} */ (send()));
@@ -281,6 +292,7 @@ export class Gate {
     if (this.phase !== "destroying") this.phase = "ended";
     this.findChange();
     this.#countCommitted();
+    if (this.ctx) this.hasEndedUnsaved = this.phase === "ended" && (this.failure !== undefined || this.saved < this.changes);
     this.ctx = this.serialize = undefined;
     this.memory = {};
     this.snapshot = new Snapshot();

@@ -1,6 +1,7 @@
 // Tells for which action, hook or listener the running code works.
 
 import { AsyncLocalStorage } from "node:async_hooks";
+/** @import { Transaction } from "./database.mjs" */
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Span } from "./transactions.mjs" */
 
@@ -14,7 +15,7 @@ export class Handler {
   rollback;
   /** @type {Promise<void> | undefined} The end of all that it has asked of the database so far. */
   statements;
-  /** @type {string[]} The receipts of the schedules and messages that it is working on. */
+  /** @type {string[]} The receipt of the schedule that it is working on. */
   receipts = [];
   /** Its number among the calls of its actor, or 0 if no node would run it again. */
   call = 0;
@@ -31,12 +32,28 @@ export class Handler {
 
   /** @type {{ span: Span, edits: number } | undefined} The transaction whose request has caused it, and the edits of the actor by then. */
   callbackOf;
-  /** @type {{ transaction: object, writes: number, undos: number } | undefined} The transaction of another handler in whose async context its code has run, and its counts by then. */
+  /** @type {{ transaction: Transaction, writes: number, undos: number }[] | undefined} The transactions of others in whose async context its code has run, and their counts by then. */
   joined;
-  /** @type {number | undefined} Since when the requests and writes in its async context are refused. */
-  refusedAt;
-  /** Whether code in its async context has used the actor since then. */
+  /** @type {Handler | undefined} The call whose `c` was last used in its async context. */
+  guest;
+  /** @type {object | undefined} The action or hook that it runs. */
+  callback;
+  /** Whether a write in its async context has failed a socket. */
+  hasFailedSocket = false;
+  /** Whether code in its async context has used the actor after its end. */
   isStillInUse = false;
+  /** Counts the roll-backs of a state that it has read. */
+  undoneReads = 0;
+  /** @type {Map<string, { name: string, isOfLoop: boolean }> | undefined} The messages of its receipts, oldest first. */
+  messages;
+  runningReceives = 0;
+  /** Whether it has had two receives at once. */
+  hasLoops = false;
+
+  /** Whether it is a running call that has read such a state. */
+  get isMisled() {
+    return this.undoneReads > 0 && this.isRunning && this.call > 0;
+  }
 
   /** @param {Gate} gate */
   constructor(gate, isRunning = true) {

@@ -22,6 +22,7 @@ import { clientSocketClass, wrapClientSocket, wrapFetch, wrapHttp } from "./requ
 import { ignoreStartEngine, noteGracePeriod, wrapServing } from "./serving.mjs";
 import { wrapSockets } from "./sockets.mjs";
 import { wrapStatements, wrapTransactions } from "./statements.mjs";
+import { wrapUnheld } from "./unheld.mjs";
 import { checkNeeds, features, warnOfPlainRunner } from "./versions.mjs";
 import { noteActionTimeout, startWatchdog } from "./watchdog.mjs";
 import { unwrapped, words, wrap } from "./wrap.mjs";
@@ -92,6 +93,7 @@ function install() {
   // Now, because libraries keep the `fetch` that they find. Without actors it does not wait.
   wrapFetch();
   wrapSockets();
+  wrapUnheld();
   warnOfPlainRunner();
   // Only `clinch dev`, `up` and `test` set it.
   if (process.env.CLINCH_IS_LOCAL) ignoreStartEngine();

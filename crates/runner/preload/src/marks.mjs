@@ -11,12 +11,16 @@ import { askNode } from "./serving.mjs";
 export const MARK_PATH = "/.clinch-mark/";
 /** A mark that has taken longer is made again, and so is a request for one that has failed. */
 const MARK_AGAIN_MS = 1000;
+/** How long the thread may be blocked for a mark. */
+const BLOCK_MS = 1000;
 
 /** The marks of one generation of one actor. */
 export class Marks {
   /** Counts the calls that have begun. A mark has followed the first `#marked` of them. */
   calls = 0;
   #marked = 0;
+  /** The last call for which the thread was blocked. */
+  #blockedFor = 0;
   /** @type {number | undefined} The node's commits at a first start, as long as RivetKit may be deferring later ones. */
   #commitsAtStart;
   /** @type {Promise<boolean> | undefined} */
@@ -71,6 +75,21 @@ export class Marks {
       // The stop has closed the database.
       await this.#last;
     }
+  }
+
+  /**
+   * Makes a mark for an output that cannot wait. RivetKit commits on threads of its own, unless a transaction is open.
+   * @param {number} call
+   */
+  blockUntil(call) {
+    const { gate } = this;
+    if (!gate.ctx || call <= this.#blockedFor || this.cover(call)) return;
+    this.#blockedFor = this.calls;
+    const [before, deadline] = [this.#commits(), Date.now() + BLOCK_MS];
+    (gate.transactions.current ? this.extendTo(call) : this.#mark()).catch(gate.report);
+    if (before === undefined || gate.transactions.current) return;
+    const never = new Int32Array(new SharedArrayBuffer(4));
+    while (this.#commits() === before && Date.now() < deadline) Atomics.wait(never, 0, 0, 1);
   }
 
   /** @param {number} call */

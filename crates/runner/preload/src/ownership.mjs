@@ -1,5 +1,6 @@
 // Finds the gate of the actor to which a native object or a listener belongs.
 
+import { watchClient } from "./clients.mjs";
 import { Gate } from "./gate.mjs";
 import { Handler, handlers } from "./handler.mjs";
 import { dropGate, noteUse } from "./senders.mjs";
@@ -47,12 +48,15 @@ export function adopt(handle, gate) {
  */
 export function wrapOwnership({ ActorContext, WebSocket }) {
   wrap(ActorContext, "kv queue schedule sql", (ctx, call) => adopt(call(), gateOf(ctx)));
+  wrap(ActorContext, "kv", (ctx, call) => (gateOf(ctx).database.noteCodeOf(ctx[HANDLER]), call()));
   // RivetKit calls it at each use of the state.
   wrap(ActorContext, "runtimeState", (ctx, call) => {
     const memory = call();
     const gate = gates.get(memory);
-    if (gate) noteUse(gate);
-    if (gate && ctx[HANDLER]) gate.database.noteCodeOf(ctx[HANDLER]);
+    if (!gate) return memory;
+    noteUse(gate);
+    gate.database.noteCodeOf(ctx[HANDLER]);
+    watchClient(gate, memory.databaseClient);
     return memory;
   });
   wrap(ActorContext, "conns", (ctx, call) => {

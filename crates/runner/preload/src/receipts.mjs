@@ -6,18 +6,20 @@
 // rows of RivetKit's own table of settings, so the schema stays as it is.
 
 import { setTimeout as delay } from "node:timers/promises";
-import { handlers } from "./handler.mjs";
+import { Handler, handlers } from "./handler.mjs";
 import { MESSAGE, SCHEDULE, SQL } from "./own-sql.mjs";
 import { GATE, adopt, gateOf } from "./ownership.mjs";
+import { readCheck } from "./readers.mjs";
 import { features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
-/** @import { Handler } from "./handler.mjs" */
 /** @import { Native } from "./wrap.mjs" */
 
 /** A stop waits for running schedules and messages until this much of the grace period is left. */
 const LAST_SAVE_MS = 5000;
 const SETTLE_MIN_MS = 10_000;
+/** A handler keeps the receipts of so many queues. Beyond that, the oldest count as finished. */
+const OPEN_QUEUES_MAX = 64;
 
 /**
  * Puts back what the last generation took and did not finish. Without that, nothing is committed.
@@ -65,8 +67,8 @@ function discard(gate, receipts) {
  * @param {Gate} gate
  * @param {string[]} receipts
  */
-export async function settle(gate, receipts) {
-  if (gate.phase === "destroying" || gate.phase === "ended") return;
+async function settle(gate, receipts) {
+  if (receipts.length === 0 || gate.phase === "destroying" || gate.phase === "ended") return;
   // An actor may stop before that is done, which is no error.
   const report = (/** @type {unknown} */ error) => gate.ctx && gate.report(error);
   const settled = gate.hold(() => forget(gate, receipts)).catch(report);
@@ -76,6 +78,19 @@ export async function settle(gate, receipts) {
     // The actor is about to stop, and waits for nothing new.
   }
   await withReceipts(gate, settled);
+}
+
+/** @type {(gate: Gate) => boolean} */
+const isAborted = ({ ctx, memory }) => !ctx || ctx.aborted?.() || memory.actorAbort?.signal.aborted;
+
+/**
+ * Settles the work of a handler that has ended. If it has thrown during a stop, the next generation does that work.
+ * @param {Handler} handler
+ * @param {boolean} hasThrown
+ */
+export async function settleHandler(handler, hasThrown) {
+  const receipts = [...handler.receipts.splice(0), ...takeMessageReceipts(handler)];
+  if (!hasThrown || !isAborted(handler.gate)) await settle(handler.gate, receipts);
 }
 
 /**
@@ -95,31 +110,63 @@ function withReceipts(gate, step) {
  */
 export async function untilSettled(gate, graceMs) {
   const deadline = Date.now() + Math.max(SETTLE_MIN_MS, graceMs - LAST_SAVE_MS);
-  const isBusy = () => gate.receiptSteps > 0 || [...gate.handlers].some((one) => one.receipts.length > 0);
+  const isBusy = () => gate.receiptSteps > 0 || [...gate.handlers].some((one) => one.receipts.length > 0 || one.messages?.size);
   while (isBusy() && Date.now() < deadline) await delay(5);
 }
 
 /**
- * Receives queue messages. A handler that asks for more has finished those before.
+ * Receives queue messages.
  * @param {Gate} gate
- * @param {boolean} completable Such a message stays in the queue, and needs no receipt.
+ * @param {{ names?: string[], timeoutMs?: number, completable?: boolean }} options A completable message stays in the queue, and needs no receipt.
  * @param {() => Promise<Native>} take
  */
-async function receive(gate, completable, take) {
+async function receive(gate, { names, timeoutMs, completable }, take) {
   const current = handlers.getStore();
-  const handler = current?.gate === gate ? current : undefined;
-  const finished = handler && !gate.transactions.of(handler) ? takeMessageReceipts(handler) : [];
-  if (finished.length > 0) await settle(gate, finished);
-  if (!completable && gate.ctx) await keepMessages(gate);
-
-  const result = await withReceipts(gate, take());
+  const handler = current?.gate === gate ? current : new Handler(gate, false);
+  if (++handler.runningReceives > 1) handler.hasLoops = true;
+  let result;
+  try {
+    if (gate.transactions.of(handler)) keepIfUndone(handler);
+    else await settle(gate, takeFinished(handler, names));
+    if (!completable && gate.ctx) await keepMessages(gate);
+    result = await withReceipts(gate, take());
+  } catch (error) {
+    // The stop has found it idle. Otherwise a first message from another queue would come again after each sleep.
+    if (isAborted(gate) && timeoutMs === undefined) void settle(gate, takeMessageReceipts(handler, ({ isOfLoop }) => !isOfLoop));
+    throw error;
+  } finally {
+    handler.runningReceives--;
+  }
   const messages = [result].flat().map((message) => adopt(message, gate));
   if (completable || messages.length === 0) return result;
-  const receipts = messages.map((message) => MESSAGE + message.id());
   // For a timer or a listener, nothing says when its work is done.
-  if (handler?.isRunning) handler.receipts.push(...receipts);
-  else await discard(gate, receipts);
+  if (!handler.isRunning) await discard(gate, messages.map((message) => MESSAGE + message.id()));
+  else for (const message of messages) (handler.messages ??= new Map()).set(MESSAGE + message.id(), { name: message.name(), isOfLoop: handler.hasLoops });
   return result;
+}
+
+/**
+ * A handler that asks a queue for more has finished its messages of that queue. With only one loop, it has also finished all later ones.
+ * @param {Handler} handler
+ * @param {string[] | undefined} names
+ */
+function takeFinished(handler, names) {
+  const oldest = [...new Set([...(handler.messages?.values() ?? [])].map(({ name }) => name))].slice(0, -OPEN_QUEUES_MAX);
+  let isFinished = false;
+  return takeMessageReceipts(handler, ({ name }) => {
+    isFinished = (isFinished && !handler.hasLoops) || !names?.length || names.includes(name);
+    return isFinished || oldest.includes(name);
+  });
+}
+
+/**
+ * The transaction may be that of another loop of the handler, and undo the work of its messages. Then the next start puts them back.
+ * @param {Handler} handler
+ */
+function keepIfUndone(handler) {
+  const { gate, messages } = handler;
+  const [isUndone, receipts] = [gate.database.watchUndo(), [...(messages?.keys() ?? [])]];
+  void gate.transactions.of(handler)?.ended.then(() => isUndone() && receipts.forEach((receipt) => messages?.delete(receipt)));
 }
 
 /** @param {Gate} gate */
@@ -133,11 +180,14 @@ function keepMessages(gate) {
   }));
 }
 
-/** @param {Handler} handler */
-function takeMessageReceipts(handler) {
-  const all = handler.receipts;
-  handler.receipts = all.filter((receipt) => !receipt.startsWith(MESSAGE));
-  return all.filter((receipt) => receipt.startsWith(MESSAGE));
+/**
+ * @param {Handler} handler
+ * @param {(message: { name: string, isOfLoop: boolean }) => boolean} isFinished
+ */
+function takeMessageReceipts({ messages }, isFinished = () => true) {
+  const receipts = [...(messages ?? [])].filter(([, message]) => isFinished(message)).map(([receipt]) => receipt);
+  for (const receipt of receipts) messages?.delete(receipt);
+  return receipts;
 }
 
 /**
@@ -147,7 +197,11 @@ function takeMessageReceipts(handler) {
  * @param {() => Promise<unknown>} complete
  */
 function completeMessage(gate, id, complete) {
+  const [isUndone, checkReads] = [gate.database.watchUndo(), readCheck(handlers.getStore())];
   const remove = async () => {
+    if (isUndone()) gate.fail("it has completed a queue message inside an SQL transaction that was rolled back. Use c.db.transaction()");
+    if (gate.failure) throw gate.failure;
+    checkReads();
     const result = await gate.database.runOwn(complete);
     if (gate.mayKeepMessages) await forget(gate, [MESSAGE + id]);
     return result;
@@ -158,10 +212,10 @@ function completeMessage(gate, id, complete) {
 /** @param {Native} native */
 export function wrapReceipts({ ActorContext, Queue, QueueMessage, Schedule }) {
   wrap(Queue, "nextBatch", (queue, call, [options]) =>
-    receive(queue[GATE], options?.completable, call),
+    receive(queue[GATE], options ?? {}, call),
   );
-  wrap(Queue, "waitForNames", (queue, call, [, options]) =>
-    receive(queue[GATE], options?.completable, call),
+  wrap(Queue, "waitForNames", (queue, call, [names, options]) =>
+    receive(queue[GATE], { ...options, names }, call),
   );
   wrap(Queue, "completePersisted", (queue, call, [id]) => completeMessage(queue[GATE], id, call));
   wrap(QueueMessage, "complete", (message, call) =>

@@ -7,13 +7,12 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { handlers } from "./handler.mjs";
+import { readCheck } from "./readers.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler, Outgoing } from "./handler.mjs" */
 
 /** How long the other actors may delay a request. */
 const OTHERS_MS = 2000;
-/** For how long output is refused in an async context that a library or an endless loop may keep after its actor has failed. */
-const REFUSALS_MS = 10_000;
 
 /** @type {Set<Gate>} The actors that have a running call, or were used since they last owed nothing. */
 export const activeGates = new Set();
@@ -30,11 +29,12 @@ const nextRounds = {};
  * @param {Gate} gate
  */
 export function noteUse(gate) {
-  if (!gate.ctx) return;
-  activeGates.add(gate);
   const handler = handlers.getStore();
-  if (handler && handler.gate !== gate) handler.otherGate = gate;
-  else if (handler?.refusedAt) handler.isStillInUse = true;
+  if (handler?.gate === gate) {
+    handler.isStillInUse = !gate.ctx;
+    if (handler.otherGate?.failure) handler.otherGate = undefined;
+  } else if (handler && gate.ctx) handler.otherGate = gate;
+  if (gate.ctx) activeGates.add(gate);
 }
 
 /** @param {Gate} gate That of a generation that has ended. */
@@ -50,33 +50,36 @@ export function dropGate(gate) {
  */
 export function beforeRequest(request, bytes = 0) {
   const handler = handlers.getStore();
-  const own = handler && limitRefusals(handler, ownWait(handler, request, bytes), !handler.isRunning && !handler.isStillInUse && !request.callsActor);
-  return withOthers(handler, own, "all");
+  if (!handler || (isLeftOver(handler) && !request.callsActor)) return withOthers(handler, undefined, "all");
+  return withOthers(handler, unlessRefused(handler, () => ownWait(handler, request, bytes)), "all");
 }
 
 /** The same for a write to a socket. Handlers share those, so it must not wait for a transaction, which may need the socket too. */
 export function beforeWrite(isFetch = false) {
   const handler = handlers.getStore();
   const scope = isFetch ? "all" : handler?.isRunning ? undefined : "called";
-  if (!handler || !(handler.gate.ctx || handler.isRunning)) return withOthers(handler, undefined, scope);
+  if (!handler || isLeftOver(handler)) return withOthers(handler, undefined, scope);
   const span = handler.gate.transactions.of(handler);
-  const own = span ? span.prepared : unlessInTransaction(handler.gate, handler.call);
-  return withOthers(handler, limitRefusals(handler, own, !handler.isRunning || handler.isLasting), scope);
+  const own = unlessRefused(handler, () => (span ? span.prepared : unlessInTransaction(handler.gate, handler.call)));
+  own?.catch(() => (handler.hasFailedSocket = handler.gate.failure !== undefined));
+  return withOthers(handler, own, scope);
 }
 
 /**
- * RivetKit may never clean up a generation that has lost its database. Its async contexts must not break shared clients for good.
+ * Whether only the async context is left of an actor that has saved everything. A library may have started a timer for the whole process in it.
  * @param {Handler} handler
- * @param {Promise<unknown> | undefined} wait
- * @param {boolean} mayNeverEnd
  */
-function limitRefusals(handler, wait, mayNeverEnd) {
-  if (!wait || !mayNeverEnd) return wait;
-  const mayLeave = Date.now() > (handler.refusedAt ?? Infinity) + REFUSALS_MS;
-  return wait.then(() => (handler.refusedAt = undefined), (error) => {
-    handler.refusedAt ??= Date.now();
-    if (!mayLeave) throw error;
-  });
+function isLeftOver({ gate, isRunning, isStillInUse }) {
+  return !gate.ctx && !gate.hasEndedUnsaved && !isRunning && !isStillInUse;
+}
+
+/**
+ * @param {Handler} handler
+ * @param {() => Promise<unknown> | undefined} wait
+ */
+function unlessRefused(handler, wait) {
+  if (handler.gate.failure) return Promise.reject(handler.gate.failure);
+  return (handler.isMisled ? Promise.resolve() : wait())?.then(readCheck(handler));
 }
 
 /**
@@ -102,8 +105,6 @@ function ownWait(handler, { callsActor }, bytes) {
   const { marks, transactions } = gate;
   const span = transactions.of(handler);
   if (span) return span.prepared;
-  // A library may have started a timer for the whole process in a handler of this actor.
-  if (!gate.ctx && !handler.isRunning && !callsActor) return undefined;
   // A mark of its own keeps a generation that was replaced from calling other actors.
   const call = callsActor && gate.phase === "running" && !transactions.current ? ++marks.calls : Math.max(handler.call, marks.lastRunning);
   if (transactions.includes(handler)) return marks.extendTo(call, callsActor);
@@ -119,10 +120,11 @@ function ownWait(handler, { callsActor }, bytes) {
 function otherWait(handler) {
   const gate = handler.otherGate;
   if (!gate) return undefined;
+  if (gate.failure) return Promise.reject(gate.failure);
   // The next job in this context may have nothing to do with that actor.
   const release = () => void (handler.otherGate === gate && (handler.otherGate = undefined));
   const wait = gate.ctx && handlers.run(undefined, () => unlessInTransaction(gate));
-  return wait ? wait.finally(release) : release();
+  return wait ? wait.then(release) : release();
 }
 
 /**

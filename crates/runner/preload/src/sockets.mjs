@@ -121,10 +121,24 @@ function wrapSessions(first) {
   wrap(first.constructor, "close", afterWrites);
 }
 
+/** Ends the intervals of a failed generation that has written to a socket. Each tick would fail a shared connection again. */
+function wrapIntervals() {
+  globalThis.setInterval = new Proxy(globalThis.setInterval, {
+    apply(start, self, [tick, ...rest]) {
+      const handler = handlers.getStore();
+      /** @type {ProxyHandler<Function>} */
+      const unlessFailed = { apply: (...call) => (handler?.hasFailedSocket ? clearInterval(timer) : Reflect.apply(...call)) };
+      const timer = Reflect.apply(start, self, [handler && typeof tick === "function" ? new Proxy(tick, unlessFailed) : tick, ...rest]);
+      return timer;
+    },
+  });
+}
+
 /** Runs before the program, which may keep `connect`. Without actors nothing waits. */
 export function wrapSockets() {
   const load = createRequire(process.execPath);
   wrapWrites(load("node:net").Socket);
+  wrapIntervals();
   const http2 = load("node:http2");
   let hasSessions = false;
   http2.connect = new Proxy(http2.connect, {

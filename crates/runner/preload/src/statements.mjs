@@ -2,6 +2,7 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { GATE, adopt, gateOf } from "./ownership.mjs";
+import { watchReaders } from "./readers.mjs";
 import { Script } from "./script.mjs";
 import { KV_READS, KV_WRITES, SCHEDULE_READS, SCHEDULE_WRITES } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
@@ -70,7 +71,13 @@ export function wrapTransactions(native) {
       const timer = setTimeout(span.end, Math.min(timeoutMs ?? TRANSACTION_MS, 2 ** 31 - 1)).unref();
       void span.ended.then(() => clearTimeout(timer));
       transactions.open(span);
-      if (hasState) transactions.withState = new Promise((resolve) => (transaction[RELEASE_STATE] = resolve));
+      if (hasState) {
+        const endWatch = watchReaders(gate);
+        transactions.withState = new Promise((resolve) => {
+          // After one turn, RivetKit has restored the state of a transaction that was rolled back.
+          transaction[RELEASE_STATE] = (/** @type {boolean} */ isUndone) => (endWatch(isUndone), resolve(nextTurn()));
+        });
+      }
       return Object.assign(adopt(transaction, gate), { [SPAN]: span, [EXPIRY]: timer });
     } catch (error) {
       span.end();
@@ -80,15 +87,14 @@ export function wrapTransactions(native) {
     }
   };
   /** @param {Native} transaction */
-  const end = (transaction) => {
+  const end = (transaction, isUndone = false) => {
     transaction[SPAN].end();
-    // By then RivetKit has restored the state of a transaction that was rolled back.
-    transaction[RELEASE_STATE]?.(nextTurn());
+    transaction[RELEASE_STATE]?.(isUndone);
   };
   wrap(native.JsNativeDatabase, "beginTransaction", (sql, call, [timeoutMs]) => begin(sql[GATE], call, timeoutMs, false));
   wrap(ActorContext, "beginStateTransaction", (ctx, call, [timeoutMs]) => begin(gateOf(ctx), call, timeoutMs, true));
   for (const type of [native.JsSqliteTransaction, native.JsActorStateTransaction]) {
-    wrap(type, "rollback", (transaction, call) => call().finally(() => end(transaction)));
+    wrap(type, "rollback", (transaction, call) => call().finally(() => end(transaction, true)));
     wrap(type, "commit", async (transaction, call) => {
       clearTimeout(transaction[EXPIRY]);
       // It awaits no request any more.
@@ -110,6 +116,7 @@ export function wrapTransactions(native) {
   wrap(Kv, KV_WRITES, write);
   wrap(Queue, "reset send", write);
   wrap(Schedule, SCHEDULE_WRITES, write);
+  wrap(ActorContext, "setRunWakeAt", (ctx, call) => gateOf(ctx).database.runWrite(call));
   // Reads must not overtake the writes that wait.
   /** @type {Wrapper} */
   const read = (store, call) => store[GATE].database.run(call, true);

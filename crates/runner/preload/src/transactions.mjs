@@ -20,6 +20,8 @@ const DELAYS_MAX = 4;
 export class Span {
   /** @type {Handler | undefined | null} The async context in which it began, or `null` during its commit. */
   opener = handlers.getStore();
+  /** @type {Handler | undefined} The call whose code has begun it there. */
+  author = handlers.getStore()?.guest;
   /** Until then, the requests of its handler wait like any others. */
   hasBegun = true;
   /** @type {Promise<unknown> | undefined} The commit of the changes before it. */

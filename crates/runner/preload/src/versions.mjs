@@ -28,7 +28,7 @@ const NEEDS = {
   Kv: `${KV_READS} ${KV_WRITES}`,
   NapiActorFactory: "",
   Queue: "completePersisted enqueueAndWait nextBatch reset send waitForNames",
-  QueueMessage: "complete id",
+  QueueMessage: "complete id name",
   Schedule: `${SCHEDULE_READS} ${SCHEDULE_WRITES}`,
   WebSocket: "close send setEventCallback",
 };
