@@ -33,7 +33,7 @@ export function watchClient({ database }, entry) {
   const findBinders = () => {
     Object.defineProperty(entry, "client", { value: client, writable: true });
     const { get } = WeakMap.prototype;
-    WeakMap.prototype.get = function (key) {
+    WeakMap.prototype.get = function (/** @type {object} */ key) {
       WeakMap.prototype.get = get;
       if (key === client) binders = this;
       wrapBinder();

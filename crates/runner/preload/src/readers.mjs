@@ -25,7 +25,7 @@ export function watchReaders(gate) {
     if (gate.stateEdits !== stateEdits || gate.findChange()) readers.add(handler);
     return state;
   };
-  Object.defineProperty(holder, "state", { get, set: (next) => (state = next), configurable: true, enumerable: true });
+  Object.defineProperty(holder, "state", { get, set(next) { state = next; }, configurable: true, enumerable: true });
   return (isUndone) => {
     if (Object.getOwnPropertyDescriptor(holder, "state")?.get === get) Object.defineProperty(holder, "state", { value: state, writable: true });
     if (isUndone) for (const reader of readers) reader.undoneReads++;
