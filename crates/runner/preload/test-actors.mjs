@@ -281,7 +281,7 @@ const probe = actor({
       const first = c.db.transaction(async () => change(c));
       return (await Promise.all([first, c.db.transaction(async () => (await fetch(url)).json())]))[1];
     },
-    webhookAfterChange: (c, url) => c.db.transaction(async () => change(c) && (await fetch(url)).json(), { timeout: 10_000 }),
+    webhookAfterChange: (c, url) => c.db.transaction(async () => change(c) && (await fetch(url)).json(), { timeout: 15_000 }),
     select: async (c) => (await c.db.execute("SELECT 7 AS n"))[0].n,
     holdTransaction: (c) => c.db.transaction(() => (at(c, "transaction"), new Promise(() => {}))),
     fetchAndDie: (c) => outside(c).then(() => awaitKill(c)),
