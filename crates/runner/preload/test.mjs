@@ -686,6 +686,8 @@ const kills = {
   },
   async "action without a call is repeated"(key) {
     const { handle } = await open("probe", key);
+    // Sends the commits that the first start has deferred.
+    await handle.change();
     const answer = handle.die().catch((error) => error.code);
     await reaches("kill", key);
     return async () => assert.equal(await answer, "repeated");
@@ -746,9 +748,11 @@ async function comparePrograms(plainRuns) {
 async function testKills(prefix, cases, runner, options) {
   const checks = {};
   // Calls come first, because each commits the unfinished work of all actors.
-  for (const hasCall of [true, false]) {
+  // The action that is repeated comes last, because any commit or a wait of 25 s would prevent that.
+  const roundOf = (name) => (name.includes("with a call") ? 0 : name.endsWith("is repeated") ? 2 : 1);
+  for (const round of [0, 1, 2]) {
     for (const [name, prepare] of Object.entries(cases)) {
-      if (!isChosen(`${prefix}: ${name}`) || name.includes("with a call") !== hasCall) continue;
+      if (!isChosen(`${prefix}: ${name}`) || roundOf(name) !== round) continue;
       checks[name] = limited(prepare(keyOf(`${prefix}: ${name}`)));
     }
     await Promise.allSettled(Object.values(checks));
