@@ -292,3 +292,19 @@ fn copy_returns_after_an_import_unless_it_was_dropped_and_its_note_keeps_its_byt
     assert!(open(apply(&closed, copy(None))).to.is_empty());
     assert_eq!(open(closed), state.copies);
 }
+
+#[test]
+fn barred_nodes_never_join_again_and_their_copy_can_take_over() {
+    let mut state = copied();
+    for mut record in copied().nodes_in(US).cloned() {
+        let node = record.id;
+        record.incarnation.0 += 5000;
+        let join = Command::Join { record };
+        assert!(state.apply(join.clone()).is_ok() && !state.is_barred(node));
+        state = state.apply(Command::bar(node)).unwrap();
+        assert!(state.tokens.contains_key(&format!("barred-{}", node.0)));
+        assert!(state.apply(join).is_err() && state.is_barred(node));
+    }
+    let (namespace, from) = ("shop".to_owned(), US);
+    state.apply(Command::TakeOver { namespace, from }).unwrap();
+}

@@ -85,6 +85,12 @@ pub(super) async fn run(args: &Args) -> Outcome {
     for node in &done.lost {
         remove(&client, *node, args.common.remote.timeout()).await?;
     }
+    for name in &done.lost_regions {
+        say(&format!(
+            "The nodes of region {name} can never return. Run `clinch regions promote --from {name}` for each namespace with a copy, \
+             and then `clinch regions remove {name}`"
+        ));
+    }
     if args.common.json {
         return print(&done.json.to_string());
     }

@@ -69,9 +69,7 @@ impl Control {
         };
         // Members may forward requests of other nodes. Every other node may only send its own request.
         let from_member = match (&inbound.from, self.state()) {
-            (PeerId::Node(node), Some(state)) => {
-                state.nodes.get(node).is_some_and(|node| !node.state.is_gone())
-            }
+            (PeerId::Node(node), Some(state)) => state.nodes.contains_key(node) && !state.is_barred(*node),
             _ => false,
         };
         if inbound.from != PeerId::Node(request.record.id) && !from_member {
@@ -114,7 +112,10 @@ impl Control {
         // A removal is final, so no leader is needed to tell of it.
         let node = request.record.id;
         let known = self.state().and_then(|state| Some(state.nodes.get(&node)?.state));
-        if let Some(state) = known.filter(|state| state.is_gone()) {
+        if self.state().is_some_and(|state| state.is_barred(node)) {
+            let state = known
+                .filter(|state| state.is_gone())
+                .unwrap_or(clinch_membership::NodeState::Replaced);
             return Err(ControlError::Rejected(Rejected::Gone { node, state }.to_string()));
         }
         if self.state().is_some_and(|state| state.has_runners()) && !request.record.knows_runners() {
@@ -171,7 +172,7 @@ pub(crate) async fn end_if_removed(
     let mut states = control.watch();
     let reason = |state: &ClusterState| {
         let record = state.nodes.get(&node)?;
-        if record.state.is_gone() {
+        if state.is_barred(node) {
             return Some((
                 Barred::Removed,
                 "was removed from the cluster. Its data directory is not needed any more",

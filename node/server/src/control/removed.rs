@@ -1,4 +1,4 @@
-//! The nodes that were removed from the cluster. Their certificates stay valid, so every node keeps them out by their ids.
+//! The nodes that were removed from the cluster, or barred with their region. Their certificates stay valid, so every node keeps them out by their ids.
 //!
 //! Invariant: a removed node gets an answer to [`kinds::JOIN`] alone, which says that it was removed. No node sends it anything after
 //! [`NOTICE`]. The ids are also in the metadata of the node, because requests arrive before the cluster state can be read.
@@ -89,7 +89,8 @@ impl Removed {
             let nodes = state.iter().flat_map(|state| state.nodes.values());
             self.known
                 .store(Arc::new(nodes.clone().map(|node| node.id).collect()));
-            let gone = nodes.filter(|node| node.state.is_gone() && !known.contains(&node.id));
+            let is_barred = |node| state.as_ref().is_some_and(|state| state.is_barred(node));
+            let gone = nodes.filter(|node| is_barred(node.id) && !known.contains(&node.id));
             let news: BTreeSet<NodeId> = gone.map(|node| node.id).collect();
             if !news.is_empty() {
                 let all = Arc::new(&*known | &news);

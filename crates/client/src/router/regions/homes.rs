@@ -197,8 +197,8 @@ impl Router {
         request.homing = HomingSlot(Some(Homing::Spread {
             directory: homes.first,
             caller,
-            // Generation 0 is no right to create the key.
-            grant: known.map(|grant| grant.generation).filter(|known| *known > 0),
+            // A hint is no right to create the key: a quorum recovery may have lost its grant, and given out another.
+            grant: None,
         }));
         let region = known.map(|grant| grant.region).or(caller);
         Ok(Some(Search {
@@ -373,7 +373,10 @@ impl Router {
         if let HomingSlot(Some(homing)) = &mut request.homing {
             match homing {
                 _ if grant.generation == Grant::PINNED => *homing = Homing::Pinned,
-                Homing::Spread { grant: brought, .. } => *brought = Some(grant.generation),
+                // A shared home is a hint, too.
+                Homing::Spread { grant: brought, .. } => {
+                    *brought = (!search.is_guess).then_some(grant.generation)
+                }
                 Homing::Pinned => {}
             }
         }

@@ -52,6 +52,9 @@ pub struct Recovery {
     pub groups: Vec<RecoveredGroup>,
     /// The voters of these groups that do not answer.
     pub lost: BTreeSet<NodeId>,
+    /// After a recovery: the regions that it has gone on without, which the operator must still remove.
+    #[serde(rename = "lostRegions", skip_serializing_if = "Vec::is_empty")]
+    pub lost_regions: Vec<String>,
 }
 
 /// A group without a majority.

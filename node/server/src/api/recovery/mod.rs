@@ -74,26 +74,27 @@ pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Resul
     {
         let name = state.name_of(*region);
         return Err(invalid(format!(
-            "region {name} must say which keys live there, and none of its nodes answers: start them. If it is lost for good, add \
+            "the recovery needs region {name}, and none of its nodes answers: start them. If it is lost for good, add \
              --lose-region {name} (`loseRegions`): its nodes can then never return. Nothing was changed"
         )));
     }
     request.audit(serde_json::json!(recovery).to_string());
-    let mut fenced = consent.lost;
-    fenced.extend(
-        state
-            .nodes
-            .values()
-            .filter(|record| silent.contains(&record.region))
-            .map(|record| record.id),
-    );
-    let give_up = Request::GiveUp(fenced);
+    let of_silent = silent.iter().flat_map(|region| state.nodes_in(*region));
+    let barred: BTreeSet<NodeId> = of_silent
+        .map(|record| record.id)
+        .filter(|id| !answering.contains(id))
+        .collect();
+    let give_up = Request::GiveUp(&consent.lost | &barred);
     try_join_all(answering.iter().map(|id| ask(node, *id, &give_up, LOOK_MAX))).await?;
     let recovered = BTreeMap::from_iter(
         groups
             .iter()
             .filter_map(|(planned, _)| Some((planned.shard?, planned.node))),
     );
+    // As soon as the control group has a majority, and before a shard forgets the keys of these nodes.
+    if groups.iter().all(|(planned, _)| planned.shard.is_some()) {
+        bar(node, &barred).await?;
+    }
     for (planned, stuck) in groups {
         if let Some(shard) = planned.shard {
             place(node, shard, planned.node).await?;
@@ -106,7 +107,11 @@ pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Resul
             silent: silent.clone(),
         };
         ask(node, planned.node, &refound, REFOUND_MAX).await?;
+        if planned.shard.is_none() {
+            bar(node, &barred).await?;
+        }
     }
+    recovery.lost_regions = silent.iter().map(|region| state.name_of(*region)).collect();
     // The caller removes these one by one, which is refused for a whole region.
     recovery.lost.retain(|id| {
         state
@@ -117,7 +122,20 @@ pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Resul
     Ok(recovery)
 }
 
-/// The regions that a recovered shard would ask for their keys, and in which no node with replicas answers.
+/// Keeps these nodes out for good. The fence alone lets a node in after its next start.
+async fn bar(node: &NodeBackend, nodes: &BTreeSet<NodeId>) -> Result<(), ActorError> {
+    for id in nodes {
+        let barred = node.control.propose(Command::bar(*id), CHANGE_MAX).await;
+        barred.map_err(|error| {
+            unavailable(format!(
+                "node {id} is not barred from the cluster ({error}): run the command again"
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+/// The regions in which no node with replicas answers, if a recovered shard would ask them for their keys, or they have a lost voter.
 fn silent_regions(state: &ClusterState, recovery: &Recovery, answering: &[NodeId]) -> BTreeSet<RegionId> {
     let has_shards = recovery.groups.iter().any(|group| group.shard.is_some());
     let answers = |region: &RegionId| {
@@ -127,7 +145,14 @@ fn silent_regions(state: &ClusterState, recovery: &Recovery, answering: &[NodeId
         })
     };
     let regions = state.living_regions().map(|region| region.id);
-    regions.filter(|region| has_shards && !answers(region)).collect()
+    let has_lost = |region| {
+        state
+            .nodes_in(region)
+            .any(|record| recovery.lost.contains(&record.id))
+    };
+    regions
+        .filter(|region| (has_shards || has_lost(*region)) && !answers(region))
+        .collect()
 }
 
 fn shown(groups: &[(RecoveredGroup, Stuck)]) -> Recovery {
@@ -138,6 +163,7 @@ fn shown(groups: &[(RecoveredGroup, Stuck)]) -> Recovery {
             .copied()
             .collect(),
         groups: groups.iter().map(|(planned, _)| planned.clone()).collect(),
+        lost_regions: Vec::new(),
     }
 }
 
