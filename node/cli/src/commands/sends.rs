@@ -165,11 +165,15 @@ async fn ls(common: &Common, (from, status): (Option<ActorId>, Option<SendStatus
         sends.extend(page);
         sends.len() <= limit
     });
-    walked.await?;
+    // What the other regions have is shown also if one is down.
+    let walked = walked.await;
+    if walked.is_err() && sends.is_empty() {
+        return walked;
+    }
     let more = sends.len() > limit;
     sends.truncate(limit);
     if common.json {
-        return print(&json!({ "sends": sends, "more": more }).to_string());
+        return print(&json!({ "sends": sends, "more": more || walked.is_err() }).to_string()).and(walked);
     }
     let now = SystemClock.wall().0;
     let row = |send: UndeliveredSend| {
@@ -197,5 +201,5 @@ async fn ls(common: &Common, (from, status): (Option<ActorId>, Option<SendStatus
             "only the first {limit} sends are shown, there are more: raise --limit to see them"
         ));
     }
-    Ok(())
+    walked
 }

@@ -3,6 +3,7 @@
 //! Not here: the page of one shard (`clinch-shard`), the rows of its routes (`routes`).
 
 use clinch_gateway::{Backend as _, RouteRequest};
+use clinch_membership::NodeState;
 use clinch_shard::stored::to_cbor;
 use clinch_types::sends::{SendStatus, SendsChange, SendsPage, SendsQuery};
 use clinch_types::{ActorError, CallError, CallOp, ShardId, code, group};
@@ -70,9 +71,15 @@ async fn answer(
 }
 
 /// The page of the next shard that has something to show. The cursor is the number of a shard, a dot, and the cursor of that shard.
+/// Regions that are down are skipped, and the last page is an error then. Until then, the cursor begins with a skipped shard and `~`.
 async fn page(node: &NodeBackend, mut query: SendsQuery) -> Result<SendsPage, ActorError> {
     let cursor = query.cursor.take();
-    let parts = cursor.as_deref().unwrap_or("0.").split_once('.');
+    let cursor = cursor.as_deref().unwrap_or("0.");
+    let marked = cursor
+        .split_once('~')
+        .and_then(|(shard, rest)| Some((Some(ShardId(shard.parse().ok()?)), rest)));
+    let (mut skipped, cursor) = marked.unwrap_or((None, cursor));
+    let parts = cursor.split_once('.');
     let parts = parts.and_then(|(shard, after)| Some((ShardId(shard.parse().ok()?), after)));
     let (first, after) = parts.ok_or_else(|| invalid("the cursor is not one of this route".into()))?;
     node.until_formed(PAGE_TIMEOUT)
@@ -80,7 +87,16 @@ async fn page(node: &NodeBackend, mut query: SendsQuery) -> Result<SendsPage, Ac
         .map_err(CallError::into_actor_error)?;
     let (map, homes) = node.router.maps();
     // The sender may have moved, and may be destroyed. So the shard of its slot is asked in each region.
-    let slot = query.id.map(|id| id.source).or(query.source).map(|id| id.slot());
+    let sender = query.id.map(|id| id.source).or(query.source);
+    let slot = sender.map(|id| id.slot());
+    let state = node.control.state().filter(|state| state.has_regions());
+    let is_down = |shard| {
+        state.as_ref().is_some_and(|state| {
+            state
+                .nodes_in(state.region_of(shard))
+                .all(|node| node.state == NodeState::Down)
+        })
+    };
     let may_have = |shard: &&ShardId| {
         slot.is_none_or(|slot| homes.shard_in(&map, homes.region_of_shard(**shard), slot) == Some(**shard))
     };
@@ -88,18 +104,40 @@ async fn page(node: &NodeBackend, mut query: SendsQuery) -> Result<SendsPage, Ac
         .range(first..)
         .filter(may_have)
     {
+        if is_down(shard) {
+            skipped = Some(shard);
+            continue;
+        }
         query.cursor = (shard == first && !after.is_empty()).then(|| after.to_owned());
         let request = to_cbor(&query);
         let SendsPage { sends, cursor } = node.page_of(shard, CallOp::Sends { request }).await?;
         if !sends.is_empty() || cursor.is_some() {
+            let is_found = query.id.is_some() && cursor.is_none();
             let next = cursor.map_or(format!("{}.", shard.0 + 1), |after| {
                 format!("{}.{after}", shard.0)
             });
-            return Ok(SendsPage {
-                sends,
-                cursor: Some(next),
-            });
+            let cursor = match skipped {
+                None => Some(next),
+                Some(_) if is_found => None,
+                Some(skipped) => Some(format!("{}~{next}", skipped.0)),
+            };
+            return Ok(SendsPage { sends, cursor });
         }
     }
-    Ok(SendsPage::default())
+    let Some(shard) = skipped else {
+        return Ok(SendsPage::default());
+    };
+    let region = homes.region_of_shard(shard);
+    // A sender that lives has its sends in its own region.
+    if let Some(id) = sender
+        && let Ok(reply) = node.router.ask_owner(id, CallOp::Look, None, PAGE_TIMEOUT).await
+        && homes.region_of_shard(reply.meta.shard) != region
+    {
+        return Ok(SendsPage::default());
+    }
+    let reason = format!(
+        "region {} is down, so its sends are left out. Those of the running regions are complete",
+        homes.name_of(region)
+    );
+    Err(CallError::Unavailable { shard, reason }.into_actor_error())
 }
