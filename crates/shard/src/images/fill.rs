@@ -270,9 +270,10 @@ fn write(shard: &mut Copies<'_>, part: Part, version: Version) -> io::Result<()>
     } = part;
     let (now, hash) = (shard.context.clock.wall(), actor.name.hash());
     for (mut row, mut value) in rows {
-        if let Some(send) = SendRow::read(&row, &value) {
-            row[1..].copy_from_slice(&(sends::first_number(version) + send.number).to_be_bytes());
-            value = send.imported(now, (shard.context.has_layout_8)())?;
+        if let Some(mut send) = SendRow::read(&row, &value) {
+            send.number += sends::first_number(version);
+            row[1..].copy_from_slice(&send.number.to_be_bytes());
+            value = send.imported(actor, now, (shard.context.has_layout_8)())?;
         }
         if rows::is_state(&row) {
             let version = Version(version.0 + sends::VERSIONS);

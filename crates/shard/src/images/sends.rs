@@ -5,6 +5,7 @@
 
 use std::io;
 
+use clinch_types::sends::SendId;
 use clinch_types::{ActorId, RequestId, SessionId, Target, Version, WallMs, codec};
 
 use crate::sends::outbox::TURN_BITS;
@@ -90,22 +91,33 @@ impl SendRow {
 
     /// Its value in the image of a namespace. A send without a cause keeps the request id of its old number as that.
     pub(super) fn exported(mut self, source: ActorId) -> io::Result<Vec<u8>> {
-        if let (Some(session), Record::Waiting(send)) = (self.session(source), &mut self.record) {
-            send.cause.0.get_or_insert(RequestId {
-                session,
-                seq: self.number,
+        if let Record::Waiting(send) = &mut self.record {
+            send.ensure_cause(SendId {
+                source,
+                number: self.number,
             });
         }
         self.value()
     }
 
     /// Its value after an import. The time after which it expires begins anew.
-    pub(super) fn imported(mut self, now: WallMs, keeps_cause: bool) -> io::Result<Vec<u8>> {
-        let (at, cause) = match &mut self.record {
-            Record::Waiting(send) => (&mut send.record.at, &mut send.cause),
-            Record::Failed(failed) => (&mut failed.at, &mut failed.send.cause),
-        };
-        (*at, cause.0) = (now, cause.0.filter(|_| keeps_cause));
+    pub(super) fn imported(
+        mut self,
+        sender: &super::Identity,
+        now: WallMs,
+        has_layout_8: bool,
+    ) -> io::Result<Vec<u8>> {
+        match &mut self.record {
+            Record::Waiting(send) => send.record.at = now,
+            Record::Failed(failed) => failed.at = now,
+        }
+        let (Record::Waiting(send) | Record::Failed(FailedRecord { send, .. })) = &mut self.record;
+        if has_layout_8 {
+            let (source, number) = (sender.id, self.number);
+            send.set_namespace(SendId { source, number }, &sender.name.namespace);
+        } else {
+            (send.cause.0, send.namespace.0) = (None, None);
+        }
         self.value()
     }
 

@@ -6,7 +6,7 @@ use std::io;
 
 use clinch_actor::Error;
 use clinch_actor::database::PAGE;
-use clinch_types::{ActorError, ActorId, CallError, code, codec, group, hosted};
+use clinch_types::{ActorError, ActorId, CallError, Grant, code, codec, group, hosted};
 use tokio::time::Instant;
 
 use super::imports::{Imports, Mark, Phase, Task, has_room};
@@ -14,6 +14,7 @@ use super::stop::{HOLD_MAX, Hold, Stop};
 use super::{Identity, Name, Plan, Present, Reply, Row, refused, rows};
 use crate::Context;
 use crate::durable::pages;
+use crate::regions::homes::read_grant;
 use crate::sends::admin::actor_record;
 use crate::space::Growth;
 use crate::store::commit::Commit;
@@ -126,7 +127,12 @@ impl Stage<'_> {
             return refuse(format!("the id {id} does not belong to {name}"));
         }
         // Callers may remember the other region, which would answer that the actor is destroyed.
-        if self.commit.get(&keys::moved_to(id))?.is_some() {
+        // The grant of a promotion is outdated, because the namespace is here again.
+        let moved = keys::moved_to(id);
+        if self.commit.get(&moved)?.is_some()
+            && read_grant(self.commit, self.context, &moved)?
+                .is_none_or(|grant| grant.generation != Grant::PINNED)
+        {
             return refuse(format!(
                 "{name} was destroyed after a move to another region: `clinch actors import --as KEY` gives it a new id"
             ));

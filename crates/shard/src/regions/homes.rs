@@ -115,6 +115,17 @@ pub(crate) fn next_home(homes: &Homes, me: RegionId, born: RegionId) -> Option<R
     }
 }
 
+/// Whether region `me` has lost namespaces to a promotion, and is the home of all of them again.
+pub(crate) fn has_all_back(homes: &Homes, me: RegionId) -> bool {
+    let mut left = homes
+        .copies
+        .left
+        .iter()
+        .filter(|(_, from)| from.contains(&me))
+        .peekable();
+    left.peek().is_some() && left.all(|(namespace, _)| homes.pinned.get(namespace) == Some(&me))
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -266,6 +277,7 @@ mod tests {
             way
         };
         assert_eq!(way(&homes(eu, asia), us, us), [eu, asia]);
+        assert!(has_all_back(&homes(us, us), us) && !has_all_back(&homes(us, eu), us));
         // The namespaces are back, and a caller remembers where they were.
         assert_eq!(way(&homes(us, us), eu, us), [us]);
         assert_eq!(way(&homes(eu, asia), eu, eu), [], "nothing was lost with eu");

@@ -108,16 +108,6 @@ impl SendsAdmin<'_> {
         value: &[u8],
         change: Option<SendsChange>,
     ) -> io::Result<Option<UndeliveredSend>> {
-        let (state, commit, context) = (self.copies, &*self.commit, self.context);
-        if (Serving {
-            state,
-            commit,
-            context,
-        })
-        .is_elsewhere(id.source)?
-        {
-            return Ok(None);
-        }
         let FailedRecord { at, error, mut send } = match status {
             SendStatus::Failed => codec::decode(value).map_err(io::Error::other)?,
             SendStatus::Waiting => {
@@ -128,6 +118,15 @@ impl SendsAdmin<'_> {
                 FailedRecord { at, error, send }
             }
         };
+        let (state, commit, context) = (self.copies, &*self.commit, self.context);
+        let serving = Serving {
+            state,
+            commit,
+            context,
+        };
+        if !serving.serves_send(id.source, &send)? {
+            return Ok(None);
+        }
         let view = self.view((status, id), &send, at, error)?;
         let pending = key_of(RecordKind::Send, id);
         match (change, status) {

@@ -76,6 +76,7 @@ impl FailedSends {
             clinch_actor::derived_request(&[cause.to_string().as_bytes(), &retries.to_be_bytes()])
         };
         let hook_cause = clinch_types::Trailing(send.cause.0.map(of_notice));
+        let namespace = hook_cause.0.and(send.namespace()).map(str::to_owned);
         let source = actor_record(commit, id.source)?;
         let source = source.and_then(|source| context.registry.get(&source.name));
         let hook = source.and_then(|source| source.action(SEND_FAILED));
@@ -97,6 +98,7 @@ impl FailedSends {
         Ok(op.map(|op| StoredSend {
             record: SendRecord { at, target, op },
             cause: hook_cause,
+            namespace: clinch_types::Trailing(namespace),
             retries,
         }))
     }

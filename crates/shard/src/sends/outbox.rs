@@ -14,8 +14,8 @@ use std::time::Duration;
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::sends::{SendId, SendStatus};
 use clinch_types::{
-    ActorError, ActorId, CallRequest, Reaction, RequestId, Target, Trailing, Version, WallMs, code, group,
-    keyed, limit, limits, planted,
+    ActorError, ActorId, CallRequest, Reaction, RequestId, Trailing, Version, WallMs, code, group, keyed,
+    limit, limits, planted,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -158,7 +158,7 @@ impl Outbox {
     pub(crate) fn load(
         &mut self,
         commit: &Commit,
-        served: impl Fn(ActorId, &Target) -> std::io::Result<bool>,
+        served: impl Fn(ActorId, &StoredSend) -> std::io::Result<bool>,
     ) -> std::io::Result<()> {
         if planted!("sends-forgotten") {
             return Ok(());
@@ -168,7 +168,7 @@ impl Outbox {
                 id_in(&key)?,
                 StoredSend::from_bytes(&value).map_err(std::io::Error::other)?,
             );
-            if served(id.source, &send.record.target)? {
+            if served(id.source, &send)? {
                 self.backlogs.add(id.source, 1);
                 self.add(id, &send);
             }
@@ -180,7 +180,7 @@ impl Outbox {
     pub(crate) fn write(
         &mut self,
         commit: &mut Commit,
-        source: ActorId,
+        (source, namespace): (ActorId, &str),
         version: Version,
         sends: Vec<SendOut>,
     ) {
@@ -198,12 +198,16 @@ impl Outbox {
                 false => keyed::unwrap(op),
             };
             let record = SendRecord { at, target, op };
-            StoredSend {
+            let mut send = StoredSend {
                 record,
                 retries: 0,
                 cause: Trailing(cause),
+                namespace: Trailing(None),
+            };
+            if (self.context.has_layout_8)() {
+                send.set_namespace(SendId { source, number }, namespace);
             }
-            .write(commit, SendId { source, number });
+            send.write(commit, SendId { source, number });
             numbers.push(number);
         }
         self.leave_after(commit, source, numbers);

@@ -27,6 +27,8 @@ pub(crate) struct StoredSend {
     pub(super) retries: u32,
     /// Layout 8: the request id that its target shows. Unlike the number of the send, no restore changes it or gives it out again.
     pub(crate) cause: Trailing<RequestId>,
+    /// Layout 8, only after a cause: the namespace of the sender, if the target is an id.
+    pub(crate) namespace: Trailing<String>,
 }
 
 /// The value of a record [`RecordKind::FailedSend`].
@@ -43,6 +45,7 @@ impl StoredSend {
             record,
             retries: 0,
             cause: Trailing(None),
+            namespace: Trailing(None),
         });
         ordinary.or_else(|_| codec::decode(bytes))
     }
@@ -51,6 +54,30 @@ impl StoredSend {
         match (self.retries, self.cause.0) {
             (0, None) => codec::encode(&self.record),
             _ => codec::encode(self),
+        }
+    }
+
+    /// The namespace that it belongs to, also after its sender is destroyed. `None` for a send by id from before layout 8.
+    pub(crate) fn namespace(&self) -> Option<&str> {
+        match &self.record.target {
+            Target::Key { namespace, .. } => Some(namespace),
+            Target::Id(_) => self.namespace.0.as_deref(),
+        }
+    }
+
+    /// Stores the namespace, unless the target names it. Needs layout 8.
+    pub(crate) fn set_namespace(&mut self, id: SendId, namespace: &str) {
+        if matches!(self.record.target, Target::Id(_)) {
+            self.ensure_cause(id);
+            self.namespace.0 = Some(namespace.to_owned());
+        }
+    }
+
+    /// A send without a cause gets the request id of its number as that.
+    pub(crate) fn ensure_cause(&mut self, SendId { source, number }: SendId) {
+        if self.cause.0.is_none() {
+            let session = session_of(source, self.queue(number));
+            self.cause.0 = Some(RequestId { session, seq: number });
         }
     }
 
@@ -190,6 +217,7 @@ mod tests {
             record,
             retries: 0,
             cause: Trailing(None),
+            namespace: Trailing(None),
         };
         for (retries, rest) in [(0, &[][..]), (2, &[2])] {
             send.retries = retries;
@@ -197,6 +225,15 @@ mod tests {
             assert_eq!(send.to_bytes().unwrap(), bytes);
             assert_eq!(StoredSend::from_bytes(&bytes).unwrap(), send);
         }
+        let mut named = send.clone();
+        named.cause.0 = Some(RequestId {
+            session: SessionId(3),
+            seq: 4,
+        });
+        let bytes = [&named.to_bytes().unwrap()[..], b"\x01\x04shop"].concat();
+        named.namespace.0 = Some("shop".into());
+        assert_eq!(named.to_bytes().unwrap(), bytes);
+        assert_eq!(StoredSend::from_bytes(&bytes).unwrap(), named);
         let failed = FailedRecord {
             at: WallMs(7),
             error: ActorError::new("g", "c", "m"),

@@ -318,7 +318,13 @@ impl Shard {
                 }
             }
         }
-        self.outbox.write(&mut self.commit, id, version, effects.sends);
+        if !effects.sends.is_empty()
+            && let Some(activation) = self.actors.get(&id)
+        {
+            let sender = (id, &*activation.meta.namespace);
+            self.outbox
+                .write(&mut self.commit, sender, version, effects.sends);
+        }
         let deliveries =
             self.connections()
                 .prepare_deliveries(id, version, &effects.events, effects.conns, true);
@@ -513,8 +519,13 @@ impl Shard {
                 self.push_own(id, &queue, body.into(), cause);
             }
         }
-        self.outbox
-            .write(&mut self.commit, id, Version(version.0 + 1), effects.sends);
+        let namespace = self.actors.get(&id).map_or("", |it| &*it.meta.namespace);
+        self.outbox.write(
+            &mut self.commit,
+            (id, namespace),
+            Version(version.0 + 1),
+            effects.sends,
+        );
         self.commit.end(id);
     }
 

@@ -198,7 +198,7 @@ impl Shard {
             &mut self.outbox,
             Outbox::new(self.context.clone(), self.ownership, self.quiet.resumed()),
         );
-        outbox.load(&self.commit, |id, target| self.serving().may_send(id, target))?;
+        outbox.load(&self.commit, |id, send| self.serving().may_send(id, send))?;
         self.outbox = outbox;
         Ok(())
     }

@@ -126,6 +126,11 @@ impl Full {
         c.conns()[0].disconnect("bye");
         c.get::<Inbox>("inbox").hold(gate).send()
     }
+
+    #[action]
+    fn send_by_id(&mut self, c: &Ctx<Self>, to: ActorId, gate: String) -> Result<()> {
+        c.by_id::<Inbox>(to).hold(gate).send()
+    }
 }
 
 fn registry() -> Registry {
@@ -557,4 +562,26 @@ async fn record_kinds_of_an_actor_are_all_destroyed_moved_split_and_copied() {
             "{kind:?} is an actor's"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_region_holds_and_then_discards_the_sends_of_a_destroyed_actor() {
+    let scene = Scene::new("outliving").await;
+    let (home, actor) = (&scene.home, scene.home.get_by_id::<Full>(scene.id));
+    let inbox = home.get::<Inbox>("other").resolve().await.unwrap();
+    actor.send_by_id(inbox, scene.gate.clone()).await.unwrap();
+    actor.destroy().await.unwrap();
+    let sends = || {
+        scene
+            .records_in(home)
+            .keys()
+            .filter(|key| RecordKind::Send.has(key))
+            .count()
+    };
+    home.change_homes(|homes| homes.pinned.extend([(NAMESPACE.into(), OLD)]));
+    home.take_over_again();
+    tokio::time::sleep(SETTLE).await;
+    assert_eq!(sends(), 2);
+    discard(home, &[Discard::Actors]).await.unwrap();
+    assert_eq!(sends(), 0);
 }

@@ -13,6 +13,7 @@ use clinch_types::{ActorId, Grant, codec, limit};
 use tokio::sync::oneshot;
 
 use super::PromotedActor;
+use super::outliving::{SENDS, is_send, namespace_in};
 use super::state::Copies;
 use crate::Release;
 use crate::images::versions::note_deleted;
@@ -36,7 +37,7 @@ const ROWS_AT_ONCE: usize = 64;
 pub enum Discard {
     /// Recorded answers of old actors, and then those for idempotency keys.
     Answers,
-    /// Old actors, with all that they have.
+    /// Old actors, with all that they have, and then the sends of destroyed ones.
     Actors,
     /// What a copy had when it was promoted.
     Taken,
@@ -141,7 +142,10 @@ impl Copies<'_> {
         let kind = match step.part {
             Discard::Answers if RecordKind::KeyedAnswer.has(&step.after) => RecordKind::KeyedAnswer,
             Discard::Answers => RecordKind::Answer,
-            Discard::Actors => RecordKind::Actor,
+            Discard::Actors => SENDS
+                .into_iter()
+                .find(|kind| kind.has(&step.after))
+                .unwrap_or(RecordKind::Actor),
             Discard::Taken => RecordKind::Promoted,
             Discard::Arrivals => {
                 step.is_done = self.delete_arrivals(&step.namespace, moves)?;
@@ -172,6 +176,7 @@ impl Copies<'_> {
                     promoted.namespace == step.namespace
                 }
                 _ if kind == RecordKind::KeyedAnswer => KeyedRecord::read(value)?.namespace == step.namespace,
+                _ if is_send(key) => namespace_in(key, value).as_ref() == Some(&step.namespace),
                 Discard::Answers => match answered_by(value) {
                     Some(id) => self.is_in(id, &step.namespace)?,
                     None => false,
@@ -195,8 +200,15 @@ impl Copies<'_> {
             step.after = key.to_vec();
         }
         step.is_done = rows.last().is_none_or(|(key, _)| !kind.has(key));
-        if step.is_done && kind == RecordKind::Answer {
-            (step.is_done, step.after) = (false, RecordKind::KeyedAnswer.prefix().to_vec());
+        let next = match kind {
+            RecordKind::Answer => Some(RecordKind::KeyedAnswer),
+            // An import deletes the sends of destroyed actors itself.
+            RecordKind::Actor if !self.is_replaced(&step.namespace) => Some(RecordKind::Send),
+            RecordKind::Send => Some(RecordKind::FailedSend),
+            _ => None,
+        };
+        if let Some(next) = next.filter(|_| step.is_done) {
+            (step.is_done, step.after) = (false, next.prefix().to_vec());
         }
         Ok(())
     }
@@ -217,15 +229,17 @@ impl Copies<'_> {
         }
     }
 
+    fn is_replaced(&self, namespace: &str) -> bool {
+        self.state.importing.has(namespace) && !self.state.removed.has(namespace)
+    }
+
     fn is_in(&self, id: ActorId, namespace: &str) -> io::Result<bool> {
         let Some(record) = self.commit.get(&keys::record(id))? else {
             return Ok(false);
         };
         let record: ActorRecord = codec::decode(&record).map_err(io::Error::other)?;
         // No image has the pools of runners.
-        let stays = record.name == clinch_types::hosted::POOLS
-            && self.state.importing.has(namespace)
-            && !self.state.removed.has(namespace);
+        let stays = record.name == clinch_types::hosted::POOLS && self.is_replaced(namespace);
         Ok(record.namespace == namespace && !stays)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Invariant: one without a known namespace may be promoted with any. An answer stays true, and a target accepts a send only once.
 
-use clinch_types::{Target, codec};
+use clinch_types::codec;
 
 use crate::sends::stored::{FailedRecord, StoredSend};
 use crate::store::keyed::KeyedRecord;
@@ -26,8 +26,5 @@ pub(super) fn namespace_in(key: &[u8], value: &[u8]) -> Option<String> {
         RecordKind::FailedSend => codec::decode::<FailedRecord>(value).ok()?.send,
         _ => return None,
     };
-    match send.record.target {
-        Target::Key { namespace, .. } => Some(namespace),
-        Target::Id(_) => None,
-    }
+    send.namespace().map(str::to_owned)
 }

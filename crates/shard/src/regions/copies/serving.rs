@@ -7,12 +7,13 @@
 use std::io;
 use std::sync::Arc;
 
-use clinch_types::{ActorId, CallError, Grant, Homes, Homing, RegionId, Target, codec};
+use clinch_types::{ActorId, CallError, Grant, Homes, Homing, RegionId, codec};
 
 use super::promote::JUMP;
 use super::removed::is_removal;
 use super::state::CopiesState;
 use crate::Context;
+use crate::sends::stored::StoredSend;
 use crate::store::commit::Commit;
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 
@@ -121,8 +122,22 @@ impl Serving<'_> {
     }
 
     /// Whether this ownership delivers a stored send. An import may delete that of a destroyed actor, and an attempt would outlast that.
-    pub(crate) fn may_send(&self, source: ActorId, target: &Target) -> io::Result<bool> {
-        if self.state.importing.may_have(target) && self.commit.get(&keys::record(source))?.is_none() {
+    pub(crate) fn may_send(&self, source: ActorId, send: &StoredSend) -> io::Result<bool> {
+        if self.state.importing.may_have(&send.record.target)
+            && self.commit.get(&keys::record(source))?.is_none()
+        {
+            return Ok(false);
+        }
+        self.serves_send(source, send)
+    }
+
+    /// Whether this region serves the sender, or the namespace of a destroyed sender.
+    pub(crate) fn serves_send(&self, source: ActorId, send: &StoredSend) -> io::Result<bool> {
+        if send
+            .namespace()
+            .is_some_and(|name| self.not_served(name).is_some())
+            && self.commit.get(&keys::record(source))?.is_none()
+        {
             return Ok(false);
         }
         Ok(!self.is_elsewhere(source)?)

@@ -208,7 +208,7 @@ fn store_page(
         if upto.as_ref().is_some_and(|upto| key > upto) {
             break;
         }
-        // Neither region knows the namespace of a destroyed actor's send to an id.
+        // Neither region knows the namespace of a destroyed actor's send to an id from before layout 8.
         let may_be_needed = is_send(key) && namespace_in(key, value).is_none();
         if may_be_needed || is_copied(store, (key, value), namespaces, new)? {
             store.put(copied(key), Bytes::copy_from_slice(value));

@@ -9,7 +9,7 @@ use clinch_actor::Error;
 use clinch_types::{ActorError, ActorId, CallOp, CallReply, Grant, Target, Version, codec, group, planted};
 use tokio::time::Instant;
 
-use crate::regions::homes::{put_grant, read_grant};
+use crate::regions::homes::{has_all_back, put_grant, read_grant};
 use crate::regions::moves::{self, IncomingMove, MovedRecords, Reported};
 use crate::shard::Shard;
 use crate::store::keys::{self, KeyHash};
@@ -196,9 +196,12 @@ impl Shard {
     /// The region to which an actor has moved.
     pub(in crate::shard) fn moved_to(&self, id: ActorId) -> io::Result<Option<Grant>> {
         let grant = read_grant(&self.commit, &self.context, &keys::moved_to(id))?;
-        // A call would wait for the promotion of a copy of that region.
+        // A call would wait for the promotion of a copy of that region. After a failback, the actor is here or destroyed.
         let is_void = |grant: &Grant| {
-            grant.generation == Grant::PINNED && (self.context.regions)().is_given_up(grant.region)
+            grant.generation == Grant::PINNED && {
+                let homes = (self.context.regions)();
+                homes.is_given_up(grant.region) || has_all_back(&homes, self.context.region)
+            }
         };
         Ok(grant.filter(|grant| !is_void(grant)))
     }
