@@ -14,6 +14,22 @@ export const HANDLER = Symbol("handler");
 
 /** @type {WeakMap<object, Gate>} The gates, by the memory of their generation. */
 const gates = new WeakMap();
+/** @type {WeakMap<object, WeakRef<Gate>>} The same for the memory after the end of a generation, which RivetKit never frees. */
+const endedGates = new WeakMap();
+
+/** @param {object} memory */
+const gateBy = (memory) => gates.get(memory) ?? endedGates.get(memory)?.deref();
+
+/**
+ * @param {Gate} gate
+ * @param {Native} ctx
+ */
+function endGate(gate, ctx) {
+  gate.end();
+  dropGate(gate);
+  gates.delete(ctx.runtimeState());
+  endedGates.set(ctx.runtimeState(), new WeakRef(gate));
+}
 
 /**
  * Each callback gets a new context object, but all contexts of a generation share one memory.
@@ -23,11 +39,12 @@ const gates = new WeakMap();
 export function gateOf(ctx, isStart = false) {
   if (ctx[GATE] && !isStart) return ctx[GATE];
   const memory = ctx.runtimeState();
-  let gate = gates.get(memory);
+  let gate = gateBy(memory);
   if (!gate || (isStart && gate.phase !== "starting")) {
     if (gate) dropGate(gate);
     gate = new Gate(ctx, memory);
-    gates.set(memory, gate);
+    if (!isStart && endedGates.has(memory)) endGate(gate, ctx);
+    else gates.set(memory, gate);
   }
   if (isStart) gate.phase = "starting";
   return (ctx[GATE] = gate);
@@ -52,7 +69,7 @@ export function wrapOwnership({ ActorContext, WebSocket }) {
   // RivetKit calls it at each use of the state.
   wrap(ActorContext, "runtimeState", (ctx, call) => {
     const memory = call();
-    const gate = gates.get(memory);
+    const gate = gateBy(memory);
     if (!gate) return memory;
     noteUse(gate);
     gate.database.noteCodeOf(ctx[HANDLER]);
@@ -67,9 +84,7 @@ export function wrapOwnership({ ActorContext, WebSocket }) {
   wrap(ActorContext, "clearRuntimeState", (ctx, call) => {
     const gate = gateOf(ctx);
     call();
-    gate.end();
-    dropGate(gate);
-    gates.set(ctx.runtimeState(), gate);
+    endGate(gate, ctx);
   });
   wrap(WebSocket, "setEventCallback", (socket, call, args) => {
     const [listener] = args;
