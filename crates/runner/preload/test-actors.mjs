@@ -1,5 +1,6 @@
 // The actors of test.mjs. A line that begins with `at ` tells the test how far an actor has come.
 
+import { executionAsyncResource } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
@@ -7,6 +8,7 @@ import http from "node:http";
 import net from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import { inspect, types } from "node:util";
+import v8 from "node:v8";
 import { actor, queue, setup, UserError } from "rivetkit";
 import { db } from "rivetkit/db";
 import { workflow } from "rivetkit/workflow";
@@ -16,6 +18,8 @@ const at = (c, place) => console.log(`at ${place} ${c.key[0]}`);
 const outside = (c) => fetch(`${process.env.RIVET_ENDPOINT}/outside/${c.key[0]}`);
 const callee = (c) => c.client().callee.getOrCreate(c.key);
 const change = (c) => ++c.state.count;
+/** Weak references to the gates of actors that were put to sleep. */
+const watchedGates = [];
 
 /** The test kills the first runner while its actors wait here. The next one does not wait. */
 async function awaitKill(c) {
@@ -326,6 +330,16 @@ const probe = actor({
       while (!existsSync(c.key[0])) await delay(10);
       change(c);
       await awaitKill(c);
+    },
+    watchAndSleep(c) {
+      const context = executionAsyncResource();
+      watchedGates.push(new WeakRef(Object.getOwnPropertySymbols(context).map((name) => context[name]?.gate).find(Boolean)));
+      c.sleep();
+    },
+    keptGates() {
+      // It collects the garbage first.
+      v8.queryObjects(WeakRef, { format: "count" });
+      return watchedGates.filter((gate) => gate.deref()).length;
     },
     changeAndSleep(c) {
       change(c);

@@ -13,7 +13,7 @@ import http from "node:http";
 import net from "node:net";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { PRELOAD, VERSION, client, connectRunner, folder, isChosen, kill, limited, line, relay, runTests, test } from "./test-harness.mjs";
+import { PRELOAD, RUNTIME, VERSION, client, connectRunner, folder, isChosen, kill, limited, line, relay, runTests, test } from "./test-harness.mjs";
 import { isListedAsDurable, loading, renamedFieldMakesPlain } from "./test-loading.mjs";
 import { programOf } from "./test-programs.mjs";
 
@@ -401,6 +401,16 @@ const behaviour = {
     await handle.changeAndSleep();
     assert.equal(await handle.read(), 1);
   },
+  ...(!RUNTIME && VERSION === "3.0.0" && {
+    async "an actor that has stopped leaves no gate in memory"(key) {
+      for (const index of [1, 2, 3, 4]) await client.probe.getOrCreate([`${key}-${index}`]).watchAndSleep();
+      const [{ handle }, end] = [await open("probe", key), Date.now() + 15_000];
+      do {
+        assert.ok(Date.now() < end, "the gates are still referenced");
+        await delay(500);
+      } while ((await handle.keptGates()) > 2);
+    },
+  }),
   async "a schedule that sleeps runs once"(key) {
     const { handle } = await open("probe", key);
     await handle.plan("changeAndSleep");
