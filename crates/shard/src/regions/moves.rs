@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_actor::Error;
-use clinch_types::{ActorId, CallReply, Epoch, RegionId, RequestId, ShardId, Slot, codec};
+use clinch_types::{ActorId, CallReply, Epoch, RegionId, RequestId, ShardId, Slot, Trailing, codec};
 use tokio::time::Instant;
 
 use crate::PendingCall;
@@ -52,6 +52,8 @@ pub(crate) struct MovedRecords {
     pub(crate) rows: Vec<(Vec<u8>, Vec<u8>)>,
     /// The answers to calls of the actor, for retries.
     pub(crate) answers: Vec<(RequestId, DedupRecord)>,
+    /// Layout 8: set once no region has known the actor, so that a promotion does not bring it back.
+    pub(crate) is_missing: Trailing<()>,
 }
 
 impl MovedRecords {

@@ -387,3 +387,33 @@ async fn g1_actor_with_too_many_records_stays_although_its_patches_do_not_count(
     let moved = world.0[0].ask(actor.resolve().await.unwrap(), CallOp::Move { region: region(1) });
     assert_eq!(refusal(moved.await), "actor.cannot_move");
 }
+
+#[tokio::test(start_paused = true)]
+async fn g9_next_owner_does_not_promote_the_destroyed_actor_of_a_failed_move() {
+    let mut world = World::new();
+    let old = &world.0[0];
+    let id = old.get::<Traveller>("a").resolve().await.unwrap();
+    old.cut_power_at(old.committed().0 + 1, false);
+    old.call_once(outgoing(Target::Id(id), CallOp::Move { region: region(1) }))
+        .await
+        .unwrap_err();
+    old.get_by_id::<Traveller>(id).destroy().await.unwrap();
+    world.copy(0, true).await;
+    sleep(Duration::from_secs(5)).await;
+    let new = &world.0[1];
+    let writes = new
+        .log()
+        .into_iter()
+        .flat_map(|batch| batch.mutations())
+        .flatten();
+    let stored = Vec::from_iter(writes.filter_map(|write| match write.write {
+        clinch_storage::Write::Put(value) if RecordKind::MoveIn.has(&write.key) => Some(value),
+        _ => None,
+    }));
+    assert_eq!(stored[1], [&stored[0][..], &[1]].concat(), "the mark of layout 8");
+    new.stop().await;
+    new.change_homes(|homes| homes.pinned.extend([("default".into(), region(1))]));
+    new.begin(registry());
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(new.records_of(id), 0);
+}

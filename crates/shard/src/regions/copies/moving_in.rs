@@ -40,7 +40,7 @@ impl Copies<'_> {
             if self.commit.full() {
                 return Ok(false);
             }
-            if !incoming.is_missing && self.is_newer_than_copy(&moved)? {
+            if !incoming.is_missing && moved.is_missing.0.is_none() && self.is_newer_than_copy(&moved)? {
                 // The copy may be from a time when the actor was too large for one read.
                 while let rows = moves::rows_at(self.commit, id, moved.key(), copied)?
                     && !rows.is_empty()

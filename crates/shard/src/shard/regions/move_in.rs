@@ -120,9 +120,18 @@ impl Shard {
             let is_missing = result
                 .as_ref()
                 .is_err_and(|error| error.is(group::ACTOR, clinch_types::code::NOT_FOUND));
-            incoming.is_missing = is_missing;
+            incoming.is_missing |= is_missing;
             let pause = if is_missing { ASK_SELDOM } else { ASK_AGAIN };
             incoming.ask_at = Some(Instant::now() + pause);
+            if is_missing
+                && (self.context.has_layout_8)()
+                && let Some(mut moved) = moves::moved_records(&self.commit, id)?
+                && moved.is_missing.0.replace(()).is_none()
+            {
+                self.commit
+                    .put_encoded(keys::move_in(id), codec::encode(&moved), "the records of a move");
+                self.commit.end(id);
+            }
             return Ok(());
         }
         // The move was given up.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use clinch_actor::{Error, OutgoingCall};
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallReply, Grant, RegionId, Target, codec, group,
+    ActorError, ActorId, CallError, CallOp, CallReply, Grant, RegionId, Target, Trailing, codec, group,
 };
 use tokio::time::Instant;
 
@@ -305,6 +305,7 @@ impl Shard {
             epoch: self.moves.epochs(self.context.id, self.epoch).of(id),
             rows,
             answers: self.calls.answers_of(id, self.context.clock.wall()),
+            is_missing: Trailing(None),
         };
         let moved = match codec::encode(&moved) {
             Ok(moved) if moved.len() <= bytes_max && count <= ROWS_MAX => moved,
