@@ -160,9 +160,9 @@ impl Record {
     }
 
     /// Notes a signal. A rejection leads to other work than an approval, but to the same each time.
-    pub(super) fn take_signal(&mut self, salt: Salt, message: &Stored) {
+    pub(super) fn take_signal(&mut self, salt: Salt, path: &str, message: &Stored) {
         if message.cause.is_some() && message.body[..] == [FALSE] {
-            self.cause = Trailing(Some((salt.with(&[FALSE]), 0)));
+            self.cause = Trailing(Some((salt.with(&[&[FALSE], path.as_bytes()].concat()), 0)));
         }
     }
 
@@ -259,35 +259,37 @@ impl State {
                 && is_within(other, round)
                 && !self.are_apart(other, path)
         });
-        let results =
-            seen.filter_map(|(_, record)| record.value.as_deref().filter(|value| !has_no_data(value)));
-        results
-            .map(|value| hash_128(&[&with_sorted_maps(value)]))
-            .reduce(u128::wrapping_add)
+        seen.filter_map(|(other, record)| {
+            let value = record.value.as_deref().filter(|value| !has_no_data(value))?;
+            Some(hash_128(&[other.as_bytes(), &with_sorted_maps(value)]))
+        })
+        .reduce(u128::wrapping_add)
     }
 
-    /// A step begins. The compensations just before it belong to it.
+    /// A step begins. The compensations just before it belong to it, also those outside its join or race, but not outside its round.
     pub(super) fn note_compensated(&mut self, scope: &Scope, step: &str) {
+        let round = self.loop_of(step);
         for undo in &mut self.undos {
             if undo.step.is_none()
-                && undo.scope.prefix == scope.prefix
-                && undo.scope.branches == scope.branches
+                && is_within(&undo.scope.prefix, round)
+                && scope.prefix.starts_with(&undo.scope.prefix)
+                && scope.branches.starts_with(&undo.scope.branches)
             {
                 undo.step = Some(step.to_owned());
             }
         }
     }
 
-    /// The position of the step that this path compensates, so that later messages do not give one refund two keys.
-    fn compensated_at(&self, path: &str) -> Option<u64> {
+    /// The step that this path compensates. It has its salt, so that later messages do not give one refund two keys.
+    fn compensated(&self, path: &str) -> Option<&str> {
         let path = path.strip_prefix(UNDO)?;
         let undo = self
             .undos
             .iter()
             .find(|undo| path.strip_prefix(&undo.scope.prefix) == Some(&undo.name))?;
-        let position = self.history.get(undo.step.as_ref()?)?.position;
-        // Without its first message, one round is like another.
-        (self.loop_of(path).is_none() || self.taken_before(path, position).is_some()).then_some(position)
+        undo.step
+            .as_deref()
+            .filter(|step| self.history.get(step).is_some())
     }
 
     /// The salt of an operation. Not during the replay, which may not know the branches of all records yet.
@@ -296,8 +298,10 @@ impl State {
         if let Some(stored) = record.and_then(Record::salt) {
             return stored;
         }
-        let own = record.map_or(u64::MAX, |record| record.position);
-        let position = self.compensated_at(path).unwrap_or(own);
+        if let Some(step) = self.compensated(path) {
+            return self.salt_at(step);
+        }
+        let position = record.map_or(u64::MAX, |record| record.position);
         if let Some(taken) = self.taken_before(path, position) {
             return Salt::of_cause(taken);
         }

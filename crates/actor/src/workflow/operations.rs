@@ -293,7 +293,7 @@ impl Operation {
         record.value = found.message.as_ref().map(|stored| stored.body.to_vec());
         match &found.message {
             Some(message) if self.run.state().is_signal(&self.path, &message.body) => {
-                record.take_signal(self.run.state().salt_at(&self.path), message);
+                record.take_signal(self.run.state().salt_at(&self.path), &self.path, message);
             }
             Some(message) => record.take_cause(turn, message)?,
             None => {}

@@ -102,6 +102,25 @@ impl Till {
     }
 
     #[workflow]
+    async fn subscribe(w: Flow<Self>, nests: bool) -> Result<()> {
+        w.repeat("months", (), |w, ()| async move {
+            w.on_failure("refund", |s| async move { charge(&s, "refund", s.key()) });
+            match nests {
+                true => {
+                    w.deadline("in time", 60 * SECOND, step(&w, "charge", "charge"))
+                        .await?
+                }
+                false => step(&w, "charge", "charge").await?,
+            }
+            Err::<std::ops::ControlFlow<()>, _>(clinch::Error::user(
+                "closed",
+                w.receive::<String>("why").await?,
+            ))
+        })
+        .await
+    }
+
+    #[workflow]
     async fn dispute(w: Flow<Self>) -> Result<()> {
         w.on_failure("refund", |s| async move { charge(&s, "refund", s.key()) });
         step(&w, "charge", "charge").await?;
@@ -307,4 +326,19 @@ async fn key_of_a_refund_follows_its_charge_and_a_rejection_has_other_keys_than_
         till.dispute_run().result().await.unwrap_err();
     }
     assert_eq!(provider.counts(), [7, 4, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_a_refund_follows_a_charge_in_a_round_or_under_a_deadline() {
+    for nests in [false, true] {
+        let (engine, till, provider) = start();
+        till.subscribe(nests).launch().await.unwrap();
+        let image = export(&engine).await;
+        for ticket in 1..=2 {
+            image.import(&engine, ticket).await.unwrap();
+            till.queue("why").push("late").await.unwrap();
+            till.subscribe_run().result().await.unwrap_err();
+        }
+        assert_eq!(provider.counts(), [3, 2, 2]);
+    }
 }
