@@ -34,7 +34,7 @@ pub(crate) struct Args {
     /// Proceed even if no node has a complete replica of some shards; their actors are lost
     #[arg(long)]
     lose_shards: bool,
-    /// Proceed although this whole region does not answer; its nodes can never return
+    /// Proceed although this whole region does not answer; its nodes must never start again
     #[arg(long, value_name = "REGION")]
     lose_region: Vec<String>,
     #[command(flatten)]
@@ -87,7 +87,7 @@ pub(super) async fn run(args: &Args) -> Outcome {
     }
     for name in &done.lost_regions {
         say(&format!(
-            "The nodes of region {name} can never return. Run `clinch regions promote --from {name}` for each namespace with a copy, \
+            "The nodes of region {name} must never start again. Run `clinch regions promote --from {name} --to REGION --namespace NAME` for each namespace with a copy, \
              and then `clinch regions remove {name}`"
         ));
     }

@@ -319,7 +319,10 @@ fn syncs(folder: &Path) -> Finding {
         Err(error) => Finding::bad(
             ABOUT,
             format!("writing to {} fails: {error}", folder.display()),
-            "give the user of the node write permission for this folder",
+            match error.kind() {
+                std::io::ErrorKind::StorageFull => "free space on this disk, or enlarge it",
+                _ => "give the user of the node write permission for this folder",
+            },
         ),
     }
 }

@@ -75,7 +75,7 @@ pub(crate) async fn recover(node: &NodeBackend, request: &RouteRequest) -> Resul
         let name = state.name_of(*region);
         return Err(invalid(format!(
             "the recovery needs region {name}, and none of its nodes answers: start them. If it is lost for good, add \
-             --lose-region {name} (`loseRegions`): its nodes can then never return. Nothing was changed"
+             --lose-region {name} (`loseRegions`): its nodes must then never start again. Nothing was changed"
         )));
     }
     request.audit(serde_json::json!(recovery).to_string());

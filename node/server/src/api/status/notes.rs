@@ -210,7 +210,7 @@ pub fn of_regions(cluster: &ClusterStatus) -> Vec<Note> {
             return Note::new(
                 format!("{} does not answer", name(region)),
                 "it is cut off and serves its own actors, or it is lost. It has most votes, so no copy can take over while the cluster \
-                 runs. If it is lost for good, stop all nodes, and run `clinch shard recover` on a node of another region",
+                 runs. If it is lost for good, switch its machines off, and run `clinch shard recover-quorum` with `--lose-region`",
             );
         }
         Note::new(
