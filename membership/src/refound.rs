@@ -6,7 +6,6 @@ use clinch_types::{ClusterId, NodeId, RegionId, ShardId};
 
 use crate::copies::Copies;
 use crate::node::NodeState;
-use crate::regions::Regions;
 use crate::shrink::Refused;
 use crate::state::{ClusterState, SPLIT_NOTE, ShardPlacement};
 
@@ -90,7 +89,10 @@ impl ClusterState {
         if first.split().is_none() {
             self.tokens.remove(SPLIT_NOTE);
         }
-        (self.regions, self.copies) = (Regions::default(), Copies::default());
+        // A promoted namespace must stay pinned: the next promotion could not tell its actors from those that it has written itself.
+        let mut homes = std::mem::take(&mut self.regions).homes;
+        homes.retain(|_, home| *home == region);
+        (self.regions.homes, self.copies) = (homes, Copies::default());
         Ok(())
     }
 }

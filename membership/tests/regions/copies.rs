@@ -308,3 +308,16 @@ fn barred_nodes_never_join_again_and_their_copy_can_take_over() {
     let (namespace, from) = ("shop".to_owned(), US);
     state.apply(Command::TakeOver { namespace, from }).unwrap();
 }
+
+#[test]
+fn a_recovery_that_forgets_the_other_regions_keeps_a_promoted_namespace_pinned() {
+    let mut state = copied();
+    state.copies = Default::default();
+    state.regions.homes = [("shop".to_owned(), EU), ("default".to_owned(), US)].into();
+    let state = state.refounded(NodeId(1), ClusterId(8), |_| false).unwrap();
+    assert_eq!((state.check_invariants(), state.has_regions()), (Ok(()), false));
+    assert_eq!(
+        ["shop", "default"].map(|name| state.pinned_to(name)),
+        [Some(EU), None]
+    );
+}
