@@ -91,10 +91,17 @@ function inQueue(c, job) {
 }
 
 const stopped = new Set();
-/** The first run for an actor is aborted by its stop. */
+/** The first run for an actor is aborted by a stop from outside. */
 async function stopOnce(c) {
   if (stopped.has(c.key[0])) return change(c);
   stopped.add(c.key[0]);
+  const request = { method: "POST", headers: { "content-type": "application/json" }, body: "{}" };
+  fetch(`${process.env.RIVET_ENDPOINT}/actors/${c.actorId}/sleep?namespace=default`, request).catch(() => {});
+  return delay(30_000, 0, { signal: c.abortSignal });
+}
+
+function changeAndSleep(c) {
+  change(c);
   c.sleep();
   return delay(30_000, 0, { signal: c.abortSignal });
 }
@@ -221,7 +228,16 @@ const probe = actor({
       const untilRead = () => new Promise((_, undo) => (change(c), (c.vars.proceed = undo), at(c, "transaction")));
       return c.db.transaction(untilRead, { experimental: { includeState: true } }).catch(() => {});
     },
-    readAndProceed: (c, reads) => [reads && c.state.count, c.vars.proceed()][0],
+    async readAndProceed(c) {
+      const { count } = c.state;
+      await Promise.all([outside(c), c.vars.proceed()]);
+      return count;
+    },
+    spawnAndCount(c) {
+      execFileSync("true");
+      return ++c.vars.chunks;
+    },
+    count: (c) => ++c.vars.chunks,
     retryInTimer(c) {
       const plain = { key: c.key };
       setTimeout(async () => {
@@ -378,6 +394,44 @@ const waking = actor({
       c.sleep();
     },
   },
+});
+
+/** Its consumer reads the state of a transaction, which then rolls back. */
+const reading = actor({
+  state: { count: 0 },
+  db: db(),
+  queues: { jobs: queue() },
+  createVars: () => ({}),
+  async run(c) {
+    for await (const message of c.queue.iter({ completable: true })) {
+      const undo = await new Promise((resolve) => ((c.vars.give = resolve), at(c, "message")));
+      await Promise.all([message.complete(c.state.count), outside(c), undo()]);
+      at(c, "end");
+    }
+  },
+  actions: {
+    read: (c) => c.state.count,
+    undoState(c) {
+      const untilRead = () => new Promise((_, undo) => (change(c), c.vars.give(undo)));
+      return c.db.transaction(untilRead, { experimental: { includeState: true } }).catch(() => {});
+    },
+  },
+});
+
+/** Its work changes the state once, and then throws because the actor sleeps. */
+const sleeping = actor({
+  state: { count: 0 },
+  queues: { jobs: queue(), second: queue(), never: queue() },
+  options: { sleepTimeout: 1500 },
+  async run(c) {
+    const names = c.key[0].includes("two-queues") ? ["jobs", "second"] : ["jobs"];
+    const [{ body }] = await Promise.all(names.map((name) => c.queue.next({ names: [name] })));
+    if (body.sleeps) await changeAndSleep(c);
+    change(c);
+    await c.queue.next({ names: ["never"], timeout: body.timeout });
+  },
+  onSleep: (c) => void (c.state.count > 0 && at(c, "sleep")),
+  actions: { read: (c) => c.state.count, plan: (c) => c.schedule.after(0, "changeAndSleep"), changeAndSleep },
 });
 
 const consumer = (completable) =>
@@ -539,6 +593,8 @@ setup({
     hibernating,
     creating,
     waking,
+    sleeping,
+    reading,
     steps,
     taking: consumer(false),
     completing: consumer(true),

@@ -304,12 +304,26 @@ const behaviour = {
       await join("COMMIT");
     }
   },
-  async "a roll-back of the state fails only the calls that have read it"(key) {
+  async "a roll-back of the state fails no call that has read it"(key) {
     const { handle } = await open("probe", key);
-    const during = (reads) => Promise.all([reaches("transaction", key).then(() => handle.readAndProceed(reads)), handle.undoState()]);
-    await during(false);
-    await assert.rejects(during(true), { code: "state_rolled_back" });
+    await Promise.all([reaches("transaction", key).then(() => handle.readAndProceed()), handle.undoState()]);
     assert.equal(await handle.read(), 0);
+  },
+  async "a roll-back of the state fails no consumer that has read it"(key) {
+    const { handle } = await open("reading", key);
+    await Promise.all([reaches("message", key), handle.send("jobs", 1)]);
+    await Promise.all([reaches("end", key), handle.undoState()]);
+  },
+  async "no action overtakes one that starts a process"(key) {
+    const { handle, id } = await open("probe", key);
+    const { conn } = await connect(handle);
+    await conn.spawnAndCount();
+    await conn.change();
+    relay.hold(id);
+    const answers = Promise.all([conn.spawnAndCount(), delay(EARLY_MS / 2).then(() => conn.count())]);
+    await delay(EARLY_MS);
+    relay.release(id);
+    assert.deepEqual(await answers, [2, 3]);
   },
   async "a call after a late confirmation needs another one"(key) {
     const { handle, id } = await openWithCallee(key);
@@ -476,6 +490,13 @@ const runsAgain = (type, cause, count) => async (key) => {
   await staysAt(handle, count);
 };
 
+const runsOnce = (cause) => async (key) => {
+  const { handle } = await open("sleeping", key);
+  await Promise.all([reaches("sleep", key), cause(handle).catch(ignore)]);
+  await delay(1000);
+  await staysAt(handle, 1);
+};
+
 /** These wait for seconds, so they run side by side. */
 const slowBehaviour = {
   async "the retries of a failed actor never leave"(key) {
@@ -485,6 +506,10 @@ const slowBehaviour = {
     letProceed(key);
     assert.equal(await Promise.race([once(relay, `outside ${key}`).then(() => "left"), reaches("end", key).then(() => "refused")]), "refused");
   },
+  "a sleep repeats no message before a wait with a timeout": runsOnce((handle) => handle.send("jobs", { timeout: 60_000 })),
+  "a sleep repeats no messages of two queues": runsOnce((handle) => Promise.all([handle.send("jobs", {}), handle.send("second", {})])),
+  "a sleep repeats no message that asks for it": runsOnce((handle) => handle.send("jobs", { sleeps: true })),
+  "a sleep repeats no schedule that asks for it": runsOnce((handle) => handle.plan()),
   "a schedule that a stop aborts runs again": runsAgain("probe", (handle) => handle.plan("stopOnce"), 1),
   "a message that a stop aborts comes again": runsAgain("taking", (handle) => handle.send("jobs", "stop"), 2),
   "a message that is completed before a roll-back comes again": runsAgain("completing", (handle) => handle.send("jobs", "undo"), 1),

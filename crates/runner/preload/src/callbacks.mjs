@@ -1,12 +1,11 @@
 // Wraps the actions and hooks of an actor, so that their results pass its gate.
 
 import { Buffer } from "node:buffer";
-import { errorForCaller, withLog } from "./errors.mjs";
+import { withLog } from "./errors.mjs";
 import { Handler, handlers } from "./handler.mjs";
 import { MARK_PATH } from "./marks.mjs";
 import { SCHEDULE } from "./own-sql.mjs";
 import { HANDLER, adopt, gateOf } from "./ownership.mjs";
-import { READ_AND_UNDONE } from "./readers.mjs";
 import { restoreReceipts, settleHandler, untilSettled } from "./receipts.mjs";
 import { activeGates, calledGates } from "./senders.mjs";
 import { needsMarkFirst } from "./unheld.mjs";
@@ -49,7 +48,10 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
     let failed = true;
     gate.handlers.add(handler);
     try {
-      if (handler.call && needsMarkFirst(callback, Boolean(payload.args))) await gate.marks.extendTo(handler.call);
+      const mark = handler.call && needsMarkFirst(callback, Boolean(payload.args)) ? gate.marks.extendTo(handler.call) : undefined;
+      // Hooks must not wait for the marks of others, because a mark by request runs them.
+      const turn = handler.call && payload.args ? gate.marks.inOrder(mark) : mark;
+      if (turn) await turn;
       const result = await handlers.run(handler, callback, error, payload);
       handler.isRunning = false;
       if ((handler.statements || handler.joined) && isOutput(payload, false)) await gate.database.finish(handler);
@@ -66,7 +68,6 @@ function asHandler(callback, isOutput, isLasting = false, isOfCall = true) {
       if (isOutput(payload, failed) && !gate.isOpen() && (handler.hasHeld || !gate.mayPassTransaction(handler)) && !gate.transactions.includes(handler)) {
         await gate.transactions.watch(gate.hold(() => {}), handler, true);
       }
-      if (handler.undoneReads > 0 && isOutput(payload, failed)) await Promise.reject(errorForCaller("state_rolled_back", READ_AND_UNDONE));
     }
   };
 }

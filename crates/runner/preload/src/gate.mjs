@@ -36,10 +36,8 @@ export class Gate {
   saved = 0;
   /** Counts the differences found in the state, and the other writes. Unlike `changes`, it counts nothing twice. */
   edits = 0;
-  /** Counts only the former. */
-  stateEdits = 0;
-  /** Whether it is this gate that reads the state. */
-  isComparing = false;
+  /** Whether the actor has called `c.sleep()`. */
+  hasAskedToSleep = false;
   /** Whether the generation has ended with a change that it could not save. */
   hasEndedUnsaved = false;
   /** Whether a save is needed for something that is not in the state, such as a connection. */
@@ -156,10 +154,7 @@ export class Gate {
 
   /** Counts a change if the state differs from its snapshot, and returns whether it does. */
   findChange() {
-    this.isComparing = true;
     const differs = this.snapshot.update(this.memory.persistState?.state);
-    this.isComparing = false;
-    if (differs) this.stateEdits++;
     if (differs) this.changes++;
     if (differs) this.edits++;
     return differs;

@@ -42,18 +42,13 @@ export class Handler {
   hasFailedSocket = false;
   /** Whether code in its async context has used the actor after its end. */
   isStillInUse = false;
-  /** Counts the roll-backs of a state that it has read. */
-  undoneReads = 0;
   /** @type {Map<string, { name: string, isOfLoop: boolean }> | undefined} The messages of its receipts, oldest first. */
   messages;
   runningReceives = 0;
   /** Whether it has had two receives at once. */
   hasLoops = false;
-
-  /** Whether it is a running call that has read such a state. */
-  get isMisled() {
-    return this.undoneReads > 0 && this.isRunning && this.call > 0;
-  }
+  /** Whether a stop has interrupted its wait for a message. */
+  wasWaiting = false;
 
   /** @param {Gate} gate */
   constructor(gate, isRunning = true) {

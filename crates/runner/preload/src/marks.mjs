@@ -27,6 +27,8 @@ export class Marks {
   #running;
   /** @type {Promise<unknown> | undefined} The mark at the beginning of the actor's stop. The node repeats no call after it. */
   #last;
+  /** @type {Promise<void> | undefined} The wait of the last action that has not begun. */
+  #turn;
 
   /** @type {Set<string>} The paths of the marks by request that are on their way. */
   #paths = new Set();
@@ -75,6 +77,20 @@ export class Marks {
       // The stop has closed the database.
       await this.#last;
     }
+  }
+
+  /**
+   * What an action must await, so that it begins after its own mark and after all earlier actions.
+   * @param {Promise<void> | undefined} mark
+   */
+  inOrder(mark) {
+    if (!mark && !this.#turn) return undefined;
+    /** @type {Promise<void>} */
+    const turn = Promise.allSettled([this.#turn, mark]).then(() => {
+      if (this.#turn === turn) this.#turn = undefined;
+      return mark;
+    });
+    return (this.#turn = turn);
   }
 
   /**

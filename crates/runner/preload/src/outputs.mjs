@@ -4,7 +4,6 @@ import { Buffer } from "node:buffer";
 import { OUTPUT_BYTES } from "./gate.mjs";
 import { handlers } from "./handler.mjs";
 import { GATE, gateOf } from "./ownership.mjs";
-import { readCheck } from "./readers.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Native } from "./wrap.mjs" */
@@ -100,7 +99,7 @@ class BodyWriter {
    * @param {boolean} isOpen Whether all changes so far are committed.
    */
   #enqueue(call, isOpen, bytes = 0) {
-    return (this.#last = Promise.all([this.#last, isOpen || this.gate.hold(readCheck(handlers.getStore()), bytes)]).then(call));
+    return (this.#last = Promise.all([this.#last, isOpen || this.gate.hold(() => {}, bytes)]).then(call));
   }
 }
 
@@ -112,11 +111,10 @@ class BodyWriter {
  * @param {unknown[]} args
  */
 function send(gate, call, args) {
+  if (!gate || gate.isOpen(sizeOf(args))) return call();
   const handler = handlers.getStore();
-  if (!gate || (gate.isOpen(sizeOf(args)) && !handler?.isMisled)) return call();
   if (handler) handler.hasHeld = true;
-  const check = readCheck(handler);
-  const sent = gate.hold(() => (check(), call()), sizeOf(args)).catch(gate.report);
+  const sent = gate.hold(call, sizeOf(args)).catch(gate.report);
   // A transaction that awaits the closing of a socket would wait for itself.
   return gate.transactions.current ? Promise.resolve() : sent;
 }

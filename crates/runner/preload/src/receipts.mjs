@@ -9,7 +9,6 @@ import { setTimeout as delay } from "node:timers/promises";
 import { Handler, handlers } from "./handler.mjs";
 import { MESSAGE, SCHEDULE, SQL } from "./own-sql.mjs";
 import { GATE, adopt, gateOf } from "./ownership.mjs";
-import { readCheck } from "./readers.mjs";
 import { features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
@@ -20,6 +19,8 @@ const LAST_SAVE_MS = 5000;
 const SETTLE_MIN_MS = 10_000;
 /** A handler keeps the receipts of so many queues. Beyond that, the oldest count as finished. */
 const OPEN_QUEUES_MAX = 64;
+
+let isShuttingDown = false;
 
 /**
  * Puts back what the last generation took and did not finish. Without that, nothing is committed.
@@ -84,13 +85,22 @@ async function settle(gate, receipts) {
 const isAborted = ({ ctx, memory }) => !ctx || ctx.aborted?.() || memory.actorAbort?.signal.aborted;
 
 /**
- * Settles the work of a handler that has ended. If it has thrown during a stop, the next generation does that work.
+ * Whether the actor's stop is certainly no ordinary sleep, which would repeat the same work after each wake.
+ * RivetKit gives no reason for a stop, but counts a running handler as idle only while it waits for a message.
+ * @param {Handler} handler
+ */
+function isForcedToStop({ gate, wasWaiting, runningReceives }) {
+  return isAborted(gate) && (isShuttingDown || !(gate.hasAskedToSleep || wasWaiting || runningReceives > 0));
+}
+
+/**
+ * Settles the work of a handler that has ended. If it has thrown during a forced stop, the next generation does that work.
  * @param {Handler} handler
  * @param {boolean} hasThrown
  */
 export async function settleHandler(handler, hasThrown) {
   const receipts = [...handler.receipts.splice(0), ...takeMessageReceipts(handler)];
-  if (!hasThrown || !isAborted(handler.gate)) await settle(handler.gate, receipts);
+  if (!hasThrown || !isForcedToStop(handler)) await settle(handler.gate, receipts);
 }
 
 /**
@@ -131,7 +141,8 @@ async function receive(gate, { names, timeoutMs, completable }, take) {
     if (!completable && gate.ctx) await keepMessages(gate);
     result = await withReceipts(gate, take());
   } catch (error) {
-    // The stop has found it idle. Otherwise a first message from another queue would come again after each sleep.
+    if (isAborted(gate) && timeoutMs !== 0) handler.wasWaiting = true;
+    // The stop has found it idle. Otherwise a first message from another queue would come again after a deploy.
     if (isAborted(gate) && timeoutMs === undefined) void settle(gate, takeMessageReceipts(handler, ({ isOfLoop }) => !isOfLoop));
     throw error;
   } finally {
@@ -197,11 +208,10 @@ function takeMessageReceipts({ messages }, isFinished = () => true) {
  * @param {() => Promise<unknown>} complete
  */
 function completeMessage(gate, id, complete) {
-  const [isUndone, checkReads] = [gate.database.watchUndo(), readCheck(handlers.getStore())];
+  const isUndone = gate.database.watchUndo();
   const remove = async () => {
     if (isUndone()) gate.fail("it has completed a queue message inside an SQL transaction that was rolled back. Use c.db.transaction()");
     if (gate.failure) throw gate.failure;
-    checkReads();
     const result = await gate.database.runOwn(complete);
     if (gate.mayKeepMessages) await forget(gate, [MESSAGE + id]);
     return result;
@@ -210,7 +220,13 @@ function completeMessage(gate, id, complete) {
 }
 
 /** @param {Native} native */
-export function wrapReceipts({ ActorContext, Queue, QueueMessage, Schedule }) {
+export function wrapReceipts({ ActorContext, CoreRegistry, Queue, QueueMessage, Schedule }) {
+  wrap(CoreRegistry, "shutdown", (_, call) => ((isShuttingDown = true), call()));
+  wrap(ActorContext, "sleep", (ctx, call) => {
+    const gate = gateOf(ctx);
+    if (!isAborted(gate)) gate.hasAskedToSleep = true;
+    return call();
+  });
   wrap(Queue, "nextBatch", (queue, call, [options]) =>
     receive(queue[GATE], options ?? {}, call),
   );

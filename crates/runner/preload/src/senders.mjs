@@ -7,7 +7,6 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { handlers } from "./handler.mjs";
-import { readCheck } from "./readers.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Handler, Outgoing } from "./handler.mjs" */
 
@@ -79,7 +78,7 @@ function isLeftOver({ gate, isRunning, isStillInUse }) {
  */
 function unlessRefused(handler, wait) {
   if (handler.gate.failure) return Promise.reject(handler.gate.failure);
-  return (handler.isMisled ? Promise.resolve() : wait())?.then(readCheck(handler));
+  return wait();
 }
 
 /**

@@ -2,7 +2,6 @@
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { GATE, adopt, gateOf } from "./ownership.mjs";
-import { watchReaders } from "./readers.mjs";
 import { Script } from "./script.mjs";
 import { KV_READS, KV_WRITES, SCHEDULE_READS, SCHEDULE_WRITES } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
@@ -71,13 +70,7 @@ export function wrapTransactions(native) {
       const timer = setTimeout(span.end, Math.min(timeoutMs ?? TRANSACTION_MS, 2 ** 31 - 1)).unref();
       void span.ended.then(() => clearTimeout(timer));
       transactions.open(span);
-      if (hasState) {
-        const endWatch = watchReaders(gate);
-        transactions.withState = new Promise((resolve) => {
-          // After one turn, RivetKit has restored the state of a transaction that was rolled back.
-          transaction[RELEASE_STATE] = (/** @type {boolean} */ isUndone) => (endWatch(isUndone), resolve(nextTurn()));
-        });
-      }
+      if (hasState) transactions.withState = new Promise((resolve) => (transaction[RELEASE_STATE] = resolve));
       return Object.assign(adopt(transaction, gate), { [SPAN]: span, [EXPIRY]: timer });
     } catch (error) {
       span.end();
@@ -87,14 +80,15 @@ export function wrapTransactions(native) {
     }
   };
   /** @param {Native} transaction */
-  const end = (transaction, isUndone = false) => {
+  const end = (transaction) => {
     transaction[SPAN].end();
-    transaction[RELEASE_STATE]?.(isUndone);
+    // By then RivetKit has restored the state of a transaction that was rolled back.
+    transaction[RELEASE_STATE]?.(nextTurn());
   };
   wrap(native.JsNativeDatabase, "beginTransaction", (sql, call, [timeoutMs]) => begin(sql[GATE], call, timeoutMs, false));
   wrap(ActorContext, "beginStateTransaction", (ctx, call, [timeoutMs]) => begin(gateOf(ctx), call, timeoutMs, true));
   for (const type of [native.JsSqliteTransaction, native.JsActorStateTransaction]) {
-    wrap(type, "rollback", (transaction, call) => call().finally(() => end(transaction, true)));
+    wrap(type, "rollback", (transaction, call) => call().finally(() => end(transaction)));
     wrap(type, "commit", async (transaction, call) => {
       clearTimeout(transaction[EXPIRY]);
       // It awaits no request any more.
