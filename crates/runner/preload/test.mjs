@@ -13,6 +13,7 @@ import http from "node:http";
 import net from "node:net";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
+import { connect, next, open, openWithCallee, rawSocket } from "./test-clients.mjs";
 import { PRELOAD, RUNTIME, VERSION, client, connectRunner, folder, isChosen, kill, limited, line, relay, runTests, test } from "./test-harness.mjs";
 import { isListedAsDurable, loading, renamedFieldMakesPlain } from "./test-loading.mjs";
 import { programOf } from "./test-programs.mjs";
@@ -32,40 +33,7 @@ function testAll(prefix, cases, run) {
 }
 
 const keyOf = (name) => name.replace(/\W+/g, "-");
-
-/** Starts an actor, and waits until it has made its first commits. */
-async function open(type, key) {
-  const handle = client[type].getOrCreate([key]);
-  await handle.read();
-  const id = await handle.resolve();
-  for (let commits = -1; commits !== relay.commits(id); await delay(150)) {
-    commits = relay.commits(id);
-  }
-  return { handle, id, key };
-}
-
-async function openWithCallee(key) {
-  return (await Promise.all([open("probe", key), open("callee", key)]))[0];
-}
-
-/** Connects, and subscribes to the event `event`. */
-async function connect(handle) {
-  const conn = handle.connect();
-  const events = [];
-  const event = new Promise((resolve) => conn.on("event", (...args) => resolve(events.push(args))));
-  await conn.read();
-  await conn.read();
-  return { conn, event, events };
-}
-
-const next = (socket, type) => new Promise((resolve) => socket.addEventListener(type, resolve));
 const ignore = () => {};
-
-async function rawSocket(handle) {
-  const socket = await handle.webSocket();
-  await next(socket, "message");
-  return socket;
-}
 
 // ---- Outputs ----
 //
