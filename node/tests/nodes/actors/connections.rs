@@ -121,7 +121,7 @@ async fn g8_a_connection_that_ended_long_ago_gets_no_events_rather_than_a_part()
     amy.act("kick", ("bob", "too loud")).await.unwrap();
     // More events than the store keeps for redelivery; the ones that he has not fetched are the oldest.
     let text = "x".repeat(512 << 10);
-    for _ in 0..12 {
+    for _ in 0..68 {
         amy.act("say", (text.as_str(),)).await.unwrap();
         amy.next().await;
     }

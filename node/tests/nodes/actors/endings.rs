@@ -143,7 +143,7 @@ async fn g8_a_closing_connection_hears_all_or_nothing_when_its_owner_goes_during
     }
     let leaver = amy.conn.to_string();
     // Between the close and its hook, more events are sent than the store keeps for connections.
-    let says = (0..6).map(|_| halls.say(text.clone()).into_future());
+    let says = (0..32).map(|_| halls.say(text.clone()).into_future());
     let mut calls = std::pin::pin!(async {
         tokio::join!(
             halls.hold().into_future(),
