@@ -196,6 +196,12 @@ impl Drop for Running {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+        // The folder with the log is about to be deleted.
+        if std::thread::panicking() && self.stderr.is_file() {
+            let log = std::fs::read_to_string(&self.stderr).unwrap_or_default();
+            let last = Vec::from_iter(log.lines().skip(log.lines().count().saturating_sub(15)));
+            eprintln!("the end of {}:\n{}", self.stderr.display(), last.join("\n"));
+        }
     }
 }
 
