@@ -72,6 +72,12 @@ impl Hall {
     }
 
     #[action]
+    fn whisper(&mut self, c: &Ctx<Self>, id: String) {
+        let conn = c.conns().into_iter().find(|conn| conn.id().to_string() == id);
+        conn.expect("it is open").send(Said("x".repeat(1000 << 10)));
+    }
+
+    #[action]
     fn end(&mut self, c: &Ctx<Self>) {
         c.destroy();
     }
@@ -142,8 +148,20 @@ async fn g8_a_closing_connection_hears_all_or_nothing_when_its_owner_goes_during
         halls.say(text.clone()).await.unwrap();
     }
     let leaver = amy.conn.to_string();
-    // Between the close and its hook, more events are sent than the store keeps for connections.
-    let says = (0..32).map(|_| halls.say(text.clone()).into_future());
+    let mut others = Vec::new();
+    for _ in 0..12 {
+        let other = Socket::open(cluster.node(gateway).cluster(), &hall, "bob")
+            .await
+            .unwrap();
+        other.subscribe("said").await.unwrap();
+        others.push(other);
+    }
+    // Between the close and its hook, more events are sent than the store keeps, and fewer than any connection may lag.
+    let says = others
+        .iter()
+        .cycle()
+        .take(36)
+        .map(|other| halls.whisper(other.conn.to_string()).into_future());
     let mut calls = std::pin::pin!(async {
         tokio::join!(
             halls.hold().into_future(),
