@@ -24,6 +24,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 pub use any::{Any, Rest};
 pub(crate) use coerce::{Coerce, CoerceError};
+pub(crate) use sorted::list_items;
 pub use sorted::with_sorted_maps;
 
 use crate::Error;

@@ -16,6 +16,24 @@ pub fn with_sorted_maps(bytes: &[u8]) -> Cow<'_, [u8]> {
     sorted.flatten().map_or(Cow::Borrowed(bytes), Cow::Owned)
 }
 
+/// The items of all lists in a value, at any depth, each with sorted maps.
+pub(crate) fn list_items(bytes: &[u8]) -> Vec<Vec<u8>> {
+    let (mut items, mut left) = (Vec::new(), Vec::from_iter(super::value(bytes)));
+    left.iter_mut().for_each(sort);
+    while let Some(value) = left.pop() {
+        match value {
+            Value::Array(list) => {
+                items.extend(list.iter().filter_map(encoded));
+                left.extend(list);
+            }
+            Value::Tag(_, inner) => left.push(*inner),
+            Value::Map(entries) => left.extend(entries.into_iter().map(|(_, value)| value)),
+            _ => {}
+        }
+    }
+    items
+}
+
 fn encoded(value: &Value) -> Option<Vec<u8>> {
     let mut bytes = Vec::new();
     ciborium::into_writer(value, &mut bytes).ok().map(|()| bytes)

@@ -175,12 +175,10 @@ impl Operation {
         let turn = self.live().await;
         let follows_round = !std::mem::take(&mut self.is_new);
         if follows_round && (turn.host.stores_causes() || self.record.cause.0.is_some()) {
-            let result = if progress == Progress::Done {
-                &value[..]
-            } else {
-                &[]
-            };
-            self.record.cause = self.run.state().carried(&self.inside(), &self.record, result);
+            self.record.cause = self
+                .run
+                .state()
+                .carried(&self.inside(), &self.record, &value, progress);
         }
         (self.record.value, self.record.version) = (Some(value), self.run.version);
         if progress == Progress::Done {

@@ -1,18 +1,19 @@
 //! The keys of steps. A key comes from the messages that the innermost round has taken before the step. Without any, it comes from the
-//! cause of the run, the number of the round, and what the round has read from the state.
+//! cause of the run, the number of the round, and what the round has read from the state, or has been passed of such a read.
 //!
 //! Invariant: the key of a step never changes. Its salt is committed before its code runs, unless the history alone decides it, or the
 //! cluster is before layout 8. The commit that takes a message records the positions of such steps, which hides it from them.
 //! The rules here choose the salt so that a step which a restore repeats chooses the same one.
 //! Not here: the causes of runs and messages (`context::causes`).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use clinch_types::{Trailing, hash_128};
 
 use super::records::{Head, INSIDE, Kind, Progress, Record, UNDO};
 use super::run::{Change, Operation, Scope, State};
-use crate::cbor::with_sorted_maps;
+use crate::cbor::{list_items, with_sorted_maps};
 use crate::{ActorMeta, Error, Stored, Turn};
 
 /// `false` as CBOR.
@@ -321,11 +322,43 @@ impl State {
             .collect()
     }
 
-    /// What the round of a loop passes on to the next one, or with the `result` of the loop. `inside` begins its paths.
-    pub(super) fn carried(&self, inside: &str, repeat: &Record, result: &[u8]) -> Trailing<(u128, u64)> {
+    /// A cause for the list items that a round has read from the state, and passes on in its `value`. They may be the jobs of later rounds.
+    /// The rest of the value may contain the time.
+    fn passed_items(&self, inside: &str, repeat: &Record, value: &[u8]) -> Option<u128> {
+        let updates = self
+            .history
+            .iter()
+            .filter(|(path, record)| record.kind == Kind::Update && path.starts_with(inside));
+        let read = BTreeSet::from_iter(
+            updates
+                .filter_map(|(_, record)| record.value.as_deref())
+                .flat_map(list_items),
+        );
+        if read.is_empty() {
+            return None;
+        }
+        let passed = list_items(value)
+            .into_iter()
+            .filter(|item| !has_no_data(item) && read.contains(item));
+        let passed = Some(Vec::from_iter(passed.flatten())).filter(|bytes| !bytes.is_empty())?;
+        let salt = self.salt_at(self.loop_of(inside)?).of_round(repeat);
+        salt.is_cause.then(|| salt.with(&passed))
+    }
+
+    /// The cause that the round of a loop passes on with its `value`: to the next round, or as the result. `inside` begins its paths.
+    pub(super) fn carried(
+        &self,
+        inside: &str,
+        repeat: &Record,
+        value: &[u8],
+        progress: Progress,
+    ) -> Trailing<(u128, u64)> {
+        let is_result = progress == Progress::Done;
         let cause = self
             .taken_before(inside, u64::MAX)
+            .or_else(|| (!is_result).then(|| self.passed_items(inside, repeat, value))?)
             .or(repeat.cause.0.map(|(cause, _)| cause));
+        let result = if is_result { value } else { &[] };
         Trailing(cause.map(|cause| (hash_128(&[&cause.to_be_bytes(), &with_sorted_maps(result)]), 0)))
     }
 

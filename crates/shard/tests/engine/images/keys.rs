@@ -101,6 +101,26 @@ impl Till {
         .await
     }
 
+    /// Takes all jobs at once, and carries them beside the time.
+    #[workflow]
+    async fn work_off_batch(w: Flow<Self>) -> Result<()> {
+        w.receive::<()>("go").await?;
+        w.repeat("jobs", (Vec::<String>::new(), 0), |w, (mut left, _)| async move {
+            if left.is_empty() {
+                left = w
+                    .update("all", |till, _| Ok(std::mem::take(&mut till.jobs)))
+                    .await?;
+            }
+            let Some(payer) = left.pop() else {
+                return Ok(ControlFlow::Break(()));
+            };
+            step(&w, "charge", &payer).await?;
+            let paid = w.update("paid", |_, c| Ok(c.now().0)).await?;
+            Ok(ControlFlow::Continue((left, paid)))
+        })
+        .await
+    }
+
     #[workflow]
     async fn subscribe(w: Flow<Self>, nests: bool) -> Result<()> {
         w.repeat("months", (), |w, ()| async move {
@@ -312,6 +332,23 @@ async fn key_of_a_round_without_a_message_comes_from_the_job_that_it_reads() {
         till.work_off_run().result().await.unwrap();
     }
     assert_eq!(provider.counts(), [3, 2, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_of_a_round_comes_from_the_jobs_that_an_earlier_round_has_read_for_it() {
+    let (engine, till, provider) = start();
+    till.work_off_batch().launch().await.unwrap();
+    let image = export(&engine).await;
+    for (ticket, batch) in [(1, "old"), (2, "new"), (3, "old")] {
+        sleep(SECOND).await;
+        image.import(&engine, ticket).await.unwrap();
+        for job in 0..3 {
+            till.add_job(format!("{batch} {job}")).await.unwrap();
+        }
+        till.queue("go").push(()).await.unwrap();
+        till.work_off_batch_run().result().await.unwrap();
+    }
+    assert_eq!(provider.counts(), [9, 6, 6]);
 }
 
 #[tokio::test(start_paused = true)]
