@@ -371,11 +371,18 @@ impl Storage {
     /// vote stays, and so do the few entries that it has acknowledged and not applied: it must never vote for a candidate without
     /// them. So it may become a member again under the same id. It then counts as having lost its state ([`Self::lost_upto`]).
     ///
+    /// Those entries would keep their whole segment on the disk. So the id of an entry that is `committed` replaces all up to it, as the id
+    /// of a snapshot does.
+    ///
     /// # Errors
     /// When the disk or the state store fails.
-    pub async fn retire_group(&self, group: GroupId) -> io::Result<()> {
+    pub async fn retire_group(&self, group: GroupId, committed: Option<LogId>) -> io::Result<()> {
         if let Some(applied) = self.delete_state(group).await? {
             self.core.log.purge(group, applied)?;
+        }
+        if let Some(committed) = committed.filter(|_| self.log_bytes(group) > 0) {
+            self.core.log.drop_contradiction(group, committed)?;
+            self.core.log.purge(group, committed)?;
         }
         // Also without a purge: with a new cell, `open_group` relies on a synced log.
         self.core.log.barrier().await?;

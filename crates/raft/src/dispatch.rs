@@ -348,7 +348,7 @@ impl RaftDispatcher {
                 kinds::TRANSFER => answer(&body, |rpc| transfer(raft, gate, rpc)).await,
                 kinds::WRITE => any_leader::answer(&replica, body).await,
                 kinds::PULL => rebuild::answer(&dispatcher, &replica, group, node, &body).await,
-                kinds::MEMBER => retire::answer(&replica, node).await,
+                kinds::MEMBER => retire::answer(&replica, node, &body).await,
                 _ => Err(IN_DOUBT.to_owned()),
             };
             // A later process of the sender may have got a report meanwhile, which lacks this vote or these entries.

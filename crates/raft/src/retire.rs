@@ -5,14 +5,21 @@
 use std::collections::BTreeSet;
 
 use clinch_storage::GroupId;
+use clinch_storage::raft::log_id;
 use clinch_transport::Class;
-use clinch_types::{NodeId, codec, planted};
+use clinch_types::{NodeId, Trailing, codec, planted};
 use openraft::ReadPolicy;
 
 use crate::message::frame;
 use crate::rebuild::ANSWER_MAX;
 use crate::replica::Replica;
 use crate::{GroupParts, kinds};
+
+/// The body of a request that also asks for the last committed entry. Earlier releases send none, and ignore it.
+const WITH_COMMITTED: &[u8] = &[1];
+
+/// Whether the node is a member, and the term and index of that entry.
+type Answer = (bool, Trailing<(u64, u64)>);
 
 /// Asks the nodes at these addresses whether this node is a member of the group, and deletes its data if the leader says that it is
 /// not. Returns whether they are deleted.
@@ -25,13 +32,14 @@ pub async fn retire(
     addresses: &BTreeSet<String>,
 ) -> anyhow::Result<bool> {
     for address in addresses {
-        let body = frame(group, parts.dispatcher.cluster(), &[]);
+        let body = frame(group, parts.dispatcher.cluster(), WITH_COMMITTED);
         let asked = parts
             .transport
             .call_addr(address, Class::Control, kinds::MEMBER, body, ANSWER_MAX);
-        match asked.await.map(|(_, body)| codec::decode::<bool>(&body)) {
-            Ok(Ok(is_member)) if !is_member || planted!("early-delete") => {
-                parts.storage.retire_group(group).await?;
+        match asked.await.map(|(_, body)| codec::decode::<Answer>(&body)) {
+            Ok(Ok((is_member, Trailing(committed)))) if !is_member || planted!("early-delete") => {
+                let committed = committed.map(|(term, index)| log_id(term, index));
+                parts.storage.retire_group(group, committed).await?;
                 return Ok(true);
             }
             Ok(Ok(_)) => return Ok(false),
@@ -44,9 +52,9 @@ pub async fn retire(
 }
 
 /// Answers whether a node is a member of the group. Only its leader knows, after a majority has confirmed that it leads.
-pub(crate) async fn answer(replica: &Replica, node: NodeId) -> Result<Vec<u8>, String> {
+pub(crate) async fn answer(replica: &Replica, node: NodeId, body: &[u8]) -> Result<Vec<u8>, String> {
     let confirmed = replica.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
-    confirmed.map_err(|e| e.to_string())?;
+    let committed = *confirmed.map_err(|e| e.to_string())?.log_id();
     // Not from the metrics, which may be a moment behind.
     let is_member = replica.raft.with_raft_state(move |state| {
         let members = &state.membership_state;
@@ -56,5 +64,6 @@ pub(crate) async fn answer(replica: &Replica, node: NodeId) -> Result<Vec<u8>, S
             .any(|config| config.membership().get_node(&node.0).is_some())
     });
     let is_member = is_member.await.map_err(|e| e.to_string())?;
-    codec::encode(&is_member).map_err(|e| e.to_string())
+    let committed = (body == WITH_COMMITTED).then_some((committed.leader_id.term, committed.index));
+    codec::encode(&(is_member, Trailing(committed))).map_err(|e| e.to_string())
 }

@@ -535,7 +535,7 @@ async fn a_retired_group_keeps_its_vote_and_comes_back_with_a_snapshot() {
     log.save_committed(Some(log_id(1, 5))).await.unwrap();
     apply(&mut machine, own[..4].to_vec()).await.unwrap();
     drop((log, machine));
-    target.retire_group(A).await.unwrap();
+    target.retire_group(A, None).await.unwrap();
     for is_restarted in [false, true] {
         let target = if !is_restarted {
             target.clone()
@@ -560,4 +560,23 @@ async fn a_retired_group_keeps_its_vote_and_comes_back_with_a_snapshot() {
     let meta = snapshot.meta.clone();
     machine.install_snapshot(&meta, snapshot.snapshot).await.unwrap();
     assert_eq!(all(&reader), all(&leader_reader));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retired_group_keeps_only_the_entries_that_may_follow_the_committed_one() {
+    for (term, index) in (1..=2).flat_map(|term| (4..8).map(move |index| (term, index))) {
+        let (disk, store, committed) = (SimDisk::new(2), Arc::new(MemStore::new()), log_id(term, index));
+        let storage = open(Driver::Task, disk.mount(), store.clone()).unwrap();
+        let (mut log, mut machine, _) = storage.group(A).unwrap();
+        let own: Vec<_> = (0..6).map(|i| put(1, i, &[("k", Some("own"))])).collect();
+        append(&mut log, own.clone()).await.unwrap();
+        apply(&mut machine, own[..4].to_vec()).await.unwrap();
+        drop((log, machine));
+        storage.retire_group(A, Some(committed)).await.unwrap();
+        disk.kill();
+        let storage = open(Driver::Task, disk.mount(), store).unwrap();
+        assert_eq!(storage.lost_upto(A), Some(committed));
+        assert_eq!(storage.standing(A).1, Some(committed.max(log_id(1, 5))));
+        assert_eq!(storage.log_bytes(A) > 0, committed < log_id(1, 5));
+    }
 }

@@ -133,7 +133,8 @@ impl Unopened {
     pub(crate) fn clear_others(&self) {
         let groups = self.parts.storage.groups().into_iter();
         for id in groups.filter_map(|group| group.0.checked_sub(1)).map(ShardId) {
-            if !self.is_placed_here(id) && self.parts.storage.has_state(group_of(id)) {
+            let (storage, group) = (&self.parts.storage, group_of(id));
+            if !self.is_placed_here(id) && (storage.has_state(group) || storage.log_bytes(group) > 0) {
                 self.begin(id);
                 let closed = self.clone();
                 self.tasks.spawn_until_stop(async move { closed.clear(id).await });

@@ -17,7 +17,9 @@ fn groups_with_data(cluster: &TestCluster, index: usize) -> usize {
     let store = Arc::new(FileStore::open(&disk, 1 << 20).unwrap());
     let storage = Storage::open(StorageOptions::default(), disk, store).unwrap();
     let groups = storage.groups().into_iter();
-    groups.filter(|group| storage.has_state(*group)).count()
+    groups
+        .filter(|group| storage.has_state(*group) || storage.log_bytes(*group) > 0)
+        .count()
 }
 
 #[tokio::test(flavor = "multi_thread")]
