@@ -389,7 +389,7 @@ pub struct CallRequest {
     /// The request id, the same for all retries.
     pub request: RequestId,
     /// The caller has received the answers to all requests of this session with a lower number. Their deduplication
-    /// records may be deleted.
+    /// records may be deleted. Numbers begin at 1; 0 marks a retry whose earlier attempt may still arrive.
     pub acked_below: u64,
     /// Whether to keep the deduplication record for the long window (24 h) instead of the short one. Set for
     /// idempotency keys and request ids that the caller chose.
@@ -416,6 +416,32 @@ pub struct CallRequest {
 }
 
 impl CallRequest {
+    /// The request for a retry whose earlier attempt may still arrive. The owner records its result even if it has no effect, so that the
+    /// earlier attempt cannot take effect afterwards. To earlier releases it is a request that acknowledges nothing.
+    #[doc(hidden)]
+    pub fn as_unsure_retry(&self) -> Self {
+        let may_write = matches!(
+            self.op,
+            CallOp::Action { .. }
+                | CallOp::Push { .. }
+                | CallOp::Create
+                | CallOp::Destroy
+                | CallOp::Http(_)
+                | CallOp::Keyed(_)
+        );
+        let mut retry = self.clone();
+        if may_write && !self.long_dedup {
+            retry.acked_below = 0;
+        }
+        retry
+    }
+
+    /// The request id, if this is such a retry.
+    #[doc(hidden)]
+    pub fn id_of_unsure_retry(&self) -> Option<RequestId> {
+        (self.acked_below == 0 && self.request.seq > 0 && !self.long_dedup).then_some(self.request)
+    }
+
     /// Checks the limits of a request from outside.
     ///
     /// # Errors

@@ -213,36 +213,51 @@ impl Router {
         place: &mut Option<Place<'_>>,
         failed: Option<(NodeId, Failure)>,
     ) -> impl Future<Output = Result<CallReply, CallError>> {
-        // Encoded once: every remote attempt sends the same bytes.
-        let mut encoded: Option<(u8, Bytes)> = None;
-        self.route(to, (deadline, patience), place, failed, move |node, shard| {
-            let kind = kind_for(shard, request);
-            let local = self.local_at(node);
-            let body = match (&local, &encoded) {
-                (Some(_), _) => Bytes::new(),
-                (None, Some((known, body))) if *known == kind => body.clone(),
-                (None, _) => encoded.insert((kind, encode_for(shard, request))).1.clone(),
-            };
-            let body = if planted!("retry-under-new-id") {
-                let mut anew = request.clone();
-                anew.request = self.inner.near.open(Instant::now()).0.request();
-                encode_for(shard, &anew)
-            } else {
-                body
-            };
-            async move {
-                if let Some(local) = local {
-                    return local.call(request.clone(), deadline).await.map_err(Failure::from);
+        // Most attempts send the same bytes.
+        let mut encoded: Option<((u8, bool), Bytes)> = None;
+        self.route(
+            to,
+            (deadline, patience),
+            place,
+            failed,
+            move |node, shard, is_unsure| {
+                let form = (kind_for(shard, request), is_unsure);
+                let local = self.local_at(node);
+                let body = match (&local, &encoded) {
+                    (Some(_), _) => Bytes::new(),
+                    (None, Some((known, body))) if *known == form => body.clone(),
+                    (None, _) if is_unsure => encoded
+                        .insert((form, encode_for(shard, &request.as_unsure_retry())))
+                        .1
+                        .clone(),
+                    (None, _) => encoded.insert((form, encode_for(shard, request))).1.clone(),
+                };
+                let body = if planted!("retry-under-new-id") {
+                    let mut anew = request.clone();
+                    anew.request = self.inner.near.open(Instant::now()).0.request();
+                    encode_for(shard, &anew)
+                } else {
+                    body
+                };
+                async move {
+                    if let Some(local) = local {
+                        let request = if is_unsure {
+                            request.as_unsure_retry()
+                        } else {
+                            request.clone()
+                        };
+                        return local.call(request, deadline).await.map_err(Failure::from);
+                    }
+                    if let Some(poll) = self.far_poll(node, request)
+                        && let Some(answer) = Box::pin(self.poll_feed(node, poll, deadline)).await
+                    {
+                        return answer;
+                    }
+                    let left = deadline.saturating_duration_since(Instant::now());
+                    self.call_node((shard, node), request, body, left).await
                 }
-                if let Some(poll) = self.far_poll(node, request)
-                    && let Some(answer) = Box::pin(self.poll_feed(node, poll, deadline)).await
-                {
-                    return answer;
-                }
-                let left = deadline.saturating_duration_since(Instant::now());
-                self.call_node((shard, node), request, body, left).await
-            }
-        })
+            },
+        )
     }
 }
 

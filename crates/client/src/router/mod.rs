@@ -211,7 +211,7 @@ impl Router {
             pinned: None,
             perhaps: None,
         };
-        self.route(to, (deadline, Patience::Short), &mut None, None, |node, _| {
+        self.route(to, (deadline, Patience::Short), &mut None, None, |node, _, _| {
             let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
             let (request, body) = (request.clone(), body.clone());
             async move {
@@ -254,7 +254,7 @@ impl Router {
         }
     }
 
-    /// The retry loop of all calls. `failed` is the first attempt, if it is over.
+    /// The retry loop of all calls. `failed` is the first attempt, if it is over. `attempt` is told whether an earlier one may still arrive.
     pub(crate) async fn route<T, F, Fut>(
         &self,
         to: To<'_>,
@@ -264,7 +264,7 @@ impl Router {
         mut attempt: F,
     ) -> Result<T, CallError>
     where
-        F: FnMut(NodeId, ShardId) -> Fut,
+        F: FnMut(NodeId, ShardId, bool) -> Fut,
         Fut: Future<Output = Result<T, Failure>>,
     {
         let mut pause = self.inner.config.pause_min;
@@ -306,7 +306,7 @@ impl Router {
                 Some(node) => {
                     let result = match failed.take() {
                         Some((_, failure)) => Err(failure),
-                        None => attempt(node, shard).await,
+                        None => attempt(node, shard, perhaps.is_some() || to.was_unsure()).await,
                     };
                     match result {
                         Ok(value) => {

@@ -85,34 +85,45 @@ impl Router {
         (deadline, patience): (Instant, Patience),
         offer: Option<Offer>,
     ) -> Result<Answered, CallError> {
-        self.route(to, (deadline, patience), &mut None, None, |node, shard| {
-            let kind = if is_aimed(request, shard) {
-                kind::AIMED_HTTP
-            } else {
-                kind::HTTP
-            };
-            let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
-            let (request, encoded, offer) = (request.clone(), encode_for(shard, request), offer.clone());
-            async move {
-                let answered = match local {
-                    Some(local) => {
-                        let body = offer.as_ref().map(Offer::body);
-                        let answered = local.exchange(request, body, deadline).await;
-                        answered.map_err(Failure::from)
-                    }
-                    None => {
-                        let header = (kind, encoded);
-                        self.remote_exchange(node, header, offer.clone(), deadline).await
-                    }
+        self.route(
+            to,
+            (deadline, patience),
+            &mut None,
+            None,
+            |node, shard, is_unsure| {
+                let kind = if is_aimed(request, shard) {
+                    kind::AIMED_HTTP
+                } else {
+                    kind::HTTP
                 };
-                answered.map_err(|failure| match offer {
-                    Some(offer) if offer.is_touched() => {
-                        Failure::from(CallError::Failed(failure.error.into_actor_error()))
-                    }
-                    _ => failure,
-                })
-            }
-        })
+                let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
+                let request = if is_unsure {
+                    request.as_unsure_retry()
+                } else {
+                    request.clone()
+                };
+                let (encoded, offer) = (encode_for(shard, &request), offer.clone());
+                async move {
+                    let answered = match local {
+                        Some(local) => {
+                            let body = offer.as_ref().map(Offer::body);
+                            let answered = local.exchange(request, body, deadline).await;
+                            answered.map_err(Failure::from)
+                        }
+                        None => {
+                            let header = (kind, encoded);
+                            self.remote_exchange(node, header, offer.clone(), deadline).await
+                        }
+                    };
+                    answered.map_err(|failure| match offer {
+                        Some(offer) if offer.is_touched() => {
+                            Failure::from(CallError::Failed(failure.error.into_actor_error()))
+                        }
+                        _ => failure,
+                    })
+                }
+            },
+        )
         .await
     }
 

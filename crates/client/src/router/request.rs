@@ -106,6 +106,11 @@ impl<'a> To<'a> {
         after(perhaps, error)
     }
 
+    /// Whether an attempt in an earlier region has an unknown outcome.
+    pub(crate) fn was_unsure(&self) -> bool {
+        self.perhaps.is_some_and(|reason| reason.get().is_some())
+    }
+
     /// Whether a node may have the shard: it responds, and is in the region that is asked.
     pub(crate) fn may_be_at(&self, node: NodeId, known: &KnownOwners) -> bool {
         let is_in = |region| known.maps().1.nodes.get(&node) == Some(&region);

@@ -1,8 +1,8 @@
 //! Rejections of queue messages whose sender waits: a retry of the sender gets the same error, and does not add the message again.
-//! Sends that have failed for good are rejections too, so that no late copy of one takes effect.
+//! Sends that have failed for good are rejections too, as are failed retries whose earlier attempt may still arrive. So no late copy takes effect.
 //!
 //! Invariant: a rejection is written in the batch that removes its message, and kept as long as the answers in `dedup`.
-//! Not here: the answers of completed messages, and of calls (`dedup`). A call that failed had no effect, so its retry may run again.
+//! Not here: the answers of completed messages, and of calls (`dedup`). Any other call that failed had no effect, so its retry may run again.
 
 use std::collections::{BTreeMap, BTreeSet};
 

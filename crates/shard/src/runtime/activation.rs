@@ -14,7 +14,9 @@ use clinch_actor::{
     ActorMeta, ActorType, ConnSeat, Durability, Error, Frame, Hook, Life, ReadState, ScheduleEntry,
     ScheduleId, StateArc, Turn, UpdateState,
 };
-use clinch_types::{CallRequest, ConnId, Door, HttpRequest, RequestId, Version, Wait, WallMs};
+use clinch_types::{
+    CallError, CallRequest, ConnId, Door, Grant, HttpRequest, Reaction, RequestId, Version, Wait, WallMs,
+};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -32,6 +34,8 @@ pub(crate) struct PendingCall {
     pub(crate) send: Option<Box<RequestId>>,
     /// The cause of such a send.
     pub(crate) cause: Option<Box<RequestId>>,
+    /// If an earlier attempt may still arrive: the request id that both were sent with.
+    pub(crate) unsure: Option<Box<RequestId>>,
     pub(crate) chain: Vec<clinch_types::ActorId>,
     pub(crate) deadline: Instant,
     /// When the call reached the shard.
@@ -423,6 +427,12 @@ impl PendingCall {
         self.cause.as_deref().copied().unwrap_or(self.request)
     }
 
+    /// The request id under which this error must be recorded, so that an earlier attempt cannot take effect after it.
+    pub(crate) fn fenced_by(&self, error: &CallError) -> Option<RequestId> {
+        let request = **self.unsure.as_ref()?;
+        (error.reaction() == Reaction::Final && Grant::of(error).is_none()).then_some(request)
+    }
+
     /// Whether the call comes from outside the cluster, and not over an admitted connection.
     pub(crate) fn is_outside(&self) -> bool {
         self.caller
@@ -458,6 +468,7 @@ impl PendingCall {
             request: request.request,
             long_dedup: request.long_dedup,
             send: id_of_send(request),
+            unsure: request.id_of_unsure_retry().map(Box::new),
             chain: request
                 .chain
                 .drain(..)

@@ -241,6 +241,12 @@ impl Shard {
             if call.long_dedup && self.calls.keyed.has_updated(call.request) {
                 return self.commit_answer(id, call, reply);
             }
+            if let Some(request) = call.unsure.as_deref() {
+                // The earlier attempt could find another state, and change it.
+                self.calls
+                    .record(&mut self.commit, (*request, false), &reply, self.clock.steady());
+                return self.commit.end_with(id, Release::answer(call, Ok(reply)));
+            }
             return self.answer_after(seq, call, Ok(reply));
         }
         if self.may_hold(id, &left.effects) {

@@ -209,9 +209,12 @@ impl Shard {
             .call_meta(id, version, created)
     }
 
-    /// Answers at once. Only for errors that do not depend on uncommitted turns.
+    /// Answers at once, unless the error must be recorded. Only for errors that do not depend on uncommitted turns.
     pub(super) fn answer(&mut self, call: PendingCall, result: Result<CallReply, CallError>) {
-        self.let_go(Release::answer(call, result));
+        match &result {
+            Err(error) if call.fenced_by(error).is_some() => self.answer_after(0, call, result),
+            _ => self.let_go(Release::answer(call, result)),
+        }
     }
 
     /// Answers once batch `seq` is committed and the lease is known to hold.
@@ -227,6 +230,12 @@ impl Shard {
                 let (error, now) = (crate::sends::failed::bounded(error.clone()), self.clock.steady());
                 self.calls
                     .record_rejection(&mut self.commit, (*send, true), &error, now);
+                true
+            }
+            (None, Err(error)) if let Some(request) = call.fenced_by(error) => {
+                let error = crate::sends::failed::bounded(error.clone().into_actor_error());
+                self.calls
+                    .record_rejection(&mut self.commit, (request, false), &error, self.clock.steady());
                 true
             }
             _ => false,

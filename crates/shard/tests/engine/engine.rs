@@ -594,7 +594,7 @@ impl Engine {
             (None, None) => {
                 let seq = self.0.calls.fetch_add(1, Ordering::Relaxed) + 1;
                 let session = SessionId(1 + u128::from(self.0.region.0));
-                (RequestId { session, seq }, 0)
+                (RequestId { session, seq }, 1)
             }
         };
         CallRequest {

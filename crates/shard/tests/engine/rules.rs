@@ -223,6 +223,43 @@ async fn rule7_repeated_request_takes_effect_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn g5_delayed_attempt_does_not_run_after_its_retry_was_answered_without_effect() {
+    let ends = [("everything", vec!["err"]), ("look", vec![]), ("unknown", vec![])];
+    for (case, (action, args)) in (0..8).flat_map(|case| ends.clone().map(|end| (case, end))) {
+        let [has_key, is_acknowledged, has_new_owner] = [1, 2, 4].map(|bit| case & bit != 0);
+        let engine = Engine::start(registry());
+        let probe = engine.get::<Probe>("delayed");
+        probe.add(1).await.unwrap();
+        let id = |seq| RequestId {
+            session: SessionId(77),
+            seq,
+        };
+        // Another action stands for one that finds another state.
+        let [retry, delayed] = [
+            request_for("delayed", action, args, id(1)),
+            request_for("delayed", "add", (1,), id(1)),
+        ]
+        .map(|request| clinch_types::CallRequest {
+            op: clinch_types::keyed::wrap(request.op, has_key.then_some("key")),
+            ..request
+        });
+        let answer = engine.request(&retry.as_unsure_retry()).await;
+        if is_acknowledged {
+            let mut next = request_for("delayed", "get", [(); 0], id(2));
+            next.acked_below = 2;
+            engine.request(&next).await.unwrap();
+            tokio::time::sleep(Duration::from_secs(2)).await;
+        }
+        if has_new_owner {
+            engine.take_over_again();
+        }
+        let late = engine.request(&delayed).await;
+        assert!(is_acknowledged || late == answer, "{action} {case}: {late:?}");
+        assert_eq!(probe.get().await.unwrap(), 1, "{action} {case}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn rule8_idle_actors_cost_no_task_and_little_memory() {
     const ACTORS: u64 = 4000;
     let engine = Engine::start(registry());

@@ -51,13 +51,6 @@ pub(super) fn check(operations: &[Operation], report: &mut Report) {
     }
 }
 
-/// A buyer passes the timeout of its own call on. That code tells a client that the request may have taken effect.
-fn is_timeout(buy: &Operation) -> bool {
-    buy.error
-        .as_ref()
-        .is_some_and(|error| error.starts_with("guard.request_timeout"))
-}
-
 /// Checks the last read of one buyer.
 fn one(
     look: &Operation,
@@ -79,7 +72,7 @@ fn one(
             report.add(Law::Buys, &[look, till], text);
         }
         match buys.get(&number) {
-            Some(buy) if buy.outcome == Outcome::Fail && !is_timeout(buy) => {
+            Some(buy) if buy.outcome == Outcome::Fail => {
                 let text = format!("buying {number} was reported as failed, but the buyer has it");
                 report.add(Law::Honest, &[buy, look], text);
             }

@@ -30,6 +30,8 @@ pub(crate) struct Arrived {
     sent_as: (RequestId, u64),
     /// As [`PendingCall::send`].
     send: Option<Box<RequestId>>,
+    /// As [`PendingCall::unsure`].
+    unsure: Option<Box<RequestId>>,
 }
 
 impl Arrived {
@@ -44,12 +46,14 @@ impl Arrived {
         };
         let step = op.into_plain().map(|op| request.op = op).err();
         let send = crate::sends::outbox::id_of_send(request);
+        let unsure = request.id_of_unsure_retry().map(Box::new);
         let sent_as = (std::mem::take(&mut request.request), request.acked_below);
         Some(Box::new(Self {
             key,
             step,
             sent_as,
             send,
+            unsure,
         }))
     }
 }
@@ -114,8 +118,9 @@ impl Keys<'_> {
             step,
             sent_as,
             send,
+            unsure,
         } = *arrived;
-        let call = PendingCall { send, ..call };
+        let call = PendingCall { send, unsure, ..call };
         match (step, place) {
             (None, Some(place)) => self.admit_call((key, sent_as), place, op, call),
             // There is no such actor, but an earlier release may have recorded its last answer.

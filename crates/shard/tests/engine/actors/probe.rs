@@ -137,7 +137,7 @@ pub fn request_for(key: &str, action: &str, args: impl Serialize, request: Reque
     let args = clinch::encode(&args).expect("arguments");
     CallRequest {
         request,
-        acked_below: 0,
+        acked_below: 1,
         long_dedup: false,
         target: probe_target(key),
         op: CallOp::Action {
