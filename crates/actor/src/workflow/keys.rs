@@ -19,6 +19,9 @@ use crate::{ActorMeta, Error, Stored, Turn};
 /// `false` as CBOR.
 const FALSE: u8 = 0xf4;
 
+/// The position of a loop's cause that no message has contributed to. Only the loop's own rounds see it.
+const ONLY_INSIDE: u64 = u64::MAX;
+
 /// Whether a value is `false`, `true`, `null` or `undefined`.
 fn has_no_data(value: &[u8]) -> bool {
     matches!(value, [FALSE..=0xf7])
@@ -139,7 +142,7 @@ impl Record {
         };
         match self.kind {
             // A loop that has failed stays unfinished.
-            Kind::Repeat => self.cause.0,
+            Kind::Repeat => self.cause.0.filter(|(_, from)| *from != ONLY_INSIDE),
             _ if self.progress != Progress::Done || self.may_have_salt() => None,
             Kind::Receive if self.count > 0 => Some((by_id(), self.position + 1)),
             _ => self.cause.0,
@@ -153,6 +156,7 @@ impl Record {
         }
         let has_one = self.brought().is_some();
         match &mut self.cause.0 {
+            Some((_, ONLY_INSIDE)) => {}
             Some((_, from)) => *from = unused + 1,
             None if has_one => self.position = unused,
             None => {}
@@ -329,7 +333,7 @@ impl State {
             .history
             .iter()
             .filter(|(path, record)| record.kind == Kind::Update && path.starts_with(inside));
-        let read = BTreeSet::from_iter(
+        let read = Vec::from_iter(
             updates
                 .filter_map(|(_, record)| record.value.as_deref())
                 .flat_map(list_items),
@@ -337,9 +341,11 @@ impl State {
         if read.is_empty() {
             return None;
         }
-        let passed = list_items(value)
+        // In the order of the read: the value may keep them in a `HashSet`.
+        let kept = BTreeSet::from_iter(list_items(value));
+        let passed = read
             .into_iter()
-            .filter(|item| !has_no_data(item) && read.contains(item));
+            .filter(|item| !has_no_data(item) && kept.contains(item));
         let passed = Some(Vec::from_iter(passed.flatten())).filter(|bytes| !bytes.is_empty())?;
         let salt = self.salt_at(self.loop_of(inside)?).of_round(repeat);
         salt.is_cause.then(|| salt.with(&passed))
@@ -354,12 +360,14 @@ impl State {
         progress: Progress,
     ) -> Trailing<(u128, u64)> {
         let is_result = progress == Progress::Done;
-        let cause = self
-            .taken_before(inside, u64::MAX)
+        let taken = self.taken_before(inside, u64::MAX);
+        let has_message = taken.is_some() || repeat.brought().is_some();
+        let from = if has_message { 0 } else { ONLY_INSIDE };
+        let cause = taken
             .or_else(|| (!is_result).then(|| self.passed_items(inside, repeat, value))?)
             .or(repeat.cause.0.map(|(cause, _)| cause));
         let result = if is_result { value } else { &[] };
-        Trailing(cause.map(|cause| (hash_128(&[&cause.to_be_bytes(), &with_sorted_maps(result)]), 0)))
+        Trailing(cause.map(|cause| (hash_128(&[&cause.to_be_bytes(), &with_sorted_maps(result)]), from)))
     }
 
     /// Whether a message carries no data, such as an approval. If it is sent again after a restore, the work is still the same.

@@ -101,7 +101,7 @@ impl Till {
         .await
     }
 
-    /// Takes all jobs at once, and carries them beside the time.
+    /// Takes all jobs at once, and carries them beside the time. The fee does not depend on them.
     #[workflow]
     async fn work_off_batch(w: Flow<Self>) -> Result<()> {
         w.receive::<()>("go").await?;
@@ -118,7 +118,8 @@ impl Till {
             let paid = w.update("paid", |_, c| Ok(c.now().0)).await?;
             Ok(ControlFlow::Continue((left, paid)))
         })
-        .await
+        .await?;
+        step(&w, "fee", "fee").await
     }
 
     #[workflow]
@@ -348,7 +349,7 @@ async fn key_of_a_round_comes_from_the_jobs_that_an_earlier_round_has_read_for_i
         till.queue("go").push(()).await.unwrap();
         till.work_off_batch_run().result().await.unwrap();
     }
-    assert_eq!(provider.counts(), [9, 6, 6]);
+    assert_eq!(provider.counts(), [12, 7, 7]);
 }
 
 #[tokio::test(start_paused = true)]
