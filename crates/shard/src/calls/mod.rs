@@ -13,12 +13,14 @@ pub(crate) mod rejections;
 pub(crate) mod reply;
 pub(crate) mod stale;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use clinch_types::keyed::Progress;
 use clinch_types::{
-    ActorError, ActorId, CallError, CallReply, RequestId, SessionId, WallMs, codec, group, planted,
+    ActorError, ActorId, CallError, CallReply, Grant, Reaction, RequestId, SessionId, WallMs, codec, group,
+    planted,
 };
 
 use crate::calls::dedup::{Dedup, Known};
@@ -27,7 +29,7 @@ use crate::seeded_map::SeededMap;
 use crate::store::commit::{Commit, Write};
 use crate::store::keys::{self, DedupRecord};
 use crate::store::kinds::RecordKind;
-use crate::{Release, ReplyTo};
+use crate::{PendingCall, Release, ReplyTo};
 
 /// Expired records that may wait for the next batch. Above this number, a tick writes their deletion.
 const GARBAGE_MAX: usize = 4096;
@@ -41,6 +43,8 @@ pub(crate) struct Calls {
     pub(crate) expiry: keyed::Expiry,
     /// Calls that are admitted and not answered. The value holds further callers of the same request.
     pending: SeededMap<RequestId, Vec<ReplyTo>>,
+    /// Those of them that an unsure retry has joined. A third attempt may still arrive.
+    pub(crate) joined_by_unsure: BTreeSet<RequestId>,
 }
 
 /// What is to be done with a call that has arrived.
@@ -175,9 +179,24 @@ impl Calls {
             || self.dedup.look(id) != Known::New
     }
 
+    /// The request id of an attempt of this call that may still arrive. Even an answer without effects must be recorded under it.
+    pub(crate) fn delayed_attempt(&self, call: &PendingCall) -> Option<RequestId> {
+        call.unsure
+            .as_deref()
+            .or_else(|| self.joined_by_unsure.get(&call.request))
+            .copied()
+    }
+
+    /// The same, if this error ends the call.
+    pub(crate) fn fenced_by(&self, call: &PendingCall, error: &CallError) -> Option<RequestId> {
+        self.delayed_attempt(call)
+            .filter(|_| error.reaction() == Reaction::Final && Grant::of(error).is_none())
+    }
+
     /// The answer of a request leaves. Returns further callers that wait for it.
     pub(crate) fn answered(&mut self, request: RequestId) -> Vec<ReplyTo> {
         self.keyed.answered(request);
+        self.joined_by_unsure.remove(&request);
         match request.seq {
             0 => Vec::new(),
             _ => self.pending.remove(&request).unwrap_or_default(),

@@ -14,9 +14,7 @@ use clinch_actor::{
     ActorMeta, ActorType, ConnSeat, Durability, Error, Frame, Hook, Life, ReadState, ScheduleEntry,
     ScheduleId, StateArc, Turn, UpdateState,
 };
-use clinch_types::{
-    CallError, CallRequest, ConnId, Door, Grant, HttpRequest, Reaction, RequestId, Version, Wait, WallMs,
-};
+use clinch_types::{CallRequest, ConnId, Door, HttpRequest, RequestId, Version, Wait, WallMs};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -425,12 +423,6 @@ impl PendingCall {
     /// Its key for side effects.
     pub(crate) fn cause(&self) -> RequestId {
         self.cause.as_deref().copied().unwrap_or(self.request)
-    }
-
-    /// The request id under which this error must be recorded, so that an earlier attempt cannot take effect after it.
-    pub(crate) fn fenced_by(&self, error: &CallError) -> Option<RequestId> {
-        let request = **self.unsure.as_ref()?;
-        (error.reaction() == Reaction::Final && Grant::of(error).is_none()).then_some(request)
     }
 
     /// Whether the call comes from outside the cluster, and not over an admitted connection.

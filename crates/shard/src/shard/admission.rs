@@ -107,7 +107,7 @@ impl Shard {
         let id = request.request;
         let reply = match self.calls.admit(id, request.acked_below, reply) {
             Admission::Run(reply) => reply,
-            Admission::Joined => return,
+            Admission::Joined => return self.calls.joined_by_unsure.extend(request.id_of_unsure_retry()),
             Admission::Known { seq, answer } => return self.commit.after(seq, answer),
             Admission::Settled(answer) => return self.commit.after(self.commit.horizon(), answer),
         };

@@ -241,10 +241,10 @@ impl Shard {
             if call.long_dedup && self.calls.keyed.has_updated(call.request) {
                 return self.commit_answer(id, call, reply);
             }
-            if let Some(request) = call.unsure.as_deref() {
+            if let Some(request) = self.calls.delayed_attempt(&call) {
                 // The earlier attempt could find another state, and change it.
                 self.calls
-                    .record(&mut self.commit, (*request, false), &reply, self.clock.steady());
+                    .record(&mut self.commit, (request, false), &reply, self.clock.steady());
                 return self.commit.end_with(id, Release::answer(call, Ok(reply)));
             }
             return self.answer_after(seq, call, Ok(reply));

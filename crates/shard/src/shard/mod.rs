@@ -212,7 +212,7 @@ impl Shard {
     /// Answers at once, unless the error must be recorded. Only for errors that do not depend on uncommitted turns.
     pub(super) fn answer(&mut self, call: PendingCall, result: Result<CallReply, CallError>) {
         match &result {
-            Err(error) if call.fenced_by(error).is_some() => self.answer_after(0, call, result),
+            Err(error) if self.calls.fenced_by(&call, error).is_some() => self.answer_after(0, call, result),
             _ => self.let_go(Release::answer(call, result)),
         }
     }
@@ -232,7 +232,7 @@ impl Shard {
                     .record_rejection(&mut self.commit, (*send, true), &error, now);
                 true
             }
-            (None, Err(error)) if let Some(request) = call.fenced_by(error) => {
+            (None, Err(error)) if let Some(request) = self.calls.fenced_by(&call, error) => {
                 let error = crate::sends::failed::bounded(error.clone().into_actor_error());
                 self.calls
                     .record_rejection(&mut self.commit, (request, false), &error, self.clock.steady());

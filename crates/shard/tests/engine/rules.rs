@@ -223,6 +223,26 @@ async fn rule7_repeated_request_takes_effect_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn g5_delayed_attempt_does_not_run_after_a_retry_has_joined_another_that_failed() {
+    let engine = Engine::start(registry());
+    let id = RequestId {
+        session: SessionId(77),
+        seq: 1,
+    };
+    let first = request_for("joined", "everything", ("hang",), id);
+    let retry = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        engine.request(&first.as_unsure_retry()).await
+    };
+    let (_, answer) = tokio::join!(engine.request(&first), retry);
+    assert!(answer.is_err());
+    assert_eq!(
+        engine.request(&request_for("joined", "add", (1,), id)).await,
+        answer
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn g5_delayed_attempt_does_not_run_after_its_retry_was_answered_without_effect() {
     let ends = [("everything", vec!["err"]), ("look", vec![]), ("unknown", vec![])];
     for (case, (action, args)) in (0..8).flat_map(|case| ends.clone().map(|end| (case, end))) {
