@@ -1,7 +1,7 @@
 // Light load on live data of a constant size: three nodes with a durable runner and automatic backups. Memory, descriptors and disk must
 // level off. Writes its samples to DIR/samples.jsonl.
 //   node churn.mjs --clinch FILE --dir DIR [--port N] [--minutes N]
-import { spawnSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { appendFileSync, readFileSync, readdirSync } from "node:fs";
 import { join, resolve } from "node:path";
@@ -112,10 +112,12 @@ for (const name of Object.keys(samples[0])) await score.run(name, () => judge(na
 
 await score.run("the replicas agree, and the backup has the last write", async () => {
 	const count = await cluster.gateway.call("journal", "room", "write", "last");
+	const written = Date.now();
 	await cluster.command("verify");
 	const restored = new Cluster({ ...cluster, dir: join(cluster.dir, "restored"), port: cluster.port + 5 });
-	// A cut is stored every ten seconds.
-	await sleep(30_000);
+	const cuts = () => JSON.parse(execFileSync(cluster.clinch, ["backup", "ls", "--json", backups], { maxBuffer: Infinity }));
+	// A cut may be dated after it began. The second one has certainly begun after the write.
+	await until("two cuts after the last write", () => cuts().filter(({ time }) => Date.parse(time) > written).length >= 2, 1000);
 	await cluster.stop();
 	await restored.up({ restore: backups });
 	await restored.command("resume");
