@@ -2,7 +2,7 @@
 
 import { executionAsyncResource } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
-import { once } from "node:events";
+import { EventEmitter, once } from "node:events";
 import { existsSync } from "node:fs";
 import http from "node:http";
 import net from "node:net";
@@ -11,6 +11,7 @@ import { inspect, types } from "node:util";
 import v8 from "node:v8";
 import { actor, queue, setup, UserError } from "rivetkit";
 import { db } from "rivetkit/db";
+import { db as drizzle } from "rivetkit/db/drizzle";
 import { workflow } from "rivetkit/workflow";
 import { perform } from "./test-programs.mjs";
 
@@ -116,6 +117,34 @@ function connectDriver(port) {
   driver.on("error", () => {}).on("close", () => setTimeout(connectDriver, 10, port));
 }
 
+/** Has the methods by which the preload knows ioredis, and resends its commands on each new connection. */
+class Redis extends EventEmitter {
+  options = { retryStrategy: () => 10 };
+  unanswered = [];
+  silentEmit() {}
+  flushQueue() {}
+  connect(port) {
+    this.socket = net.connect(port, "127.0.0.1");
+    for (const command of this.unanswered.splice(0)) this.sendCommand(command);
+    return this.socket.on("error", () => {}).on("close", () => setTimeout(() => this.connect(port), this.options.retryStrategy()));
+  }
+  sendCommand(command) {
+    this.unanswered.push(command);
+    this.socket.write(command.text);
+  }
+}
+// As ioredis does.
+Redis.prototype.constructor = EventEmitter;
+let redis;
+
+async function shareTransaction(c, end) {
+  await c.db.execute("BEGIN");
+  const job = await new Promise((resolve) => ((c.vars.give = resolve), at(c, "transaction")));
+  await job();
+  await delay(100);
+  await c.db.execute(end);
+}
+
 const probe = actor({
   state: { count: 0 },
   createVars: () => ({ chunks: 0 }),
@@ -201,6 +230,12 @@ const probe = actor({
       await new Promise((resolve) => (shared.write(text, resolve), at(c, "write")));
     },
     connectDriver: (_, port) => connectDriver(port),
+    connectRedis: async (_, port) => void (await once((redis = new Redis()).connect(port), "connect")),
+    useRedis(c, text) {
+      change(c);
+      redis.sendCommand({ text, ...Promise.withResolvers() });
+      at(c, "write");
+    },
     useDriver(c, text) {
       change(c);
       driver.write(text);
@@ -212,13 +247,7 @@ const probe = actor({
         await new Promise((resolve) => shared.write("second", resolve));
       }),
     writeBesideTransaction: (c) => new Promise((resolve) => (shared.write("first", resolve), c.vars.proceed())),
-    async shareTransaction(c, end) {
-      await c.db.execute("BEGIN");
-      const job = await new Promise((resolve) => ((c.vars.give = resolve), at(c, "transaction")));
-      await job();
-      await delay(100);
-      await c.db.execute(end);
-    },
+    shareTransaction,
     async joinTransaction(c, table, isLate) {
       const sql = c.db;
       await new Promise((resolve) => c.vars.give(() => sql.execute(`CREATE TABLE ${table} (n)`).then(resolve)));
@@ -418,20 +447,76 @@ const reading = actor({
   },
 });
 
+async function untilAllowed(c) {
+  while (!existsSync(c.key[0])) await delay(10);
+}
+
 /** Its work changes the state once, and then throws because the actor sleeps. */
-const sleeping = actor({
-  state: { count: 0 },
-  queues: { jobs: queue(), second: queue(), never: queue() },
-  options: { sleepTimeout: 1500 },
-  async run(c) {
-    const names = c.key[0].includes("two-queues") ? ["jobs", "second"] : ["jobs"];
-    const [{ body }] = await Promise.all(names.map((name) => c.queue.next({ names: [name] })));
-    if (body.sleeps) await changeAndSleep(c);
-    change(c);
-    await c.queue.next({ names: ["never"], timeout: body.timeout });
+const sleeper = (sleepTimeout) =>
+  actor({
+    state: { count: 0 },
+    createVars: (c) => ({ countAtStart: c.state.count }),
+    queues: { jobs: queue(), second: queue(), never: queue() },
+    options: { sleepTimeout },
+    onWake(c) {
+      if (c.key[0].includes("background")) setTimeout(() => untilAllowed(c).then(() => c.queue.next({ names: ["never"] })).catch(() => {}));
+    },
+    async run(c) {
+      const names = c.key[0].includes("two-queues") ? ["jobs", "second"] : ["jobs"];
+      const [{ body }] = await Promise.all(names.map((name) => c.queue.next({ names: [name] })));
+      await untilAllowed(c);
+      if (body.sleeps) await changeAndSleep(c);
+      change(c);
+      if (body.peeks) await c.queue.waitForAvailable(["jobs"]);
+      if (body.pauses) await delay(60_000, 0, { signal: c.abortSignal });
+      await c.queue.next({ names: ["never"], timeout: body.timeout });
+    },
+    onSleep: (c) => void (c.state.count > 0 && at(c, "sleep")),
+    actions: {
+      read: (c) => c.state.count,
+      countAtStart: (c) => c.vars.countAtStart,
+      plan: (c) => c.schedule.after(0, "fire"),
+      fire: (c) => untilAllowed(c).then(() => changeAndSleep(c)),
+    },
+  });
+
+const mapping = actor({
+  db: drizzle({ warnOnManualTransactions: false }),
+  createVars: () => ({}),
+  actions: {
+    read: () => 0,
+    shareTransaction,
+    async joinTransaction(c) {
+      // RivetKit caches it at its first use.
+      void c.db;
+      await new Promise((resolve) => c.vars.give(() => c.db.run("CREATE TABLE joined (n)").then(resolve)));
+    },
   },
-  onSleep: (c) => void (c.state.count > 0 && at(c, "sleep")),
-  actions: { read: (c) => c.state.count, plan: (c) => c.schedule.after(0, "changeAndSleep"), changeAndSleep },
+});
+
+const pool = actor({
+  state: { count: 0 },
+  db: db(),
+  queues: { jobs: queue(), other: queue() },
+  async run(c) {
+    const kind = c.key[0].split("-").pop();
+    const take = () => c.queue.next({ names: ["jobs"] });
+    const work = async ({ body }) => {
+      if (kind === "polls") await c.queue.tryNext({ names: ["other"] });
+      if (body === "die") await awaitKill(c);
+      change(c);
+    };
+    const loop = async () => {
+      if (kind === "iter") for await (const message of c.queue.iter()) await work(message);
+      else for (;;) await work(await (kind === "helpers" ? delay(1).then(take) : take()));
+    };
+    while (kind === "pairs") await Promise.all([take().then(work), take().then(work)]);
+    await Promise.all([loop(), loop(), loop()]);
+  },
+  actions: {
+    read: (c) => c.state.count,
+    receipts: async (c) => (await c.db.execute("SELECT key FROM _rivet_meta WHERE key GLOB 'clinch.message.*'")).length,
+  },
 });
 
 const consumer = (completable) =>
@@ -593,7 +678,10 @@ setup({
     hibernating,
     creating,
     waking,
-    sleeping,
+    idling: sleeper(1500),
+    sleeping: sleeper(600_000),
+    mapping,
+    pool,
     reading,
     steps,
     taking: consumer(false),

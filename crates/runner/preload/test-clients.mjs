@@ -1,7 +1,11 @@
-// Opens the actors and connections of test.mjs.
+// Opens the actors and connections of test.mjs, and waits for them.
 
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import fs from "node:fs";
+import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { client, relay } from "./test-harness.mjs";
+import { client, folder, line, relay } from "./test-harness.mjs";
 
 /** Starts an actor, and waits until it has made its first commits. */
 export async function open(type, key) {
@@ -34,4 +38,25 @@ export async function rawSocket(handle) {
   const socket = await handle.webSocket();
   await next(socket, "message");
   return socket;
+}
+
+/** How long an output gets to come early. */
+export const EARLY_MS = 400;
+
+export const reaches = (place, key) => line((text) => text === `at ${place} ${key}`);
+
+export const ignore = () => {};
+
+export const letProceed = (key) => fs.writeFileSync(path.join(folder, key), "");
+
+export async function portOf(server) {
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  return server.address().port;
+}
+
+/** Waits for a count, and checks that it does not rise further. */
+export async function staysAt(handle, count) {
+  while ((await handle.read()) < count) await delay(100);
+  await delay(EARLY_MS);
+  assert.equal(await handle.read(), count);
 }

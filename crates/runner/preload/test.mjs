@@ -13,18 +13,15 @@ import http from "node:http";
 import net from "node:net";
 import path from "node:path";
 import { setTimeout as delay } from "node:timers/promises";
-import { connect, next, open, openWithCallee, rawSocket } from "./test-clients.mjs";
+import { EARLY_MS, connect, ignore, letProceed, next, open, openWithCallee, portOf, rawSocket, reaches, staysAt } from "./test-clients.mjs";
 import { PRELOAD, RUNTIME, VERSION, client, connectRunner, folder, isChosen, kill, limited, line, relay, runTests, test } from "./test-harness.mjs";
 import { isListedAsDurable, loading, renamedFieldMakesPlain } from "./test-loading.mjs";
 import { programOf } from "./test-programs.mjs";
+import { poolKills, sharedClients, sleeps } from "./test-sharing.mjs";
 
 const { SEED = 0, PROGRAMS = 11 } = process.env;
-/** How long an output gets to come early. */
-const EARLY_MS = 400;
-/** The same after a refusal. RivetKit needs up to a second to try a save again. */
+/** How long an output gets to come after a refusal. RivetKit needs up to a second to try a save again. */
 const REFUSED_MS = 2500;
-
-const reaches = (place, key) => line((text) => text === `at ${place} ${key}`);
 
 /** Runs tests side by side. Each has its own actor, whose key is the test's name. */
 function testAll(prefix, cases, run) {
@@ -33,7 +30,6 @@ function testAll(prefix, cases, run) {
 }
 
 const keyOf = (name) => name.replace(/\W+/g, "-");
-const ignore = () => {};
 
 // ---- Outputs ----
 //
@@ -75,8 +71,6 @@ const streamPart = (route, check) => async (key) => {
 async function startOf(key) {
   return (await line((text) => text.startsWith("at start ") && text.endsWith(key))).split(" ")[2];
 }
-
-const letProceed = (key) => fs.writeFileSync(path.join(folder, key), "");
 
 const afterWake = (arrival) => async (key) => {
   const [{ handle, id }] = await Promise.all([open("waking", key), open("callee", key)]);
@@ -207,11 +201,6 @@ for (let round = 2; VERSION === "2.3.11" && round <= 12; round++) {
 
 // ---- What the preload must not cost or break ----
 
-async function portOf(server) {
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  return server.address().port;
-}
-
 /** Connects the runner's shared socket to this test. */
 async function dial(handle) {
   const server = net.createServer();
@@ -225,6 +214,7 @@ async function webhookOf(handle) {
 }
 
 const behaviour = {
+  ...sharedClients,
   async "held writes to a socket keep their bytes, and leave before its destruction"(key) {
     const { handle } = await open("probe", key);
     const [parts] = await Promise.all([(await dial(handle)).toArray(), handle.writeAndDestroy()]);
@@ -458,13 +448,6 @@ const runsAgain = (type, cause, count) => async (key) => {
   await staysAt(handle, count);
 };
 
-const runsOnce = (cause) => async (key) => {
-  const { handle } = await open("sleeping", key);
-  await Promise.all([reaches("sleep", key), cause(handle).catch(ignore)]);
-  await delay(1000);
-  await staysAt(handle, 1);
-};
-
 /** These wait for seconds, so they run side by side. */
 const slowBehaviour = {
   async "the retries of a failed actor never leave"(key) {
@@ -474,10 +457,7 @@ const slowBehaviour = {
     letProceed(key);
     assert.equal(await Promise.race([once(relay, `outside ${key}`).then(() => "left"), reaches("end", key).then(() => "refused")]), "refused");
   },
-  "a sleep repeats no message before a wait with a timeout": runsOnce((handle) => handle.send("jobs", { timeout: 60_000 })),
-  "a sleep repeats no messages of two queues": runsOnce((handle) => Promise.all([handle.send("jobs", {}), handle.send("second", {})])),
-  "a sleep repeats no message that asks for it": runsOnce((handle) => handle.send("jobs", { sleeps: true })),
-  "a sleep repeats no schedule that asks for it": runsOnce((handle) => handle.plan()),
+  ...sleeps,
   "a schedule that a stop aborts runs again": runsAgain("probe", (handle) => handle.plan("stopOnce"), 1),
   "a message that a stop aborts comes again": runsAgain("taking", (handle) => handle.send("jobs", "stop"), 2),
   "a message that is completed before a roll-back comes again": runsAgain("completing", (handle) => handle.send("jobs", "undo"), 1),
@@ -514,13 +494,6 @@ const slowBehaviour = {
 //
 // Each of these brings an actor to the point where its runner is killed. It returns what to check
 // with the next runner.
-
-/** Waits for a count, and checks that it does not rise further. */
-async function staysAt(handle, count) {
-  while ((await handle.read()) < count) await delay(100);
-  await delay(EARLY_MS);
-  assert.equal(await handle.read(), count);
-}
 
 const countOf = (handle, durable, plain) => (isDurable) => {
   return staysAt(handle, isDurable ? durable : plain);
@@ -601,6 +574,7 @@ const fetchAfter = (how) => async (key) => {
 
 const kills = {
   ...losses,
+  ...poolKills,
   "action with a call after c.destroy() is not repeated": fetchAfter("destroy"),
   "action with a call after c.sleep() is not repeated": fetchAfter("sleep"),
   "step of a workflow that changes a kept object": messageUntilKill("keepingSteps", "work", 1),

@@ -81,9 +81,7 @@ function outputRule(name) {
   if (name === "onConnect") {
     return ({ request }, failed) => failed || "sec-websocket-protocol" in (request?.headers ?? {});
   }
-  if (ADMITTING.includes(name)) return (_, failed) => failed;
-  const isAnswer = ANSWERING.includes(name);
-  return () => isAnswer;
+  return (_, failed) => ANSWERING.includes(name) || (failed && ADMITTING.includes(name));
 }
 
 /**
@@ -174,9 +172,10 @@ function lifeHooks({ actions, createState, onMigrate, onBeforeActorStart, onSlee
       return onSleep(error, payload);
     },
     async onDestroy(error, payload) {
-      if (payload && features.certainDestroy) gateOf(payload.ctx).beginDestroy();
-      else if (payload) gateOf(payload.ctx).takeOverSaves();
-      if (payload) await gateOf(payload.ctx).marks.beforeStop();
+      const gate = payload ? gateOf(payload.ctx) : undefined;
+      if (features.certainDestroy) gate?.beginDestroy();
+      else gate?.takeOverSaves();
+      await gate?.marks.beforeStop();
       return onDestroy(error, payload);
     },
   };

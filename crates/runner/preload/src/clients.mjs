@@ -1,45 +1,44 @@
 // Tells whose `c.db` runs a statement. In a shared queue, the async context names another handler.
 //
-// RivetKit makes one `c.db` for each handler, with a function that it keeps in a private `WeakMap`. Later uses of it pass no native context.
+// RivetKit caches `c.db`, and its later uses pass no native context.
 
-/** @import { Gate } from "./gate.mjs" */
+import { GATE, HANDLER } from "./ownership.mjs";
+import { wrap } from "./wrap.mjs";
 /** @import { Native } from "./wrap.mjs" */
 
-/** @type {WeakMap<object, Native> | undefined} That map. */
-let binders;
-const watchedClients = new WeakSet();
+/** @type {WeakMap<object, () => void>} For each `c`, what notes a use of its client. */
+const notes = new WeakMap();
+/** While it is set, `c.actorId` returns the native context, which `c` keeps in a private field. */
+let wantsContext = false;
 
 /**
- * Wraps the function for one generation.
- * @param {Gate} gate
- * @param {Native} entry Where RivetKit keeps the client from which it makes the others.
+ * @param {Native} c
+ * @param {Native} client
  */
-export function watchClient({ database }, entry) {
-  if (!entry || watchedClients.has(entry)) return;
-  watchedClients.add(entry);
-  const { client } = entry;
-  const wrapBinder = () => {
-    const bind = binders?.get(client);
-    if (typeof bind !== "function") return;
-    binders?.set(client, (/** @type {unknown} */ context) => {
-      const [bound, handler] = [bind(context), database.lastUser];
-      const { execute } = bound;
-      bound.execute = (/** @type {unknown[]} */ ...args) => (database.noteCodeOf(handler), execute.apply(bound, args));
-      return bound;
-    });
-  };
-  if (binders) return wrapBinder();
-  // The next look-up after RivetKit has read the client is the one in that map.
-  const findBinders = () => {
-    Object.defineProperty(entry, "client", { value: client, writable: true });
-    const { get } = WeakMap.prototype;
-    WeakMap.prototype.get = function (/** @type {object} */ key) {
-      WeakMap.prototype.get = get;
-      if (key === client) binders = this;
-      wrapBinder();
-      return this.get(key);
-    };
-    return client;
-  };
-  Object.defineProperty(entry, "client", { get: findBinders });
+function watchClient(c, client) {
+  wantsContext = true;
+  const { [GATE]: gate, [HANDLER]: handler } = c.actorId;
+  wantsContext = false;
+  const note = () => gate?.database.noteCodeOf(handler);
+  notes.set(c, note);
+  // Each `c` has its own client of `rivetkit/db`, which a job may have retained. All share that of an ORM.
+  if (client !== (gate?.memory.databaseClient?.client ?? client)) wrap({ prototype: client }, "execute", (_, call) => (note(), call()));
+  return note;
+}
+
+/**
+ * @param {Native} native
+ * @param {Native} Context The class of `c`.
+ */
+export function wrapClients({ ActorContext }, { prototype }) {
+  const get = Object.getOwnPropertyDescriptor(prototype, "db")?.get;
+  if (!get) return;
+  wrap(ActorContext, "actorId", (ctx, call) => (wantsContext ? ctx : call()));
+  Object.defineProperty(prototype, "db", {
+    get() {
+      const client = get.call(this);
+      (notes.get(this) ?? watchClient(this, client))();
+      return client;
+    },
+  });
 }

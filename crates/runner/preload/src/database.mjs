@@ -51,8 +51,6 @@ export class Database {
   manualSteps = 0;
   /** Whether the program has used `PRAGMA query_only`. */
   mayBeQueryOnly = false;
-  /** @type {Handler | undefined} The call whose `c` was used last. */
-  lastUser;
   /** @type {Span | undefined} The last `db.transaction` that was asked for. */
   #lastAsked;
   /** @type {Set<Span | undefined>} Those that RivetKit has not begun yet. */
@@ -170,7 +168,6 @@ export class Database {
    */
   noteCodeOf(handler) {
     const [transaction, host] = [this.#transaction, handlers.getStore()];
-    this.lastUser = handler;
     if (host) host.guest = handler;
     if (!handler?.isRunning || !transaction || transaction.owner === handler || transaction.span.author === handler || !this.isInTransaction) return;
     if (handler.joined?.at(-1)?.transaction !== transaction) (handler.joined ??= []).push({ transaction, writes: transaction.writes, undos: transaction.undos });
@@ -379,9 +376,10 @@ export class Database {
       transaction.owner.rollback = new Error(message);
       transaction.undos++;
       this.gate.report(message);
-      await this.native().execute("ROLLBACK").catch((/** @type {unknown} */ error) => {
-        this.gate.fail(`its SQL transaction could not be rolled back (${error})`);
-      });
+      await this.native().execute("ROLLBACK").catch(
+        /** @param {unknown} error */
+        (error) => this.gate.fail(`its SQL transaction could not be rolled back (${error})`),
+      );
       this.#transaction?.end();
     });
   }

@@ -46,7 +46,8 @@ function logException(action, ctx, thrown) {
   const actor = `${ctx.name()} ${JSON.stringify(key)} (${ctx.actorId()})`;
   const text = `clinch: action ${action} of actor ${actor} has thrown: ${stacks.join("\ncaused by: ")}`;
   // A caller's text must neither begin a line of the log nor control a terminal.
-  const escape = (/** @type {string} */ one) => (one === "\n" ? "\n  " : `\\u{${one.charCodeAt(0).toString(16)}}`);
+  /** @param {string} one */
+  const escape = (one) => (one === "\n" ? "\n  " : `\\u{${one.charCodeAt(0).toString(16)}}`);
   console.error(text.replace(/[\p{Cc}\p{Bidi_Control}\u2028\u2029]/gu, escape));
 }
 

@@ -38,6 +38,8 @@ export class Gate {
   edits = 0;
   /** Whether the actor has called `c.sleep()`. */
   hasAskedToSleep = false;
+  /** @type {Handler[]} One entry for each wait for a message that runs, or that the stop has interrupted. */
+  waiters = [];
   /** Whether the generation has ended with a change that it could not save. */
   hasEndedUnsaved = false;
   /** Whether a save is needed for something that is not in the state, such as a connection. */

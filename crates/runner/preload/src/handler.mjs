@@ -3,6 +3,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 /** @import { Transaction } from "./database.mjs" */
 /** @import { Gate } from "./gate.mjs" */
+/** @import { Lap } from "./loops.mjs" */
 /** @import { Span } from "./transactions.mjs" */
 
 /** @typedef {{ callsActor: boolean, tag?: string }} Outgoing A request. The calls that it causes have its tag in their ray id. */
@@ -38,16 +39,16 @@ export class Handler {
   guest;
   /** @type {object | undefined} The action or hook that it runs. */
   callback;
-  /** Whether a write in its async context has failed a socket. */
-  hasFailedSocket = false;
+  /** @type {{ error: unknown } | undefined} A new object for each write in its async context that has failed a socket. */
+  refusal;
   /** Whether code in its async context has used the actor after its end. */
   isStillInUse = false;
-  /** @type {Map<string, { name: string, isOfLoop: boolean }> | undefined} The messages of its receipts, oldest first. */
+  /** @type {Map<string, { name: string, isOfLoop: boolean, lap?: Lap }> | undefined} The messages of its receipts, oldest first. */
   messages;
   runningReceives = 0;
   /** Whether it has had two receives at once. */
   hasLoops = false;
-  /** Whether a stop has interrupted its wait for a message. */
+  /** Whether it was still running when a stop interrupted its wait for a message. */
   wasWaiting = false;
 
   /** @param {Gate} gate */

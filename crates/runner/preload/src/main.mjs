@@ -14,10 +14,13 @@ import { createRequire } from "node:module";
 import process from "node:process";
 import { wrapCallbacks } from "./callbacks.mjs";
 import { wrapChanges } from "./changes.mjs";
+import { wrapClients } from "./clients.mjs";
+import { wrapLoops } from "./loops.mjs";
 import { wrapOutputs } from "./outputs.mjs";
 import { wrapOwnership } from "./ownership.mjs";
-import { findMisfit } from "./probe.mjs";
+import { findContext, findMisfit } from "./probe.mjs";
 import { wrapReceipts } from "./receipts.mjs";
+import { wrapRedis } from "./redis.mjs";
 import { clientSocketClass, wrapClientSocket, wrapFetch, wrapHttp } from "./requests.mjs";
 import { ignoreStartEngine, noteGracePeriod, wrapServing } from "./serving.mjs";
 import { wrapSockets } from "./sockets.mjs";
@@ -36,6 +39,8 @@ function wrapRegistry(native) {
   const { CoreRegistry, NapiActorFactory } = native;
   /** @type {Promise<string | undefined>[]} */
   const trials = [];
+  /** The classes of `c`. A process may have both the ESM and the CommonJS build. */
+  const types = new Set();
   native.NapiActorFactory = new Proxy(NapiActorFactory, {
     construct(_, [callbacks, config]) {
       const graceMs = config?.sleepGracePeriodMs ?? 0;
@@ -43,6 +48,12 @@ function wrapRegistry(native) {
       noteActionTimeout(config?.actionTimeoutMs);
       const wrapped = wrapCallbacks(callbacks, graceMs);
       trials.push(findMisfit(callbacks.serializeState));
+      const c = findContext(callbacks.onQueueSend);
+      if (c && !types.has(c.constructor)) {
+        types.add(c.constructor);
+        wrapClients(native, c.constructor);
+        if (features.queues) wrapLoops(c.queue.constructor);
+      }
       return new NapiActorFactory(wrapped, config);
     },
   });
@@ -70,7 +81,8 @@ function wrapRegistry(native) {
  */
 function wrapNative(native, file) {
   checkNeeds(native);
-  Object.assign(features, { queues: Boolean(native.Queue), streams: Boolean(native.HttpResponseBodyStream) });
+  features.queues = Boolean(native.Queue);
+  features.streams = Boolean(native.HttpResponseBodyStream);
   for (const name of words("requestSaveAndWait sleep sql")) unwrapped[name] = native.ActorContext.prototype[name];
   // A later wrapper of a method runs around an earlier one.
   wrapOwnership(native);
@@ -93,6 +105,7 @@ function install() {
   // Now, because libraries keep the `fetch` that they find. Without actors it does not wait.
   wrapFetch();
   wrapSockets();
+  wrapRedis();
   wrapUnheld();
   warnOfPlainRunner();
   // Only `clinch dev`, `up` and `test` set it.
@@ -103,9 +116,7 @@ function install() {
     apply(load, self, args) {
       Reflect.apply(load, self, args);
       const [{ exports }, file] = args;
-      if (exports?.NapiActorFactory || /rivetkit-napi[^/\\]*\.node$/.test(file)) {
-        wrapNative(exports, file);
-      }
+      if (exports?.NapiActorFactory || /rivetkit-napi[^/\\]*\.node$/.test(file)) wrapNative(exports, file);
     },
   });
 }

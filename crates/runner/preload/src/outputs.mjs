@@ -4,7 +4,7 @@ import { Buffer } from "node:buffer";
 import { OUTPUT_BYTES } from "./gate.mjs";
 import { handlers } from "./handler.mjs";
 import { GATE, gateOf } from "./ownership.mjs";
-import { wrap } from "./wrap.mjs";
+import { words, wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
 /** @import { Native } from "./wrap.mjs" */
 
@@ -30,11 +30,11 @@ export function wrapOutputs({ ActorContext, ConnHandle, HttpResponseBodyStream, 
   });
 
   const abort = HttpResponseBodyStream?.prototype.error;
-  /** @type {(stream: Native) => BodyWriter} */
+  /** @type {(stream: Native) => Native} */
   const writerOf = (stream) => (stream[WRITER] ??= new BodyWriter(stream[GATE], () => abort.call(stream, "not saved")));
-  wrap(HttpResponseBodyStream, "write", (stream, call, args) => (stream[GATE] ? writerOf(stream).write(call, args) : call()));
-  wrap(HttpResponseBodyStream, "end", (stream, call) => (stream[GATE] ? writerOf(stream).end(call) : call()));
-  wrap(HttpResponseBodyStream, "error", (stream, call) => (stream[GATE] ? writerOf(stream).error(call) : call()));
+  for (const name of words("write end error")) {
+    wrap(HttpResponseBodyStream, name, (stream, call, args) => (stream[GATE] ? writerOf(stream)[name](call, args) : call()));
+  }
 }
 
 /** The property of a native stream that has its `BodyWriter`. */

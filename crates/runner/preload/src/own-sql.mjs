@@ -8,7 +8,8 @@ export const SQL = {
   // One page changes. The value must be new, or SQLite has nothing to commit.
   mark: "INSERT OR REPLACE INTO _rivet_meta (key, value) VALUES ('clinch.call', randomblob(8))",
   // When a handle of the database's file is closed, RivetKit 3 sends the commits that it has deferred, and defers no more.
-  sendDeferred: (/** @type {string} */ actorId) => `ATTACH '${actorId}' AS clinch_start; DETACH clinch_start`,
+  /** @param {string} actorId */
+  sendDeferred: (actorId) => `ATTACH '${actorId}' AS clinch_start; DETACH clinch_start`,
   // Kind 0 fires once. Deleting one that is not due in a second is a cancellation.
   keepSchedules: `
     CREATE TEMP TRIGGER IF NOT EXISTS clinch_schedules AFTER DELETE ON main._rivet_schedule_events

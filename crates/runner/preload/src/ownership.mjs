@@ -1,6 +1,5 @@
 // Finds the gate of the actor to which a native object or a listener belongs.
 
-import { watchClient } from "./clients.mjs";
 import { Gate } from "./gate.mjs";
 import { Handler, handlers } from "./handler.mjs";
 import { dropGate, noteUse } from "./senders.mjs";
@@ -73,7 +72,6 @@ export function wrapOwnership({ ActorContext, WebSocket }) {
     if (!gate) return memory;
     noteUse(gate);
     gate.database.noteCodeOf(ctx[HANDLER]);
-    watchClient(gate, memory.databaseClient);
     return memory;
   });
   wrap(ActorContext, "conns", (ctx, call) => {
@@ -90,7 +88,8 @@ export function wrapOwnership({ ActorContext, WebSocket }) {
     const [listener] = args;
     const gate = socket[GATE];
     if (!gate) return call();
-    args[0] = (/** @type {unknown[]} */ ...event) => handlers.run(new Handler(gate, false), listener, ...event);
+    /** @param {unknown[]} event */
+    args[0] = (...event) => handlers.run(new Handler(gate, false), listener, ...event);
     return call();
   });
 }

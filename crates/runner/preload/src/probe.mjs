@@ -1,4 +1,4 @@
-// Tries whether RivetKit keeps an actor's state where the gate looks for changes.
+// Tries whether RivetKit keeps an actor's state where the gate looks for changes, and finds the class of `c`.
 //
 // That place is a private field. The trial gives RivetKit's encoder a context without an actor, so
 // it needs no node, and runs no code of the program.
@@ -35,4 +35,23 @@ export async function findMisfit(serializeState) {
   } catch (error) {
     return `has failed to encode a trial state (${error})`;
   }
+}
+
+/**
+ * Returns a `c` without an actor, because RivetKit does not export its class. The callback fails when it sets `c.conn`, before any code of the program.
+ * @param {Callback | undefined} onQueueSend
+ * @returns {Native}
+ */
+export function findContext(onQueueSend) {
+  let found;
+  Reflect.defineProperty(Object.prototype, "conn", {
+    configurable: true,
+    set() {
+      found = this;
+      throw new Error("trial");
+    },
+  });
+  onQueueSend?.(null, { ctx: { actorId: () => "trial" }, request: { method: "GET", uri: "/" } }).catch(() => {});
+  Reflect.deleteProperty(Object.prototype, "conn");
+  return found;
 }

@@ -7,11 +7,13 @@
 
 import { setTimeout as delay } from "node:timers/promises";
 import { Handler, handlers } from "./handler.mjs";
+import { laps } from "./loops.mjs";
 import { MESSAGE, SCHEDULE, SQL } from "./own-sql.mjs";
 import { GATE, adopt, gateOf } from "./ownership.mjs";
 import { features } from "./versions.mjs";
 import { wrap } from "./wrap.mjs";
 /** @import { Gate } from "./gate.mjs" */
+/** @import { Lap } from "./loops.mjs" */
 /** @import { Native } from "./wrap.mjs" */
 
 /** A stop waits for running schedules and messages until this much of the grace period is left. */
@@ -71,7 +73,8 @@ function discard(gate, receipts) {
 async function settle(gate, receipts) {
   if (receipts.length === 0 || gate.phase === "destroying" || gate.phase === "ended") return;
   // An actor may stop before that is done, which is no error.
-  const report = (/** @type {unknown} */ error) => gate.ctx && gate.report(error);
+  /** @param {unknown} error */
+  const report = (error) => gate.ctx && gate.report(error);
   const settled = gate.hold(() => forget(gate, receipts)).catch(report);
   try {
     gate.ctx.waitUntil(settled.then(() => null));
@@ -86,11 +89,13 @@ const isAborted = ({ ctx, memory }) => !ctx || ctx.aborted?.() || memory.actorAb
 
 /**
  * Whether the actor's stop is certainly no ordinary sleep, which would repeat the same work after each wake.
- * RivetKit gives no reason for a stop, but counts a running handler as idle only while it waits for a message.
+ * RivetKit gives no reason for a stop, but counts `run` as idle only while some code waits for a message. A call keeps the actor awake.
  * @param {Handler} handler
  */
-function isForcedToStop({ gate, wasWaiting, runningReceives }) {
-  return isAborted(gate) && (isShuttingDown || !(gate.hasAskedToSleep || wasWaiting || runningReceives > 0));
+function isForcedToStop(handler) {
+  const { gate, isLasting } = handler;
+  const isIdle = gate.waiters.some((one) => one === handler || (isLasting && !one.isRunning && !one.wasWaiting));
+  return isAborted(gate) && (isShuttingDown || !(gate.hasAskedToSleep || isIdle));
 }
 
 /**
@@ -124,47 +129,76 @@ export async function untilSettled(gate, graceMs) {
   while (isBusy() && Date.now() < deadline) await delay(5);
 }
 
+/** @param {Gate} gate */
+function handlerOf(gate) {
+  const one = handlers.getStore();
+  return one?.gate === gate ? one : new Handler(gate, false);
+}
+
+/**
+ * Runs a wait for messages.
+ * @param {Native} queue
+ * @param {{ timeoutMs?: number } | undefined} options
+ * @param {(handler: Handler) => Promise<Native>} wait
+ */
+async function asWaiter({ [GATE]: gate }, options, wait) {
+  const handler = handlerOf(gate);
+  const { waiters } = gate;
+  let isStopped;
+  waiters.push(handler);
+  try {
+    return await wait(handler);
+  } catch (error) {
+    isStopped = isAborted(gate) && options?.timeoutMs !== 0;
+    handler.wasWaiting ||= isStopped && handler.isRunning;
+    // The stop has found it idle. Otherwise a first message from another queue would come again after a deploy.
+    if (isStopped && options?.timeoutMs === undefined) void settle(gate, takeMessageReceipts(handler, ({ isOfLoop }) => !isOfLoop));
+    throw error;
+  } finally {
+    if (!isStopped || !gate.ctx) waiters.splice(waiters.indexOf(handler), 1);
+  }
+}
+
 /**
  * Receives queue messages.
- * @param {Gate} gate
- * @param {{ names?: string[], timeoutMs?: number, completable?: boolean }} options A completable message stays in the queue, and needs no receipt.
+ * @param {Handler} handler
+ * @param {{ names?: string[], completable?: boolean }} options A completable message stays in the queue, and needs no receipt.
  * @param {() => Promise<Native>} take
  */
-async function receive(gate, { names, timeoutMs, completable }, take) {
-  const current = handlers.getStore();
-  const handler = current?.gate === gate ? current : new Handler(gate, false);
+async function receive(handler, { names, completable }, take) {
+  const { gate } = handler;
+  const lap = laps.getStore()?.[0];
   if (++handler.runningReceives > 1) handler.hasLoops = true;
   let result;
   try {
     if (gate.transactions.of(handler)) keepIfUndone(handler);
-    else await settle(gate, takeFinished(handler, names));
+    else await settle(gate, takeFinished(handler, names, lap?.key));
     if (!completable && gate.ctx) await keepMessages(gate);
     result = await withReceipts(gate, take());
-  } catch (error) {
-    if (isAborted(gate) && timeoutMs !== 0) handler.wasWaiting = true;
-    // The stop has found it idle. Otherwise a first message from another queue would come again after a deploy.
-    if (isAborted(gate) && timeoutMs === undefined) void settle(gate, takeMessageReceipts(handler, ({ isOfLoop }) => !isOfLoop));
-    throw error;
   } finally {
+    if (lap) lap.isOpen = true;
     handler.runningReceives--;
   }
   const messages = [result].flat().map((message) => adopt(message, gate));
   if (completable || messages.length === 0) return result;
   // For a timer or a listener, nothing says when its work is done.
   if (!handler.isRunning) await discard(gate, messages.map((message) => MESSAGE + message.id()));
-  else for (const message of messages) (handler.messages ??= new Map()).set(MESSAGE + message.id(), { name: message.name(), isOfLoop: handler.hasLoops });
+  else for (const message of messages) (handler.messages ??= new Map()).set(MESSAGE + message.id(), { name: message.name(), isOfLoop: handler.hasLoops, lap });
   return result;
 }
 
 /**
- * A handler that asks a queue for more has finished its messages of that queue. With only one loop, it has also finished all later ones.
+ * A handler that asks a queue for more has finished its messages of that queue, except those of its other loops.
+ * With only one loop, it has also finished all later ones.
  * @param {Handler} handler
  * @param {string[] | undefined} names
+ * @param {string | undefined} key That of its lap.
  */
-function takeFinished(handler, names) {
+function takeFinished(handler, names, key) {
   const oldest = [...new Set([...(handler.messages?.values() ?? [])].map(({ name }) => name))].slice(0, -OPEN_QUEUES_MAX);
   let isFinished = false;
-  return takeMessageReceipts(handler, ({ name }) => {
+  return takeMessageReceipts(handler, ({ name, lap }) => {
+    if (lap?.isOpen && lap.key === key) return false;
     isFinished = (isFinished && !handler.hasLoops) || !names?.length || names.includes(name);
     return isFinished || oldest.includes(name);
   });
@@ -193,7 +227,7 @@ function keepMessages(gate) {
 
 /**
  * @param {Handler} handler
- * @param {(message: { name: string, isOfLoop: boolean }) => boolean} isFinished
+ * @param {(message: { name: string, isOfLoop: boolean, lap?: Lap }) => boolean} isFinished
  */
 function takeMessageReceipts({ messages }, isFinished = () => true) {
   const receipts = [...(messages ?? [])].filter(([, message]) => isFinished(message)).map(([receipt]) => receipt);
@@ -222,17 +256,22 @@ function completeMessage(gate, id, complete) {
 /** @param {Native} native */
 export function wrapReceipts({ ActorContext, CoreRegistry, Queue, QueueMessage, Schedule }) {
   wrap(CoreRegistry, "shutdown", (_, call) => ((isShuttingDown = true), call()));
+  // A process may start another registry afterwards.
+  wrap(CoreRegistry, "serve", (_, call) => ((isShuttingDown = false), call()));
   wrap(ActorContext, "sleep", (ctx, call) => {
     const gate = gateOf(ctx);
-    if (!isAborted(gate)) gate.hasAskedToSleep = true;
-    return call();
+    const isFirst = !isAborted(gate);
+    // It throws during a start.
+    call();
+    gate.hasAskedToSleep ||= isFirst;
   });
   wrap(Queue, "nextBatch", (queue, call, [options]) =>
-    receive(queue[GATE], options ?? {}, call),
+    asWaiter(queue, options, (handler) => receive(handler, options ?? {}, call)),
   );
   wrap(Queue, "waitForNames", (queue, call, [names, options]) =>
-    receive(queue[GATE], { ...options, names }, call),
+    asWaiter(queue, options, (handler) => receive(handler, { ...options, names }, call)),
   );
+  wrap(Queue, "waitForNamesAvailable", (queue, call, [, options]) => asWaiter(queue, options, call));
   wrap(Queue, "completePersisted", (queue, call, [id]) => completeMessage(queue[GATE], id, call));
   wrap(QueueMessage, "complete", (message, call) =>
     message[GATE] ? completeMessage(message[GATE], message.id(), call) : call(),
@@ -248,8 +287,7 @@ export function wrapReceipts({ ActorContext, CoreRegistry, Queue, QueueMessage, 
   });
   // A workflow commits the messages that it has received with its history.
   wrap(ActorContext, "saveStateAndWorkflowBatch", async (ctx, call) => {
-    const handler = handlers.getStore();
-    const recorded = handler?.gate === gateOf(ctx) ? takeMessageReceipts(handler) : [];
+    const recorded = takeMessageReceipts(handlerOf(gateOf(ctx)));
     await call();
     if (recorded.length > 0) await forget(gateOf(ctx), recorded);
   });

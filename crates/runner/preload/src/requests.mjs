@@ -86,9 +86,7 @@ function copyOf(value) {
   if (ArrayBuffer.isView(value)) {
     return new Uint8Array(value.buffer, value.byteOffset, value.byteLength).slice();
   }
-  if (value instanceof URL) return new URL(value);
-  if (value instanceof URLSearchParams) return new URLSearchParams(value);
-  if (value instanceof Headers) return new Headers(value);
+  for (const Type of [URL, URLSearchParams, Headers]) if (value instanceof Type) return Reflect.construct(Type, [value]);
   if (value instanceof FormData) {
     const copy = new FormData();
     for (const [name, field] of value) copy.append(name, field);

@@ -50,7 +50,7 @@ export function dropGate(gate) {
 export function beforeRequest(request, bytes = 0) {
   const handler = handlers.getStore();
   if (!handler || (isLeftOver(handler) && !request.callsActor)) return withOthers(handler, undefined, "all");
-  return withOthers(handler, unlessRefused(handler, () => ownWait(handler, request, bytes)), "all");
+  return withOthers(handler, refusalOf(handler) ?? ownWait(handler, request, bytes), "all");
 }
 
 /** The same for a write to a socket. Handlers share those, so it must not wait for a transaction, which may need the socket too. */
@@ -59,9 +59,10 @@ export function beforeWrite(isFetch = false) {
   const scope = isFetch ? "all" : handler?.isRunning ? undefined : "called";
   if (!handler || isLeftOver(handler)) return withOthers(handler, undefined, scope);
   const span = handler.gate.transactions.of(handler);
-  const own = unlessRefused(handler, () => (span ? span.prepared : unlessInTransaction(handler.gate, handler.call)));
-  own?.catch(() => (handler.hasFailedSocket = handler.gate.failure !== undefined));
-  return withOthers(handler, own, scope);
+  const own = refusalOf(handler) ?? (span ? span.prepared : unlessInTransaction(handler.gate, handler.call));
+  const wait = withOthers(handler, own, scope);
+  wait?.catch((error) => (handler.refusal = { error }));
+  return wait;
 }
 
 /**
@@ -72,14 +73,8 @@ function isLeftOver({ gate, isRunning, isStillInUse }) {
   return !gate.ctx && !gate.hasEndedUnsaved && !isRunning && !isStillInUse;
 }
 
-/**
- * @param {Handler} handler
- * @param {() => Promise<unknown> | undefined} wait
- */
-function unlessRefused(handler, wait) {
-  if (handler.gate.failure) return Promise.reject(handler.gate.failure);
-  return wait();
-}
+/** @param {Handler} handler */
+const refusalOf = ({ gate }) => gate.failure && Promise.reject(gate.failure);
 
 /**
  * @param {Handler | undefined} handler

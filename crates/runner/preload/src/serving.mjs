@@ -82,7 +82,8 @@ export function wrapServing({ CoreRegistry }) {
   wrap(CoreRegistry, "shutdown", (registry, call) => {
     stopped.add(registry);
     // If its node is gone, RivetKit 3.0.0 waits as long as the node would have allowed any actor.
-    const wait = (/** @type {number} */ ms) => delay(Math.min(ms, 2 ** 31 - 1), undefined, { ref: false });
+    /** @param {number} ms */
+    const wait = (ms) => delay(Math.min(ms, 2 ** 31 - 1), undefined, { ref: false });
     const late = wait(longestGraceMs + STOP_MS).then(evictionMs).then(wait, () => {});
     giveUps.get(registry)?.(late);
     return Promise.race([call(), late]);

@@ -23,7 +23,8 @@ const KEY_FINDER = new Proxy({}, {
  * @returns {object}
  */
 function behindProxies(proxy) {
-  if (proxyTargets.has(proxy)) return /** @type {object} */ (proxyTargets.get(proxy));
+  const known = proxyTargets.get(proxy);
+  if (known) return known;
   let target = proxy;
   try {
     // Only a proxy of another kind stores it.

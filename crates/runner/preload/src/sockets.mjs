@@ -38,7 +38,8 @@ function failWrite(stream, fail) {
   setTimeout(() => {
     // Its events have the async context in which it was connected.
     const { emit } = stream;
-    stream.emit = (/** @type {unknown[]} */ ...event) => handlers.run(undefined, () => emit.apply(stream, event));
+    /** @param {unknown[]} event */
+    stream.emit = (...event) => handlers.run(undefined, () => emit.apply(stream, event));
     tails.delete(stream);
     handlers.run(undefined, fail);
   }, LAST_ANSWERS_MS);
@@ -102,7 +103,9 @@ function wrapSessions(first) {
   wrap(first.constructor, "request", (session, call) => {
     const ready = beforeWrite();
     if (!ready) return call();
-    const [others, starts] = [session[pending], /** @type {(() => void)[]} */ ([])];
+    const others = session[pending];
+    /** @type {(() => void)[]} */
+    const starts = [];
     const connected = session.connecting && new Promise((resolve) => session.once("connect", resolve).once("close", resolve));
     Object.defineProperty(session, "connecting", { value: true, configurable: true })[pending] = starts;
     try {
@@ -127,7 +130,7 @@ function wrapIntervals() {
     apply(start, self, [tick, ...rest]) {
       const handler = handlers.getStore();
       /** @type {ProxyHandler<Function>} */
-      const unlessFailed = { apply: (...call) => (handler?.hasFailedSocket ? clearInterval(timer) : Reflect.apply(...call)) };
+      const unlessFailed = { apply: (...call) => (handler?.refusal && handler.gate.failure ? clearInterval(timer) : Reflect.apply(...call)) };
       const timer = Reflect.apply(start, self, [handler && typeof tick === "function" ? new Proxy(tick, unlessFailed) : tick, ...rest]);
       return timer;
     },

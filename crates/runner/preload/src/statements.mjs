@@ -30,17 +30,18 @@ export function wrapStatements({ JsActorStateTransaction, JsNativeDatabase, JsSq
 
   // RivetKit lets nothing else run during these transactions.
   for (const type of [JsSqliteTransaction, JsActorStateTransaction]) {
-    const { execute, exec } = type.prototype;
+    const { execute } = type.prototype;
     /** @type {(reportsChanges: boolean) => Wrapper} */
     const inTransaction = (reportsChanges) => (transaction, call, args) => {
-      const ask = async (/** @type {string} */ sql) => Number((await execute.call(transaction, sql)).rows[0][0]);
+      /** @param {string} sql */
+      const ask = async (sql) => Number((await execute.call(transaction, sql)).rows[0][0]);
       const script = new Script(args[0], reportsChanges);
       transaction[SPAN].hasWritten ||= script.writes;
       transaction[GATE].database.mayBeQueryOnly ||= script.setsQueryOnly;
       return transaction[SPAN].during(transaction[GATE].database.counters.run(script, withText(call, args), ask));
     };
     wrap(type, "execute", inTransaction(true));
-    if (exec) wrap(type, "exec", inTransaction(false));
+    wrap(type, "exec", inTransaction(false));
   }
   wrap(JsNativeDatabase, "executeBatch", (sql, call) => {
     const database = sql[GATE]?.database;

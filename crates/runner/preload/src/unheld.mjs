@@ -25,10 +25,6 @@ function markCall({ gate, call, callback, isRunning }) {
   gate.marks.blockUntil(call);
 }
 
-function markAllCalls() {
-  for (const gate of calledGates) gate.marks.blockUntil(gate.marks.lastRunning);
-}
-
 function noteUnheldOutput() {
   const handler = handlers.getStore();
   if (handler?.isRunning) markCall(handler);
@@ -37,7 +33,7 @@ function noteUnheldOutput() {
 }
 
 function noteUnheldChannel() {
-  if (!hasUnheldChannel) markAllCalls();
+  if (!hasUnheldChannel) for (const { marks } of calledGates) marks.blockUntil(marks.lastRunning);
   hasUnheldChannel = true;
 }
 
@@ -55,8 +51,11 @@ function beforeMethods(object, names, note) {
   }
 }
 
-/** Bun does not export the class of its queries. This query never runs. */
-function queryPrototype(/** @type {Native} */ Bun) {
+/**
+ * Bun does not export the class of its queries. This query never runs.
+ * @param {Native} Bun
+ */
+function queryPrototype(Bun) {
   try {
     return Object.getPrototypeOf(new Bun.SQL("sqlite://:memory:")`SELECT 1`);
   } catch {
@@ -69,7 +68,8 @@ export function wrapUnheld() {
   beforeMethods(children.ChildProcess.prototype, "spawn", noteUnheldOutput);
   beforeMethods(children, "exec execFile execFileSync execSync spawn spawnSync", noteUnheldOutput);
   syncBuiltinESMExports();
-  const { Bun, Deno } = /** @type {Native} */ (globalThis);
+  /** @type {Native} */
+  const { Bun, Deno } = globalThis;
   if (Bun) {
     beforeMethods(Bun, "spawn spawnSync", noteUnheldOutput);
     beforeMethods(Bun, "connect", noteUnheldChannel);

@@ -51,7 +51,8 @@ export function startWatchdog() {
   if (hasWatchdog || limit === 0 || isDebugged()) return;
   hasWatchdog = true;
   if (!isValid) console.error(`clinch: warning: CLINCH_BLOCKED_SECONDS is ${JSON.stringify(given)}, so ${limit} is used: give whole seconds, or 0 for no limit`);
-  const warn = (/** @type {unknown} */ error) => console.error(`clinch: warning: this runner cannot end itself if its event loop blocks: ${error}`);
+  /** @param {unknown} error */
+  const warn = (error) => console.error(`clinch: warning: this runner cannot end itself if its event loop blocks: ${error}`);
   try {
     const missed = new Int32Array(new SharedArrayBuffer(4));
     const code = `import("node:module").then(({ createRequire }) => (${watchEventLoop})(createRequire(${JSON.stringify(process.execPath)})))`;

@@ -27,7 +27,10 @@ export function wrap(type, names, wrapper) {
   }
 }
 
-/** @param {string} text */
+/**
+ * @param {string} text
+ * @returns {string[]}
+ */
 export function words(text) {
-  return text.match(/\w+/g) ?? /** @type {string[]} */ ([]);
+  return text.match(/\w+/g) ?? [];
 }
