@@ -527,6 +527,7 @@ const consumer = (completable) =>
     async run(c) {
       for await (const message of c.queue.iter({ completable })) {
         if (message.body === "stop") await stopOnce(c);
+        if (message.body === "watch") await Promise.race([awaitKill(c), c.queue.waitForAvailable(["other"])]);
         if (message.body === "poll") await c.queue.tryNext({ names: ["other"] }).then(() => awaitKill(c));
         if (message.body === "undo" && !stopped.has(c.key[0])) {
           stopped.add(c.key[0]);

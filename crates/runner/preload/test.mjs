@@ -741,6 +741,16 @@ async function testKills(prefix, cases, runner, options) {
   await kill(successor);
 }
 
+async function shutdownRepeatsWatchedWork() {
+  const runner = await connectRunner(PRELOAD, { TO_BE_KILLED: "1" });
+  const { handle } = await open("taking", "watching");
+  await Promise.all([reaches("kill", "watching"), handle.send("jobs", "watch")]);
+  runner.kill("SIGTERM");
+  await runner.ended;
+  await connectRunner(PRELOAD);
+  await staysAt(handle, 1);
+}
+
 async function main() {
   await testAll("loading", loading, (body) => body());
   await test("loading: a version that keeps its state elsewhere is plain, and says so", renamedFieldMakesPlain);
@@ -762,6 +772,7 @@ async function main() {
   await testAll("durable", slowBehaviour, (run, key) => run(key));
   await testAll("durable, not after a refusal", Object.fromEntries(refused), neverComes);
   await testKills("durable, after a kill", { ...kills, ...(await comparePrograms(plainRuns)) }, durable, PRELOAD);
+  await test("durable: a shutdown repeats work that watches another queue", shutdownRepeatsWatchedWork);
 }
 
 runTests("test-actors.mjs", main);

@@ -30,10 +30,9 @@ let isShuttingDown = false;
  * @param {string[]} actions
  */
 export function restoreReceipts(gate, actions) {
-  const names = { kind: "text", textValue: JSON.stringify(actions) };
   return gate.database.runOwn(() =>
     gate.database.native().executeBatch([
-      { sql: SQL.restoreSchedules, params: [names] },
+      { sql: SQL.restoreSchedules, params: [{ kind: "text", textValue: JSON.stringify(actions) }] },
       { sql: SQL.forgetSchedules },
       ...(features.queues ? [{ sql: SQL.restoreMessages }, { sql: SQL.forgetMessages }] : []),
       { sql: SQL.keepSchedules },
@@ -143,29 +142,26 @@ function handlerOf(gate) {
  */
 async function asWaiter({ [GATE]: gate }, options, wait) {
   const handler = handlerOf(gate);
-  const { waiters } = gate;
   let isStopped;
-  waiters.push(handler);
+  gate.waiters.push(handler);
   try {
     return await wait(handler);
   } catch (error) {
     isStopped = isAborted(gate) && options?.timeoutMs !== 0;
     handler.wasWaiting ||= isStopped && handler.isRunning;
-    // The stop has found it idle. Otherwise a first message from another queue would come again after a deploy.
-    if (isStopped && options?.timeoutMs === undefined) void settle(gate, takeMessageReceipts(handler, ({ isOfLoop }) => !isOfLoop));
     throw error;
   } finally {
-    if (!isStopped || !gate.ctx) waiters.splice(waiters.indexOf(handler), 1);
+    if (!isStopped || !gate.ctx) gate.waiters.splice(gate.waiters.indexOf(handler), 1);
   }
 }
 
 /**
  * Receives queue messages.
  * @param {Handler} handler
- * @param {{ names?: string[], completable?: boolean }} options A completable message stays in the queue, and needs no receipt.
+ * @param {{ names?: string[], timeoutMs?: number, completable?: boolean }} options A completable message stays in the queue, and needs no receipt.
  * @param {() => Promise<Native>} take
  */
-async function receive(handler, { names, completable }, take) {
+async function receive(handler, { names, timeoutMs, completable }, take) {
   const { gate } = handler;
   const lap = laps.getStore()?.[0];
   if (++handler.runningReceives > 1) handler.hasLoops = true;
@@ -175,6 +171,10 @@ async function receive(handler, { names, completable }, take) {
     else await settle(gate, takeFinished(handler, names, lap?.key));
     if (!completable && gate.ctx) await keepMessages(gate);
     result = await withReceipts(gate, take());
+  } catch (error) {
+    // The stop has found it idle. Otherwise a first message from another queue would come again after a deploy.
+    if (isAborted(gate) && timeoutMs === undefined) void settle(gate, takeMessageReceipts(handler, ({ isOfLoop }) => !isOfLoop));
+    throw error;
   } finally {
     if (lap) lap.isOpen = true;
     handler.runningReceives--;
