@@ -165,10 +165,15 @@ impl fmt::Display for Verdict {
 
 /// Runs all checkers: [`witness`], [`bounds`] and [`wgl`] for counters, [`laws`] for the other workloads.
 pub fn check(operations: &[Operation]) -> Verdict {
+    check_recovered(operations, 0)
+}
+
+/// As [`check`], for a history with so many quorum recoveries. Each may skip versions, but must lose nothing.
+pub fn check_recovered(operations: &[Operation], recoveries: usize) -> Verdict {
     let is_counter = |o: &Operation| matches!(o.op, Op::Increment(_) | Op::Read);
     let (counters, others): (Vec<Operation>, Vec<Operation>) =
         operations.iter().cloned().partition(is_counter);
-    let mut verdict = witness::check(&counters);
+    let mut verdict = witness::check_recovered(&counters, recoveries);
     verdict.violations.extend(bounds::check(&counters));
     for operation in &others {
         match operation.outcome {

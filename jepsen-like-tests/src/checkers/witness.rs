@@ -16,8 +16,16 @@ use crate::history::{Meta, Operation, Outcome};
 /// Version and value of a new counter: its creation is a separate turn, which writes version 1.
 pub(super) const BORN: (u64, i64) = (1, 0);
 
+/// A quorum recovery skips at least so many versions.
+const SKIPPED_MIN: u64 = 1 << 32;
+
 /// Checks a history of counters. The amounts of a key should be distinct, so that each identifies its operation.
 pub fn check(operations: &[Operation]) -> Verdict {
+    check_recovered(operations, 0)
+}
+
+/// The same, for a history with so many quorum recoveries.
+pub fn check_recovered(operations: &[Operation], recoveries: usize) -> Verdict {
     let mut verdict = Verdict::default();
     for operation in operations {
         match operation.outcome {
@@ -27,7 +35,7 @@ pub fn check(operations: &[Operation]) -> Verdict {
         }
     }
     for (key, operations) in by_key(operations) {
-        Judge::new(key, operations, &mut verdict).judge();
+        Judge::new(key, operations, recoveries, &mut verdict).judge();
     }
     verdict
 }
@@ -52,15 +60,18 @@ struct Judge<'a, 'v> {
     all: Vec<&'a Operation>,
     /// Sorted by version, the write first, then by epoch.
     seen: Vec<Seen<'a>>,
+    /// How often the versions may still skip.
+    recoveries: usize,
     verdict: &'v mut Verdict,
 }
 
 impl<'a, 'v> Judge<'a, 'v> {
-    fn new(key: &'a str, all: Vec<&'a Operation>, verdict: &'v mut Verdict) -> Self {
+    fn new(key: &'a str, all: Vec<&'a Operation>, recoveries: usize, verdict: &'v mut Verdict) -> Self {
         Self {
             key,
             all,
             seen: Vec::new(),
+            recoveries,
             verdict,
         }
     }
@@ -249,7 +260,15 @@ impl<'a, 'v> Judge<'a, 'v> {
         let may = |i: &&usize| self.all[**i].invoke_ns <= seen_at;
         let candidates: Vec<usize> = open.iter().filter(may).copied().collect();
         let amounts: Vec<i64> = candidates.iter().filter_map(|i| amount(self.all[*i])).collect();
-        match choose(&amounts, usize::try_from(missing).unwrap_or(usize::MAX), sum) {
+        let found = if missing >= SKIPPED_MIN && self.recoveries > 0 {
+            self.recoveries -= 1;
+            // The number of turns is unknown, but the sum must still be explained.
+            let mut tries = (0..=amounts.len()).map(|count| choose(&amounts, count, sum));
+            tries.find(|found| *found != Found::No).unwrap_or(Found::No)
+        } else {
+            choose(&amounts, usize::try_from(missing).unwrap_or(usize::MAX), sum)
+        };
+        match found {
             Found::Yes(chosen) => {
                 self.verdict.surfaced += chosen.len();
                 for index in chosen {

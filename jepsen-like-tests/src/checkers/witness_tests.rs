@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::samples::{Sample, laws};
-use super::witness::{BORN, check};
+use super::witness::{BORN, check, check_recovered};
 use super::{Law, amount, value};
 use crate::history::Op;
 
@@ -17,6 +17,20 @@ fn a_sound_history_passes_and_its_lost_reply_is_found_again() {
     assert_eq!(verdict.violations, []);
     assert_eq!((verdict.acknowledged, verdict.failed, verdict.unknown), (6, 1, 2));
     assert_eq!((verdict.surfaced, verdict.unresolved), (1, 0));
+}
+
+#[test]
+fn only_a_recovery_may_skip_versions_and_it_must_keep_the_sum() {
+    for (recoveries, value, is_sound) in [(1, 39, true), (0, 39, false), (1, 7, false), (1, 41, false)] {
+        let mut sample = Sample::sound();
+        sample.ok("recovered", Op::Read, (80, 90), value, 3, 1 << 40);
+        let violations = check_recovered(&sample.operations, recoveries).violations;
+        assert_eq!(
+            laws(&violations),
+            Vec::from_iter((!is_sound).then_some(Law::Sums)),
+            "{value}"
+        );
+    }
 }
 
 #[test]

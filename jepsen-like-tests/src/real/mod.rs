@@ -236,17 +236,20 @@ impl Run {
         };
         clients.stop().await;
         let operations = calls.recorder.operations();
+        let recoveries = spans
+            .iter()
+            .filter(|span| span.fault == Fault::LostQuorum)
+            .count();
+        let check = |history: &[_]| checkers::check_recovered(history, recoveries).violations;
         self.timeline.add(&operations, spans);
-        let mut violations = checkers::check(&operations).violations;
+        let mut violations = check(&operations);
         if let Err(error) = ended {
             // Any other error is one of this program or of the machine.
             self.findings.push(error.downcast::<Finding>()?);
             violations.retain(|violation| !finding::needs_the_end(violation.law));
         }
         self.findings
-            .extend(finding::smallest(&operations, &violations, |history| {
-                checkers::check(history).violations
-            }));
+            .extend(finding::smallest(&operations, &violations, check));
         self.findings
             .sort_by_key(|finding| (finding.history.is_empty(), finding.history.len()));
         Ok(took)

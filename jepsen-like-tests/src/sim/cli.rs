@@ -75,6 +75,9 @@ pub struct CorpusArgs {
 pub struct HistoryArgs {
     /// The file
     file: PathBuf,
+    /// Number of faults `lost-quorum` in its round
+    #[arg(long, default_value_t = 0)]
+    recoveries: usize,
 }
 
 impl HistoryArgs {
@@ -83,7 +86,7 @@ impl HistoryArgs {
     /// # Errors
     /// When the file is not a valid history.
     pub fn run(self) -> anyhow::Result<ExitCode> {
-        let verdict = crate::checkers::check(&crate::history::load(&self.file)?);
+        let verdict = crate::checkers::check_recovered(&crate::history::load(&self.file)?, self.recoveries);
         println!("{verdict}");
         for violation in &verdict.violations {
             println!("  {violation}");
