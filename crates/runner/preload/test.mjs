@@ -747,13 +747,15 @@ async function shutdownRepeatsWatchedWork() {
   await Promise.all([reaches("kill", "watching"), handle.send("jobs", "watch")]);
   runner.kill("SIGTERM");
   await runner.ended;
-  await connectRunner(PRELOAD);
-  await staysAt(handle, 1);
+  const successor = await connectRunner(PRELOAD);
+  await staysAt(handle, 1).finally(() => kill(successor));
 }
 
 async function main() {
   await testAll("loading", loading, (body) => body());
   await test("loading: a version that keeps its state elsewhere is plain, and says so", renamedFieldMakesPlain);
+  // First, because a shutdown would wait for the commits that later tests leave held in the relay.
+  await test("durable: a shutdown repeats work that watches another queue", shutdownRepeatsWatchedWork);
 
   const plain = await connectRunner("", { TO_BE_KILLED: "1" });
   await test("plain: is not listed as durable", async () =>
@@ -772,7 +774,6 @@ async function main() {
   await testAll("durable", slowBehaviour, (run, key) => run(key));
   await testAll("durable, not after a refusal", Object.fromEntries(refused), neverComes);
   await testKills("durable, after a kill", { ...kills, ...(await comparePrograms(plainRuns)) }, durable, PRELOAD);
-  await test("durable: a shutdown repeats work that watches another queue", shutdownRepeatsWatchedWork);
 }
 
 runTests("test-actors.mjs", main);
