@@ -56,7 +56,8 @@ export const RUNNERS = [
 	{ name: "2.3.11", ...V2_3, rivetkit: "2.3.11", cases: "2.3.19", isDurable: true },
 	{ name: "2.2.1", ...V2_2, inGate: true },
 	{ name: "2.2.1 serverless", ...V2_2, isServerless: true, isOld: true },
-	{ name: "2.1.5", ...V2_2, rivetkit: "2.1.5" },
+	// Its client has no `getParams`.
+	{ name: "2.1.5", ...V2_2, rivetkit: "2.1.5", impossible: [...V2_2.impossible, "getParams is asked again"] },
 	{ name: "2.0.33", ...V2_0, inGate: true },
 ];
 
