@@ -41,7 +41,11 @@ const RELAY_PORT = Number(new URL(process.env.RIVET_ENDPOINT ?? "").port);
 /** @type {Record<string, Step>} These outputs use a connection from before the change. */
 const connections = {
   net: async (c) => once((notesOf(c).out = net.connect(RELAY_PORT, "127.0.0.1")), "connect"),
-  http2: async (c) => once((notesOf(c).out = connectHttp2(`http://127.0.0.1:${RELAY_PORT + 1}`)), "connect"),
+  async http2(c) {
+    notesOf(c).out = connectHttp2(`http://127.0.0.1:${RELAY_PORT + 1}`);
+    // On Deno, the handshake is a write that waits for the mark. Only the tests without a change are about that wait.
+    await once(notesOf(c).out, c.key[0].includes(".nothing.") ? "connect" : "localSettings");
+  },
   webSocket: async (c) => once((notesOf(c).out = new WebSocket(urlOf(c, "").replace("http", "ws"))), "open"),
   async upload(c) {
     const body = new ReadableStream({ start: (out) => (notesOf(c).out = out).enqueue(Buffer.from("open")) });

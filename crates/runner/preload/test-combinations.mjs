@@ -204,6 +204,13 @@ async function forAll(some, work, atOnce = AT_ONCE) {
   }));
 }
 
+/**
+ * The request of another test makes all actors commit. That would make the mark before the commits are held, or keep the statement of a
+ * first start waiting behind a held commit.
+ * @param {Combination} one
+ */
+const runsAlone = (one) => one.change === "nothing" || (one.change === "sql" && FIRST_START.includes(one.context) && howItWaits(one) === "not");
+
 /** @param {string} options */
 async function connectForGood(options) {
   const runner = await connectRunner(options);
@@ -222,7 +229,6 @@ runTests("test-combination-actors.mjs", async () => {
   const durable = await connectForGood(PRELOAD);
   /** @param {Combination} one */
   const compare = (one) => test(nameOf(one), async () => assert.deepEqual(await observe(one, durable, "durable"), await expected.get(one)));
-  // The request of another test would make the mark before the commits are held.
-  await forAll(combinations.filter(({ change }) => change === "nothing"), compare, 1);
-  await forAll(combinations.filter(({ change }) => change !== "nothing"), compare);
+  await forAll(combinations.filter(runsAlone), compare, 1);
+  await forAll(combinations.filter((one) => !runsAlone(one)), compare);
 });
