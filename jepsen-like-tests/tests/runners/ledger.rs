@@ -22,6 +22,8 @@ pub(crate) struct Ledger {
     pub(crate) begun: BTreeSet<usize>,
     /// By the number of the call: its key, its action, the highest count that was answered before it began, and its outcome.
     calls: Vec<(String, &'static str, u64, Outcome)>,
+    /// The calls that have not ended. That includes those whose node has lost power.
+    pub(crate) open_calls: usize,
     highest: BTreeMap<String, u64>,
     /// By key: the increments in the state that its runner has read last.
     pub(crate) applied: BTreeMap<String, BTreeSet<usize>>,
@@ -37,12 +39,14 @@ impl Ledger {
         let before = self.highest.get(key).copied().unwrap_or_default();
         self.calls
             .push((key.to_owned(), action, before, Outcome::Unknown));
+        self.open_calls += 1;
         self.calls.len() - 1
     }
 
     pub(crate) fn end(&mut self, call: usize, outcome: Outcome) {
         let (key, action, before, ended) = &mut self.calls[call];
         *ended = outcome;
+        self.open_calls -= 1;
         let Outcome::Count(count) = outcome else { return };
         if count < *before + u64::from(*action == "increment") && !self.may_lose_unsaved {
             self.broken.push(format!(

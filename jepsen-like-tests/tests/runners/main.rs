@@ -32,6 +32,8 @@ const TEND: Duration = Duration::from_millis(200);
 /// The longest time until an actor starts without a caller, and the pause before that if it has lost many runners.
 const START_MAX: Duration = Duration::from_secs(8);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The longest time until a node has given up a half-open socket, and the calls that waited for it have run.
+const HALF_OPEN_MAX: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
@@ -273,6 +275,16 @@ impl Run {
         Ok(())
     }
 
+    /// Calls may still wait for an actor that was assigned to a half-open socket. A plain runner saves them only after their answers.
+    fn finish_calls(&mut self) -> anyhow::Result<()> {
+        let end = self.sim.now() + HALF_OPEN_MAX;
+        while self.ledger.lock().open_calls > 0 && !self.has_found() {
+            anyhow::ensure!(self.sim.now() < end, "unavailable: a call has not ended");
+            self.advance(TEND);
+        }
+        Ok(())
+    }
+
     /// Runs a future on the first node.
     fn at_first<F: Future<Output: Send> + Send + 'static>(
         &mut self,
@@ -339,6 +351,9 @@ fn broken(
     }
     // All runners end once more, so that the daemon must start without a caller.
     run.orders.lock().stop = true;
+    if mode == Mode::Plain && !run.ledger.lock().may_lose_unsaved {
+        run.finish_calls()?;
+    }
     run.advance(SAVE_AFTER * 2);
     run.tasks
         .iter()
