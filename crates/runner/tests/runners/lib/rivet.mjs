@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
-import { assert, unique, until } from "./checks.mjs";
+import { assert, sleep, unique, until } from "./checks.mjs";
 import { program } from "./cluster.mjs";
 import { Gateway } from "./gateway.mjs";
 
@@ -14,6 +14,17 @@ const DISK = { log_shard: { max_disk_bytes: 2 ** 33 }, cold_store: { disk_cache_
 
 /** Calls an action by the actor's id, at either engine. */
 export const callById = async (gateway, id, action, ...args) => (await gateway.must("POST", `/gateway/${id}/action/${action}`, { args }, gateway.token && { "x-rivet-token": gateway.token })).output;
+
+/** Retries calls, because Rivet's engine may pass one to an actor that is going to sleep, where it fails with one of several errors. */
+class RivetGateway extends Gateway {
+	async request(method, path, ...rest) {
+		for (let attempt = 1; ; attempt++) {
+			const answer = await super.request(method, path, ...rest);
+			if (answer.status < 500 || !path.startsWith("/gateway/") || attempt === 5) return answer;
+			await sleep(200);
+		}
+	}
+}
 
 export class Rivet {
 	#runners = [];
@@ -32,7 +43,7 @@ export class Rivet {
 		const file = join(folder(""), "config.json");
 		writeFileSync(file, JSON.stringify(config));
 		const engine = createRequire(import.meta.url).resolve(`rivet-engine-${version}-${process.arch}/rivet-engine`);
-		const rivet = Object.assign(new Rivet(), { t, version, is3, gateway: new Gateway(`http://127.0.0.1:${port}`, { token: TOKEN }) });
+		const rivet = Object.assign(new Rivet(), { t, version, is3, gateway: new RivetGateway(`http://127.0.0.1:${port}`, { token: TOKEN }) });
 		rivet.process = t.cluster.launch(name, [engine, ...(is3 ? [] : ["start"]), "--config", file]);
 		t.defer(() => rivet.process.end("SIGKILL"));
 		await until("Rivet's engine", async () => !rivet.process.isAlive || (await rivet.gateway.must("GET", "/namespaces")).namespaces.length > 0);
