@@ -2,12 +2,15 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use clinch::cli::actors::Counter;
+use clinch::cli::extension::tail;
 use clinch::cli::local::{LocalCluster, LocalOptions};
 use clinch_types::{Key, NodeId, slot_of};
+use tokio::time::Instant;
 
-use crate::cli_support::{PATIENCE, calm, failure_of, program, run, stdout_of, text, wait_until};
+use crate::cli_support::{PATIENCE, calm, failure_of, program, run, stdout_of, text};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
@@ -45,12 +48,25 @@ fn copy(from: &Path, to: &Path) {
     assert!(status.unwrap().success());
 }
 
+#[track_caller]
 fn wait_for_status(cluster: &LocalCluster, node: NodeId, says: &str) -> String {
     let gateway = &cluster.gateways()[&node];
-    wait_until(says, || {
-        let status = text(&run(&["status", "--gateway", gateway]).stdout);
-        status.contains(says).then_some(status)
-    })
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let output = run(&["status", "--gateway", gateway]);
+        let status = text(&output.stdout);
+        if status.contains(says) {
+            return status;
+        }
+        let log = |node| format!("node {node}:\n{}", tail(&cluster.log(node)));
+        assert!(
+            Instant::now() < deadline,
+            "not within {PATIENCE:?}: {says}\n{status}{}\n{}",
+            text(&output.stderr),
+            NODES.map(log).join("\n")
+        );
+        std::thread::sleep(Duration::from_millis(10));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
