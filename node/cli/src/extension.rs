@@ -8,6 +8,7 @@ use futures_util::future::LocalBoxFuture;
 pub use super::exit::{Failure, Kind, Outcome, ResultExt};
 pub use super::local::process::Process;
 pub use super::local::ready::tail;
+pub use super::local::reservation::PortReservation;
 pub use super::remote::{Aim, Remote, base_in};
 pub use super::terminal::{Progress, grouped, print, say, table};
 pub use clinch_server::internal::file::{setting, settings};

@@ -12,6 +12,7 @@ mod ports;
 pub(super) mod process;
 pub(super) mod ready;
 mod regions;
+pub(super) mod reservation;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -36,6 +37,7 @@ pub(crate) use ports::free_port;
 use process::{Process, Signal};
 pub use regions::Regions;
 pub(crate) use regions::round_trip;
+use reservation::PortReservation;
 
 /// Maximum number of nodes in a local cluster: their gateway ports must stay below their QUIC ports.
 pub const NODES_MAX: u32 = 100;
@@ -103,6 +105,7 @@ struct LocalNode {
     process: Mutex<Option<Arc<Process>>>,
     /// The node was killed or stopped on purpose, or not started yet, so [`LocalCluster::wait_ready`] does not wait for it.
     down: AtomicBool,
+    _reservations: [Option<PortReservation>; 2],
 }
 
 impl LocalCluster {
@@ -166,6 +169,7 @@ impl LocalCluster {
                         .collect(),
                     process: Mutex::new(None),
                     down: AtomicBool::new(true),
+                    _reservations: [place.gateway.port(), place.address.port()].map(PortReservation::new),
                 };
                 (id, node)
             })

@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng};
 
+use super::reservation::PortReservation;
+
 /// Distance from the gateway port of a node to its QUIC port.
 const QUIC_ABOVE: u16 = 1000;
 /// The range in which free ports are searched. It lies below the system's range for outgoing connections: such a
@@ -19,7 +21,7 @@ const FREE: std::ops::Range<u16> = 12_000..32_000;
 pub enum Ports {
     /// Gateways on this port and the following ones, QUIC 1,000 above.
     Base(u16),
-    /// Free ports. An existing cluster keeps its ports.
+    /// Free ports. An existing cluster keeps its ports. On Linux, those of other running clusters are skipped, even if a node is down.
     Auto,
 }
 
@@ -91,6 +93,12 @@ fn check(place: Place) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Whether nobody has bound or reserved these ports. Reserved ports are not probed, because their node may be starting.
+fn is_free(place: Place) -> bool {
+    let is_reserved = |address: SocketAddr| PortReservation::new(address.port()).is_none();
+    !is_reserved(place.gateway) && !is_reserved(place.address) && check(place).is_ok()
+}
+
 /// A port that is free for both TCP and UDP.
 pub(crate) fn free_port() -> anyhow::Result<u16> {
     Ok(free()?.gateway.port())
@@ -109,7 +117,7 @@ fn free() -> anyhow::Result<Place> {
             gateway: local(port),
             address: local(port),
         };
-        if check(place).is_ok() {
+        if is_free(place) {
             return Ok(place);
         }
     }
@@ -132,6 +140,25 @@ mod tests {
     fn nodes_that_have_not_started_yet_get_different_ports() {
         let ports: BTreeSet<u16> = (0..300).map(|_| free().unwrap().gateway.port()).collect();
         assert_eq!(ports.len(), 300);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn the_port_of_a_node_that_is_down_is_not_free_until_its_cluster_ends() {
+        use crate::local::{LocalCluster, LocalOptions};
+
+        let dir = tempfile::tempdir().unwrap();
+        let options = LocalOptions::new(dir.path(), "never-started");
+        let cluster = LocalCluster::start_first(options, 0).await.unwrap();
+        let node = cluster.nodes.values().next().unwrap();
+        let place = Place {
+            gateway: node.gateway,
+            address: node.address,
+        };
+        check(place).expect("the node itself can bind its ports");
+        assert!(!is_free(place));
+        drop(cluster);
+        assert!(is_free(place));
     }
 
     #[test]

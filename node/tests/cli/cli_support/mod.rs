@@ -15,6 +15,7 @@ use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
+use clinch::cli::extension::PortReservation;
 use rand::Rng as _;
 use rand::SeedableRng as _;
 use tokio::time::Instant;
@@ -252,7 +253,8 @@ pub(crate) fn lives(pid: u32) -> bool {
         .is_some_and(|(_, rest)| !rest.starts_with('Z'))
 }
 
-/// A base port for `count` nodes: the gateway ports from there on are free, and the QUIC ports 1,000 above, too.
+/// A base port for `count` nodes: the gateway ports from there on are free, and the QUIC ports 1,000 above, too. They stay
+/// reserved until this process ends, so that no other test takes them while a node is down.
 pub(crate) fn free_base(count: u16) -> u16 {
     let mut rng = rand::rngs::StdRng::from_os_rng();
     for _ in 0..1000 {
@@ -261,7 +263,12 @@ pub(crate) fn free_base(count: u16) -> u16 {
             TcpListener::bind(("127.0.0.1", port)).is_ok()
                 && UdpSocket::bind(("127.0.0.1", port + 1000)).is_ok()
         };
-        if (base..base + count).all(free) {
+        let ports = (base..base + count).flat_map(|port| [port, port + 1000]);
+        let reservations: Option<Vec<_>> = ports.map(PortReservation::new).collect();
+        if let Some(reservations) = reservations
+            && (base..base + count).all(free)
+        {
+            reservations.leak();
             return base;
         }
     }
