@@ -93,7 +93,7 @@ fn check(place: Place) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether nobody has bound or reserved these ports. Reserved ports are not probed, because their node may be starting.
+/// Whether these ports are neither bound nor reserved. Reserved ports are not probed, because their node may be starting.
 fn is_free(place: Place) -> bool {
     let is_reserved = |address: SocketAddr| PortReservation::new(address.port()).is_none();
     !is_reserved(place.gateway) && !is_reserved(place.address) && check(place).is_ok()
