@@ -14,8 +14,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::crashes::notes::CrashNotes;
 use crate::metric_names::TURNS_BLOCKING;
 use crate::overview::TurnTimes;
+use crate::runtime::congestion::Congestion;
 use crate::runtime::pool::Pool;
-use crate::runtime::slow::SlowActions;
+use crate::runtime::slow::{SlowActions, patience};
 use clinch_seams::Tasks;
 
 /// Time between two checks of all shards: much shorter than the election timeout.
@@ -43,6 +44,26 @@ struct Permits {
     disk: Arc<Semaphore>,
     processors: Arc<Semaphore>,
     spare: Arc<Semaphore>,
+    congestion: Mutex<Congestion>,
+}
+
+impl Permits {
+    /// `None` if a turn of this length should take a spare thread instead.
+    async fn wait_for_processor(&self, length: Duration) -> Option<OwnedSemaphorePermit> {
+        let began = tokio::time::Instant::now();
+        let limit = self.congestion.lock().arrived(length);
+        let permit = acquire_within(&self.processors, limit).await;
+        match permit {
+            Some(_) => self.congestion.lock().got_processor(length, began.elapsed()),
+            None => self.congestion.lock().timed_out(),
+        }
+        permit
+    }
+}
+
+async fn acquire_within(permits: &Arc<Semaphore>, limit: Duration) -> Option<OwnedSemaphorePermit> {
+    let permit = tokio::time::timeout(limit, permits.clone().acquire_owned()).await;
+    permit.ok()?.ok()
 }
 
 struct Seen {
@@ -102,6 +123,7 @@ impl Watchdog {
             disk: Arc::new(Semaphore::new(DISK_THREADS)),
             processors: Arc::new(Semaphore::new(processors)),
             spare: Arc::new(Semaphore::new(SPARE_THREADS)),
+            congestion: Mutex::default(),
         });
         let (stop_tx, stop_rx) = std::sync::mpsc::channel::<()>();
         let (runtime, noting) = (tokio::runtime::Handle::current(), tasks.clone());
@@ -219,15 +241,15 @@ impl ShardThread {
             .threads_of(turn.actor.id, permits.processor_count)
             .acquire_owned()
             .await;
+        let length = self.slow.expected_length(turn);
         let usual = if is_cold {
-            &permits.disk
+            acquire_within(&permits.disk, patience(length)).await
         } else {
-            &permits.processors
+            permits.wait_for_processor(length).await
         };
-        let permit = match tokio::time::timeout(self.slow.patience(turn), usual.clone().acquire_owned()).await
-        {
-            Ok(permit) => permit,
-            Err(_) => permits.spare.clone().acquire_owned().await,
+        let permit = match usual {
+            Some(permit) => Ok(permit),
+            None => permits.spare.clone().acquire_owned().await,
         };
         Offload {
             _own: own.ok(),

@@ -22,11 +22,16 @@ const FAST_CREDIT: Duration = Duration::from_micros(200);
 const LEAVES_AT: Duration = Duration::from_millis(10);
 const HELD_MAX: Duration = Duration::from_millis(500);
 /// The longest wait for a processor.
-const PATIENCE_MAX: Duration = Duration::from_millis(250);
+pub(super) const PATIENCE_MAX: Duration = Duration::from_millis(250);
 /// An account without a slow poll for this time is dropped.
 const KEPT: Duration = Duration::from_secs(600);
 /// Actors with an account of their own for one action. Further ones share an account.
 const ACTORS_MAX: usize = 4;
+
+/// The wait after which a turn of this length is late. The turns that have the threads may be far longer than it, or never end.
+pub(crate) fn patience(length: Duration) -> Duration {
+    (length * 8).min(PATIENCE_MAX)
+}
 
 /// The accounts of one shard. Cheap to clone.
 #[derive(Clone, Default)]
@@ -64,14 +69,13 @@ impl SlowActions {
             .any(|account| account.held >= LEAVES_AT && account.covers(turn))
     }
 
-    /// How long a turn waits for its usual kind of thread. The turns that have those may be far longer than it, or never end.
-    pub(crate) fn patience(&self, turn: &Turn) -> Duration {
+    /// How long a turn will probably hold its thread.
+    pub(crate) fn expected_length(&self, turn: &Turn) -> Duration {
         let accounts = self.accounts.lock();
-        let last = accounts
+        accounts
             .iter()
             .find(|account| account.covers(turn))
-            .map(|account| account.last_took);
-        (last.unwrap_or_default() * 8).min(PATIENCE_MAX)
+            .map_or(Duration::ZERO, |account| account.last_took)
     }
 
     /// The permits for the turns of one actor on other threads.
