@@ -1,0 +1,72 @@
+// The faults. Each strikes during a sale: orders on the victim have written through every driver, and go on right after the fault.
+import { sleep, unique, until } from "../lib/checks.mjs";
+import { DRIVERS, ORDER, actorOf } from "./load.mjs";
+
+/** With these in one turn of the event loop, `pg` and node-redis send one actor's command in the async context of another. */
+const DRIVERS_OF_SALE = ["pg-transaction", ...DRIVERS, "node-redis"];
+
+/** Wakes customers until one runner has enough of them for a sale. */
+async function chooseVictim({ cluster, fleet, random }) {
+	const keys = Array.from({ length: (DRIVERS_OF_SALE.length - 1) * fleet.runners.length + 1 }, (_, number) => `buyer-${number}`);
+	const buyers = new Map(fleet.runners.map((runner) => [runner.process.pid, { runner, keys: [] }]));
+	for (;;) {
+		const [key] = keys.splice(random.below(keys.length), 1);
+		const victim = buyers.get((await cluster.gateway.call("customer", key, "servedBy")).pid);
+		if (victim.keys.push(key) === DRIVERS_OF_SALE.length) return victim;
+	}
+}
+
+/** The actors whose data a node owns. */
+async function ownedBy({ cluster, load }, node) {
+	const actors = [...new Set(load.calls.map(actorOf))];
+	const owners = await Promise.all(actors.map((actor) => cluster.ownerOf(...actor.split("/"))));
+	return actors.filter((_, index) => owners[index] === node);
+}
+
+async function duringSale(t, { isOfNode, strike, repair }) {
+	const { cluster, services, fleet, load, random } = t;
+	const [sale, { runner, keys }] = [unique(), await chooseVictim(t)];
+	const publish = (what) => services.redis.publish("news", `${sale} ${what}`);
+	const orders = keys.map((key, index) => load.call({ ...ORDER, key }, [DRIVERS_OF_SALE[index], sale]));
+	await cluster.untilSeen(sale, "opens is awaited", keys.length);
+	await publish("opens");
+	await cluster.untilSeen(sale, "is paid is awaited", keys.length);
+
+	const node = isOfNode ? runner.node : undefined;
+	const fault = { runner, node, owned: node ? await ownedBy(t, node) : [], began: Date.now() };
+	// After the first round, every other fault meets the orders somewhere in their commits.
+	if (t.faults.push(fault) > Object.keys(FAULTS).length && random.below(2)) {
+		await publish("is paid");
+		await sleep(random.below(200));
+	}
+	runner.node.isOutOfRotation = isOfNode;
+	await strike(runner);
+	await publish("is paid");
+	// An order that wrongly runs again must get as far as its effects.
+	const repeating = setInterval(() => ["opens", "is paid"].forEach(publish), 500);
+	try {
+		// The others are served while the victim is down. A user with a request at that node may have to wait for it.
+		const isFree = (kind, user) => !node || !(kind.callee || load.calls.findLast((call) => call.user === user).node === node);
+		await Promise.all([fleet.untilChecked(), load.progress(isFree)]);
+		await fleet.untilChecked();
+	} finally {
+		await repair(runner);
+		runner.node.isOutOfRotation = false;
+		await Promise.all(orders);
+		clearInterval(repeating);
+		await fleet.untilReady();
+		fault.ended = Date.now();
+	}
+	return `${runner.log} at node ${runner.node.id}`;
+}
+
+async function thaw({ node }) {
+	node.process.signal("SIGCONT");
+	await until(`node ${node.id} serving again`, () => node.gateway.must("GET", "/ready").then(() => true));
+}
+
+export const FAULTS = {
+	"a killed runner": (t) => duringSale(t, { strike: (runner) => t.fleet.end(runner, "SIGKILL"), repair: ({ node }) => t.fleet.start(node) }),
+	"a killed node": (t) => duringSale(t, { isOfNode: true, strike: ({ node }) => node.process.end("SIGKILL"), repair: ({ node }) => t.cluster.restart(node) }),
+	"a frozen node": (t) => duringSale(t, { isOfNode: true, strike: ({ node }) => node.process.signal("SIGSTOP"), repair: thaw }),
+};

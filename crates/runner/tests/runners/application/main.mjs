@@ -1,0 +1,106 @@
+// Runs an ordinary application on three nodes through deploys, faults and upgrades. README.md has the options and the invariants.
+import { createHash } from "node:crypto";
+import { resolve } from "node:path";
+import { parseArgs } from "node:util";
+import { Score, assert } from "../lib/checks.mjs";
+import { Cluster } from "../lib/cluster.mjs";
+import { FAULTS } from "./faults.mjs";
+import { Fleet } from "./fleet.mjs";
+import { Invariants } from "./invariants.mjs";
+import { Load } from "./load.mjs";
+import { deploy, quietDay, replaceNodes, replaceRunners, rollBack, rollForward, untilCampaignIsDone } from "./operations.mjs";
+import { Services } from "./services.mjs";
+
+const { values: opt } = parseArgs({
+	options: {
+		clinch: { type: "string" },
+		dir: { type: "string" },
+		port: { type: "string", default: "17560" },
+		faults: { type: "string", default: "3" },
+		seed: { type: "string", default: "1" },
+		rivetkit: { type: "string", default: "3.0.0" },
+		"no-preload": { type: "boolean", default: false },
+		"upgrade-from": { type: "string" },
+		all: { type: "boolean", default: false },
+	},
+});
+assert.match(opt.faults, /^\d+$/, "--faults");
+assert.oneOf(opt.rivetkit, ["3.0.0", "2.3.19"], "--rivetkit");
+
+process.env.RIVET_LOG_LEVEL ??= "silent";
+// The variables of the machine must not send traces or queries elsewhere.
+for (const name of Object.keys(process.env)) if (/^(OTEL_|PG)/.test(name)) delete process.env[name];
+
+/** Each purpose has its own sequence, so that the timing of the load does not change the order of the faults. */
+function randomFor(purpose) {
+	let draws = 0;
+	const below = (limit) => createHash("sha256").update(`${opt.seed} ${purpose} ${draws++}`).digest().readUInt32BE() % limit;
+	return { below, pick: (items) => items[below(items.length)] };
+}
+
+const [clinch, first] = [resolve(opt.clinch), resolve(opt["upgrade-from"] ?? opt.clinch)];
+const cluster = new Cluster({ clinch: first, dir: resolve(opt.dir), port: Number(opt.port) });
+const services = new Services();
+const fleet = new Fleet(cluster, { clinch: first, isPlain: opt["no-preload"] });
+const load = new Load(cluster, fleet, randomFor("load"));
+const t = { cluster, services, fleet, load, faults: [], random: randomFor("victims") };
+const invariants = new Invariants(t);
+const score = new Score();
+
+async function start() {
+	await Promise.all([services.start(cluster), cluster.up()]);
+	fleet.variables = { ...services.variables, SHOP_RIVETKIT: opt.rivetkit };
+	await Promise.all(cluster.nodes.slice(0, opt.all ? 3 : 2).map((node) => fleet.start(node)));
+	await fleet.untilReady();
+	await load.start(opt.rivetkit);
+	await load.progress();
+}
+
+/** After each step, all users must be served, traces must arrive, and the invariants must hold. */
+function step(name, body, ...args) {
+	return score.run(name, async () => {
+		let failure;
+		const keep = (error) => void (failure ??= error);
+		const note = await body(t, ...args).catch(keep);
+		await fleet.untilReady().catch(keep);
+		await Promise.all([load.progress(), invariants.untilTraced()]).catch(keep);
+		await invariants.check(failure);
+		return note;
+	});
+}
+
+async function upgrade() {
+	await step("new runners on old nodes", replaceRunners, clinch);
+	for (const [name, fault] of Object.entries(FAULTS)) await step(`new runners on old nodes: ${name}`, fault);
+	await step("back to old runners", replaceRunners, first);
+	await step("old runners on new nodes", replaceNodes, clinch);
+	// No fault of a node: the preload of 0.1.2 then fails shared clients, with nodes of any release.
+	await step("old runners on new nodes: a killed runner", FAULTS["a killed runner"]);
+	await step("new runners on new nodes", replaceRunners, clinch);
+}
+
+async function finish() {
+	await load.stop();
+	if (!fleet.isPlain) await invariants.untilWorkIsDone();
+	await invariants.check();
+	const outcomes = Map.groupBy(load.calls, (call) => (call.isAcknowledged ? "acknowledged" : call.attempts.at(-1).outcome));
+	const calls = Array.from(outcomes, ([outcome, all]) => `${all.length} × ${outcome}`).join(", ");
+	return `${calls}; ${load.events.length} events; slowest /health ${fleet.slowestCheckMs} ms`;
+}
+
+if (await score.run(`the shop starts with RivetKit ${opt.rivetkit} and seed ${opt.seed}`, start)) {
+	if (opt["upgrade-from"]) await upgrade();
+	await step("a quiet day", quietDay);
+	await step("a deploy", deploy);
+	await step("its roll-back", rollBack);
+	await step("the roll-forward", rollForward);
+	const [names, random] = [Object.keys(FAULTS), randomFor("faults")];
+	for (let number = 0; number < Number(opt.faults); number++) {
+		const name = names[number] ?? random.pick(names);
+		await step(`fault ${number + 1}: ${name}`, FAULTS[name]);
+	}
+	await score.run("the work that only the newer release knows has run", () => untilCampaignIsDone(t));
+	await score.run("all other accepted work has run", finish);
+}
+await services.stop();
+score.exit();
