@@ -9,6 +9,10 @@ rule_files:
 scrape_configs:
   # The rules and the dashboard need this name, and the label `cluster`.
   - job_name: clinch
+    # For a cluster from `clinch init`, with the `ca.pem` of its folder:
+    # scheme: https
+    # tls_config:
+    #   ca_file: ca.pem
     authorization:
       # Holds a token of the kind `metrics`.
       credentials_file: clinch-token
