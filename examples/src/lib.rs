@@ -19,11 +19,18 @@
 //!
 //! `tests/examples.rs` runs each of them as a program and checks its output.
 
+/// The scenarios `guides` of `.ci/runners` run the TypeScript examples.
 #[cfg(doctest)]
 mod guides {
     /// `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/tutorial.md")]
     struct Tutorial;
+    /// Has no Rust code: `.ci/soak tutorial` follows it.
+    #[doc = include_str!("../../docs/guide/tutorial-typescript.md")]
+    struct TypeScriptTutorial;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/concepts.md")]
+    struct Concepts;
     #[doc = include_str!("../../docs/guide/actors.md")]
     struct Actors;
     #[doc = include_str!("../../docs/guide/state.md")]
@@ -40,6 +47,16 @@ mod guides {
     struct Sends;
     #[doc = include_str!("../../docs/guide/workflows.md")]
     struct Workflows;
+    #[doc = include_str!("../../docs/reference/workflows.md")]
+    struct WorkflowRules;
+    #[doc = include_str!("../../docs/guide/payments.md")]
+    struct Payments;
+    #[doc = include_str!("../../docs/guide/presence.md")]
+    struct Presence;
+    #[doc = include_str!("../../docs/guide/databases.md")]
+    struct Databases;
+    #[doc = include_str!("../../docs/guide/raw.md")]
+    struct Raw;
     #[doc = include_str!("../../docs/guide/find.md")]
     struct Find;
     #[doc = include_str!("../../docs/guide/changes.md")]
@@ -51,13 +68,16 @@ mod guides {
     /// Has no Rust code: `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/http.md")]
     struct Http;
-    /// Has no Rust code: `.ci/runners` runs its retry loops.
+    /// `.ci/runners` runs its retry loops.
     #[doc = include_str!("../../docs/guide/idempotency.md")]
     struct Idempotency;
     #[doc = include_str!("../../docs/guide/typescript.md")]
     struct TypeScript;
     #[doc = include_str!("../../docs/guide/runners.md")]
     struct Runners;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/deploy-runners.md")]
+    struct DeployRunners;
     /// Has no Rust code: `.ci/runners` runs its commands.
     #[doc = include_str!("../../docs/guide/import.md")]
     struct Import;
@@ -123,6 +143,12 @@ mod guides {
     /// Has no Rust code: `node/tests/cli` runs its commands.
     #[doc = include_str!("../../docs/guide/setup.md")]
     struct Setup;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/checklist.md")]
+    struct Checklist;
+    /// Has no Rust code.
+    #[doc = include_str!("../../docs/guide/scaling.md")]
+    struct Scaling;
     /// Has no Rust code.
     #[doc = include_str!("../../docs/guide/bench.md")]
     struct Bench;
