@@ -116,11 +116,9 @@ impl Report {
 
     /// The result as a sentence.
     pub(super) fn summary(&self) -> String {
-        let failover = match (self.failover_ms_p99, self.failover_ms_max) {
-            (Some(p99), Some(max)) => {
-                format!("; actors of a killed owner answered again after {p99} ms (p99), {max} ms (max)")
-            }
-            _ => String::new(),
+        let failover = match self.failover_ms_max {
+            Some(max) => format!("; actors of a killed owner answered again after at most {max} ms"),
+            None => String::new(),
         };
         let changes = match self.changes {
             0 => String::new(),
@@ -200,6 +198,14 @@ mod tests {
             (&301.into(), &1.into())
         );
         assert!(report.json().starts_with("{\"acknowledged\":10,\"lost\":0,"));
+    }
+
+    #[test]
+    fn summary_ends_with_the_longest_failover() {
+        let (_, mut report) = report(0, 0);
+        report.failover_ms_max = Some(450);
+        let summary = report.summary();
+        assert!(summary.ends_with("again after at most 450 ms"), "{summary}");
     }
 
     #[test]

@@ -43,6 +43,8 @@ export default {
 			await page.page.getByRole("dialog").getByRole("button", { name: confirmed }).click();
 		};
 		await page.row("approval").filter({ hasText: "waiting" }).filter({ hasText: "until after the year 275000" }).waitFor();
+		await page.part("Schedules").getByText("Continue workflow fulfil").waitFor();
+		await page.page.getByText("No queued messages").waitFor();
 		await press("Cancel the run", "Cancel the run");
 		await reaches("cancelled", "release");
 		await page.page.getByRole("button", { name: "Refresh" }).click();

@@ -38,6 +38,7 @@ export default {
 				await hottest.waitFor();
 				await total(page, "Last backup").getByText(/ ago$/).waitFor();
 				await page.sees("Healthy");
+				await total(page, "Nodes").getByText("all reachable").waitFor();
 				await page.page.waitForFunction((ms) => performance.now() > ms, SHOWN * 1000, { polling: 200, timeout: 0 });
 				// On a busy machine, a shard may be late for a report.
 				await total(page, "Actors").getByText("373", { exact: true }).waitFor();

@@ -12,12 +12,17 @@ import { ago, counted, duration, listed, numberOf, plain, time, whole } from "./
  */
 export const itemList = (label, items) => el("ul", { class: "items", tabindex: 0, "aria-label": label }, items.map((item) => el("li", {}, item)));
 
+/** The built-in action that takes the name of a workflow and a command. */
+const WORKFLOW_ACTION = "$workflow";
+
 /** @param {any} schedule */
 function scheduleOf({ name, action, args, dueMs, repeats, runs }) {
 	const due = numberOf(dueMs);
 	const timing = !repeats ? "once" : repeats.cron ? `${repeats.cron} (${repeats.zone})` : `every ${duration(numberOf(repeats.everyMs))}`;
+	const isWake = action === WORKFLOW_ACTION && args?.[1] === "wake";
+	const what = isWake ? el("span", {}, "Continue workflow ", code(plain(args[0]))) : code(`${action}(${args ? plain(args).slice(1, -1) : "…"})`);
 	return [
-		el("div", {}, code(`${action}(${args ? plain(args).slice(1, -1) : "…"})`), el("b", {}, ago(Date.now() - due))),
+		el("div", {}, what, el("b", {}, ago(Date.now() - due))),
 		el("p", {}, [name, timing, runs > 0 && `fired ${counted(runs, "time")}`, `due ${time(due)}`].filter(Boolean).join(" · ")),
 	];
 }

@@ -90,7 +90,7 @@ function totals(overview) {
 	const bad = (text) => el("span", { class: "bad" }, text);
 	return [
 		total("Actors", !open ? whole(actors) : actors ? `≥ ${whole(actors)}` : UNKNOWN, open ? `${counted(open, "shard")} not counted yet` : `${whole(sum(types.map((type) => type.awake)))} awake`),
-		total("Nodes", silent ? `${nodes.length - silent} of ${nodes.length}` : whole(nodes.length), silent ? bad(`${silent} missing`) : cluster.regions.length > 1 ? `in ${cluster.regions.length} regions` : "all answer"),
+		total("Nodes", silent ? `${nodes.length - silent} of ${nodes.length}` : whole(nodes.length), silent ? bad(`${silent} missing`) : cluster.regions.length > 1 ? `in ${cluster.regions.length} regions` : "all reachable"),
 		total("Shards", whole(cluster.shards.length), lost ? bad(`${lost} without an owner`) : cluster.split ? "one is being split" : "none without an owner"),
 		total("Runners", whole(runners.length), runners.length ? `run ${counted(sum(runners.map((runner) => runner.actors)), "actor")}` : "for TypeScript actors"),
 		cluster.backup ? total("Last backup", ago(Math.max(at - cluster.backup.at, 0)), time(cluster.backup.at)) : total("Last backup", "None", code("clinch backup --to TARGET")),

@@ -33,7 +33,7 @@ export function queuesPart({ path, refresh }) {
 			const { size = queueSize ?? 0, maxSize, truncated, messages } = queue ?? {};
 			const items = listed(messages).map((message) => el("div", {}, el("span", {}, code(plain(message.name)), " ", faint(`message ${plain(message.id)}`)), faint(ago(Date.now() - message.createdAtMs))));
 			patch(hint, `${whole(size)}${maxSize ? ` of at most ${whole(maxSize)}` : ""} messages${truncated ? `, the first ${items.length} are shown` : ""}`);
-			patch(place, items.length ? itemList("Waiting", items) : !size && empty("No message waits"));
+			patch(place, items.length ? itemList("Waiting", items) : !size && empty("No queued messages"));
 		},
 	};
 }

@@ -87,7 +87,7 @@ export function workflowsPart({ path, refresh }) {
 			shown.hidden = !isWorkflowEnabled || !Array.isArray(all);
 			const focused = place.contains(document.activeElement) && document.activeElement?.textContent;
 			const runs = listed(all).map((run) => runOf(run, !workflowRuns));
-			place.replaceChildren(...(runs.length ? runs : [empty("None was started")]));
+			place.replaceChildren(...(runs.length ? runs : [empty("No workflow runs")]));
 			[...place.querySelectorAll("button")].find((each) => each.textContent === focused)?.focus();
 		},
 	};
