@@ -9,8 +9,9 @@ use crate::cli_support::{run, stdout_of, text};
 /// The code in the README and the guides: the text between backticks, and the commands of console blocks.
 fn shown() -> BTreeSet<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let guides = std::fs::read_dir(root.join("docs/guide"))
-        .unwrap()
+    let guides = ["docs/guide", "docs/repair"]
+        .into_iter()
+        .flat_map(|folder| std::fs::read_dir(root.join(folder)).unwrap())
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|end| end == "md"));
     let others = [
@@ -18,6 +19,15 @@ fn shown() -> BTreeSet<String> {
         "docs/protocol.md",
         "docs/limits.md",
         "docs/performance.md",
+        "docs/reference/access.md",
+        "docs/reference/backups.md",
+        "docs/reference/deployment.md",
+        "docs/reference/images.md",
+        "docs/reference/nodes.md",
+        "docs/reference/regions.md",
+        "docs/reference/releases.md",
+        "docs/reference/storage.md",
+        "docs/reference/tools.md",
     ]
     .map(|page| root.join(page));
     let mut shown = BTreeSet::new();
@@ -34,7 +44,7 @@ fn shown() -> BTreeSet<String> {
         }
         shown.extend(
             page.lines()
-                .filter_map(|line| line.strip_prefix("$ "))
+                .filter_map(|line| line.trim_start().strip_prefix("$ "))
                 .map(str::to_owned),
         );
     }

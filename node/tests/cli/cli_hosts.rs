@@ -1,4 +1,4 @@
-//! The commands of `docs/guide/machines.md` as they are written there, on hosts with the addresses of that page.
+//! The commands for deploying by hand, scaling and a lost disk as the manual has them, on hosts with its addresses.
 
 mod restore;
 
@@ -10,7 +10,11 @@ use serde_json::Value;
 use crate::cli_support::hosts::Hosts;
 use crate::cli_support::{CALM, PATIENCE, Running, run_command, signal, text, wait_until};
 
-const PAGE: &str = include_str!("../../../docs/guide/machines.md");
+const PAGE: &str = concat!(
+    include_str!("../../../docs/guide/machines.md"),
+    include_str!("../../../docs/guide/scaling.md"),
+    include_str!("../../../docs/repair/lost-node.md"),
+);
 const UNIT: &str = include_str!("../../../deploy/packages/node.service");
 
 /// The part of the page between two texts.

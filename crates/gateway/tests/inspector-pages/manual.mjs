@@ -44,7 +44,7 @@ for (const [words, guide] of Object.entries({ "network partition": "regions", "c
 	});
 }
 
-for (const [path, count] of Object.entries({ "docs/ARCHITECTURE.html": 3, "docs/guide/life.html": 1 })) {
+for (const [path, count] of Object.entries({ "docs/ARCHITECTURE.html": 3, "docs/guide/setup.html": 1, "docs/guide/backups.html": 1, "docs/guide/regions.html": 1, "docs/guide/concepts.html": 2, "docs/guide/life.html": 1 })) {
 	await check(`diagrams of ${path} are drawn`, path, async () => {
 		await page.locator(".mermaid svg[aria-roledescription]").nth(count - 1).waitFor();
 		assert.equal(await page.locator('.mermaid svg[aria-roledescription="error"]').count(), 0);

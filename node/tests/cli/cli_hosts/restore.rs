@@ -1,4 +1,4 @@
-//! The commands of `docs/guide/backups.md`, with the program of the Debian package on each host.
+//! The commands of `docs/guide/backups.md` and `docs/repair/lost-cluster.md`, with the program of the Debian package on each host.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -11,7 +11,10 @@ use super::{Reader, reader};
 use crate::cli_support::nodes::MAKE;
 use crate::cli_support::{PATIENCE, Running, program, run_command, text, wait_until};
 
-const GUIDE: &str = include_str!("../../../../docs/guide/backups.md");
+const GUIDE: &str = concat!(
+    include_str!("../../../../docs/guide/backups.md"),
+    include_str!("../../../../docs/repair/lost-cluster.md"),
+);
 
 /// The actors of one writer. Its turns go to one after the other, and so to all shards.
 const ACTORS: u64 = 8;

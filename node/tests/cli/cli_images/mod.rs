@@ -87,10 +87,9 @@ fn commands_of_the_runbook_set_only_the_damaged_actors_back() {
     assert_eq!([("a", 1), ("b/c", 2), ("other", 3)].map(add), [1, 2, 3]);
     site.output("backup --to backup", 0);
     assert_eq!([("a", -5), ("b/c", -5), ("other", 5)].map(add), [-4, -3, 8]);
-    let mut sections = include_str!("../../../../docs/guide/images.md").split("\n## ");
-    let steps = sections.find(|section| section.starts_with("Recover from a bad deploy"));
-    let (steps, mut printed) = (steps.unwrap(), Vec::new());
-    for line in steps.lines().filter_map(|line| line.strip_prefix("$ clinch ")) {
+    let steps = include_str!("../../../../docs/repair/bad-deploy.md").lines();
+    let mut printed = Vec::new();
+    for line in steps.filter_map(|line| line.trim_start().strip_prefix("$ clinch ")) {
         let line = line
             .replace('\'', "")
             .replace("/var/backups/shop", "backup")
