@@ -1,11 +1,12 @@
 //! Repository rules that no compiler checks: allowed dependencies between crates and between the folders of a node, the length of files,
-//! the number of methods, forbidden words.
+//! the number of methods, forbidden words, past releases in the manual.
 //!
 //! Each rule is a pure function from content to findings. Only [`run()`] reads files.
 
 mod arrows;
 mod layers;
 mod methods;
+mod releases;
 mod sources;
 mod words;
 
@@ -15,6 +16,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use crate::{preload, run};
+
+const CHANGELOG: &str = "CHANGELOG.md";
 
 /// A violation of a rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +43,8 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     let mut findings = Vec::new();
     let mut notes = Vec::new();
     let mut methods = methods::Counts::default();
+    let changelog = std::fs::read_to_string(root.join(CHANGELOG)).context("cannot read the changelog")?;
+    let released = releases::names(&changelog);
     for path in &files {
         let bytes = std::fs::read(root.join(path)).with_context(|| format!("cannot read {path}"))?;
         // Binary files have no words and no lines.
@@ -47,6 +52,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
             continue;
         };
         findings.extend(words::check(path, &text));
+        findings.extend(releases::check(path, &text, &released));
         findings.extend(sources::check(path, &text));
         findings.extend(layers::check(path, &text));
         findings.extend(layers::check_log_targets(path, &text));
@@ -55,7 +61,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     }
     findings.extend(methods.check());
     findings.extend(check_manifests(root)?);
-    findings.extend(check_changelog(root));
+    findings.extend(check_changelog(&changelog));
     findings.extend(preload::check(root).err().map(|error| Finding {
         path: preload::SHIPPED.to_owned(),
         line: 0,
@@ -92,16 +98,11 @@ fn check_manifests(root: &Path) -> Result<Vec<Finding>> {
     Ok(arrows::check(&workspace, &manifests))
 }
 
-fn check_changelog(root: &Path) -> Option<Finding> {
-    let path = "CHANGELOG.md";
-    let message = match std::fs::read_to_string(root.join(path)) {
-        Ok(text) if text.lines().any(|line| line.trim() == "## [Unreleased]") => return None,
-        Ok(_) => "has no section \"## [Unreleased]\" for the next change to go into".to_owned(),
-        Err(error) => format!("users read here what changed: {error}"),
-    };
-    Some(Finding {
-        path: path.to_owned(),
+fn check_changelog(text: &str) -> Option<Finding> {
+    let has_section = text.lines().any(|line| line.trim() == "## [Unreleased]");
+    (!has_section).then(|| Finding {
+        path: CHANGELOG.to_owned(),
         line: 0,
-        message,
+        message: "has no section \"## [Unreleased]\" for the next change to go into".to_owned(),
     })
 }
