@@ -21,13 +21,21 @@ fn shown() -> BTreeSet<String> {
         "docs/performance.md",
         "docs/reference/access.md",
         "docs/reference/backups.md",
+        "docs/reference/calls.md",
+        "docs/reference/changes.md",
         "docs/reference/deployment.md",
         "docs/reference/images.md",
+        "docs/reference/keys.md",
+        "docs/reference/messages.md",
         "docs/reference/nodes.md",
         "docs/reference/regions.md",
         "docs/reference/releases.md",
+        "docs/reference/runners.md",
+        "docs/reference/sql.md",
+        "docs/reference/state.md",
         "docs/reference/storage.md",
         "docs/reference/tools.md",
+        "docs/reference/workflows.md",
     ]
     .map(|page| root.join(page));
     let mut shown = BTreeSet::new();

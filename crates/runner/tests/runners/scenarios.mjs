@@ -11,6 +11,7 @@ import dev from "./scenarios/dev.mjs";
 import engine from "./scenarios/engine.mjs";
 import { bank, orders, withRust } from "./scenarios/examples.mjs";
 import find from "./scenarios/find.mjs";
+import guides from "./scenarios/guides.mjs";
 import images from "./scenarios/images.mjs";
 import imports from "./scenarios/imports.mjs";
 import inspect from "./scenarios/inspect.mjs";
@@ -94,6 +95,7 @@ const SOAK = [
 	/^as-on-rivet-2\S* › (?!each key)/,
 	/^replacing › .*(Bun|Deno|plain)/,
 	/^old-serverless/,
+	/^guides › the (quick start|types)/,
 	/^(moves|find|inspect|upgrades) › .*(of|of RivetKit|on|plain) 2\.\d/,
 	/^upgrades › they go from/,
 	/^(engine|worker) › .*(kill|split|endless)/,
@@ -136,7 +138,7 @@ async function runGroup(group, job) {
 
 // The longest first.
 const groups = [
-	moves, engine, upgrades, ...imports(opt.all), kills, keys, stops, replacing, up, parts, starts, inspect, worker, oldServerless,
+	moves, engine, upgrades, ...imports(opt.all), kills, keys, guides, stops, replacing, up, parts, starts, inspect, worker, oldServerless,
 	...asOnRivet, rustSdk, regions, patches, images, bank, dev, find, scoped, tenants, rivetApi, orders, withRust, creation, web, limits,
 ];
 const score = new Score();
