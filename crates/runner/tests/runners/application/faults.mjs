@@ -1,18 +1,20 @@
-// The faults. Each strikes during a sale: orders on the victim have written through every driver, and go on right after the fault.
+// The faults. Each strikes during a sale: orders on the victim have written through shared clients, and go on right after the fault.
 import { sleep, unique, until } from "../lib/checks.mjs";
-import { DRIVERS, ORDER, actorOf } from "./load.mjs";
+import { ORDER, actorOf } from "./load.mjs";
 
 /** With these in one turn of the event loop, `pg` and node-redis send one actor's command in the async context of another. */
-const DRIVERS_OF_SALE = ["pg-transaction", ...DRIVERS, "node-redis"];
+const CONTENDING = ["pg-transaction", "pg-transaction", "pg", "node-redis", "node-redis"];
+/** Enough for pending jobs and the export of spans. */
+const SETTLE_MS = 2000;
 
 /** Wakes customers until one runner has enough of them for a sale. */
-async function chooseVictim({ cluster, fleet, random }) {
-	const keys = Array.from({ length: (DRIVERS_OF_SALE.length - 1) * fleet.runners.length + 1 }, (_, number) => `buyer-${number}`);
+async function chooseVictim({ cluster, fleet, random }, count) {
+	const keys = Array.from({ length: (count - 1) * fleet.runners.length + 1 }, (_, number) => `buyer-${number}`);
 	const buyers = new Map(fleet.runners.map((runner) => [runner.process.pid, { runner, keys: [] }]));
 	for (;;) {
 		const [key] = keys.splice(random.below(keys.length), 1);
 		const victim = buyers.get((await cluster.gateway.call("customer", key, "servedBy")).pid);
-		if (victim.keys.push(key) === DRIVERS_OF_SALE.length) return victim;
+		if (victim.keys.push(key) === count) return victim;
 	}
 }
 
@@ -23,11 +25,22 @@ async function ownedBy({ cluster, load }, node) {
 	return actors.filter((_, index) => owners[index] === node);
 }
 
-async function duringSale(t, { isOfNode, strike, repair }) {
+/** Stops all other traffic, whose outputs could cause commits that hide a missing one. Returns the function that resumes it. */
+async function pause({ fleet, load }) {
+	const { promise, resolve } = Promise.withResolvers();
+	fleet.pause = promise;
+	await until("the end of all calls", () => load.calls.every((call) => call.ended));
+	await sleep(SETTLE_MS);
+	return resolve;
+}
+
+async function duringSale(t, { isOfNode, isAlone, strike, repair }) {
 	const { cluster, services, fleet, load, random } = t;
-	const [sale, { runner, keys }] = [unique(), await chooseVictim(t)];
+	const drivers = isAlone ? CONTENDING : [...CONTENDING, "postgres.js", "ioredis"];
+	const [sale, { runner, keys }] = [unique(), await chooseVictim(t, drivers.length)];
+	const resume = isAlone ? await pause(t) : undefined;
 	const publish = (what) => services.redis.publish("news", `${sale} ${what}`);
-	const orders = keys.map((key, index) => load.call({ ...ORDER, key }, [DRIVERS_OF_SALE[index], sale]));
+	const orders = keys.map((key, index) => load.call({ ...ORDER, key }, [drivers[index], sale]));
 	await cluster.untilSeen(sale, "opens is awaited", keys.length);
 	await publish("opens");
 	await cluster.untilSeen(sale, "is paid is awaited", keys.length);
@@ -41,6 +54,7 @@ async function duringSale(t, { isOfNode, strike, repair }) {
 	}
 	runner.node.isOutOfRotation = isOfNode;
 	await strike(runner);
+	resume?.();
 	await publish("is paid");
 	// An order that wrongly runs again must get as far as its effects.
 	const repeating = setInterval(() => ["opens", "is paid"].forEach(publish), 500);
@@ -65,8 +79,11 @@ async function thaw({ node }) {
 	await until(`node ${node.id} serving again`, () => node.gateway.must("GET", "/ready").then(() => true));
 }
 
+const killRunner = (t, isAlone) => duringSale(t, { isAlone, strike: (runner) => t.fleet.end(runner, "SIGKILL"), repair: ({ node }) => t.fleet.start(node) });
+
 export const FAULTS = {
-	"a killed runner": (t) => duringSale(t, { strike: (runner) => t.fleet.end(runner, "SIGKILL"), repair: ({ node }) => t.fleet.start(node) }),
+	"a killed runner without other traffic": (t) => killRunner(t, true),
 	"a killed node": (t) => duringSale(t, { isOfNode: true, strike: ({ node }) => node.process.end("SIGKILL"), repair: ({ node }) => t.cluster.restart(node) }),
 	"a frozen node": (t) => duringSale(t, { isOfNode: true, strike: ({ node }) => node.process.signal("SIGSTOP"), repair: thaw }),
+	"a killed runner": (t) => killRunner(t, false),
 };

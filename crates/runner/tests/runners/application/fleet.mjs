@@ -15,6 +15,8 @@ export class Fleet {
 	crashes = [];
 	failedChecks = [];
 	slowestCheckMs = 0;
+	/** A promise for which health checks and users wait. */
+	pause;
 	#starts = 0;
 	#version = 1;
 	#release = 1;
@@ -37,7 +39,7 @@ export class Fleet {
 		const runner = { node, log, process: child, requests: new Set(), checks: 0 };
 		const known = this.witnessed(`${child.pid} listens on .*`).length;
 		child.exit.then((status) => {
-			if (!runner.isEnding || status) this.crashes.push(`${log} has ended with ${status}: ${this.cluster.log(log).match(/^\w*Error\b.*/gm)?.at(-1)}`);
+			if (!runner.isEnding || status) this.crashes.push(`${log} has ended with ${status}: ${this.cluster.log(log).match(/^\w*Error\b.{0,200}/gm)?.at(-1)}`);
 		});
 		const [, port] = await until(`the web server of ${log}`, () => this.witnessed(`${child.pid} listens on (\\d+)`)[known]);
 		runner.web = new Gateway(`http://127.0.0.1:${port}`);
@@ -47,6 +49,7 @@ export class Fleet {
 
 	async #watch(runner) {
 		while (runner.process.isAlive) {
+			await this.pause;
 			const began = Date.now();
 			const answer = await runner.web.must("GET", "/health").catch((error) => `${error.cause ?? error}`);
 			if (runner.isEnding) return;

@@ -69,7 +69,7 @@ export class Invariants {
 			...fleet.witnessed("driver error: (.*)").map(([, text]) => ["a shared client has failed", text]),
 		].filter((violation) => !this.#reported.has(`${violation}`));
 		for (const violation of found) this.#reported.add(`${violation}`);
-		const lines = Array.from(Map.groupBy(found, ([law]) => law), ([law, all]) => `${law} (${all.length} ×): ${all[0][1]}`);
+		const lines = Array.from(Map.groupBy(found, ([law]) => law), ([law, all]) => `${law} (${all.length} ×): ${all[0][1].slice(0, 600)}`);
 		if (error) lines.push(error.message);
 		assert.ok(lines.length === 0, lines.join("\n     "));
 	}

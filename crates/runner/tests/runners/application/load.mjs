@@ -17,7 +17,7 @@ const USERS = [
 	{ ...ORDER, key: "bo" },
 	{ ...ORDER, key: "bo", isWeb: true },
 	{ type: "customer", key: "cy", path: "action/reserve", callee: "stock/main", leaves: ["wanted", ...MOVED] },
-	{ type: "stock", key: "main", path: "action/move", args: [true], expected: "400 user.sold_out", leaves: ["checked"] },
+	{ type: "stock", key: "main", path: "action/move", args: [true], expected: "user.sold_out", leaves: ["checked"] },
 	{ type: "stock", key: "main", path: "action/count", leaves: ["counted"] },
 	{ type: "assistant", key: "main", path: "action/ask", leaves: ["asked", "prompted", "traced", ...TOKENS] },
 	{ ...JOB, type: "mailer", path: "action/plan" },
@@ -30,19 +30,23 @@ export class Load {
 	calls = [];
 	/** The tokens that a WebSocket client has received. */
 	events = [];
+	#kinds;
 	#users = [];
 	#isStopped = false;
 
 	constructor(cluster, fleet, random) {
 		Object.assign(this, { cluster, fleet, random });
+		// Without the preload, RivetKit 3.0.0 hangs an actor for a minute if a schedule becomes due during a save.
+		this.#kinds = USERS.filter(({ path }) => !fleet.isPlain || path !== "action/plan");
 	}
 
 	async start(rivetkit) {
 		const { createClient } = await import(`rivetkit-${rivetkit}/client`);
 		const connection = createClient({ endpoint: this.cluster.gateway.url }).assistant.getOrCreate(["main"]).connect();
 		connection.on("token", (token) => this.events.push(token));
-		this.#users = USERS.map(async (kind, user) => {
+		this.#users = this.#kinds.map(async (kind, user) => {
 			for (let round = user; !this.#isStopped; round++) {
+				await this.fleet.pause;
 				await this.call({ ...kind, user }, kind.hasDriver ? [DRIVERS[round % DRIVERS.length]] : (kind.args ?? []));
 				await sleep(this.random.below(2 * PAUSE_MS));
 			}
@@ -79,7 +83,8 @@ export class Load {
 		runner?.requests.add(request);
 		const answer = await request;
 		runner?.requests.delete(request);
-		return { ...answer, node, runner };
+		// RivetKit chooses the status of an error of the program.
+		return { ...answer, outcome: answer.outcome.replace(/^\d+ user\./, "user."), node, runner };
 	}
 
 	/** Waits until each user that is `wanted` has made a new call with success. */
@@ -87,7 +92,7 @@ export class Load {
 		const from = this.calls.length;
 		await until("answers for all users", () => {
 			const served = new Set(this.calls.slice(from).filter((call) => call.isAcknowledged).map((call) => call.user));
-			const user = USERS.findIndex((kind, index) => wanted(kind, index) && !served.has(index));
+			const user = this.#kinds.findIndex((kind, index) => wanted(kind, index) && !served.has(index));
 			if (user >= 0) throw new Error(describe(this.calls.findLast((call) => call.user === user)));
 			return true;
 		});

@@ -75,7 +75,7 @@ async function upgrade() {
 	await step("back to old runners", replaceRunners, first);
 	await step("old runners on new nodes", replaceNodes, clinch);
 	// No fault of a node: the preload of 0.1.2 then fails shared clients, with nodes of any release.
-	await step("old runners on new nodes: a killed runner", FAULTS["a killed runner"]);
+	for (const [name, fault] of Object.entries(FAULTS)) if (name.includes("runner")) await step(`old runners on new nodes: ${name}`, fault);
 	await step("new runners on new nodes", replaceRunners, clinch);
 }
 

@@ -4,6 +4,8 @@ import Redis from "ioredis";
 import pg from "pg";
 import postgres from "postgres";
 import { createClient } from "redis";
+// Loading RivetKit blocks a busy machine for longer than a connection may take.
+import "./rivetkit.mjs";
 import { witness } from "./telemetry.mjs";
 
 const { DATABASE_URL, REDIS_URL } = process.env;
