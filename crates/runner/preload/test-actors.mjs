@@ -2,7 +2,7 @@
 
 import { executionAsyncResource } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
-import { EventEmitter, once } from "node:events";
+import { once } from "node:events";
 import { existsSync } from "node:fs";
 import http from "node:http";
 import net from "node:net";
@@ -14,6 +14,7 @@ import { db } from "rivetkit/db";
 import { db as drizzle } from "rivetkit/db/drizzle";
 import { workflow } from "rivetkit/workflow";
 import { perform } from "./test-programs.mjs";
+import { ruleActors } from "./test-rule-actors.mjs";
 
 const at = (c, place) => console.log(`at ${place} ${c.key[0]}`);
 const outside = (c) => fetch(`${process.env.RIVET_ENDPOINT}/outside/${c.key[0]}`);
@@ -110,33 +111,6 @@ function changeAndSleep(c) {
 /** A connection that all actors share. */
 let shared;
 
-/** Another one, which connects again by itself as a database driver does, and greets its server. */
-let driver;
-function connectDriver(port) {
-  driver = net.connect(port, "127.0.0.1", () => driver.write("hello"));
-  driver.on("error", () => {}).on("close", () => setTimeout(connectDriver, 10, port));
-}
-
-/** Has the methods by which the preload knows ioredis, and resends its commands on each new connection. */
-class Redis extends EventEmitter {
-  options = { retryStrategy: () => 10 };
-  unanswered = [];
-  silentEmit() {}
-  flushQueue() {}
-  connect(port) {
-    this.socket = net.connect(port, "127.0.0.1");
-    for (const command of this.unanswered.splice(0)) this.sendCommand(command);
-    return this.socket.on("error", () => {}).on("close", () => setTimeout(() => this.connect(port), this.options.retryStrategy()));
-  }
-  sendCommand(command) {
-    this.unanswered.push(command);
-    this.socket.write(command.text);
-  }
-}
-// As ioredis does.
-Redis.prototype.constructor = EventEmitter;
-let redis;
-
 async function shareTransaction(c, end) {
   await c.db.execute("BEGIN");
   const job = await new Promise((resolve) => ((c.vars.give = resolve), at(c, "transaction")));
@@ -202,7 +176,6 @@ const probe = actor({
       c.vars.callee = callee(c).connect();
       await c.vars.callee.read();
     },
-    // An open connection answers pings, and each such write keeps all running calls from being repeated.
     callConnected: (c) => c.vars.callee.visit().finally(() => c.vars.callee.dispose()),
     callInTransaction: (c) => c.db.transaction(async () => change(c) && callee(c).visit()),
     async callInOwnTransaction(c) {
@@ -225,28 +198,6 @@ const probe = actor({
     },
     callBack: (c, kind, action) => inTransaction(c, kind, () => change(c) && callee(c).callCaller(action).catch((error) => error.code)),
     dial: async (_, port) => void (await once((shared = net.connect(port, "127.0.0.1")), "connect")),
-    async write(c, text) {
-      change(c);
-      await new Promise((resolve) => (shared.write(text, resolve), at(c, "write")));
-    },
-    connectDriver: (_, port) => connectDriver(port),
-    connectRedis: async (_, port) => void (await once((redis = new Redis()).connect(port), "connect")),
-    useRedis(c, text) {
-      change(c);
-      redis.sendCommand({ text, ...Promise.withResolvers() });
-      at(c, "write");
-    },
-    useDriver(c, text) {
-      change(c);
-      driver.write(text);
-      return once(driver, "data").then(() => {}, () => new Promise(() => {}));
-    },
-    writeInTransaction: (c) =>
-      c.db.transaction(async () => {
-        await new Promise((resolve) => ((c.vars.proceed = resolve), at(c, "transaction")));
-        await new Promise((resolve) => shared.write("second", resolve));
-      }),
-    writeBesideTransaction: (c) => new Promise((resolve) => (shared.write("first", resolve), c.vars.proceed())),
     shareTransaction,
     async joinTransaction(c, table, isLate) {
       const sql = c.db;
@@ -262,11 +213,6 @@ const probe = actor({
       await Promise.all([outside(c), c.vars.proceed()]);
       return count;
     },
-    spawnAndCount(c) {
-      execFileSync("true");
-      return ++c.vars.chunks;
-    },
-    count: (c) => ++c.vars.chunks,
     retryInTimer(c) {
       const plain = { key: c.key };
       setTimeout(async () => {
@@ -276,7 +222,6 @@ const probe = actor({
         at(plain, "end");
       });
     },
-    tickDriver: (c) => void (change(c), setInterval(() => driver.write("unsaved"), 20)),
     async spawnAndDie(c) {
       execFileSync("true");
       await awaitKill(c);
@@ -671,6 +616,7 @@ const interpreter = actor({
 
 setup({
   use: {
+    ...ruleActors,
     keeping,
     keepingSteps,
     table,

@@ -43,8 +43,7 @@ const connections = {
   net: async (c) => once((notesOf(c).out = net.connect(RELAY_PORT, "127.0.0.1")), "connect"),
   async http2(c) {
     notesOf(c).out = connectHttp2(`http://127.0.0.1:${RELAY_PORT + 1}`);
-    // On Deno, the handshake is a write that waits for the mark. Only the tests without a change are about that wait.
-    await once(notesOf(c).out, c.key[0].includes(".nothing.") ? "connect" : "localSettings");
+    await once(notesOf(c).out, "localSettings");
   },
   webSocket: async (c) => once((notesOf(c).out = new WebSocket(urlOf(c, "").replace("http", "ws"))), "open"),
   async upload(c) {
@@ -110,6 +109,8 @@ const outputs = {
 async function untilHeld(c) {
   const output = c.key[0].split(".")[2];
   await connections[output]?.(c);
+  // A commit that was too slow for a handshake would delay no further write.
+  if (c.key[0].startsWith("action.") && connections[output]) await c.saveState({ immediate: true });
   console.log(`ready ${c.key[0]} ${c.actorId}`);
   await new Promise((go) => (notesOf(c).go = go));
 }
@@ -169,7 +170,6 @@ const contexts = {
     return second;
   },
   async whileTransactionWaits(c) {
-    // After this one, the next needs no commit of its own.
     await c.db.transaction(() => untilHeld(c));
     const result = c.db.transaction(() => sent);
     const sent = changeNow(c).then((send) => send());
@@ -189,7 +189,7 @@ const contexts = {
   queueOfIdleActor: (c) => void setTimeout(() => slotsOfNoActor.pop()?.(() => fetch(`${process.env.RIVET_ENDPOINT}/outside/none`).then(() => act(c))), 300),
   besideTransaction: (c) => act(c).finally(() => notesOf(c).commit()),
   queueBesideTransaction: (c) => notesOf(c).slot(() => act(c)).finally(() => notesOf(c).commit()),
-  // That transaction has a request in flight.
+  // That transaction has made a request.
   async afterJobInOtherTransaction(c) {
     await new Promise((opened) => ((notesOf(c).opened = opened), c.schedule.after(0, "shareTransaction")));
     const send = await notesOf(c).slot(() => makeChange(c));

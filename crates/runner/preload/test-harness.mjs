@@ -100,9 +100,9 @@ export async function kill(child) {
 async function setUp() {
   fs.mkdirSync(path.join(folder, "node_modules"));
   fs.symlinkSync(path.resolve(RIVETKIT, `node_modules/rivetkit-${VERSION}`), path.join(folder, "node_modules/rivetkit"));
-  fs.symlinkSync(path.resolve(RIVETKIT, "node_modules/undici"), path.join(folder, "node_modules/undici"));
+  for (const name of ["undici", "@sentry"]) fs.symlinkSync(path.resolve(RIVETKIT, "node_modules", name), path.join(folder, "node_modules", name));
   fs.writeFileSync(path.join(folder, "package.json"), "{}");
-  for (const file of [actorsFile, "test-programs.mjs"]) {
+  for (const file of [actorsFile, "test-programs.mjs", "test-rule-actors.mjs"]) {
     fs.copyFileSync(new URL(file, import.meta.url), path.join(folder, file));
   }
   await restartCluster();
@@ -145,11 +145,11 @@ export function limited(promise, ms = TEST_MS, problem = () => "no result") {
   return Promise.race([promise, late]);
 }
 
-/** @type {(name: string, body: (name: string) => Promise<unknown>) => Promise<void>} */
-export async function test(name, body) {
+/** @type {(name: string, body: (name: string) => Promise<unknown>, ms?: number) => Promise<void>} */
+export async function test(name, body, ms) {
   if (!isChosen(name)) return;
   try {
-    await limited(body(name));
+    await limited(body(name), ms);
     results.passed++;
     console.log(`ok    ${name}`);
   } catch (/** @type {any} */ error) {

@@ -15,8 +15,8 @@ export class Relay extends EventEmitter {
   #held = new Map();
   #refused = new Set();
   #counts = new Map();
-  /** The actors whose marks by request the node does not recognize, as in release 0.1.1. */
-  withoutMarks = new Set();
+  /** The actors whose node does not promise to run each call only once, as up to release 0.1.2. */
+  withOlderNode = new Set();
 
   /**
    * @param {any} WebSocket The package `ws`.
@@ -117,7 +117,7 @@ export class Relay extends EventEmitter {
     engine.on("open", () =>
       this.sockets.handleUpgrade(request, socket, head, (/** @type {any} */ runner) => {
         engine.on("message", (/** @type {Buffer} */ message) => {
-          const at = [...this.withoutMarks].some((actor) => message.includes(actor)) ? message.indexOf("x-clinch-marked") : -1;
+          const at = [...this.withOlderNode].some((actor) => message.includes(actor)) ? message.indexOf("x-clinch-marked") : -1;
           if (at >= 0) message.write("y", at);
           runner.send(message);
           this.emit("engine speaks");

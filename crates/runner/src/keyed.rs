@@ -117,7 +117,7 @@ impl KeyedCall {
                 (Some(Err(error.clone())), Err(error.into()))
             }
             Down::Failed(CallError::Perhaps { .. }) => (Some(Err(unknown())), Ok(down)),
-            // It has not reached the actor, or nothing of it was saved.
+            // It has not reached the actor.
             down => (None, Ok(down)),
         };
         match self.step(Step::End(attempt, recorded)).await {
@@ -186,7 +186,7 @@ impl KeyedCall {
                         return Down::Failed(too_long(head.body.len(), RESPONSE_MAX).into());
                     }
                 }
-                (down @ (Down::Retry | Down::Interrupted | Down::Failed(_)), None) => return down,
+                (down @ (Down::Retry | Down::Failed(_)), None) => return down,
                 _ => return Down::perhaps("the actor has broken off its response"),
             }
             if let Some(head) = whole.take_if(|head| !head.has_chunks) {

@@ -341,10 +341,7 @@ impl Actor {
             self.runner.increments.fetch_add(1, Ordering::Relaxed);
             sleep(WORK).await;
             let (number, is_durable) = (number.parse().unwrap(), self.runner.is_durable);
-            // Only a durable runner may get a call again that has left no trace.
-            if !(self.applied.insert(number)
-                && (is_durable || self.runner.ledger.lock().begun.insert(number)))
-            {
+            if !(self.applied.insert(number) && self.runner.ledger.lock().begun.insert(number)) {
                 self.runner
                     .report(format!("twice: increment {number} of {}", self.key));
             }

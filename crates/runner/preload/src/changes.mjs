@@ -1,5 +1,6 @@
-// Tells a gate of each change that its actor makes.
+// Tells a gate of each change that its actor makes, and of each save that it asks for.
 
+import { handlers } from "./handler.mjs";
 import { GATE, gateOf } from "./ownership.mjs";
 import { noteUse } from "./senders.mjs";
 import { KV_WRITES, SCHEDULE_WRITES, features } from "./versions.mjs";
@@ -13,6 +14,20 @@ export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
     gate.changes++;
     features.flagSeen ||= gate.memory.persistState?.saveScheduled === false;
     call();
+  });
+  /** The contexts whose next save is RivetKit's last. After an error of that, it would not clean up. */
+  const stopping = new WeakSet();
+  wrap(ActorContext, "waitForTrackedShutdownWork", (ctx, call) => call().finally(() => stopping.add(ctx)));
+  // RivetKit serves no save during a start, and reports one as done after its commit has failed.
+  wrap(ActorContext, "requestSaveAndWait", async (ctx, call) => {
+    const gate = gateOf(ctx);
+    const hasTransaction = () => gate.transactions.of(handlers.getStore());
+    // A save cannot end before its own transaction does. Outputs wait for both.
+    if (gate.database.isInTransaction) return ctx.requestSave({ immediate: false });
+    if (stopping.has(ctx)) return call();
+    const save = gate.phase !== "starting" && call();
+    if (hasTransaction()) await save;
+    await Promise.all([save, hasTransaction() ? undefined : gate.confirm()]);
   });
   // Without this, RivetKit can record a step of a workflow and leave out what the step changed.
   wrap(ActorContext, "saveStateAndWorkflowBatch", (ctx, call) => {

@@ -27,17 +27,11 @@ let isShuttingDown = false;
 /**
  * Puts back what the last generation took and did not finish. Without that, nothing is committed.
  * @param {Gate} gate
- * @param {string[]} actions
  */
-export function restoreReceipts(gate, actions) {
-  return gate.database.runOwn(() =>
-    gate.database.native().executeBatch([
-      { sql: SQL.restoreSchedules, params: [{ kind: "text", textValue: JSON.stringify(actions) }] },
-      { sql: SQL.forgetSchedules },
-      ...(features.queues ? [{ sql: SQL.restoreMessages }, { sql: SQL.forgetMessages }] : []),
-      { sql: SQL.keepSchedules },
-    ]),
-  );
+export function restoreReceipts({ actions, database }) {
+  const schedules = [SQL.restoreSchedules, SQL.forgetSchedules, ...SQL.resumeSchedules(actions), SQL.keepSchedules, SQL.postponeSchedules(actions)];
+  const messages = features.queues ? [SQL.restoreMessages, SQL.forgetMessages] : [];
+  return database.runOwn(() => database.native().executeBatch([...schedules, ...messages].map((sql) => ({ sql }))));
 }
 
 /**
@@ -280,6 +274,8 @@ export function wrapReceipts({ ActorContext, CoreRegistry, Queue, QueueMessage, 
     await call();
     await queue[GATE].execute(SQL.forgetMessages, [], queue[GATE].database.isInTransaction);
   });
+  // If the code lacks its action, the first deletion may only postpone a schedule.
+  wrap(Schedule, "cancel cronDelete", async (_, call) => (await call()) && (await call(), true));
   wrap(Schedule, "cancel", async (schedule, call, [id]) => {
     const wasWaiting = await call();
     if (wasWaiting) await discard(schedule[GATE], [SCHEDULE + id]);

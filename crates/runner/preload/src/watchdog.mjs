@@ -4,12 +4,20 @@ import { createRequire } from "node:module";
 import process from "node:process";
 import { Worker } from "node:worker_threads";
 
-const DEFAULT_ACTION_MS = 60_000;
-let defaultLimitS = 40;
+/** What an action gets beyond its timeout, which is 60 s by default. */
+const MARGIN_S = 5;
+let defaultLimitS = 60 + MARGIN_S;
+/** @type {Int32Array | undefined} The seconds since the event loop has last made progress. */
+let blockedSeconds;
 
-/** A program that has raised the timeout of its actions may compute for that long. */
+/** An action may block for as long as its timeout. */
 export function noteActionTimeout(timeoutMs = 0) {
-  if (timeoutMs > DEFAULT_ACTION_MS) defaultLimitS = Math.max(defaultLimitS, Math.ceil(timeoutMs / 1000));
+  defaultLimitS = Math.max(defaultLimitS, Math.ceil(timeoutMs / 1000) + MARGIN_S);
+}
+
+/** Several blocking actions can follow each other without a timer between them. */
+export function noteProgress() {
+  if (blockedSeconds && blockedSeconds[0] > 0) Atomics.store(blockedSeconds, 0, 0);
 }
 
 /**
@@ -54,7 +62,7 @@ export function startWatchdog() {
   /** @param {unknown} error */
   const warn = (error) => console.error(`clinch: warning: this runner cannot end itself if its event loop blocks: ${error}`);
   try {
-    const missed = new Int32Array(new SharedArrayBuffer(4));
+    const missed = (blockedSeconds = new Int32Array(new SharedArrayBuffer(4)));
     const code = `import("node:module").then(({ createRequire }) => (${watchEventLoop})(createRequire(${JSON.stringify(process.execPath)})))`;
     // Without the preloads of the program.
     new Worker(code, { eval: true, env: {}, execArgv: [], workerData: { missed: missed.buffer, limit, pid: process.pid } }).on("error", warn).unref();

@@ -158,8 +158,6 @@ struct Call<'a> {
     without_runner: Option<Instant>,
     /// Whether it has waited for a serverless runner.
     has_waited: bool,
-    /// Whether a runner has ended while it ran this call.
-    was_interrupted: bool,
 }
 
 impl Call<'_> {
@@ -233,15 +231,9 @@ impl Call<'_> {
         };
         match tokio::time::timeout_at(deadline, tunnel.next()).await {
             Ok(Down::Retry) => Ok(Err("it is moving to another runner".to_owned())),
-            // The call may be what ends its runners.
-            Ok(Down::Interrupted) if std::mem::replace(&mut self.was_interrupted, true) => {
-                Err(CallError::Perhaps {
-                    reason:
-                        "two runners have ended while they ran this call, so it is not sent to a third one"
-                            .to_owned(),
-                })
-            }
-            Ok(Down::Interrupted) => Ok(Err("its runner has ended".to_owned())),
+            Ok(Down::Interrupted) => Err(CallError::Perhaps {
+                reason: "its runner disconnected before the actor answered".to_owned(),
+            }),
             Ok(Down::Failed(error)) => Err(error),
             Ok(first) => Ok(Ok(Opened {
                 actor: at.id,
@@ -353,7 +345,6 @@ impl Runners {
             purpose,
             without_runner: None,
             has_waited: false,
-            was_interrupted: false,
         }
     }
 

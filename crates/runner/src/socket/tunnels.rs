@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use clinch_types::{NodeId, planted};
+use clinch_types::NodeId;
 use tokio::time::Instant;
 
 use super::queue::Held;
@@ -17,11 +17,18 @@ use crate::tunnel::{Down, Downlink, Share, Up, WINDOW, WINDOW_STEP};
 
 /// Bytes of one message to a gateway. Longer bodies go in pieces.
 pub(crate) const PIECE_MAX: usize = 8 << 20;
-/// A call that has run for longer is not repeated. It may have blocked the event loop of its runner, and would block the next one.
-const REPEAT_MAX: Duration = Duration::from_secs(25);
-/// The preload asks for this path when it cannot commit, and no running call may be repeated. The header confirms that.
-const MARK_PATH: &str = "/request/.clinch-mark/";
-const MARKED: &str = "x-clinch-marked";
+/// Tells the preload that this node never runs a call again. Without it, the preload commits before each call.
+const NO_RERUN: &str = "x-clinch-marked";
+/// The requests that get that header. The preload of release 0.1.2 asks for the last path, and waits for the header there.
+const NO_RERUN_PATHS: [&str; 3] = ["/action/", "/queue/", "/request/.clinch-mark/"];
+
+/// Adds that header to a request for a durable runner.
+pub(super) fn announce_no_rerun(head: &mut RequestHead) {
+    if NO_RERUN_PATHS.iter().any(|path| head.path.starts_with(path)) {
+        head.headers.retain(|(name, _)| name != NO_RERUN);
+        head.headers.push((NO_RERUN.to_owned(), "1".to_owned()));
+    }
+}
 
 /// The reason after which RivetKit's clients connect again.
 pub(crate) fn restarting() -> Close {
@@ -51,9 +58,6 @@ pub(super) struct Tunnels {
     /// The number of requests without a response.
     unanswered: usize,
     websockets: usize,
-    /// The number of writes that the runner has asked for, and of the events and chunks that it has sent. Any running call may have
-    /// caused one.
-    pub(super) writes: u64,
     /// Whether the runner has the command to stop.
     pub(super) is_stopping: bool,
     pub(super) effects: Effects,
@@ -72,8 +76,6 @@ enum Kind {
     Request {
         began: Instant,
         is_action: bool,
-        /// [`Tunnels::writes`] when it was passed on, if it may be repeated.
-        writes: Option<u64>,
         /// Before version 8, a streamed body is collected here.
         collected: Option<Box<(RequestHead, Vec<u8>)>>,
     },
@@ -100,7 +102,6 @@ impl Tunnels {
             recent: VecDeque::new(),
             unanswered: 0,
             websockets: 0,
-            writes: 0,
             is_stopping: false,
             effects: Effects {
                 routes: restored.iter().map(|(id, _)| (*id, true)).collect(),
@@ -169,18 +170,8 @@ impl Tunnels {
         Some(tunnel)
     }
 
-    pub(super) fn request(&mut self, downlink: Downlink, mut head: RequestHead, body: Option<Vec<u8>>) {
-        if head.path.starts_with(MARK_PATH) {
-            self.writes += 1;
-            head.headers.retain(|(name, _)| name != MARKED);
-            head.headers.push((MARKED.to_owned(), "1".to_owned()));
-        }
+    pub(super) fn request(&mut self, downlink: Downlink, head: RequestHead, body: Option<Vec<u8>>) {
         let (began, is_action) = (Instant::now(), head.path.starts_with("/action/"));
-        let may_repeat = body.is_some()
-            && ["/action/", "/queue/"]
-                .iter()
-                .any(|path| head.path.starts_with(path));
-        let writes = may_repeat.then_some(self.writes);
         if body.is_none() {
             downlink.send(Down::Passed);
         }
@@ -201,7 +192,6 @@ impl Tunnels {
             Kind::Request {
                 began,
                 is_action,
-                writes,
                 collected,
             },
             first,
@@ -304,7 +294,6 @@ impl Tunnels {
 
     /// A message of the runner.
     pub(super) fn output(&mut self, id: TunnelId, output: Output, share: Share) {
-        self.writes += u64::from(matches!(output, Output::Message(_) | Output::Chunk { .. }));
         if let Some(meanwhile) = self.restored.get_mut(&id) {
             return meanwhile.push((output, share));
         }
@@ -386,8 +375,8 @@ impl Tunnels {
         all.map(|(id, tunnel)| (*id, tunnel.downlink.gateway())).collect()
     }
 
-    /// Ends all tunnels after the generation. With `may_repeat`, its state is known to be that of its last commit.
-    pub(super) fn end(&mut self, is_hibernating: bool, may_repeat: bool, close: &Close, reason: &str) {
+    /// Ends all tunnels after the generation. A request that has reached the runner is never run again.
+    pub(super) fn end(&mut self, is_hibernating: bool, close: &Close, reason: &str) {
         self.effects
             .routes
             .extend(self.restored.keys().map(|id| (*id, false)));
@@ -395,17 +384,6 @@ impl Tunnels {
         for (id, tunnel) in std::mem::take(&mut self.open) {
             self.effects.routes.push((id, false));
             tunnel.downlink.send(match tunnel.kind {
-                // No commit or event followed it, so it has left no trace.
-                Kind::Request {
-                    writes: Some(writes),
-                    began,
-                    ..
-                } if may_repeat
-                    && began.elapsed() < REPEAT_MAX
-                    && (writes == self.writes || planted!("runner-repeat-after-commit")) =>
-                {
-                    Down::Interrupted
-                }
                 Kind::Request { .. } | Kind::Response(..) => Down::perhaps(reason),
                 Kind::WebSocket { hibernates: true } if is_hibernating => Down::Asleep(self.to.1),
                 Kind::WebSocket { .. } => Down::Close(close.clone()),

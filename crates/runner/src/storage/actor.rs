@@ -255,10 +255,8 @@ impl Record {
         let is_durable = self.place.as_ref().is_some_and(|old| old.is_durable);
         let adopted = match self.place.as_ref().map(|old| &old.runner) {
             Some(None) if pool == self.pool => Adopted::Starting,
-            // The node of its old socket repeats each call after which it has seen no commit. So no commit may come by another socket.
-            Some(runner)
-                if *runner == place.runner && is_durable && !planted!("runner-durable-saves-again") =>
-            {
+            // Its callers have their errors, and a node up to release 0.1.2 runs their calls again. So no commit may come by another socket.
+            Some(runner) if *runner == place.runner && is_durable => {
                 self.end(Outcome::Lost, c.now());
                 return self.settle(c).map(|()| Adopted::No);
             }

@@ -77,7 +77,7 @@ pub(crate) enum Up {
 pub(crate) enum Down {
     /// It has had no effect. The gateway looks for the actor again.
     Retry,
-    /// Its runner has ended while it ran, and has saved nothing of it. The gateway may send it again.
+    /// Its runner has ended while it ran, so its outcome is unknown. Only releases up to 0.1.2 send this.
     Interrupted,
     Failed(CallError),
     Done,

@@ -4,6 +4,7 @@ mod check;
 mod supervisor;
 mod trust;
 mod variables;
+mod warnings;
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
@@ -77,6 +78,7 @@ impl Program {
         let mut command = Command::new(program);
         command.args(arguments).env("RIVET_ENDPOINT", endpoint);
         variables::forbid_other_engine(&mut command);
+        variables::bypass_proxy(&mut command, endpoint);
         if std::env::var_os("RIVET_PUBLIC_ENDPOINT").is_none() {
             // Browsers get this one, so it has no token.
             let (scheme, rest) = endpoint.split_once("://").unwrap_or(("http", endpoint));
@@ -148,8 +150,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
                 .flat_map(|value| names.iter().map(move |name| (name, value))),
         );
     }
-    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let namespace = args.namespace.clone().or_else(|| variable("RIVET_NAMESPACE"));
+    for warning in warnings::of_runner(command.get_program(), variable) {
+        say(&format!("warning: {warning}"));
+    }
     say(&check::gateway(
         &endpoint,
         &aim.trust,

@@ -3,6 +3,7 @@
 //! They reach the runtime also through scripts and package managers.
 
 use std::ffi::OsString;
+use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
 
@@ -87,6 +88,30 @@ pub(super) fn forbid_other_engine(command: &mut Command) {
         .env("RIVET_ENGINE_BINARY_PATH", idle)
         .env("RIVET_RUN_SERVICES", "0")
         .env_remove("RIVET_RUN_ENGINE");
+}
+
+/// RivetKit would ask a configured HTTP proxy for a gateway on this machine, and never connect.
+pub(super) fn bypass_proxy(command: &mut Command, endpoint: &str) {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let has_proxy = ["http_proxy", "https_proxy", "all_proxy"].iter().any(|name| {
+        variable(name)
+            .or_else(|| variable(&name.to_uppercase()))
+            .is_some()
+    });
+    let url = endpoint.parse::<http::Uri>().unwrap_or_default();
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    if !has_proxy || !is_local {
+        return;
+    }
+    for (name, other) in [("NO_PROXY", "no_proxy"), ("no_proxy", "NO_PROXY")] {
+        match variable(name).or_else(|| variable(other)) {
+            // Some programs know the wildcard only if it stands alone.
+            Some(hosts) if hosts == "*" => command.env(name, hosts),
+            Some(hosts) => command.env(name, format!("{hosts},{host}")),
+            None => command.env(name, host),
+        };
+    }
 }
 
 /// Leads a program that asks for Rivet's local engine to a node on this machine. The adapter for Next.js does under `next dev`.

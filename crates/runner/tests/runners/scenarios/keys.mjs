@@ -132,12 +132,9 @@ const scenarios = {
 		assert.equal([...attempts.values()].map((count) => count >= 3), [true, true], "repetitions");
 	},
 
-	async "after a kill of the runner, a call runs again only if nothing was saved"({ cluster }) {
-		// RivetKit may have saved something of its own meanwhile.
-		const unsaved = await killDuring(cluster, "waitAndAdd");
-		assert.oneOf(unsaved, [["200 1 replayed", 1], ["409 outcome_unknown", 0]]);
+	async "after a kill of the runner, no call runs again"({ cluster }) {
+		assert.equal(await killDuring(cluster, "waitAndAdd"), ["409 outcome_unknown", 0]);
 		assert.equal(await killDuring(cluster, "addAndWait"), ["409 outcome_unknown", 1]);
-		return unsaved[0];
 	},
 
 	async "planned stops of a node and a runner leave no outcome unknown, and a kill doubles nothing"(t) {

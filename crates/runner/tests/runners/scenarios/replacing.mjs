@@ -10,7 +10,6 @@ async function block(t, options) {
 	await cluster.untilRunners(0);
 	const runner = await t.runner(1, { actors, ...options });
 	await cluster.gateway.call("thing", key, "key");
-	// Raw requests and calls of a connection are never repeated.
 	(await t.client(cluster.gateway)).thing.getOrCreate([key]).connect().block().catch(() => {});
 	const other = await t.runner(2, { actors });
 	await until("the actor on the other runner", async () => (await cluster.runnerOf("thing", key)) === other);

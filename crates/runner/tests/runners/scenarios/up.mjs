@@ -103,12 +103,12 @@ const scenarios = {
 		return await ledger.verify();
 	},
 
-	async "a call that ends its runner is repeated once"({ cluster }) {
+	async "a call that ends its runner is not run again"({ cluster }) {
 		const key = unique();
 		await cluster.gateway.call("counter", key, "increment", 1);
 		const { outcome } = await cluster.gateway.attempt("counter", key, "crash");
 		assert.equal(outcome, "504 guard.request_timeout");
-		assert.ok(cluster.seen(key, "crashes") <= 2, "it has ended more than two runners");
+		assert.ok(cluster.seen(key, "crashes") <= 1, "it has ended a second runner");
 		await cluster.untilRunners(3);
 	},
 

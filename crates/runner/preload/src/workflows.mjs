@@ -1,0 +1,27 @@
+// Keeps a workflow whose history does not fit the code, as after a roll-back. RivetKit would compensate its steps and fail it.
+
+import { Buffer } from "node:buffer";
+import process from "node:process";
+import { gateOf } from "./ownership.mjs";
+import { wrap } from "./wrap.mjs";
+/** @import { Native } from "./wrap.mjs" */
+
+/** The key under which a workflow stores its error: the tuple (3, 3). */
+const ERROR_KEY = Buffer.of(0x15, 3, 0x15, 3);
+/** Finds the beginning of that error's message in its CBOR. A duplicate name has the same error, but is a bug of the code itself. */
+const DIVERGED = /HistoryDivergedError.message.{1,3}?((?:Entry|Expected|Missing) [^\p{C}\uFFFD.]*)/su;
+const RETRY_MIN_S = 5;
+const RETRY_MAX_S = 600;
+
+/** @param {Native} native */
+export function wrapWorkflows({ ActorContext }) {
+  wrap(ActorContext, "saveStateAndWorkflowBatch", (ctx, call, [writes]) => {
+    const error = writes.find((/** @type {Native} */ { key }) => ERROR_KEY.equals(key));
+    const cause = error && DIVERGED.exec(Buffer.from(error.value).toString())?.[1];
+    if (!cause) return call();
+    const seconds = Math.round(Math.min(Math.max(process.uptime() / 2, RETRY_MIN_S), RETRY_MAX_S));
+    const message = `Its workflow waits for code that fits its history, and is tried again in ${seconds} s: ${cause}`;
+    gateOf(ctx).report(message);
+    return Promise.resolve(ctx.setRunWakeAt?.(Date.now() + 1000 * seconds)).then(() => Promise.reject(new Error(message)));
+  });
+}

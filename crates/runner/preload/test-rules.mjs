@@ -1,0 +1,154 @@
+// The cases of test.mjs about the cost of the rules, shared sockets, immediate saves, the owner of a `BEGIN`, and a roll-back of the code.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import http from "node:http";
+import net from "node:net";
+import { text } from "node:stream/consumers";
+import { setTimeout as delay } from "node:timers/promises";
+import { EARLY_MS, ignore, letProceed, open, openWithCallee, portOf, reaches } from "./test-clients.mjs";
+import { PRELOAD, RUNTIME, VERSION, client, connectRunner, kill, line, relay } from "./test-harness.mjs";
+
+/** An actor that has made its first commits, and the far end of a connection that it has opened. */
+async function openWithSocket(key) {
+  const [server, actor] = [net.createServer(), await open("ruled", key)];
+  const port = await portOf(server);
+  const [[socket]] = await Promise.all([once(server, "connection"), actor.handle.dial(port)]);
+  await actor.handle.cause("fetch", true);
+  return { ...actor, port, socket: socket.setEncoding("utf8").on("error", ignore) };
+}
+
+async function commitsOf(id, call) {
+  const before = relay.commits(id);
+  await call();
+  return relay.commits(id) - before;
+}
+
+/** Refuses a commit, and waits until the generation has failed. */
+function failWith({ handle, id, port }, effect) {
+  relay.refuseNext(id);
+  return Promise.all([line((said) => said.includes(`${id} is dropped`)), void handle.cause(effect, true, port).catch(ignore)]);
+}
+
+export const rules = {
+  async "a request alone costs no commit, and with a change one"(key) {
+    const [{ handle, id, port }] = await Promise.all([openWithSocket(key), open("callee", key)]);
+    const costs = {};
+    for (const effect of ["fetch", "socket", "reading", "save", "call", "writing"]) {
+      // The best of three, because a fence that takes over a second is repeated.
+      const cost = async (changes, left = 3) => (left ? Math.min(await commitsOf(id, () => handle.cause(effect, changes, port)), await cost(changes, left - 1)) : Infinity);
+      costs[effect] = [await cost(false), await cost(true)];
+    }
+    assert.deepEqual(costs, { fetch: [0, 1], socket: [0, 1], reading: [0, 1], save: [0, 1], call: [1, 1], writing: [1, 2] });
+  },
+  async "on a node that runs calls again, each begins with a commit"(key) {
+    const { handle, id } = await openWithCallee(key);
+    await handle.change();
+    relay.withOlderNode.add(id);
+    assert.equal(await commitsOf(id, () => handle.read()), 1);
+    assert.equal(await handle.readBack("managed"), 2);
+  },
+  async "a slow commit delays only the first write to a socket"(key) {
+    const { handle, id, port, socket } = await openWithSocket(key);
+    relay.hold(id);
+    const [began, answer] = [Date.now(), handle.writeOften(port)];
+    await once(socket, "readable");
+    assert.ok(Date.now() - began >= 240, "it has not waited");
+    // With 250 ms for each, these would take longer than a test may.
+    while (socket.readableLength < 200) await delay(20);
+    relay.release(id);
+    await answer;
+  },
+  async "a failed commit fails no socket"(key) {
+    const [failing, other] = await Promise.all([openWithSocket(key), open("ruled", `${key}-other`)]);
+    await Promise.all([failWith(failing, "socket"), once(failing.socket, "data")]);
+    await Promise.all([other.handle.cause("socket", true, failing.port), once(failing.socket, "data")]);
+  },
+  async "a subscriber outlives the failure of the actor that has opened it"(key) {
+    const actor = await openWithSocket(key);
+    await actor.handle.subscribe(actor.port);
+    await failWith(actor, "fetch");
+    const outcome = (message) => (actor.socket.write(message), Promise.race([once(relay, `outside ${key}`).then(() => "sent"), reaches("refused", key).then(() => "refused")]));
+    if (!RUNTIME) assert.equal(await outcome("own"), "refused");
+    assert.equal(await outcome("other"), "sent");
+  },
+  async "an immediate save throws after a failed commit"(key) {
+    await Promise.all([reaches("error", key), failWith(await openWithSocket(key), "save")]);
+  },
+  async "an immediate save returns during a start"(key) {
+    assert.equal(await client.ruled.getOrCreate([key]).read(), 1);
+  },
+  async "an immediate save waits for the transaction of another call"(key) {
+    const { handle } = await openWithSocket(key);
+    const calls = [handle.holdTransaction()];
+    await reaches("transaction", key);
+    const done = reaches("done", key);
+    calls.push(done, handle.cause("save", true));
+    assert.equal(await Promise.race([done, delay(EARLY_MS, "waited")]), "waited");
+    letProceed(key);
+    await Promise.all(calls);
+  },
+  async "the late end of a generation does not touch the next one"(key) {
+    const { handle } = await open("ruled", key);
+    await handle.outlast();
+    await delay(1500);
+    await handle.cause("save", true);
+    await Promise.all([reaches("end", key), letProceed(key)]);
+    await delay(EARLY_MS);
+    await Promise.all([reaches("done", key), handle.cause("writing", true)]);
+    assert.equal(await handle.read(), 2);
+  },
+  async "a BEGIN belongs to the c.db that ran it"(key) {
+    for (const type of ["signing", "signingDrizzle"]) {
+      const { handle } = await open(type, key + type);
+      const watching = handle.watch();
+      await reaches("watch", key + type);
+      const join = (isKept) => Promise.all([reaches("transaction", key + type).then(() => handle.join(isKept)), handle.undo()]);
+      await assert.rejects(join(false), { code: "transaction_left_open" });
+      await Promise.all([line((said) => said.includes(`type ${type} has`) && said.includes("c.db.transaction()")), join(true)]);
+      await Promise.all([watching, letProceed(key + type), handle.offer()]);
+      await handle.insertThroughQueue();
+      assert.equal(await handle.read(), 1);
+    }
+  },
+  ...(!RUNTIME && {
+    async "a failed actor reports to Sentry through a bound function"(key) {
+      const { handle, id } = await openWithSocket(key);
+      const server = http.createServer();
+      relay.refuseNext(id);
+      handle.report(`http://key@127.0.0.1:${await portOf(server)}/1`).catch(ignore);
+      const [request, response] = await once(server, "request");
+      const body = await text(request).finally(() => response.end());
+      assert.match(body, new RegExp(`${id} is dropped`));
+      assert.doesNotMatch(body, /base64/);
+    },
+  }),
+};
+
+/** Three runners in turn, of which the second has older code. */
+export async function workSurvivesRollBack() {
+  const [plans, mail, sale] = [client.planning.getOrCreate(["plans"]), client.planning.getOrCreate(["mail"]), client.selling.getOrCreate(["sale"])];
+  let runner = await connectRunner(PRELOAD);
+  try {
+    await Promise.all([reaches("pack", "sale"), plans.plan(), sale.read(), mail.send("added", 1).then(() => mail.send("added", 2))]);
+    const ticked = delay(6000);
+    await kill(runner);
+    letProceed("rolled-back");
+    const waits = Promise.all([ticked, reaches("sleep", "plans"), line((said) => said.includes("waits for code that fits its history"))]);
+    runner = await connectRunner(PRELOAD, { OLDER_CODE: "1" });
+    await waits;
+    assert.deepEqual(await plans.pending(), ["cancelled", "deleted", "once", "recurring"]);
+    await plans.cancel();
+    await reaches("sleep", "plans");
+    await kill(runner);
+    letProceed("deployed");
+    // Without a call. RivetKit 2.3.11 cannot wake an actor for its workflow.
+    const ran = Promise.all([reaches("once", "plans"), reaches("recurring", "plans"), reaches("ship", "sale")]);
+    runner = await connectRunner(PRELOAD);
+    await Promise.all([ran, VERSION === "2.3.11" && sale.read()]);
+    assert.deepEqual([(await plans.read()).sort(), await plans.pending(), await sale.read()], [["once", "recurring"], [], ["charge", "added", "ship"]]);
+    while ((await mail.read()).length < 2) await delay(100);
+  } finally {
+    await kill(runner);
+  }
+}
