@@ -43,7 +43,7 @@ impl Order {
     }
 }
 
-/// Stands for a request to another service, which would get `step.key()` as its idempotency key. The first charge fails.
+/// Stands for a request to another service, whose idempotency key would name the order. The first charge fails.
 async fn shop(request: &str, step: Step<Order>) -> Result<()> {
     if request == "charge" && step.attempt() == 1 {
         return Err(Error::internal("the bank does not answer"));

@@ -68,6 +68,10 @@ export const loading = {
       await kill(runner);
     }
   },
+  async "a runtime without syncBuiltinESMExports, such as Deno 2.8, loads it"() {
+    const without = importOption(`import Module from "node:module"; const sync = Module.syncBuiltinESMExports; Module.syncBuiltinESMExports = () => { throw 0; }; sync();`);
+    assert.equal((await start(process.execPath, ["-e", "0"], { NODE_OPTIONS: `${without} ${PRELOAD}` }).ended)[0], 0);
+  },
   async "a program without RivetKit and its worker run as ever"() {
     const program = `
       const { Worker } = require("node:worker_threads");

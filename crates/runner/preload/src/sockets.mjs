@@ -98,6 +98,9 @@ export function wrapSockets() {
       return session;
     },
   });
-  // Deno 2.8 lacks it.
-  Module.syncBuiltinESMExports?.();
+  try {
+    Module.syncBuiltinESMExports();
+  } catch {
+    // Deno 2.8 does not implement it.
+  }
 }
