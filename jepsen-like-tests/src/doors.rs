@@ -17,8 +17,8 @@ use clinch_transport::{
     CertBundle, Class, PeerId, RefuseAll, Sockets, Transport, TransportConfig, UdpSockets,
 };
 use clinch_types::{
-    CallError, CallOp, CallReply, CallRequest, Consistency, CreateSpec, HomingSlot, Key, NodeId, Reaction,
-    RequestId, SessionId, Target, Wait, codec, kind,
+    CallError, CallOp, CallReply, CallRequest, CreateSpec, Dedup, Key, NodeId, Reaction, RequestId,
+    SessionId, Target, Wait, codec, kind,
 };
 use http::{HeaderMap, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
@@ -407,26 +407,20 @@ impl Direct {
             }
         };
         CallRequest {
-            request: RequestId {
+            id: RequestId {
                 session: self.session,
                 seq,
             },
-            acked_below,
-            long_dedup: false,
-            target: Target::Key {
-                namespace: "default".into(),
-                name: actor.into(),
-                key: Key::new([key]).expect("keys of tests are short"),
-                create: Some(CreateSpec::default()),
-            },
-            op,
-            if_active: false,
-            consistency: Consistency::Linearizable,
-            chain: Vec::new(),
-            params: None,
-            trace: [0; 25],
-            door: None,
-            homing: HomingSlot::default(),
+            dedup: Dedup::Session { acked_below },
+            ..CallRequest::new(
+                Target::Key {
+                    namespace: "default".into(),
+                    name: actor.into(),
+                    key: Key::new([key]).expect("keys of tests are short"),
+                    create: Some(CreateSpec::default()),
+                },
+                op,
+            )
         }
     }
 

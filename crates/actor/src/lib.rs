@@ -24,7 +24,7 @@ pub use cbor::{Any, DEPTH_MAX as CBOR_DEPTH_MAX, Rest, decode, encode_around, to
 #[cfg(feature = "sql")]
 pub use clinch_sql::{limit_statement_memory, use_scratch_folder};
 pub use collections::{AsMapKey, Items, List, Map, MapKey, MapPrefix};
-pub use context::causes::{cause_as_params, cause_in, take_cause};
+pub use context::causes::cause_in;
 pub use context::conn::{Access, CLOSE_REASON_MAX, Conn, ConnHooks, ConnSeat, Frame, Visit};
 pub use context::ctx::Ctx;
 pub use context::effects::{

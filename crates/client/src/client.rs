@@ -7,15 +7,12 @@ use clinch_actor::{Actor, Answered, Body, BoxFuture, Caller, Error, IntoKey, Out
 use clinch_transport::{
     CertBundle, IdentityError, PeerId, RefuseAll, Sockets, Transport, TransportConfig, UdpSockets,
 };
-use clinch_types::{
-    ActorId, CallOp, CallReply, ConnId, PlainCall, RegionId, RequestId, SessionId, Target, text,
-};
+use clinch_types::{ActorId, CallReply, ConnId, PlainCall, RegionId, SessionId, Target, text};
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::Find;
-use crate::router::request::Prepared;
 use crate::router::{RoutedCall, Router, RouterConfig};
 
 /// A view of a cluster for applications: handles to actors. Cheap to clone.
@@ -137,12 +134,8 @@ impl Caller for Cluster {
 
 impl Caller for View {
     fn call(&self, call: OutgoingCall) -> BoxFuture<'static, Result<CallReply, Error>> {
-        // A poll for events has no effect to deduplicate, and may wait for long, so it uses no sequence number.
-        let poll = matches!(call.op, CallOp::Poll { .. }).then(|| (RequestId::default(), 0));
-        let mut call = RoutedCall::of(call);
-        call.request = call.request.or(poll);
-        let (router, mut call) = (self.router.clone(), Prepared::from(call));
-        Box::pin(async move { router.call_prepared(&mut call).await.map_err(Error::from) })
+        let (router, mut call) = (self.router.clone(), RoutedCall::of(call));
+        Box::pin(async move { router.respond(&mut call).await.into_result().map_err(Error::from) })
     }
 
     fn call_plain(

@@ -7,9 +7,9 @@ use clinch_actor::{MissedTick, Timing};
 use clinch_membership::{ClusterState, Command, NodeRecord};
 use clinch_storage::wire;
 use clinch_types::{
-    ActorId, ActorInfo, ActorLook, CallOp, CallReply, CallRequest, ConnId, ConnItem, ConnReply, Epoch,
-    HomingSlot, Key, ListReply, ListRequest, Polled, RequestId, RouteMap, SessionId, ShardId, Target as Whom,
-    TurnsReply, ViewReply, WallMs, codec,
+    ActorId, ActorInfo, ActorLook, CallOp, CallReply, CallRequest, ConnId, ConnItem, ConnReply, Dedup, Epoch,
+    Key, ListReply, ListRequest, Polled, RequestId, RouteMap, SessionId, ShardId, Target as Whom, TurnsReply,
+    ViewReply, WallMs, codec,
 };
 
 use crate::Target;
@@ -54,26 +54,24 @@ pub const TARGETS: &[(&str, Target)] = &[
 pub fn samples(target: &str) -> Vec<Vec<u8>> {
     let id: ActorId = "000703ff0123456789abcdef00112233".parse().expect("an id");
     let request = |op| CallRequest {
-        request: RequestId {
+        id: RequestId {
             session: SessionId(7),
             seq: 9,
         },
-        acked_below: 8,
-        long_dedup: false,
-        target: Whom::Key {
-            namespace: "default".into(),
-            name: "counter".into(),
-            key: Key::new(["a", "b"]).expect("a short key"),
-            create: Some(Default::default()),
-        },
-        op,
-        if_active: false,
+        dedup: Dedup::Session { acked_below: 8 },
         consistency: Default::default(),
         chain: vec![id],
         params: Some(vec![0xa0]),
         trace: [1; 25],
-        door: None,
-        homing: HomingSlot::default(),
+        ..CallRequest::new(
+            Whom::Key {
+                namespace: "default".into(),
+                name: "counter".into(),
+                key: Key::new(["a", "b"]).expect("a short key"),
+                create: Some(Default::default()),
+            },
+            op,
+        )
     };
     let written = |value: Result<Vec<u8>, codec::CodecError>| value.expect("it is small");
     match target {

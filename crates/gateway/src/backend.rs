@@ -9,8 +9,8 @@ use std::time::Duration;
 use clinch_membership::NodeChange;
 use clinch_runner::Runners;
 use clinch_types::{
-    ActorError, ActorId, ActorView, ActorWarning, CallError, CallOp, CallReply, Door, Key, NodeId, RegionId,
-    ShardId, Target, WallMs,
+    ActorError, ActorId, ActorView, ActorWarning, CallError, CallOp, CallReply, CallRequest, CallResponse,
+    Key, NodeId, RegionId, ShardId, Target, WallMs,
 };
 
 use crate::access_request::AccessRequest;
@@ -23,38 +23,23 @@ pub use futures_util::future::BoxFuture;
 /// One call on one actor. Its values are CBOR.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GatewayCall {
-    /// Which actor.
-    pub target: Target,
-    /// What to do.
-    pub op: CallOp,
-    /// CBOR of the connection parameters, for the connection hooks; `None` when the caller gave none.
-    pub params: Option<Vec<u8>>,
+    /// The request, which has no id yet.
+    pub request: CallRequest,
     /// How long the caller waits for the reply.
     pub timeout: Duration,
-    /// Fail with `actor.not_active` instead of waking the actor.
-    pub if_active: bool,
     /// The token of a call by id, if the caller gave one. Only the record of the actor has its namespace, so the
     /// gateway cannot check whether the token is valid there. A backend with tokens answers `actor.not_found` for an
     /// actor outside of the namespaces of the token. `None` for targets by key, whose token the gateway has checked.
     pub token: Option<String>,
-    /// W3C trace context (trace id, parent span id, flags); all zero when absent.
-    pub trace: [u8; 25],
-    /// How the call came in, for the hooks of the actor.
-    pub door: Option<Box<Door>>,
 }
 
 impl GatewayCall {
     /// A call with default options.
     pub(crate) fn new(target: Target, op: CallOp, timeout: Duration) -> Self {
         Self {
-            target,
-            op,
-            params: None,
+            request: CallRequest::new(target, op),
             timeout,
-            if_active: false,
             token: None,
-            trace: [0; 25],
-            door: None,
         }
     }
 
@@ -231,7 +216,7 @@ pub trait Backend: std::any::Any + Send + Sync {
     /// Routes one call, and retries it under one request id until it is answered or `timeout` has passed.
     ///
     /// The future is dropped when the caller disconnects. The call may still take effect.
-    fn call(&self, call: GatewayCall) -> BoxFuture<'_, Result<CallReply, CallError>>;
+    fn call(&self, call: GatewayCall) -> BoxFuture<'_, CallResponse>;
 
     /// Sends a raw HTTP request ([`CallOp::Http`]) with its streamed body, if it has one. Returns the reply with the
     /// streamed body of the response, if that has one.

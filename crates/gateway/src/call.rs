@@ -6,7 +6,10 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use clinch_types::{CallError, CallReply, CreateSpec, Door, RegionId, Target, code, group, limits};
+use clinch_types::{
+    CallError, CallReply, CallResponse, ClientContext, CreateSpec, RegionId, Target, code, group, limits,
+};
+use futures_util::FutureExt;
 use http::header::{AUTHORIZATION, HeaderMap, HeaderName, USER_AGENT};
 
 use crate::backend::{GatewayCall, Scope};
@@ -51,15 +54,14 @@ pub(crate) fn of_request(
 ) -> Result<GatewayCall, HttpError> {
     let params = params(headers)?;
     let (target, token) = admit(gateway, headers, who, token)?;
-    Ok(GatewayCall {
-        params,
-        trace: trace(headers),
-        door: Some(Box::new(Door {
-            conn: None,
-            headers: visible(headers),
-        })),
-        ..GatewayCall::resolve(target, token, gateway.config.call_timeout())
-    })
+    let mut call = GatewayCall::resolve(target, token, gateway.config.call_timeout());
+    call.request.params = params;
+    call.request.trace = trace(headers);
+    call.request.client = Some(Box::new(ClientContext {
+        headers: visible(headers),
+        ..ClientContext::default()
+    }));
+    Ok(call)
 }
 
 /// Checks whether the caller may call this actor, and makes the target of the call. The token is returned when only the
@@ -161,7 +163,12 @@ pub(crate) fn region(gateway: &Gateway, name: Option<&str>) -> Result<Option<Reg
 
 /// Sends a call to the backend, as one request in flight.
 pub(crate) async fn send(gateway: &Gateway, call: GatewayCall) -> Result<CallReply, HttpError> {
-    with_permit(gateway, call.timeout, gateway.backend.call(call)).await
+    with_permit(
+        gateway,
+        call.timeout,
+        gateway.backend.call(call).map(CallResponse::into_result),
+    )
+    .await
 }
 
 /// Waits for the backend as one request in flight. Bodies are read before this: a client that is slow to send its body

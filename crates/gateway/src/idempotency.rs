@@ -57,22 +57,19 @@ pub(crate) async fn send(
     mut call: GatewayCall,
     key: Option<RequestKey>,
 ) -> (Result<CallReply, HttpError>, Option<Idempotency>) {
-    let has_key = key.is_some();
     if let (Some(key), CallOp::Action { args: content, .. } | CallOp::Push { body: content, .. }) =
-        (key, &call.op)
+        (key, &call.request.op)
     {
-        call.op = key
-            .for_call(&keyed::fingerprint(&call.op).to_be_bytes(), content)
-            .wrap(call.op);
+        call.request.op = key
+            .for_call(&keyed::fingerprint(&call.request.op).to_be_bytes(), content)
+            .wrap(call.request.op);
     }
     let (timeout, mut idempotency) = (call.timeout, None);
     let sent = gateway.backend.call(call);
     let result = call::with_timeout(timeout, async {
-        let mut result = sent.await;
-        if has_key {
-            idempotency = keyed::detach(&mut result);
-        }
-        result
+        let response = sent.await;
+        idempotency = response.idempotency;
+        response.into_result()
     });
     (result.await, idempotency)
 }

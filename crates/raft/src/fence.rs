@@ -12,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_storage::Storage;
 use clinch_transport::{Class, Outgoing, Refusal, RefusalCode, Trace, Transport, TransportError};
+use clinch_types::wire::RefusalReason;
 use clinch_types::{Incarnation, NodeId, codec};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -25,7 +26,6 @@ const KEY: &str = "fence";
 const FORMAT: u8 = 1;
 /// The starts that a lost node may have had without the cluster knowing.
 const UNKNOWN_STARTS: u64 = 1000;
-const EARLIER_SENDER: &str = "a later process has the id of the sender";
 
 /// What a message says about its two processes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -72,9 +72,6 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// The end of the refusal that a removed node gets, from all releases.
-    pub const REMOVED: &str = "was removed from the cluster";
-
     pub(crate) fn read(storage: &Storage) -> Self {
         let lowest = storage
             .node_meta_get(KEY)
@@ -128,7 +125,13 @@ impl Fence {
                 },
             )
             .await;
-        if matches!(&answer, Err(TransportError::Refused { message, .. }) if message == EARLIER_SENDER) {
+        if matches!(
+            &answer,
+            Err(TransportError::Refused {
+                reason: Some(RefusalReason::SenderSuperseded),
+                ..
+            })
+        ) {
             self.refused_by.send_replace(Some(to));
         }
         if let Err(error) = &answer {
@@ -139,7 +142,13 @@ impl Fence {
 
     /// Notes it if the node at this address has refused a request because this one was removed.
     pub(crate) fn note_removal(&self, error: &TransportError, address: impl FnOnce() -> Option<String>) {
-        if matches!(error, TransportError::Refused { message, .. } if message.ends_with(Self::REMOVED)) {
+        if matches!(
+            error,
+            TransportError::Refused {
+                reason: Some(RefusalReason::SenderRemoved),
+                ..
+            }
+        ) {
             self.removed_by.send_replace(address());
         }
     }
@@ -163,7 +172,7 @@ impl Fence {
         let text = if own == 0 || stamp.sender == 0 || self.refused_by.borrow().is_some() {
             "this node or the sender is starting or stopping"
         } else if stamp.sender < self.lowest(from).0 {
-            EARLIER_SENDER
+            RefusalReason::SenderSuperseded.words()
         } else if own < stamp.receiver_min {
             self.refused_by.send_replace(Some(from));
             "a later process has the id of this node"

@@ -67,7 +67,6 @@ pub use regions::copies::{
     CopyFilter, CopyMark, CopyPart, Discard, DiscardStep, LostActor, LostActors, LostQuery, Page,
     RemovedNamespaces, Row, Side, Summary, Wanted, Which,
 };
-pub use sends::batch::has_keys;
 pub use sends::incoming::BatchReply;
 pub use shard::{Asked, Finished, Held, Prefetched, Shard, WaitingBatch};
 pub use split::slots::{first_record, given_slots, goes_along, last_given_slots};

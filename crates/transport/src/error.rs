@@ -7,6 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clinch_types::NodeId;
+use clinch_types::wire::RefusalReason;
 
 /// The destination of a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,6 +63,8 @@ pub enum TransportError {
         peer: Dest,
         /// The code, for programs.
         code: RefusalCode,
+        /// The reason, for programs, where the code does not tell it.
+        reason: Option<RefusalReason>,
         /// The message, for people.
         message: String,
     },

@@ -1,13 +1,14 @@
-//! A call to an actor: the request from the client or gateway to the owner, and the reply.
+//! The parts of a call to an actor: its target, its operation and its reply.
 //!
 //! Arguments and replies are CBOR. The sender encodes them once; only the receiver decodes them.
+//! Not here: the whole request and response (`request`, `response`).
 
 use bincode::{Decode, Encode};
 
 use crate::keyed::{Keyed, KeyedOp, Step};
 use crate::{
-    ActorId, ConnId, ConnKind, Door, Epoch, HomingSlot, HttpBody, HttpRequest, Key, RegionId, RequestId,
-    ShardId, Slot, Version, WallMs, limits, slot_of,
+    ActorId, ConnId, ConnKind, Epoch, HttpBody, HttpRequest, Key, RegionId, SendBatch, ShardId, Slot,
+    Version, WallMs, limits, slot_of,
 };
 
 /// The address of an actor.
@@ -207,7 +208,7 @@ pub enum CallOp {
     /// Stores the records of an actor that is about to come from another region. Its owner there sends them. The output is empty.
     Receive {
         /// The records, in the format of the owners.
-        luggage: Vec<u8>,
+        records: Vec<u8>,
     },
     /// As [`CallOp::Poll`], for a [feed](crate::kind::FEED): the answer has no items that are on the way to the gateway. The node of
     /// the owner makes it from a poll of the gateway.
@@ -270,6 +271,10 @@ pub enum CallOp {
     /// Begins or changes a [relay](crate::relay) of the actor with this id. The output is a [`Changed`](crate::relay::Changed) encoded
     /// with [`codec`](crate::codec). Releases before 0.1.2 cannot read it.
     Relay(Box<crate::relay::Change>),
+    // New operations go here: the next one has no number on the wire.
+    /// Several sends of one queue, under the request id of the first. The output is the [number](crate::wire::arrived_in) of those that
+    /// have arrived, and an error is that of the first send.
+    SendBatch(SendBatch),
 }
 
 impl CallOp {
@@ -282,8 +287,8 @@ impl CallOp {
         )
     }
 
-    /// Checks the limits of operations for connections, raw requests and operators.
-    fn check_others(&self) -> Result<(), crate::ActorError> {
+    /// Checks the limits of all operations but a plain action. The sends of a batch are checked when each is admitted.
+    pub(crate) fn check_others(&self) -> Result<(), crate::ActorError> {
         use crate::ActorError as E;
         let over = |what: &str, len: usize, max: usize| {
             if len > max {
@@ -293,6 +298,7 @@ impl CallOp {
             }
         };
         match self {
+            Self::Push { queue, body, .. } => check_push(queue, body),
             Self::Connect { path, .. } => over("path", path.len(), limits::URI_MAX),
             Self::Subscribe { event, .. } => over("event name", event.len(), limits::EVENT_NAME_MAX),
             Self::Message { data, .. } => over("message", data.len(), limits::RAW_MESSAGE_MAX),
@@ -331,7 +337,7 @@ impl CallOp {
             | Self::Resolve
             | Self::Create
             | Self::Destroy
-            | Self::Push { .. }
+            | Self::SendBatch(_)
             | Self::Poll { .. }
             | Self::Follow { .. }
             | Self::Relay(_)
@@ -383,95 +389,7 @@ impl Consistency {
     }
 }
 
-/// One call.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct CallRequest {
-    /// The request id, the same for all retries.
-    pub request: RequestId,
-    /// The caller has received the answers to all requests of this session with a lower number. Their deduplication
-    /// records may be deleted. Numbers begin at 1; 0 marks a retry whose earlier attempt may still arrive.
-    pub acked_below: u64,
-    /// Whether to keep the deduplication record for the long window (24 h) instead of the short one. Set for
-    /// idempotency keys and request ids that the caller chose.
-    pub long_dedup: bool,
-    /// The actor to call.
-    pub target: Target,
-    /// The operation.
-    pub op: CallOp,
-    /// Whether to call the actor only if it is awake; otherwise the call fails with `actor.not_active`.
-    pub if_active: bool,
-    /// How fresh a read must be.
-    pub consistency: Consistency,
-    /// The actors that wait for this call, outermost first.
-    /// The default id alone stands for an actor that awaits the call without being blocked by it.
-    pub chain: Vec<ActorId>,
-    /// CBOR of the connection parameters, for the connection hooks.
-    pub params: Option<Vec<u8>>,
-    /// W3C trace context (trace id, parent span id, flags); all zero when absent.
-    pub trace: [u8; 25],
-    /// How the call entered the cluster, if it came from outside.
-    pub door: Option<Box<Door>>,
-    /// Where the key may belong, in a cluster with several regions.
-    pub homing: HomingSlot,
-}
-
-impl CallRequest {
-    /// The request for a retry whose earlier attempt may still arrive. The owner records its result even if it has no effect, so that the
-    /// earlier attempt cannot take effect afterwards. To earlier releases it is a request that acknowledges nothing.
-    #[doc(hidden)]
-    pub fn as_unsure_retry(&self) -> Self {
-        let may_write = matches!(
-            self.op,
-            CallOp::Action { .. }
-                | CallOp::Push { .. }
-                | CallOp::Create
-                | CallOp::Destroy
-                | CallOp::Http(_)
-                | CallOp::Keyed(_)
-        );
-        let mut retry = self.clone();
-        if may_write && !self.long_dedup {
-            retry.acked_below = 0;
-        }
-        retry
-    }
-
-    /// The request id, if this is such a retry.
-    #[doc(hidden)]
-    pub fn id_of_unsure_retry(&self) -> Option<RequestId> {
-        (self.acked_below == 0 && self.request.seq > 0 && !self.long_dedup).then_some(self.request)
-    }
-
-    /// Checks the limits of a request from outside.
-    ///
-    /// # Errors
-    /// `actor.invalid_request`, `actor.key_too_large` and similar errors, naming value and limit.
-    pub fn check(&self) -> Result<(), crate::ActorError> {
-        use crate::ActorError as E;
-        self.target.check()?;
-        if let CallOp::Action { name, args } = &self.op {
-            check_action(name, args)?;
-        }
-        if let Some(len) = self.params.as_ref().map(Vec::len)
-            && len > limits::PARAMS_MAX
-        {
-            return Err(E::too_long("connection parameters", len, limits::PARAMS_MAX));
-        }
-        if let Some(door) = &self.door {
-            door.check()?;
-        }
-        self.op.check_others()?;
-        if let CallOp::Push { queue, body, .. } = &self.op {
-            check_push(queue, body)?;
-        }
-        if self.chain.len() > limits::CHAIN_MAX {
-            return Err(E::too_long("call chain", self.chain.len(), limits::CHAIN_MAX));
-        }
-        Ok(())
-    }
-}
-
-fn check_action(name: &str, args: &[u8]) -> Result<(), crate::ActorError> {
+pub(crate) fn check_action(name: &str, args: &[u8]) -> Result<(), crate::ActorError> {
     use crate::ActorError as E;
     if name.len() > limits::ACTION_NAME_MAX {
         return Err(E::too_long("action name", name.len(), limits::ACTION_NAME_MAX));

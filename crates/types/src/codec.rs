@@ -55,14 +55,20 @@ pub fn encode<T: Encode>(value: &T) -> Result<Vec<u8>, CodecError> {
     if let Some(len) = encode_into_slice(value, &mut short[1..]) {
         return Ok(short[..=len].to_vec());
     }
-    let mut size = SizeWriter::default();
-    bincode::encode_into_writer(value, &mut size, CONFIG).map_err(|e| CodecError::Malformed {
+    let len = encoded_len(value).map_err(|e| CodecError::Malformed {
         reason: e.to_string(),
     })?;
-    let mut out = Vec::with_capacity(1 + size.bytes_written);
+    let mut out = Vec::with_capacity(1 + len);
     out.push(FORMAT);
     encode_into(value, &mut out)?;
     Ok(out)
+}
+
+/// The length of a value without the format byte.
+pub(crate) fn encoded_len<T: Encode>(value: &T) -> Result<usize, bincode::error::EncodeError> {
+    let mut size = SizeWriter::default();
+    bincode::encode_into_writer(value, &mut size, CONFIG)?;
+    Ok(size.bytes_written)
 }
 
 /// Encodes without the format byte, and returns the length. `None` if the value does not fit.

@@ -77,29 +77,18 @@ pub struct MemoryShortage {
     pub budget_mib: u64,
 }
 
-/// How a call entered the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
-pub struct Door {
+/// What is known about the client of a call.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClientContext {
     /// The open connection the call came over.
     pub conn: Option<ConnId>,
     /// Headers of the request, with lower-case names and without the platform's token.
     pub headers: Vec<(String, String)>,
+    /// Whether it has a secret token, or a certificate of the cluster.
+    pub may_call_internal: bool,
 }
 
-impl Door {
-    /// The name of a header that no HTTP request can have. The released format of a door has no other place for the mark.
-    const TRUSTED: &str = ":trusted";
-
-    /// Marks a caller that may call internal actions.
-    pub fn trust(&mut self) {
-        self.headers.push((Self::TRUSTED.to_owned(), String::new()));
-    }
-
-    /// Removes that mark, and returns whether it was there.
-    pub fn take_trust(&mut self) -> bool {
-        self.headers.pop_if(|(name, _)| name == Self::TRUSTED).is_some()
-    }
-
+impl ClientContext {
     /// Checks the limits of data from outside.
     ///
     /// # Errors
@@ -108,7 +97,6 @@ impl Door {
         let bytes: usize = self
             .headers
             .iter()
-            .filter(|(name, _)| name != Self::TRUSTED)
             .map(|(name, value)| name.len() + value.len())
             .sum();
         if bytes > limits::HEADERS_MAX {
@@ -118,7 +106,7 @@ impl Door {
     }
 }
 
-/// A raw HTTP request for an actor. Its headers are in the [`Door`].
+/// A raw HTTP request for an actor. Its headers are in the [`ClientContext`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct HttpRequest {
     /// The method.
@@ -268,11 +256,11 @@ mod tests {
 
     #[test]
     fn headers_over_their_limit_are_refused_with_value_and_limit() {
-        let door = Door {
-            conn: None,
+        let client = ClientContext {
             headers: vec![("x".into(), "y".repeat(limits::HEADERS_MAX))],
+            ..ClientContext::default()
         };
-        let error = door.check().unwrap_err();
+        let error = client.check().unwrap_err();
         assert!(
             error.message.contains("16385") && error.message.contains("16384"),
             "{error}"

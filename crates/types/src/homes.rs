@@ -11,9 +11,7 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{BorrowDecode, Decode, Encode};
 
-use crate::{
-    ActorError, ActorId, CallError, NodeId, RegionId, RouteMap, ShardId, Slot, Target, codec, group,
-};
+use crate::{ActorId, NodeId, RegionId, RouteMap, ShardId, Slot, Target};
 
 /// Where actors live in a cluster with shards in several regions. Empty while there is one.
 ///
@@ -185,7 +183,7 @@ impl Homes {
 
 /// What a shard must know about the regions to find out where a key belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub enum Homing {
+pub enum RegionHint {
     /// All actors of the namespace live in the region that is asked.
     Pinned,
     /// Each key has a region of its own.
@@ -199,29 +197,6 @@ pub enum Homing {
     },
 }
 
-/// The part of a request that says where its key may belong. It is no part of the request's encoding: earlier releases do not know
-/// it, and requests to them do not need it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct HomingSlot(pub Option<Homing>);
-
-impl Encode for HomingSlot {
-    fn encode<E: Encoder>(&self, _: &mut E) -> Result<(), EncodeError> {
-        Ok(())
-    }
-}
-
-impl<C> Decode<C> for HomingSlot {
-    fn decode<D: Decoder<Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Self::default())
-    }
-}
-
-impl<'de, C> BorrowDecode<'de, C> for HomingSlot {
-    fn borrow_decode<D: BorrowDecoder<'de, Context = C>>(_: &mut D) -> Result<Self, DecodeError> {
-        Ok(Self::default())
-    }
-}
-
 /// The right of a region to create a key, and with it the place of its actor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Grant {
@@ -231,28 +206,7 @@ pub struct Grant {
     pub generation: u64,
 }
 
-/// The code of the error in which a shard sends a [`Grant`]. Routers follow it, so callers never see it.
-const ELSEWHERE: &str = "elsewhere";
-
 impl Grant {
     /// The generation for a pinned namespace.
     pub const PINNED: u64 = u64::MAX;
-
-    /// The answer to a call whose key belongs to another region. The call had no effect.
-    pub fn refusal(self) -> CallError {
-        let text = format!("the key belongs to region {}", self.region);
-        let mut error = ActorError::new(group::GUARD, ELSEWHERE, text);
-        error.metadata = codec::encode(&self).ok();
-        error.into()
-    }
-
-    /// Reads the answer that [`Grant::refusal`] makes. `None` for every other error.
-    pub fn of(error: &CallError) -> Option<Self> {
-        match error {
-            CallError::Failed(error) if error.is(group::GUARD, ELSEWHERE) => {
-                codec::decode(error.metadata.as_deref()?).ok()
-            }
-            _ => None,
-        }
-    }
 }

@@ -5,10 +5,7 @@
 
 use bincode::{Decode, Encode};
 
-use crate::{
-    ActorError, CallError, CallOp, CallReply, Grant, Key, RequestId, SessionId, Target, Wait, code, group,
-    hash_128, hosted,
-};
+use crate::{ActorError, CallOp, Key, RequestId, SessionId, Target, Wait, code, group, hash_128, hosted};
 
 /// The header of a request that has its key.
 pub const KEY_HEADER: &str = "idempotency-key";
@@ -32,7 +29,7 @@ pub enum Idempotency {
 }
 
 impl Idempotency {
-    const ALL: [Self; 3] = [Self::First, Self::Replayed, Self::Ignored];
+    pub(crate) const ALL: [Self; 3] = [Self::First, Self::Replayed, Self::Ignored];
 
     /// The value of the header `x-clinch-idempotency`.
     pub fn name(self) -> &'static str {
@@ -49,39 +46,6 @@ impl Idempotency {
             .into_iter()
             .find(|known| known.name().as_bytes() == name)
     }
-
-    fn suffix(self) -> &'static str {
-        match self {
-            Self::First => " [key: first]",
-            Self::Replayed => " [key: replayed]",
-            Self::Ignored => " [key: ignored]",
-        }
-    }
-}
-
-/// Appends to an output, or to the message of a final error, what became of the key. The released formats of both have no field for it.
-pub fn attach(result: &mut Result<CallReply, CallError>, idempotency: Idempotency) {
-    match result {
-        Ok(reply) => reply.output.extend_from_slice(idempotency.suffix().as_bytes()),
-        Err(error) if Grant::of(error).is_some() => {}
-        Err(CallError::Failed(error)) => error.message += idempotency.suffix(),
-        Err(_) => {}
-    }
-}
-
-/// Takes away what [`attach`] has appended.
-pub fn detach(result: &mut Result<CallReply, CallError>) -> Option<Idempotency> {
-    Idempotency::ALL.into_iter().find(|known| match result {
-        Ok(CallReply { output, .. }) => {
-            let len = output.strip_suffix(known.suffix().as_bytes()).map(<[u8]>::len);
-            len.inspect(|len| output.truncate(*len)).is_some()
-        }
-        Err(CallError::Failed(ActorError { message, .. })) => {
-            let len = message.strip_suffix(known.suffix()).map(str::len);
-            len.inspect(|len| message.truncate(*len)).is_some()
-        }
-        Err(_) => false,
-    })
 }
 
 /// The idempotency key of a call.
@@ -91,7 +55,7 @@ pub struct CallKey {
     pub text: String,
     /// The hash of all that a repetition must have in common with the first call.
     pub fingerprint: u128,
-    /// Whether it is from a header. The answer to an action or a message then says what became of it ([`attach`]).
+    /// Whether it is from a header. The answer to an action or a message then says what became of it.
     pub is_http: bool,
 }
 

@@ -16,7 +16,7 @@ pub const VIEWS: u8 = 5;
 /// CallError>`. Earlier releases refuse this kind as unknown. As a [`CALL`] they could only report that the request
 /// cannot be decoded.
 pub const LOOK: u8 = 6;
-/// (Optional [`crate::Homing`], [`crate::CallRequest`]) → as [`CALL`] and [`LOOK`], from a caller that knows regions. The receiver
+/// (Optional [`crate::RegionHint`], [`crate::CallRequest`]) → as [`CALL`] and [`LOOK`], from a caller that knows regions. The receiver
 /// never passes it on, so a call cannot go in a circle. It may answer that the key belongs to another region ([`crate::Grant`]).
 /// Releases that know this kind read all operations.
 pub const AIMED: u8 = 7;

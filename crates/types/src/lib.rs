@@ -20,25 +20,27 @@ pub mod keyed;
 pub mod kind;
 pub mod limits;
 pub mod pem;
-mod plain;
 pub mod probe;
 pub mod relay;
+mod request;
+mod response;
 mod route;
 pub mod sends;
 mod step_aside;
 pub mod text;
 mod trailing;
 mod turns;
+pub mod wire;
 
-pub use call::{CallMeta, CallOp, CallReply, CallRequest, Consistency, CreateSpec, Target, Wait};
+pub use call::{CallMeta, CallOp, CallReply, Consistency, CreateSpec, Target, Wait};
 pub use clock::{Clock, WallMs};
 pub use conn::{
-    ConnId, ConnIdError, ConnItem, ConnKind, ConnReply, Door, HttpBody, HttpReply, HttpRequest,
+    ClientContext, ConnId, ConnIdError, ConnItem, ConnKind, ConnReply, HttpBody, HttpReply, HttpRequest,
     MemoryShortage, Polled,
 };
 pub use engine_error::delays_work;
 pub use error::{ActorError, CallError, Reaction, code, group};
-pub use homes::{CopiesSlot, Grant, Homes, Homing, HomingSlot};
+pub use homes::{CopiesSlot, Grant, Homes, RegionHint};
 pub use ids::{
     ActorId, ActorIdError, ClusterId, Epoch, Incarnation, NodeId, RegionId, RequestId, SessionId, ShardId,
     Slot, Version,
@@ -47,8 +49,10 @@ pub use info::{
     ActorInfo, ActorLook, ActorStatus, ActorView, ActorWarning, Crash, ListReply, ListRequest, ViewReply,
 };
 pub use key::{Key, KeyError, hash_128, slot_of};
-pub use plain::{EncodedTarget, PlainCall};
+pub use request::{BatchedSend, CallRequest, Dedup, SendBatch};
+pub use response::{CallResponse, Outcome};
 pub use route::{NodeRoute, RouteMap, ShardRoute};
 pub use step_aside::step_aside;
 pub use trailing::Trailing;
 pub use turns::{TurnCause, TurnOutcome, TurnTrace, TurnsReply};
+pub use wire::{EncodedTarget, PlainCall};

@@ -1,24 +1,15 @@
 //! Every limit of a call is checked at its edge, and its error names the value and the limit.
 
 use clinch_types::{
-    CallOp, CallRequest, ConnId, ConnKind, Consistency, CreateSpec, Door, HomingSlot, HttpBody, HttpRequest,
-    Key, RequestId, Target, Wait, codec, limits,
+    CallOp, CallRequest, ClientContext, ConnId, ConnKind, CreateSpec, Dedup, HttpBody, HttpRequest, Key,
+    RequestId, Target, Wait, codec, limits,
 };
 
 fn call(op: CallOp) -> CallRequest {
     CallRequest {
-        request: RequestId::default(),
-        acked_below: 0,
-        long_dedup: false,
-        target: target("default", "counter"),
-        op,
-        if_active: false,
-        consistency: Consistency::default(),
-        chain: Vec::new(),
-        params: None,
-        trace: [0; 25],
-        door: None,
-        homing: HomingSlot::default(),
+        id: RequestId::default(),
+        dedup: Dedup::Session { acked_below: 0 },
+        ..CallRequest::new(target("default", "counter"), op)
     }
 }
 
@@ -108,9 +99,9 @@ fn every_limit_of_a_call_is_checked_at_its_edge_and_named() {
         }),
         ("headers", limits::HEADERS_MAX, "actor.invalid_request", |n| {
             CallRequest {
-                door: Some(Box::new(Door {
-                    conn: None,
+                client: Some(Box::new(ClientContext {
                     headers: vec![("a".into(), text(n - 1))],
+                    ..ClientContext::default()
                 })),
                 ..call(CallOp::Resolve)
             }

@@ -9,10 +9,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use clinch_types::{
-    ActorId, CallOp, CallRequest, Consistency, RequestId, SessionId, Target, codec, hash_128,
-};
+use clinch_types::{ActorId, CallOp, Consistency, RequestId, SessionId, Target, codec, hash_128};
 
 use super::start_keys::AttemptCounts;
 use super::work_counts::{self, Prefix, WorkCounts};
@@ -109,22 +106,6 @@ impl Stored {
 /// A request as a cause. `None` for a call without a request id.
 pub fn cause_in(request: RequestId) -> Option<u128> {
     (request.seq > 0).then(|| hash_128(&[&request.session.0.to_be_bytes(), &request.seq.to_be_bytes()]))
-}
-
-/// Begins the cause of a call, which travels in place of connection parameters. No CBOR begins so.
-pub(crate) const CAUSE: u8 = 0xff;
-
-/// The parameters of a call with this cause.
-pub fn cause_as_params(cause: RequestId) -> Option<Bytes> {
-    Some([vec![CAUSE], codec::encode(&cause).ok()?].concat().into())
-}
-
-/// Takes the cause out of a call.
-pub fn take_cause(request: &mut CallRequest) -> Option<Box<RequestId>> {
-    let cause = request
-        .params
-        .take_if(|params| request.door.is_none() && params.first() == Some(&CAUSE))?;
-    codec::decode(&cause[1..]).ok()
 }
 
 impl Turn {
@@ -334,14 +315,12 @@ impl Turn {
     pub(crate) fn add_cause(&self, call: &mut OutgoingCall) -> Result<(), Error> {
         let is_plain = call.idempotency_key.is_none()
             && call.params.is_none()
-            && call.door.is_none()
+            && call.client.is_none()
             && call.consistency == Consistency::Linearizable
             && matches!(call.op, CallOp::Action { .. } | CallOp::Push { .. });
         // A turn without a deadline may run for months, and would count each of its calls.
         if is_plain && self.deadline.is_some() && (self.fire.is_some() || self.has_cause()) {
-            call.params = self
-                .cause_of_send(&call.target, &call.op)?
-                .and_then(cause_as_params);
+            call.cause = self.cause_of_send(&call.target, &call.op)?.map(Box::new);
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use clinch_types::{ConnId, ConnKind, Door, group, limits};
+use clinch_types::{ClientContext, ConnId, ConnKind, group, limits};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -37,17 +37,17 @@ pub struct ConnSeat {
 /// The client behind a turn. The node sets it before the turn runs.
 #[derive(Debug)]
 pub struct Visit {
-    door: Door,
+    client: ClientContext,
     seat: Mutex<Option<Arc<ConnSeat>>>,
     /// The body of the response to a raw request, if it is streamed.
     answer: Mutex<Option<Body>>,
 }
 
 impl Visit {
-    /// A call that came through `door`, over the connection `seat` if there is one.
-    pub fn new(door: Door, seat: Option<Arc<ConnSeat>>) -> Self {
+    /// A call of `client`, over the connection `seat` if there is one.
+    pub fn new(client: ClientContext, seat: Option<Arc<ConnSeat>>) -> Self {
         Self {
-            door,
+            client,
             seat: Mutex::new(seat),
             answer: Mutex::new(None),
         }
@@ -75,7 +75,7 @@ impl Visit {
 
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let found = self
-            .door
+            .client
             .headers
             .iter()
             .find(|(known, _)| known.eq_ignore_ascii_case(name));
@@ -83,7 +83,7 @@ impl Visit {
     }
 
     pub(crate) fn headers(&self) -> &[(String, String)] {
-        &self.door.headers
+        &self.client.headers
     }
 }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::{
-    ActorId, CallOp, CallReply, ConnId, Consistency, Door, PlainCall, RegionId, RequestId, Target,
+    ActorId, CallOp, CallReply, CallRequest, ClientContext, ConnId, Consistency, Dedup, PlainCall, RegionId,
+    RequestId, Target, keyed, planted,
 };
 
 use crate::{Body, Error};
@@ -74,12 +75,16 @@ pub struct OutgoingCall {
     pub if_active: bool,
     /// The actors that wait for this call, outermost first. Detects deadlocks.
     pub chain: Vec<ActorId>,
+    /// As [`CallRequest::has_unblocked_caller`].
+    pub has_unblocked_caller: bool,
+    /// As [`CallRequest::cause`].
+    pub cause: Option<Box<RequestId>>,
     /// CBOR of the connection parameters.
     pub params: Option<Bytes>,
     /// The request id, where the caller stores it itself to repeat the call after a restart. `None` draws a new one.
     pub request: Option<OwnRequest>,
     /// How the call reaches the actor, when it opens a connection or travels over one.
-    pub door: Option<Box<Door>>,
+    pub client: Option<Box<ClientContext>>,
 }
 
 impl OutgoingCall {
@@ -93,10 +98,38 @@ impl OutgoingCall {
             consistency: Consistency::default(),
             if_active: false,
             chain: Vec::new(),
+            has_unblocked_caller: false,
+            cause: None,
             params: None,
             request: None,
-            door: None,
+            client: None,
         }
+    }
+
+    /// Its request. Calls with an idempotency key or their own id, and polls, may wait for long, so they take no number in a session.
+    pub fn into_request(self) -> CallRequest {
+        let key = self
+            .idempotency_key
+            .as_deref()
+            .filter(|_| !planted!("key-ignored"));
+        let mut request = CallRequest {
+            if_active: self.if_active,
+            consistency: self.consistency,
+            chain: self.chain,
+            has_unblocked_caller: self.has_unblocked_caller,
+            cause: self.cause,
+            client: self.client,
+            params: self.params.map(Vec::from),
+            ..CallRequest::new(self.target, keyed::wrap(self.op, key))
+        };
+        if let Some(own) = self.request {
+            (request.id, request.dedup) = (own.id, own.dedup);
+        } else if matches!(request.op, CallOp::Poll { .. }) {
+            request.skip_dedup();
+        } else if let Some(key) = key {
+            (request.id, request.dedup) = (keyed::request_id(&request.target, key), Dedup::STANDALONE);
+        }
+        request
     }
 
     /// The general form of an action without options.
@@ -114,6 +147,6 @@ impl OutgoingCall {
 pub struct OwnRequest {
     /// The id.
     pub id: RequestId,
-    /// All requests of the session with lower numbers are settled.
-    pub acked_below: u64,
+    /// [`Dedup::Send`] or [`Dedup::OwnId`].
+    pub dedup: Dedup,
 }

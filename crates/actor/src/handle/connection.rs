@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::{
-    ActorId, CallOp, CallReply, ConnId, ConnItem, ConnKind, ConnReply, Door, Epoch, Polled, Reaction, Target,
-    codec, group, planted,
+    ActorId, CallOp, CallReply, ClientContext, ConnId, ConnItem, ConnKind, ConnReply, Epoch, Polled,
+    Reaction, Target, codec, group, planted,
 };
 use futures_util::stream::{Stream, StreamExt};
 use parking_lot::Mutex;
@@ -439,11 +439,11 @@ impl Caller for Over {
             return self.0.caller.call(call);
         }
         let shared = self.0.clone();
-        call.door = Some(Box::new(Door {
+        call.client = Some(Box::new(ClientContext {
             conn: Some(shared.conn),
             headers: Vec::new(),
+            may_call_internal: true,
         }));
-        call.door.iter_mut().for_each(|door| door.trust());
         Box::pin(async move {
             let mut reply = shared.caller.call(call).await?;
             let ConnReply { after, output } = codec::decode(&reply.output).map_err(Error::internal)?;

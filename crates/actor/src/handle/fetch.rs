@@ -2,7 +2,7 @@
 //!
 //! Not here: answering requests (`raw_http`), transferring bodies between nodes (the client's router).
 
-use clinch_types::{CallOp, Door, HttpBody, HttpReply, HttpRequest, code, codec, group, limits};
+use clinch_types::{CallOp, ClientContext, HttpBody, HttpReply, HttpRequest, code, codec, group, limits};
 
 use crate::{Body, Error, RawHandle};
 
@@ -66,7 +66,10 @@ impl RawHandle {
         };
         let call = self.call::<()>(Ok(CallOp::Http(Box::new(request))));
         let answered = call
-            .through(Door { conn: None, headers })
+            .through(ClientContext {
+                headers,
+                ..ClientContext::default()
+            })
             .exchange(streamed)
             .await?;
         response(answered.0.output, answered.1)

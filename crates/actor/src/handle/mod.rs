@@ -16,8 +16,8 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use clinch_types::{
-    ActorId, CallMeta, CallOp, CallReply, ConnId, Consistency, CreateSpec, Door, EncodedTarget, PlainCall,
-    Target, Wait, WallMs, code, group, hosted, keyed, limits,
+    ActorId, CallMeta, CallOp, CallReply, ClientContext, ConnId, Consistency, CreateSpec, EncodedTarget,
+    PlainCall, Target, Wait, WallMs, code, group, hosted, keyed, limits,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -301,7 +301,9 @@ impl RawHandle {
 
     /// The call that opens a connection.
     pub(crate) fn connect_call(&self, op: CallOp) -> BoxFuture<'static, Result<CallReply, Error>> {
-        self.call::<()>(Ok(op)).through(Door::default()).perform()
+        self.call::<()>(Ok(op))
+            .through(ClientContext::default())
+            .perform()
     }
 
     pub(crate) fn call<R>(&self, op: Result<CallOp, Error>) -> Call<R> {
@@ -438,8 +440,7 @@ impl<R> Call<R> {
         }
         self.with(|call| {
             // The key replaces the cause of a `launch`.
-            call.params
-                .take_if(|params| params.first() == Some(&crate::context::causes::CAUSE));
+            call.cause = None;
             call.idempotency_key = Some(key);
         })
     }
@@ -460,8 +461,8 @@ impl<R> Call<R> {
     }
 
     /// Marks the call as one that opens a connection, or that is a connection while it lasts.
-    pub(crate) fn through(self, door: Door) -> Self {
-        self.with(|call| call.door = Some(Box::new(door)))
+    pub(crate) fn through(self, client: ClientContext) -> Self {
+        self.with(|call| call.client = Some(Box::new(client)))
     }
 
     pub(crate) fn with(mut self, change: impl FnOnce(&mut OutgoingCall)) -> Self {

@@ -12,7 +12,7 @@ use crate::{OutgoingCall, Turn};
 pub(crate) fn of_call(turn: &Turn, call: &OutgoingCall) -> Option<String> {
     let attempt = turn.attempt_of_step()?;
     let attempt = match &call.op {
-        _ if call.door.is_some() || call.consistency != Consistency::Linearizable => return None,
+        _ if call.client.is_some() || call.consistency != Consistency::Linearizable => return None,
         CallOp::Action { name, .. } if name == RESULT || name == RUNS => return None,
         // A TypeScript actor does not say which actions only read. A step that polls one must get a new answer after each failure.
         CallOp::Action { name, .. } if name == hosted::CALL => attempt,

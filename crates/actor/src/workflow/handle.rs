@@ -84,7 +84,7 @@ impl<R> FlowCall<R> {
         match key {
             Some((key, cause)) => start
                 .idempotency_key(key)
-                .with(|call| call.params = cause.and_then(crate::cause_as_params)),
+                .with(|call| (call.params, call.cause) = (None, cause.map(Box::new))),
             None => start,
         }
     }

@@ -65,7 +65,7 @@ impl Caller for Way {
             let output = match call.op {
                 CallOp::Poll { .. } => codec::encode(&owner.polled().await).expect("items"),
                 CallOp::Action { .. } => {
-                    assert!(call.door.is_some_and(|door| door.conn == Some(ConnId(5))));
+                    assert!(call.client.is_some_and(|client| client.conn == Some(ConnId(5))));
                     let output = clinch::encode(&()).expect("nothing");
                     codec::encode(&ConnReply { after: 2, output }).expect("an answer")
                 }

@@ -2,11 +2,9 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use clinch_actor::{Answered, Body, BoxFuture, OutgoingCall};
 use clinch_types::{
-    CallError, CallOp, CallReply, CallRequest, Consistency, Door, ListRequest, NodeId, RegionId, RequestId,
-    Target, ViewReply,
+    CallError, CallOp, CallRequest, CallResponse, ListRequest, NodeId, RegionId, Target, ViewReply,
 };
 use tokio::time::Instant;
 
@@ -23,11 +21,7 @@ pub trait LocalShards: Send + Sync + 'static {
         false
     }
     /// Runs a call on a shard of this node.
-    fn call(
-        &self,
-        request: CallRequest,
-        deadline: Instant,
-    ) -> BoxFuture<'static, Result<CallReply, CallError>>;
+    fn call(&self, request: CallRequest, deadline: Instant) -> BoxFuture<'static, CallResponse>;
     /// As [`LocalShards::call`], for a raw HTTP request with a streamed body, or an answer that may have one.
     fn exchange(
         &self,
@@ -71,28 +65,10 @@ impl Default for RouterConfig {
 /// One call to route.
 #[derive(Debug, Clone)]
 pub struct RoutedCall {
-    /// The actor to call.
-    pub target: Target,
-    /// The operation.
-    pub op: CallOp,
+    /// The request. The router gives it an id if it needs one.
+    pub request: CallRequest,
     /// The timeout, retries included. `None` uses the router's default.
     pub timeout: Option<Duration>,
-    /// The user's idempotency key. The answer is remembered for 24 h.
-    pub idempotency_key: Option<String>,
-    /// How fresh a read must be.
-    pub consistency: Consistency,
-    /// Whether the call fails if the actor is asleep.
-    pub if_active: bool,
-    /// The actors that wait for this call. Detects deadlocks.
-    pub chain: Vec<clinch_types::ActorId>,
-    /// CBOR of the connection parameters.
-    pub params: Option<Bytes>,
-    /// A request id that the caller stores itself, with the number below which all requests of its session are settled.
-    pub request: Option<(RequestId, u64)>,
-    /// How the call entered the cluster, if it came from outside.
-    pub door: Option<Box<Door>>,
-    /// W3C trace context (trace id, parent span id, flags). All zero if there is none.
-    pub trace: [u8; 25],
     /// Whether the call waits until its timeout for a missing majority of replicas, as calls of programs do. Other
     /// calls fail after a few seconds, with an error that names the missing replicas. For a region that is cut off, only a
     /// patient call with its own timeout waits, and only if no actor waits for it.
@@ -104,35 +80,26 @@ impl RoutedCall {
     pub(crate) fn of(call: OutgoingCall) -> Self {
         Self {
             is_patient: true,
-            target: call.target,
-            op: call.op,
             timeout: call.timeout,
-            idempotency_key: call.idempotency_key,
-            consistency: call.consistency,
-            if_active: call.if_active,
-            chain: call.chain,
-            params: call.params,
-            request: call.request.map(|own| (own.id, own.acked_below)),
-            door: call.door,
-            trace: [0; 25],
+            request: call.into_request(),
         }
     }
 
     /// A call with every option at its default.
     pub fn new(target: Target, op: CallOp) -> Self {
         Self {
-            target,
-            op,
+            request: CallRequest::new(target, op),
             timeout: None,
-            idempotency_key: None,
-            consistency: Consistency::Linearizable,
-            if_active: false,
-            chain: Vec::new(),
-            params: None,
-            request: None,
-            door: None,
-            trace: [0; 25],
             is_patient: false,
+        }
+    }
+
+    pub(crate) fn patience(&self) -> Patience {
+        match Patience::of(self.is_patient) {
+            Patience::Full if matches!(self.request.op, CallOp::Poll { .. }) => Patience::Full,
+            // An actor that waits for another region would keep its own callers waiting.
+            Patience::Full if self.timeout.is_none() || !self.request.chain.is_empty() => Patience::InRegion,
+            patience => patience,
         }
     }
 }

@@ -9,21 +9,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_actor::OutgoingCall;
-use clinch_types::keyed::{self, Idempotency};
+use clinch_types::keyed::Idempotency;
 use clinch_types::{
-    CallError, CallOp, CallReply, CallRequest, HomingSlot, NodeId, PlainCall, ShardId, Slot, kind, planted,
+    CallError, CallOp, CallReply, CallRequest, CallResponse, NodeId, PlainCall, ShardId, Slot, kind, planted,
+    wire,
 };
 use tokio::time::Instant;
 
 use super::call::Patience;
-use super::failure::{Failure, NOT_SUPPORTED};
+use super::failure::{Attempt, NOT_SUPPORTED};
 use super::ordering::Place;
 use super::regions::homes::Search;
-use super::request::{Prepared, To, encode, encode_for, kind_for};
+use super::request::{To, encode, encode_for, kind_for};
 use super::{LocalShards, RoutedCall, Router};
-
-/// The result of one attempt.
-type Attempt = Result<CallReply, Failure>;
 
 impl Router {
     /// Delivers a request that has its id.
@@ -32,17 +30,22 @@ impl Router {
         request: &mut CallRequest,
         now: Instant,
         (deadline, patience): (Instant, Patience),
-    ) -> Result<CallReply, CallError> {
-        request.check()?;
+    ) -> CallResponse {
+        if let Err(error) = request.check() {
+            return CallResponse::failed(error);
+        }
         self.keep_fresh(now);
-        request.homing = HomingSlot::default();
-        let has_conn = request.door.as_ref().is_some_and(|door| door.conn.is_some());
+        request.region_hint = None;
+        let has_conn = request
+            .client
+            .as_ref()
+            .is_some_and(|client| client.conn.is_some());
         let may_be_direct = !has_conn && !matches!(request.op, CallOp::Poll { .. });
         let Some((shard, node)) = self.known_way(request.target.slot()).filter(|_| may_be_direct) else {
             return Box::pin(self.search_and_send(request, (deadline, patience))).await;
         };
         let first = match self.local_at(node) {
-            Some(local) => local.call(request.clone(), deadline).await.map_err(Failure::from),
+            Some(local) => Ok(local.call(request.clone(), deadline).await),
             None => {
                 let left = deadline.saturating_duration_since(now);
                 self.call_node((shard, node), request, encode_for(shard, request), left)
@@ -50,7 +53,7 @@ impl Router {
             }
         };
         match self.if_final(shard, node, first) {
-            Ok(reply) => Ok(reply),
+            Ok(response) => response,
             Err(first) => Box::pin(self.go_on(request, (deadline, patience), (shard, node), first)).await,
         }
     }
@@ -70,15 +73,24 @@ impl Router {
         self.keep_fresh(now);
         let (ticket, floor) = self.inner.near.open(now);
         let body = encode(&call.request(ticket.request(), floor));
-        let first = self.remote(node, kind::CALL, body, limit).await;
+        let first = self
+            .remote(node, kind::CALL, body, limit)
+            .await
+            .map(CallResponse::from);
         match self.if_final(shard, node, first) {
-            Ok(reply) => Ok(reply),
+            Ok(response) => response.into_result(),
             Err(first) => {
                 Box::pin(async {
-                    let mut call = Prepared::from(general(call));
-                    (call.request.request, call.request.acked_below) = (ticket.request(), floor);
-                    self.go_on(&call.request, (now + limit, call.patience), (shard, node), first)
-                        .await
+                    let mut call = general(call);
+                    call.request.set_id(ticket.request(), floor);
+                    self.go_on(
+                        &call.request,
+                        (now + limit, call.patience()),
+                        (shard, node),
+                        first,
+                    )
+                    .await
+                    .into_result()
                 })
                 .await
             }
@@ -109,16 +121,10 @@ impl Router {
                     keyed.key.is_http,
                 )
             }
-            (attempt, _) => return attempt,
+            (packed, op) => return Ok(wire::unpack_response(packed?, op)),
         };
-        let mut result = match self.remote(node, kind, body, left).await {
-            Err(failure) if !matches!(failure.error, CallError::Failed(_)) => return Err(failure),
-            attempt => attempt.map_err(|failure| failure.error),
-        };
-        if is_http {
-            keyed::attach(&mut result, Idempotency::Ignored);
-        }
-        result.map_err(Failure::from)
+        let response = CallResponse::from(self.remote(node, kind, body, left).await?);
+        Ok(response.with_idempotency(is_http.then_some(Idempotency::Ignored)))
     }
 
     /// The shard and the node of the first attempt, if the call needs no search.
@@ -131,13 +137,13 @@ impl Router {
         self.inner.local.as_ref().filter(|local| local.node() == node)
     }
 
-    /// The reply of a first attempt, if nothing is left to do.
-    fn if_final(&self, shard: ShardId, node: NodeId, first: Attempt) -> Result<CallReply, Box<Attempt>> {
-        if first.is_ok() {
-            self.inner.known.answered(shard, node);
-        }
+    /// The response to a first attempt, if nothing is left to do.
+    fn if_final(&self, shard: ShardId, node: NodeId, first: Attempt) -> Result<CallResponse, Box<Attempt>> {
         match first {
-            Ok(reply) if !is_carried(shard, &reply) => Ok(reply),
+            Ok(response) if response.reply().is_some() && !is_carried(shard, &response) => {
+                self.inner.known.answered(shard, node);
+                Ok(response)
+            }
             other => Err(Box::new(other)),
         }
     }
@@ -149,38 +155,38 @@ impl Router {
         (deadline, patience): (Instant, Patience),
         (shard, node): (ShardId, NodeId),
         first: Box<Attempt>,
-    ) -> Result<CallReply, CallError> {
-        let reply = match *first {
-            Ok(reply) => reply,
-            Err(failure) => {
-                let (to, failed) = (To::actor(shard, request), Some((node, failure)));
-                self.send_to(to, request, (deadline, patience), &mut None, failed)
-                    .await?
-            }
-        };
-        if is_carried(shard, &reply) {
+    ) -> CallResponse {
+        let (to, first) = (To::actor(shard, request), Some((node, first)));
+        let response = self
+            .send_to(to, request, (deadline, patience), &mut None, first)
+            .await;
+        if is_carried(shard, &response) {
             Box::pin(self.learn_homes(deadline)).await;
         }
-        Ok(reply)
+        response
     }
 
     async fn search_and_send(
         &self,
         request: &mut CallRequest,
         (deadline, patience): (Instant, Patience),
-    ) -> Result<CallReply, CallError> {
-        let conn = request.door.as_ref().and_then(|door| door.conn);
+    ) -> CallResponse {
+        let conn = request.client.as_ref().and_then(|client| client.conn);
         let mut place = conn.map(|conn| self.inner.order.enter(conn));
-        let shard = self.shard_of(&request.target, deadline).await?;
-        let Some(search) = self.search(request)? else {
+        let shard = self.shard_of(&request.target, deadline).await;
+        let (shard, search) = match shard.and_then(|shard| Ok((shard, self.search(request)?))) {
+            Ok(found) => found,
+            Err(error) => return CallResponse::failed(error),
+        };
+        let Some(search) = search else {
             let to = To::actor(shard, request);
-            let reply = self
+            let response = self
                 .send_to(to, request, (deadline, patience), &mut place, None)
-                .await?;
-            if is_carried(shard, &reply) {
+                .await;
+            if is_carried(shard, &response) {
                 Box::pin(self.learn_homes(deadline)).await;
             }
-            return Ok(reply);
+            return response;
         };
         Box::pin(self.send_along(search, shard, request, (deadline, patience), &mut place)).await
     }
@@ -193,7 +199,7 @@ impl Router {
         request: &mut CallRequest,
         (deadline, patience): (Instant, Patience),
         place: &mut Option<Place<'_>>,
-    ) -> Result<CallReply, CallError> {
+    ) -> CallResponse {
         loop {
             let to = self.stop_of(&search, shard, request);
             let patience = (deadline, search.patience(patience));
@@ -204,22 +210,22 @@ impl Router {
         }
     }
 
-    /// Sends a call to the owner of a shard, with retries. `failed` is the first attempt, if it is over.
+    /// Sends a call to the owner of a shard, with retries. `first` is the first attempt, if it is over.
     fn send_to(
         &self,
         to: To<'_>,
         request: &CallRequest,
         (deadline, patience): (Instant, Patience),
         place: &mut Option<Place<'_>>,
-        failed: Option<(NodeId, Failure)>,
-    ) -> impl Future<Output = Result<CallReply, CallError>> {
+        first: Option<(NodeId, Box<Attempt>)>,
+    ) -> impl Future<Output = CallResponse> {
         // Most attempts send the same bytes.
         let mut encoded: Option<((u8, bool), Bytes)> = None;
         self.route(
             to,
             (deadline, patience),
             place,
-            failed,
+            first,
             move |node, shard, is_unsure| {
                 let form = (kind_for(shard, request), is_unsure);
                 let local = self.local_at(node);
@@ -227,14 +233,14 @@ impl Router {
                     (Some(_), _) => Bytes::new(),
                     (None, Some((known, body))) if *known == form => body.clone(),
                     (None, _) if is_unsure => encoded
-                        .insert((form, encode_for(shard, &request.as_unsure_retry())))
+                        .insert((form, encode_for(shard, &request.as_uncertain_retry())))
                         .1
                         .clone(),
                     (None, _) => encoded.insert((form, encode_for(shard, request))).1.clone(),
                 };
                 let body = if planted!("retry-under-new-id") {
                     let mut anew = request.clone();
-                    anew.request = self.inner.near.open(Instant::now()).0.request();
+                    anew.id = self.inner.near.open(Instant::now()).0.request();
                     encode_for(shard, &anew)
                 } else {
                     body
@@ -242,11 +248,11 @@ impl Router {
                 async move {
                     if let Some(local) = local {
                         let request = if is_unsure {
-                            request.as_unsure_retry()
+                            request.as_uncertain_retry()
                         } else {
                             request.clone()
                         };
-                        return local.call(request, deadline).await.map_err(Failure::from);
+                        return Ok(local.call(request, deadline).await);
                     }
                     if let Some(poll) = self.far_poll(node, request)
                         && let Some(answer) = Box::pin(self.poll_feed(node, poll, deadline)).await
@@ -262,6 +268,9 @@ impl Router {
 }
 
 /// Whether a node has carried the call to another region. With newer routes, the next call goes there at once.
-fn is_carried(shard: ShardId, reply: &CallReply) -> bool {
-    shard.is_in_first_region() && !reply.meta.shard.is_in_first_region()
+fn is_carried(shard: ShardId, response: &CallResponse) -> bool {
+    shard.is_in_first_region()
+        && response
+            .reply()
+            .is_some_and(|reply| !reply.meta.shard.is_in_first_region())
 }

@@ -2,19 +2,25 @@
 //!
 //! Not here: what the router does next (`router`).
 
+use std::ops::ControlFlow;
+
 use clinch_transport::{RefusalCode, TransportError};
-use clinch_types::{ActorError, CallError, NodeId, ShardId, code, group, planted};
+use clinch_types::keyed::Idempotency;
+use clinch_types::wire::RefusalReason;
+use clinch_types::{
+    ActorError, CallError, CallReply, CallResponse, NodeId, Outcome, ShardId, code, group, planted,
+};
 
 use super::owners::KnownOwners;
 
 /// The `reason` of a failure at a node of an earlier release.
 pub(crate) const NOT_SUPPORTED: &str = "not_supported";
 
-/// The words with which all releases refuse a call whose operation they do not know.
-const UNKNOWN_OPERATION: &str = "a call that cannot be read";
-
 /// The `reason` of a failure before anything was sent.
 pub(crate) const NOT_SENT: &str = "not_sent";
+
+/// The response of the node that was asked, or why there is none.
+pub(crate) type Attempt<T = CallReply> = Result<CallResponse<T>, Failure>;
 
 /// The failure of one attempt.
 pub(crate) struct Failure {
@@ -45,11 +51,11 @@ impl Failure {
     /// The failure of a request to a node. A node that may be gone is avoided from now on.
     pub(crate) fn of_transport(known: &KnownOwners, node: NodeId, error: TransportError) -> Failure {
         let text = format!("node {node}: {error}");
-        if let TransportError::Refused { code, .. } = &error
-            && (*code == RefusalCode::UnknownKind
-                || *code == RefusalCode::Invalid && text.contains(UNKNOWN_OPERATION))
+        if let TransportError::Refused { code, reason, .. } = &error
+            && let is_unreadable = *reason == Some(RefusalReason::UnreadableCall)
+            && (*code == RefusalCode::UnknownKind || *code == RefusalCode::Invalid && is_unreadable)
         {
-            let text = match text.contains(UNKNOWN_OPERATION) {
+            let text = match is_unreadable {
                 true => format!(
                     "node {node} runs an earlier release, which does not know this operation: upgrade it first"
                 ),
@@ -79,6 +85,20 @@ impl Failure {
                 reason: NOT_SENT,
             }
         }
+    }
+}
+
+/// The failure of an attempt, and what became of its idempotency key. A reply or a redirect ends the attempts at this shard.
+pub(crate) fn failure_in<T>(
+    attempt: Attempt<T>,
+) -> ControlFlow<CallResponse<T>, (Failure, Option<Idempotency>)> {
+    match attempt {
+        Ok(CallResponse {
+            outcome: Outcome::Failed(error),
+            idempotency,
+        }) => ControlFlow::Continue((error.into(), idempotency)),
+        Ok(response) => ControlFlow::Break(response),
+        Err(failure) => ControlFlow::Continue((failure, None)),
     }
 }
 

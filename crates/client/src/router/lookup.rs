@@ -10,7 +10,6 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
-use super::request::Prepared;
 use super::{RoutedCall, Router};
 
 impl Router {
@@ -50,24 +49,20 @@ impl Router {
         home: Option<RegionId>,
         timeout: Duration,
     ) -> Result<CallReply, CallError> {
-        let mut call = Prepared::from(RoutedCall {
+        let mut call = RoutedCall {
             timeout: Some(timeout),
             ..RoutedCall::new(Target::Id(id), op)
-        });
+        };
         let shard = self.shard_in(&call.request.target, home).unwrap_or(ShardId(0));
         match home {
-            None => self.call_prepared(&mut call).await,
+            None => self.respond(&mut call).await.into_result(),
             Some(home) => {
                 let (deadline, _ticket) = self.begin(&mut call, Instant::now());
                 let search = self.search_in(home, id, &mut call.request);
-                self.send_along(
-                    search,
-                    shard,
-                    &mut call.request,
-                    (deadline, call.patience),
-                    &mut None,
-                )
-                .await
+                let limits = (deadline, call.patience());
+                self.send_along(search, shard, &mut call.request, limits, &mut None)
+                    .await
+                    .into_result()
             }
         }
     }

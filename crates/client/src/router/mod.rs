@@ -19,6 +19,7 @@ mod routes;
 mod unreachable;
 
 use std::future::Future;
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,8 +28,8 @@ use bytes::Bytes;
 pub use clinch_actor::BoxFuture;
 use clinch_transport::{Class, Transport};
 use clinch_types::{
-    CallError, CallReply, CallRequest, ConnId, ListReply, ListRequest, NodeId, Reaction, RegionId, RouteMap,
-    SessionId, ShardId, ViewReply, codec, hash_128, kind,
+    CallError, CallReply, CallRequest, CallResponse, ConnId, ListReply, ListRequest, NodeId, Reaction,
+    RegionId, RouteMap, SessionId, ShardId, ViewReply, codec, hash_128, kind,
 };
 use parking_lot::RwLock;
 use tokio::time::Instant;
@@ -38,13 +39,13 @@ use crate::metric_names::CALL_RETRIES;
 use crate::session::{Sessions, Ticket};
 use call::Patience;
 pub use call::{LocalShards, RoutedCall, RouterConfig};
-use failure::{Failure, NOT_SUPPORTED, of_shard};
+use failure::{Attempt, Failure, NOT_SUPPORTED, after, failure_in, of_shard};
 pub use find::{FindCursor, FindStep};
 use ordering::{CallOrder, Place, Waited};
 use owners::KnownOwners;
 use regions::feeds::Feeds;
 use regions::homes::KnownHomes;
-use request::{Prepared, To, encode};
+use request::{To, encode};
 use unreachable::Missing;
 
 /// Longer timeouts count as this one, so that a deadline cannot overflow.
@@ -151,29 +152,20 @@ impl Router {
     /// # Errors
     /// [`CallError::Perhaps`] when the timeout passed after an attempt that may have been executed. Otherwise the
     /// definite answer, or the reason why the last attempt failed.
-    pub fn call(&self, call: RoutedCall) -> impl Future<Output = Result<CallReply, CallError>> {
-        let mut call = Prepared::from(call);
-        async move { self.call_prepared(&mut call).await }
+    #[expect(clippy::manual_async_fn, reason = "an `async fn` would hold the call twice")]
+    pub fn call(&self, mut call: RoutedCall) -> impl Future<Output = Result<CallReply, CallError>> {
+        async move { self.respond(&mut call).await.into_result() }
     }
 
-    /// As [`Router::call`]. The request is borrowed, so that the futures of a call hold only one copy of it.
-    pub(crate) async fn call_prepared(&self, call: &mut Prepared) -> Result<CallReply, CallError> {
-        let now = Instant::now();
+    /// As [`Router::call`], with the whole response. The call is borrowed, so that its futures hold only one copy of it.
+    pub async fn respond(&self, call: &mut RoutedCall) -> CallResponse {
+        let (now, patience) = (Instant::now(), call.patience());
         let (deadline, _ticket) = self.begin(call, now);
-        self.deliver(&mut call.request, now, (deadline, call.patience))
-            .await
+        self.deliver(&mut call.request, now, (deadline, patience)).await
     }
 
-    /// As [`Router::call`], for a request that has an id: a node carries it for a client of an earlier release.
-    ///
-    /// # Errors
-    /// As [`Router::call`].
-    pub async fn send(
-        &self,
-        mut request: CallRequest,
-        deadline: Instant,
-        is_patient: bool,
-    ) -> Result<CallReply, CallError> {
+    /// As [`Router::respond`], for a request that has an id: a node carries it for a client of an earlier release.
+    pub async fn send(&self, mut request: CallRequest, deadline: Instant, is_patient: bool) -> CallResponse {
         self.deliver(&mut request, Instant::now(), (deadline, Patience::of(is_patient)))
             .await
     }
@@ -184,14 +176,14 @@ impl Router {
     }
 
     /// Gives a call its request id, and returns its deadline. The ticket must be held until the answer is there.
-    pub(crate) fn begin(&self, call: &mut Prepared, now: Instant) -> (Instant, Option<Ticket<'_>>) {
+    pub(crate) fn begin(&self, call: &mut RoutedCall, now: Instant) -> (Instant, Option<Ticket<'_>>) {
         let deadline = now + self.time_limit(call.timeout);
-        let ticket = call.needs_id.then(|| {
+        let ticket = call.request.needs_id().then(|| {
             let (ticket, floor) = match self.is_far(&call.request.target) {
                 true => self.inner.far.open(now),
                 false => self.inner.near.open(now),
             };
-            (call.request.request, call.request.acked_below) = (ticket.request(), floor);
+            call.request.set_id(ticket.request(), floor);
             ticket
         });
         (deadline, ticket)
@@ -216,19 +208,23 @@ impl Router {
             let (request, body) = (request.clone(), body.clone());
             async move {
                 if let Some(local) = local {
-                    return local.list(request, deadline).await.map_err(Failure::from);
+                    return Ok(local.list(request, deadline).await.into());
                 }
                 let left = || deadline.saturating_duration_since(Instant::now());
-                match self.remote(node, kind::VIEWS, body.clone(), left()).await {
+                match self
+                    .remote::<ViewReply>(node, kind::VIEWS, body.clone(), left())
+                    .await
+                {
                     Err(failure) if failure.reason == NOT_SUPPORTED => {
                         let listed = self.remote::<ListReply>(node, kind::LIST, body, left());
-                        listed.await.map(ViewReply::from)
+                        Ok(listed.await?.map(ViewReply::from).into())
                     }
-                    viewed => viewed,
+                    viewed => Ok(viewed?.into()),
                 }
             }
         })
         .await
+        .into_result()
     }
 
     /// Calls one node and waits as long as it shows signs of life. The transport watches for them.
@@ -238,7 +234,7 @@ impl Router {
         kind: u8,
         body: Bytes,
         left: Duration,
-    ) -> Result<T, Failure> {
+    ) -> Result<Result<T, CallError>, Failure> {
         self.inner.remote_calls.fetch_add(1, Ordering::Relaxed);
         let answer = self
             .inner
@@ -246,31 +242,30 @@ impl Router {
             .call(node, Class::Action, kind, body, left)
             .await;
         let answer = answer.map_err(|error| Failure::of_transport(&self.inner.known, node, error))?;
-        match codec::decode::<Result<T, CallError>>(&answer) {
-            Ok(result) => result.map_err(Failure::from),
-            Err(error) => Err(Failure::from(CallError::Perhaps {
+        codec::decode(&answer).map_err(|error| {
+            Failure::from(CallError::Perhaps {
                 reason: format!("node {node} sent an answer that cannot be decoded: {error}"),
-            })),
-        }
+            })
+        })
     }
 
-    /// The retry loop of all calls. `failed` is the first attempt, if it is over. `attempt` is told whether an earlier one may still arrive.
+    /// The retry loop of all calls. `first` is the first attempt, if it is over. `attempt` is told whether an earlier one may still arrive.
     pub(crate) async fn route<T, F, Fut>(
         &self,
         to: To<'_>,
         (deadline, patience): (Instant, Patience),
         place: &mut Option<Place<'_>>,
-        mut failed: Option<(NodeId, Failure)>,
+        mut first: Option<(NodeId, Box<Attempt<T>>)>,
         mut attempt: F,
-    ) -> Result<T, CallError>
+    ) -> CallResponse<T>
     where
         F: FnMut(NodeId, ShardId, bool) -> Fut,
-        Fut: Future<Output = Result<T, Failure>>,
+        Fut: Future<Output = Attempt<T>>,
     {
         let mut pause = self.inner.config.pause_min;
         let mut tried = 0usize;
         let mut perhaps: Option<String> = None;
-        let mut hint = failed.as_ref().map(|(node, _)| *node);
+        let mut hint = first.as_ref().map(|(node, _)| *node);
         let mut missing = Missing::new(patience);
         loop {
             let shard = to.shard(tried, &self.inner.known);
@@ -291,36 +286,34 @@ impl Router {
                     Waited::AskAgain => {
                         let reason = "timed out behind earlier calls of the same connection".into();
                         let error = CallError::Unavailable { shard, reason };
-                        return Err(perhaps.map_or(error, |reason| CallError::Perhaps { reason }));
+                        return CallResponse::failed(
+                            perhaps.map_or(error, |reason| CallError::Perhaps { reason }),
+                        );
                     }
                 }
             }
             tried += 1;
+            let mut idempotency = None;
             let failure = match node {
                 None => Failure::from(CallError::Unavailable {
                     shard,
                     reason: "no known node holds a replica".into(),
                 }),
                 // The transport dials such a node all the time, so the call does not have to wait for an attempt.
-                Some(node) if failed.is_none() && self.is_cut_off(node) => self.not_connected(node),
+                Some(node) if first.is_none() && self.is_cut_off(node) => self.not_connected(node),
                 Some(node) => {
-                    let result = match failed.take() {
-                        Some((_, failure)) => Err(failure),
+                    let result = match first.take() {
+                        Some((_, result)) => *result,
                         None => attempt(node, shard, perhaps.is_some() || to.was_unsure()).await,
                     };
-                    match result {
-                        Ok(value) => {
-                            self.inner.known.answered(shard, node);
-                            return Ok(value);
-                        }
-                        Err(failure) => {
-                            if let Some(place) = place {
-                                place.comes_back();
-                            }
-                            hint = self.hint(shard, node, &failure.error);
-                            failure
-                        }
-                    }
+                    self.note_attempt(shard, node, &result, place);
+                    let failure;
+                    (failure, idempotency) = match failure_in(result) {
+                        ControlFlow::Continue(failed) => failed,
+                        ControlFlow::Break(response) => return to.leave(perhaps, response),
+                    };
+                    hint = self.hint(shard, node, &failure.error);
+                    failure
                 }
             };
             Box::pin(self.renew_routes(node, &failure, deadline)).await;
@@ -329,7 +322,7 @@ impl Router {
             let silent = node.filter(|_| failure.may_be_silence());
             let error = of_shard(failure.error, shard, may_be_known);
             if error.reaction() == Reaction::Final {
-                return Err(to.final_error(perhaps, error));
+                return CallResponse::failed(after(perhaps, error)).with_idempotency(idempotency);
             }
             metrics::counter!(CALL_RETRIES, "reason" => failure.reason).increment(1);
             tracing::debug!(%shard, asked = ?node, ?error, tried, "retrying a call");
@@ -358,10 +351,25 @@ impl Router {
             };
             if is_late || (silent.is_some() && to.successor(&self.inner.known).is_some()) {
                 // The error of the node may not say which replicas are missing.
-                return Err(perhaps.map_or(error, |reason| CallError::Perhaps {
+                return CallResponse::failed(perhaps.map_or(error, |reason| CallError::Perhaps {
                     reason: format!("shard {shard}: {reason}"),
                 }));
             }
+        }
+    }
+
+    /// Remembers the owner after a success. Otherwise the call is no longer on its way, for the order of its connection.
+    fn note_attempt<T>(
+        &self,
+        shard: ShardId,
+        node: NodeId,
+        attempt: &Attempt<T>,
+        place: &mut Option<Place<'_>>,
+    ) {
+        if matches!(attempt, Ok(response) if response.reply().is_some()) {
+            self.inner.known.answered(shard, node);
+        } else if let Some(place) = place {
+            place.comes_back();
         }
     }
 

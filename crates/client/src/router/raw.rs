@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_actor::{Answered, Body};
 use clinch_transport::TransportError;
-use clinch_types::{CallError, CallRequest, NodeId, kind};
+use clinch_types::{CallError, CallRequest, CallResponse, NodeId, kind};
 use tokio::time::Instant;
 
 use super::call::Patience;
-use super::failure::Failure;
-use super::request::{Prepared, To, encode_for, is_aimed};
+use super::failure::{Attempt, Failure};
+use super::request::{To, encode_for, is_aimed};
 use super::{RoutedCall, Router};
 use crate::exchange::{Offer, Wire};
 
@@ -30,10 +30,10 @@ impl Router {
     /// # Errors
     /// As [`Router::call`]. A request that cannot be retried fails with [`CallError::Failed`] and the error that
     /// applications see.
-    pub async fn exchange(&self, call: RoutedCall, body: Option<Body>) -> Result<Answered, CallError> {
-        let mut call = Prepared::from(call);
+    pub async fn exchange(&self, mut call: RoutedCall, body: Option<Body>) -> Result<Answered, CallError> {
+        let patience = call.patience();
         let (deadline, _ticket) = self.begin(&mut call, Instant::now());
-        self.deliver_exchange(call.request, body, deadline, call.patience)
+        self.deliver_exchange(call.request, body, deadline, patience)
             .await
     }
 
@@ -65,14 +65,15 @@ impl Router {
         let Some(mut search) = self.search(&mut request)? else {
             return self
                 .exchange_with(To::actor(shard, &request), &request, (deadline, patience), offer)
-                .await;
+                .await
+                .into_result();
         };
         loop {
             let to = self.stop_of(&search, shard, &request);
             let patience = (deadline, search.patience(patience));
             let called = self.exchange_with(to, &request, patience, offer.clone()).await;
             if let Some(result) = self.follow(&mut search, &mut request, called, deadline).await {
-                return result;
+                return result.into_result();
             }
         }
     }
@@ -84,7 +85,7 @@ impl Router {
         request: &CallRequest,
         (deadline, patience): (Instant, Patience),
         offer: Option<Offer>,
-    ) -> Result<Answered, CallError> {
+    ) -> CallResponse<Answered> {
         self.route(
             to,
             (deadline, patience),
@@ -98,7 +99,7 @@ impl Router {
                 };
                 let local = self.inner.local.as_ref().filter(|l| l.node() == node).cloned();
                 let request = if is_unsure {
-                    request.as_unsure_retry()
+                    request.as_uncertain_retry()
                 } else {
                     request.clone()
                 };
@@ -107,20 +108,18 @@ impl Router {
                     let answered = match local {
                         Some(local) => {
                             let body = offer.as_ref().map(Offer::body);
-                            let answered = local.exchange(request, body, deadline).await;
-                            answered.map_err(Failure::from)
+                            Ok(local.exchange(request, body, deadline).await.into())
                         }
                         None => {
                             let header = (kind, encoded);
                             self.remote_exchange(node, header, offer.clone(), deadline).await
                         }
                     };
-                    answered.map_err(|failure| match offer {
-                        Some(offer) if offer.is_touched() => {
-                            Failure::from(CallError::Failed(failure.error.into_actor_error()))
-                        }
-                        _ => failure,
-                    })
+                    if !offer.is_some_and(|offer| offer.is_touched()) {
+                        return answered;
+                    }
+                    let response = answered.unwrap_or_else(|failure| CallResponse::failed(failure.error));
+                    Ok(response.map_err(|error| CallError::Failed(error.into_actor_error())))
                 }
             },
         )
@@ -133,7 +132,7 @@ impl Router {
         (kind, request): (u8, Bytes),
         offer: Option<Offer>,
         deadline: Instant,
-    ) -> Result<Answered, Failure> {
+    ) -> Attempt<Answered> {
         let until = deadline.min(Instant::now() + STREAM_WAIT);
         let exchange = loop {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -178,7 +177,7 @@ impl Router {
             () = tokio::time::sleep_until(deadline) => return Err(perhaps("no answer before the timeout".into())),
         };
         match head {
-            Ok(outcome) => outcome.map_err(Failure::from),
+            Ok(outcome) => Ok(outcome.into()),
             Err(reason) => {
                 self.inner.known.suspect(node);
                 Err(perhaps(reason))

@@ -1,68 +1,13 @@
-//! A request of the router: where it goes, its id, and its bytes.
+//! A request of the router: where it goes, and its bytes.
 
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::{
-    CallError, CallOp, CallRequest, Grant, HomingSlot, NodeId, RegionId, ShardId, Target, codec, keyed, kind,
-    planted,
+    CallRequest, CallResponse, NodeId, Outcome, RegionId, ShardId, Target, codec, kind, wire,
 };
 
-use super::call::Patience;
-use super::call::RoutedCall;
-use super::failure::after;
 use super::owners::KnownOwners;
-
-/// A call that has not begun.
-pub(crate) struct Prepared {
-    pub(crate) request: CallRequest,
-    /// Whether the request gets the next number of a session.
-    pub(crate) needs_id: bool,
-    pub(crate) timeout: Option<Duration>,
-    pub(crate) patience: Patience,
-}
-
-impl From<RoutedCall> for Prepared {
-    fn from(call: RoutedCall) -> Self {
-        // An open sequence number blocks the cleanup of all later deduplication records. Calls with an idempotency key
-        // or their own request id may wait for long, so they take no sequence number.
-        let key = call
-            .idempotency_key
-            .as_deref()
-            .filter(|_| !planted!("key-ignored"));
-        let own = call
-            .request
-            .or_else(|| Some((keyed::request_id(&call.target, key?), 0)));
-        let (request, acked_below) = own.unwrap_or_default();
-        // An actor that waits for another region would keep its own callers waiting.
-        let blocks_an_actor = call.chain.iter().any(|id| *id != Default::default());
-        let patience = match Patience::of(call.is_patient) {
-            Patience::Full if matches!(call.op, CallOp::Poll { .. }) => Patience::Full,
-            Patience::Full if call.timeout.is_none() || blocks_an_actor => Patience::InRegion,
-            patience => patience,
-        };
-        Self {
-            request: CallRequest {
-                request,
-                acked_below,
-                long_dedup: call.idempotency_key.is_some() || call.request.is_some(),
-                target: call.target,
-                op: keyed::wrap(call.op, key),
-                if_active: call.if_active,
-                consistency: call.consistency,
-                chain: call.chain,
-                params: call.params.map(Vec::from),
-                trace: call.trace,
-                door: call.door,
-                homing: HomingSlot::default(),
-            },
-            needs_id: own.is_none(),
-            timeout: call.timeout,
-            patience,
-        }
-    }
-}
 
 /// Where a request goes.
 #[derive(Clone, Copy)]
@@ -98,12 +43,12 @@ impl<'a> To<'a> {
         (home != asked && Some(home) != self.pinned).then_some(home)
     }
 
-    /// The error of a call whose last attempt has a final answer. `perhaps` is why an earlier one may have been executed.
-    pub(crate) fn final_error(&self, perhaps: Option<String>, error: CallError) -> CallError {
-        if let (Some(reason), Some(note), Some(_)) = (&perhaps, self.perhaps, Grant::of(&error)) {
-            note.get_or_init(|| reason.clone());
+    /// Ends the attempts in this region. After a redirect, the next one is told why an attempt here may have been executed.
+    pub(crate) fn leave<T>(&self, perhaps: Option<String>, response: CallResponse<T>) -> CallResponse<T> {
+        if let (Some(reason), Some(note), Outcome::Redirect(_)) = (perhaps, self.perhaps, &response.outcome) {
+            note.get_or_init(|| reason);
         }
-        after(perhaps, error)
+        response
     }
 
     /// Whether an attempt in an earlier region has an unknown outcome.
@@ -128,7 +73,7 @@ impl<'a> To<'a> {
 
 /// Whether a request for this shard says where its key may belong.
 pub(crate) fn is_aimed(request: &CallRequest, shard: ShardId) -> bool {
-    request.homing.0.is_some() || !shard.is_in_first_region()
+    request.region_hint.is_some() || !shard.is_in_first_region()
 }
 
 /// The kind of a call for this shard, on the wire.
@@ -143,7 +88,7 @@ pub(crate) fn kind_for(shard: ShardId, request: &CallRequest) -> u8 {
 /// The body or the header of a request for this shard.
 pub(crate) fn encode_for(shard: ShardId, request: &CallRequest) -> Bytes {
     if is_aimed(request, shard) {
-        encode(&(request.homing.0, request))
+        encode(&wire::with_hint(request))
     } else {
         encode(request)
     }

@@ -10,8 +10,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallReply, ConnId, ConnKind, Door, Epoch, Polled, Target, codec,
-    group, planted,
+    ActorError, ActorId, CallError, CallOp, CallReply, ClientContext, ConnId, ConnKind, Epoch, Polled,
+    Target, codec, group, planted,
 };
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -119,17 +119,15 @@ impl ActorLink {
         let admitted = call::admit(gateway, headers, who, token);
         let (target, token) = admitted.map_err(|error| CallError::Failed(error.error().clone()))?;
         let conn = ConnId(gateway.backend.draw());
-        let door = Door {
-            conn: None,
+        let client = ClientContext {
             headers: call::visible(headers),
+            ..ClientContext::default()
         };
-        let connect = GatewayCall {
-            params: opening.params,
-            token,
-            door: Some(Box::new(door)),
-            ..GatewayCall::new(target, CallOp::Connect { conn, kind, path }, OPEN_MAX)
-        };
-        let reply = gateway.backend.call(connect).await?;
+        let mut connect = GatewayCall::new(target, CallOp::Connect { conn, kind, path }, OPEN_MAX);
+        connect.token = token;
+        connect.request.params = opening.params;
+        connect.request.client = Some(Box::new(client));
+        let reply = gateway.backend.call(connect).await.into_result()?;
         if let Some(permit) = opening.permit {
             permit.note_id(reply.meta.actor);
         }
@@ -216,17 +214,13 @@ impl ActorLink {
 
     /// Calls an action over the connection. Actions run in the order in which this is called.
     pub(super) fn run_action(&self, name: String, args: Vec<u8>) -> BoxFuture<'static, Called> {
-        let mut door = Door {
+        let mut call = self.call(CallOp::Action { name, args }, self.gateway.config.call_timeout());
+        call.request.client = Some(Box::new(ClientContext {
             conn: Some(self.conn),
             headers: Vec::new(),
-        };
-        if self.is_trusted {
-            door.trust();
-        }
-        self.send(GatewayCall {
-            door: Some(Box::new(door)),
-            ..self.call(CallOp::Action { name, args }, self.gateway.config.call_timeout())
-        })
+            may_call_internal: self.is_trusted,
+        }));
+        self.send(call)
     }
 
     /// Calls any other operation on the connection.
@@ -240,14 +234,14 @@ impl ActorLink {
 
     fn send(&self, call: GatewayCall) -> BoxFuture<'static, Called> {
         let gateway = self.gateway.clone();
-        async move { gateway.backend.call(call).await }.boxed()
+        async move { gateway.backend.call(call).await.into_result() }.boxed()
     }
 
     /// Tells the owner that the client has disconnected.
     pub(super) async fn leave(mut self) {
         self.end_items();
         let call = self.call(CallOp::Disconnect { conn: self.conn }, LEAVE_MAX);
-        if let Err(error) = self.gateway.backend.call(call).await {
+        if let Err(error) = self.gateway.backend.call(call).await.into_result() {
             tracing::info!(conn = %self.conn, %error, "the end of a connection did not reach the owner");
         }
     }
@@ -261,7 +255,7 @@ pub(super) fn ask_owner(gateway: &Arc<Gateway>, actor: ActorId, op: CallOp) -> B
             let called = gateway
                 .backend
                 .call(GatewayCall::new(Target::Id(actor), op.clone(), POLL_MAX));
-            match called.await {
+            match called.await.into_result() {
                 Err(error) if is_transient(&error) && began.elapsed() <= OWNERLESS_MAX => {}
                 result => return result,
             }

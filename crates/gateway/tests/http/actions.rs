@@ -62,7 +62,7 @@ async fn arguments_reach_the_backend_as_the_bytes_the_client_wrote() {
             name: "args".into(),
             args: args.to_vec(),
         };
-        assert_eq!(server.memory.last_call().op, expected);
+        assert_eq!(server.memory.last_call().request.op, expected);
     }
 }
 
@@ -75,7 +75,7 @@ async fn numbers_keep_their_kind_in_every_encoding() {
     let float = b"\xfb\x42\x78\xbc\xfe\x56\x80\0\0";
     let bare = encoded(&server, &path, "bare", &[&b"\x04\0\x0a\x81"[..], float].concat()).await;
     assert_eq!(bare.body, [&b"\x04\0\x09"[..], float].concat());
-    let CallOp::Action { args, .. } = server.memory.last_call().op else {
+    let CallOp::Action { args, .. } = server.memory.last_call().request.op else {
         panic!("not an action");
     };
     assert_eq!(args, b"\x81\x1b\0\0\x01\x8b\xcf\xe5\x68\0");
@@ -110,7 +110,7 @@ async fn markers_are_undone_and_escaped_for_those_clients_that_write_and_read_th
     assert_eq!(v2.body, answer(2, escaped));
     let json = server.post(&path, r#"{"args":[["$$x",1]]}"#).await;
     assert_eq!(json.body, br#"{"output":["$$x",1]}"#);
-    let CallOp::Action { args, .. } = server.memory.last_call().op else {
+    let CallOp::Action { args, .. } = server.memory.last_call().request.op else {
         panic!("not an action");
     };
     assert_eq!(args, [&[0x81], &user[..]].concat());
@@ -349,7 +349,7 @@ async fn connection_parameters_reach_the_backend_decoded_from_latin_1() {
     bytes[place] = 0xeb;
     let answer = server.raw(&bytes).await;
     assert_eq!(answer.json()["output"]["username"], "zoë");
-    let params = server.memory.last_call().params;
+    let params = server.memory.last_call().request.params;
     assert_eq!(
         params,
         Some([&b"\xa1\x68username\x64"[..], "zoë".as_bytes()].concat())
@@ -393,6 +393,13 @@ async fn a_trace_context_goes_along() {
         .send(&format!("POST {}", action(&id, "getCount")), &trace, b"{}")
         .await;
     let call = server.memory.last_call();
-    assert_eq!((call.trace[0], call.trace[16], call.trace[24]), (0x0a, 0xb7, 1));
-    assert!(!call.if_active);
+    assert_eq!(
+        (
+            call.request.trace[0],
+            call.request.trace[16],
+            call.request.trace[24]
+        ),
+        (0x0a, 0xb7, 1)
+    );
+    assert!(!call.request.if_active);
 }

@@ -168,7 +168,7 @@ async fn input_and_region_travel_in_the_query() {
         .post(&format!("/gateway/counter/action/getCount?{query}"), "{}")
         .await;
     assert_eq!(answer.json(), json!({"output": 5}));
-    let Target::Key { key, create, .. } = server.memory.last_call().target else {
+    let Target::Key { key, create, .. } = server.memory.last_call().request.target else {
         panic!("addressed by key");
     };
     assert_eq!(key, Key::new(["k"]).unwrap());

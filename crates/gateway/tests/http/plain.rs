@@ -323,7 +323,11 @@ async fn inspector_changes_need_a_sufficient_token() {
         wait: Wait::Stored,
     };
     let call = server.memory.last_call();
-    assert_eq!((call.op, call.door), (push, None), "as the cluster itself does");
+    assert_eq!(
+        (call.request.op, call.request.client),
+        (push, None),
+        "as the cluster itself does"
+    );
     for body in [r#"{"body":1}"#, r#"{"name":7,"body":1}"#, "7"] {
         let refused = server.send(&of("POST queue"), &[], body.as_bytes()).await;
         refused.is_error(400, "message/malformed");

@@ -72,7 +72,7 @@ async fn http_2_with_prior_knowledge_works_on_the_same_port() {
             .header("cookie", "b=2");
         let answer = within(client.request(request.body(body).unwrap())).await.unwrap();
         assert_eq!(answer.version(), hyper::Version::HTTP_2);
-        let headers = server.memory.last_call().door.unwrap().headers;
+        let headers = server.memory.last_call().request.client.unwrap().headers;
         let said = |name: &str| {
             headers
                 .iter()

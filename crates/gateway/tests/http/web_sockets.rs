@@ -178,7 +178,7 @@ async fn the_owner_hears_of_the_end_of_a_connection() {
             let calls = lock(&server.memory.calls);
             calls
                 .iter()
-                .any(|call| matches!(call.op, CallOp::Disconnect { .. }))
+                .any(|call| matches!(call.request.op, CallOp::Disconnect { .. }))
         };
         while !has_left(&server) {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
@@ -321,7 +321,7 @@ async fn raw_messages_pass_as_they_are() {
     }
     let paths: Vec<String> = lock(&server.memory.calls)
         .iter()
-        .filter_map(|call| match &call.op {
+        .filter_map(|call| match &call.request.op {
             CallOp::Connect { path, .. } => Some(path.clone()),
             _ => None,
         })
@@ -405,7 +405,7 @@ async fn queue_messages_are_sent_in_every_encoding_and_waiting_ends() {
         body: vec![0xa1, 0x61, b'n', 1],
         wait: Wait::Stored,
     };
-    assert_eq!(call.op, sent);
+    assert_eq!(call.request.op, sent);
     let answer = server.post(&queue("done"), r#"{"body":7,"wait":true}"#).await;
     assert_eq!(answer.json(), json!({"status": "completed", "response": 7}));
     let answer = server

@@ -7,9 +7,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use ciborium::Value;
 use clinch_gateway::{Backend, BoxFuture, GatewayCall, ListQuery, Listing, Scope, StreamBody};
 use clinch_types::{
-    ActorError, ActorId, ActorInfo, ActorLook, ActorView, CallError, CallMeta, CallOp, CallReply, ConnId,
-    ConnItem, ConnReply, CreateSpec, Epoch, HttpBody, HttpReply, Key, Polled, RegionId, ShardId, Target,
-    TurnsReply, Version, Wait, WallMs, code, codec, group, slot_of,
+    ActorError, ActorId, ActorInfo, ActorLook, ActorView, CallError, CallMeta, CallOp, CallReply,
+    CallResponse, ConnId, ConnItem, ConnReply, CreateSpec, Epoch, HttpBody, HttpReply, Key, Polled, RegionId,
+    ShardId, Target, TurnsReply, Version, Wait, WallMs, code, codec, group, slot_of,
 };
 use futures_util::StreamExt as _;
 
@@ -93,20 +93,25 @@ impl Memory {
 
     /// Whether this action has been called.
     pub(crate) fn was_asked_for(&self, action: &str) -> bool {
-        let is_it = |call: &GatewayCall| matches!(&call.op, CallOp::Action { name, .. } if name == action);
+        let is_it =
+            |call: &GatewayCall| matches!(&call.request.op, CallOp::Action { name, .. } if name == action);
         lock(&self.calls).iter().any(is_it)
     }
 
     #[expect(clippy::too_many_lines, reason = "an arm for each kind of call")]
     fn run(&self, call: GatewayCall) -> Result<(CallReply, Duration), CallError> {
-        let over = call.door.as_ref().is_some_and(|door| door.conn.is_some());
+        let over = call
+            .request
+            .client
+            .as_ref()
+            .is_some_and(|client| client.conn.is_some());
         let mut table = lock(&self.table);
         let (id, created) = table.find(&call)?;
         let Some(record) = table.actors.get_mut(&id) else {
             return Err(missing().into());
         };
         let mut wait_time = Duration::ZERO;
-        let output = match call.op {
+        let output = match call.request.op {
             CallOp::Resolve | CallOp::Create => {
                 codec::encode(&record.info).expect("an actor's facts fit a frame")
             }
@@ -191,7 +196,11 @@ impl Memory {
             // The queue always has two messages.
             CallOp::ClearQueues => vec![2],
             CallOp::Http(request) => {
-                let headers = call.door.map(|door| door.headers).unwrap_or_default();
+                let headers = call
+                    .request
+                    .client
+                    .map(|client| client.headers)
+                    .unwrap_or_default();
                 let text = format!("{} {} {}", request.method, request.uri, headers.len());
                 let headers = vec![
                     ("x-answer".to_owned(), b"yes".to_vec()),
@@ -211,6 +220,7 @@ impl Memory {
             | CallOp::Sql { .. }
             | CallOp::Sends { .. }
             | CallOp::Image { .. }
+            | CallOp::SendBatch(_)
             | CallOp::Pause { .. }
             | CallOp::Sleep
             | CallOp::Restart
@@ -224,6 +234,7 @@ impl Memory {
                 let args: Value = ciborium::from_reader(&args[..])
                     .map_err(|e| ActorError::new(group::ACTOR, code::INVALID_REQUEST, e.to_string()))?;
                 let params = call
+                    .request
                     .params
                     .map(|params| ciborium::from_reader(&params[..]).expect("the gateway made it"));
                 let turn = Turn {
@@ -263,7 +274,7 @@ impl Memory {
 impl Table {
     /// Finds the actor of a call, and creates it when the call says so.
     fn find(&mut self, call: &GatewayCall) -> Result<(ActorId, bool), CallError> {
-        let (namespace, name, key, create) = match &call.target {
+        let (namespace, name, key, create) = match &call.request.target {
             Target::Id(id) => return Ok((*id, false)),
             Target::Key {
                 namespace,
@@ -282,12 +293,12 @@ impl Table {
         }
         let place = (namespace.clone(), name.clone(), key.clone());
         if let Some(&id) = self.keys.get(&place) {
-            if call.op == CallOp::Create {
+            if call.request.op == CallOp::Create {
                 return Err(taken(id, key).into());
             }
             return Ok((id, false));
         }
-        let Some(spec) = create.as_ref().filter(|_| !call.op.is_look()) else {
+        let Some(spec) = create.as_ref().filter(|_| !call.request.op.is_look()) else {
             return Err(missing().into());
         };
         Ok((self.insert(place, spec), true))
@@ -328,12 +339,12 @@ impl Table {
 }
 
 impl Backend for Memory {
-    fn call(&self, call: GatewayCall) -> BoxFuture<'_, Result<CallReply, CallError>> {
+    fn call(&self, call: GatewayCall) -> BoxFuture<'_, CallResponse> {
         if self.record {
             lock(&self.calls).push(call.clone());
         }
         let timeout = call.timeout;
-        Box::pin(async move {
+        let result = async move {
             let (reply, wait) = self.run(call)?;
             if wait > timeout {
                 tokio::time::sleep(timeout).await;
@@ -346,7 +357,8 @@ impl Backend for Memory {
                 tokio::time::sleep(wait).await;
             }
             Ok(reply)
-        })
+        };
+        Box::pin(async { result.await.into() })
     }
 
     /// Counts the bytes of the request body, and sends as many back.
@@ -356,11 +368,11 @@ impl Backend for Memory {
         body: Option<StreamBody>,
     ) -> BoxFuture<'_, Result<(CallReply, Option<StreamBody>), CallError>> {
         Box::pin(async move {
-            let uri = match &call.op {
+            let uri = match &call.request.op {
                 CallOp::Http(request) => request.uri.clone(),
                 _ => String::new(),
             };
-            let mut answered = self.call(call).await?;
+            let mut answered = self.call(call).await.into_result()?;
             let Some(body) = body else {
                 let endless =
                     || StreamBody::from_stream(futures_util::stream::pending::<Result<&str, ActorError>>());

@@ -19,8 +19,8 @@ use std::sync::Arc;
 
 use clinch_types::keyed::Progress;
 use clinch_types::{
-    ActorError, ActorId, CallError, CallReply, Grant, Reaction, RequestId, SessionId, WallMs, codec, group,
-    planted,
+    ActorError, ActorId, CallError, CallReply, Reaction, RequestId, SessionId, WallMs, codec, group, planted,
+    wire,
 };
 
 use crate::calls::dedup::{Dedup, Known};
@@ -190,7 +190,7 @@ impl Calls {
     /// The same, if this error ends the call.
     pub(crate) fn fenced_by(&self, call: &PendingCall, error: &CallError) -> Option<RequestId> {
         self.delayed_attempt(call)
-            .filter(|_| error.reaction() == Reaction::Final && Grant::of(error).is_none())
+            .filter(|_| error.reaction() == Reaction::Final && wire::redirect_in(error).is_none())
     }
 
     /// The answer of a request leaves. Returns further callers that wait for it.

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use clinch_actor::{Answered, Body, Error, Spawn, Turn};
-use clinch_types::keyed::{self, Idempotency};
-use clinch_types::{CallError, CallReply, CallRequest, ConnId, RequestId};
+use clinch_types::keyed::Idempotency;
+use clinch_types::{CallError, CallReply, CallRequest, CallResponse, ConnId, RequestId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -17,7 +17,7 @@ use crate::sends::incoming::BatchReply;
 /// A caller that is connected over the network.
 pub trait RemoteCaller: Send {
     /// Sends the answer.
-    fn answer(self: Box<Self>, result: Result<CallReply, CallError>);
+    fn answer(self: Box<Self>, response: CallResponse);
 }
 
 /// Where a call's answer goes.
@@ -25,7 +25,7 @@ pub enum ReplyTo {
     /// Over the network.
     Remote(Box<dyn RemoteCaller>),
     /// To a caller in this process.
-    Local(oneshot::Sender<Result<CallReply, CallError>>),
+    Local(oneshot::Sender<CallResponse>),
     /// To a gateway, which passes it on over a connection.
     Conn(ConnId, Box<ReplyTo>),
     /// To a gateway, which tells its client what became of the idempotency key.
@@ -59,27 +59,29 @@ impl HttpSeat {
 impl ReplyTo {
     /// Remembers the connection over which the call came, if there is one.
     pub(crate) fn over(self, request: &CallRequest) -> Self {
-        match request.door.as_ref().and_then(|door| door.conn) {
+        match request.client.as_ref().and_then(|client| client.conn) {
             Some(conn) => Self::Conn(conn, Box::new(self)),
             None => self,
         }
     }
 
     /// Sends the answer.
-    pub fn send(self, mut result: Result<CallReply, CallError>) {
+    pub fn send(self, result: Result<CallReply, CallError>) {
+        self.respond(result.into());
+    }
+
+    /// As [`ReplyTo::send`], for a whole response.
+    pub fn respond(self, response: CallResponse) {
         match self {
-            Self::Remote(caller) => caller.answer(result),
+            Self::Remote(caller) => caller.answer(response),
             // The caller may have gone. What is committed stays committed.
-            Self::Local(sender) => drop(sender.send(result)),
-            Self::Batched(mut batch) => batch.report(result.map(drop)),
-            Self::Conn(_, inner) => inner.send(result),
-            Self::Keyed(idempotency, inner) => {
-                keyed::attach(&mut result, idempotency);
-                inner.send(result);
-            }
+            Self::Local(sender) => drop(sender.send(response)),
+            Self::Batched(mut batch) => batch.report(response.into_result().map(drop)),
+            Self::Conn(_, inner) => inner.respond(response),
+            Self::Keyed(idempotency, inner) => inner.respond(response.with_idempotency(Some(idempotency))),
             Self::Exchange(seat) => {
                 let HttpSeat { answer, reply, .. } = *seat;
-                drop(reply.send(result.map(|result| (result, answer))));
+                drop(reply.send(response.into_result().map(|result| (result, answer))));
             }
         }
     }

@@ -145,7 +145,7 @@ impl StaleRead {
                 future,
                 deadline: Instant::now() + limit,
                 end: move |outcome| {
-                    let outcome = answer_of(&self.context, id, self.request.request, outcome, limit);
+                    let outcome = answer_of(&self.context, id, self.request.id, outcome, limit);
                     self.end(outcome, left);
                 },
             };
@@ -153,7 +153,7 @@ impl StaleRead {
         }
         match poll_now(future) {
             Ok(outcome) => {
-                let outcome = answer_of(&self.context, id, self.request.request, outcome, limit);
+                let outcome = answer_of(&self.context, id, self.request.id, outcome, limit);
                 self.end(outcome, left);
             }
             Err(future) => {
@@ -163,7 +163,7 @@ impl StaleRead {
                     future,
                     Instant::now() + limit,
                     move |outcome| async move {
-                        let outcome = answer_of(&self.context, id, self.request.request, outcome, limit);
+                        let outcome = answer_of(&self.context, id, self.request.id, outcome, limit);
                         self.end(outcome, left);
                     },
                 );
@@ -207,14 +207,8 @@ impl StaleRead {
             actor: self.found.meta.clone(),
             what: actor_type.actions()[self.found.action].name,
             began,
-            request: self.request.request,
-            chain: self
-                .request
-                .chain
-                .iter()
-                .copied()
-                .filter(|id| *id != Default::default())
-                .collect(),
+            request: self.request.id,
+            chain: self.request.chain.clone(),
             origin: Origin::Call,
             kind: ActionKind::Shared,
             deadline: Some(began + actor_type.options().action_timeout),
@@ -235,7 +229,11 @@ impl Found {
             false => read(context, key),
         };
         // Calls from outside run connection hooks, which may write.
-        if request.if_active || request.door.is_some() || request.params.is_some() || request.check().is_err()
+        if request.if_active
+            || request.client.is_some()
+            || request.params.is_some()
+            || request.cause.is_some()
+            || request.check().is_err()
         {
             return None;
         }

@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
-use clinch_types::{ActorId, ConnId, ConnItem, Grant};
+use clinch_types::{ActorId, ConnId, ConnItem, Grant, wire};
 
 use super::delivery::AGAIN;
 use super::loading::stored;
@@ -44,7 +44,7 @@ impl Connections<'_> {
             };
             if let Some(poll) = poll {
                 self.commit
-                    .answer_after(self.commit.horizon(), poll, Err(grant.refusal()));
+                    .answer_after(self.commit.horizon(), poll, Err(wire::redirect_error(grant)));
             }
             self.remove_subscriber(conn);
         }

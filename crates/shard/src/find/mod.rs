@@ -18,7 +18,7 @@ mod walk;
 use std::sync::Arc;
 
 use clinch_types::find::{Request, invalid};
-use clinch_types::{CallError, CallOp, CallReply, Grant};
+use clinch_types::{CallError, CallOp, CallReply, CallResponse, wire};
 use tokio::time::Instant;
 
 use self::walk::Walk;
@@ -29,7 +29,7 @@ use crate::{Context, RemoteCaller, ReplyTo};
 pub(crate) fn refusal(serving: &Serving<'_>, namespace: &str) -> Option<CallError> {
     serving
         .not_served(namespace)
-        .map(|error| match Grant::of(&error) {
+        .map(|error| match wire::redirect_in(&error) {
             // A position in this region means nothing in another one.
             Some(_) => CallError::Unavailable {
                 shard: serving.context.id,
@@ -84,15 +84,14 @@ struct Waiting {
 }
 
 impl RemoteCaller for Waiting {
-    fn answer(self: Box<Self>, confirmed: Result<CallReply, CallError>) {
+    fn answer(self: Box<Self>, confirmed: CallResponse) {
         let Self {
             search,
             deadline,
             reply,
         } = *self;
-        let meta = match confirmed {
-            Ok(empty) => empty.meta,
-            Err(error) => return reply.send(Err(error)),
+        let Some(meta) = confirmed.reply().map(|empty| empty.meta) else {
+            return reply.respond(confirmed);
         };
         let context = search.context.clone();
         let page = context.reader.search(move || search.page());

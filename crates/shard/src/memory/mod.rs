@@ -8,11 +8,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use clinch_types::keyed::KeyedOp;
-use clinch_types::{ActorError, ActorId, CallOp, CallRequest, MemoryShortage, code, group};
+use clinch_types::{ActorError, ActorId, CallOp, MemoryShortage, code, group};
 use tokio::time::Instant;
 
 use crate::runtime::actors::Actors;
-use crate::sends::outbox::id_of_send;
 use crate::{Activation, Context};
 
 /// Actors that a shard may always have awake. Something else may have taken the memory for good.
@@ -76,6 +75,7 @@ pub fn needs_memory(op: &CallOp) -> bool {
         op => matches!(
             op,
             CallOp::Action { .. }
+                | CallOp::SendBatch(_)
                 | CallOp::Push { .. }
                 | CallOp::Connect { .. }
                 | CallOp::Http(_)
@@ -83,11 +83,6 @@ pub fn needs_memory(op: &CallOp) -> bool {
                 | CallOp::Resolve
         ),
     }
-}
-
-/// Whether a committed turn has sent this request.
-pub fn is_send(request: &CallRequest) -> bool {
-    id_of_send(request).is_some()
 }
 
 /// The error of a call that has waited in vain.

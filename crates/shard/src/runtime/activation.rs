@@ -14,14 +14,13 @@ use clinch_actor::{
     ActorMeta, ActorType, ConnSeat, Durability, Error, Frame, Hook, Life, ReadState, ScheduleEntry,
     ScheduleId, StateArc, Turn, UpdateState,
 };
-use clinch_types::{CallRequest, ConnId, Door, HttpRequest, RequestId, Version, Wait, WallMs};
+use clinch_types::{CallRequest, ClientContext, ConnId, HttpRequest, RequestId, Version, Wait, WallMs};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::ReplyTo;
 use crate::durable::queues::QueueCounts;
 use crate::overview::Mark;
-use crate::sends::outbox::id_of_send;
 use crate::store::states::Patched;
 
 /// A call that has been admitted.
@@ -52,9 +51,7 @@ pub(crate) struct PendingCall {
 /// A client outside the cluster.
 #[derive(Default)]
 pub(crate) struct Caller {
-    pub(crate) door: Door,
-    /// Whether it has a secret token, or is Rust code in the cluster.
-    pub(crate) is_trusted: bool,
+    pub(crate) client: ClientContext,
     /// CBOR of the connection parameters.
     pub(crate) params: Option<Bytes>,
     /// The connection of the client, once it is admitted.
@@ -429,7 +426,7 @@ impl PendingCall {
     pub(crate) fn is_outside(&self) -> bool {
         self.caller
             .as_ref()
-            .is_some_and(|caller| caller.seat.is_none() && caller.door.conn.is_none())
+            .is_some_and(|caller| caller.seat.is_none() && caller.client.conn.is_none())
     }
 
     /// Notes the name of its action, for the overview.
@@ -444,29 +441,30 @@ impl PendingCall {
 
     /// Takes the call to keep out of a request. Its target and operation stay there.
     pub(crate) fn of(request: &mut CallRequest, arrived: Instant, deadline: Instant, reply: ReplyTo) -> Self {
-        let cause = clinch_actor::take_cause(request);
-        let (mut door, params) = (request.door.take(), request.params.take());
+        let (client, params) = (request.client.take(), request.params.take());
         // Calls of other actors, and of programs with a certificate of the cluster, have neither.
-        let caller = (door.is_some() || params.is_some()).then(|| {
+        let caller = (client.is_some() || params.is_some()).then(|| {
             Box::new(Caller {
-                is_trusted: door.as_mut().is_none_or(|door| door.take_trust()),
-                door: door.map(|door| *door).unwrap_or_default(),
+                // Parameters alone come from Rust code with a certificate of the cluster.
+                client: client.map_or_else(
+                    || ClientContext {
+                        may_call_internal: true,
+                        ..ClientContext::default()
+                    },
+                    |client| *client,
+                ),
                 params: params.map(Bytes::from),
                 seat: None,
             })
         });
         Self {
             caller,
-            request: request.request,
-            long_dedup: request.long_dedup,
-            send: id_of_send(request),
-            unsure: request.id_of_unsure_retry().map(Box::new),
-            chain: request
-                .chain
-                .drain(..)
-                .filter(|id| *id != Default::default())
-                .collect(),
-            cause,
+            request: request.id,
+            long_dedup: request.dedup.is_long(),
+            send: request.id_of_send().map(Box::new),
+            unsure: request.id_of_uncertain_retry().map(Box::new),
+            chain: std::mem::take(&mut request.chain),
+            cause: request.cause.take(),
             deadline,
             arrived,
             trace: (request.trace != [0; 25]).then(|| Box::new(request.trace)),

@@ -3,17 +3,16 @@
 //! Invariant: a send is admitted only when the one before it has succeeded. That one need not be committed, because batches of turns
 //! commit in order. The answer leaves when all of them are.
 //! A batch ends before a send that fails or must wait. Its sender begins the next call with that one, and so gets its error.
-//! Not here: the format (`batch`), recognising sends that have arrived before (`calls`).
+//! Not here: the format (`clinch_types::wire`), recognising sends that have arrived before (`calls`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::{CallError, CallMeta, CallOp, CallReply, CallRequest, RequestId, planted};
+use clinch_types::{BatchedSend, CallError, CallMeta, CallReply, CallRequest, RequestId, planted, wire};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::batch::{self, BatchedSend};
 use crate::calls::is_settled;
 use crate::store::commit::Commit;
 use crate::{Release, ReplyTo};
@@ -59,7 +58,7 @@ impl Batch {
     fn answer(self, commit: &mut Commit) {
         let reply = CallReply {
             meta: self.meta,
-            output: batch::output_of(self.arrived),
+            output: wire::output_of_batch(self.arrived),
         };
         commit.after(
             commit.horizon(),
@@ -85,11 +84,10 @@ impl IncomingBatches {
     pub(crate) fn begin(
         &mut self,
         commit: &mut Commit,
-        (mut request, deadline, reply): NextSend,
+        (request, deadline, reply): NextSend,
         sends: Vec<BatchedSend>,
         meta: CallMeta,
     ) -> Option<NextSend> {
-        request.op = CallOp::Look;
         self.received += 1;
         let batch = Batch {
             request,

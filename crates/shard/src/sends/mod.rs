@@ -1,12 +1,11 @@
 //! One-way sends between actors.
 //!
 //! The sender's shard delivers them (`outbox`, `stored`), limits their number (`backlog`), keeps those that fail for good (`failed`), and
-//! shows them to operators (`admin`, `gauges`). Sends of one queue share a call (`batch`). The target's shard runs them in order
+//! shows them to operators (`admin`, `gauges`). Sends of one queue share a call. The target's shard runs them in order
 //! (`incoming`), and says with its error whether a send waits (`refusals`).
 
 pub(crate) mod admin;
 pub(crate) mod backlog;
-pub(crate) mod batch;
 pub(crate) mod failed;
 mod gauges;
 pub(crate) mod incoming;

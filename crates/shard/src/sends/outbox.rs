@@ -14,14 +14,13 @@ use std::time::Duration;
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::sends::{SendId, SendStatus};
 use clinch_types::{
-    ActorError, ActorId, CallRequest, Reaction, RequestId, Trailing, Version, WallMs, code, group, keyed,
-    limit, limits, planted,
+    ActorError, ActorId, BatchedSend, CallOp, Dedup, Reaction, RequestId, SendBatch, Trailing, Version,
+    WallMs, code, group, keyed, limit, limits, planted, wire,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::backlog::Backlogs;
-use super::batch::{self, BatchedSend};
 use super::failed::{FailedSends, bounded};
 use super::gauges::{Counts, Gauges, Labels, labels_of};
 use super::ready::Ready;
@@ -114,12 +113,6 @@ enum Arrived {
     Alone,
     /// The call of `on_send_failed`, which has dismissed its send.
     Dismissal,
-}
-
-/// The id of a request, if it comes from an outbox.
-pub(crate) fn id_of_send(request: &CallRequest) -> Option<Box<RequestId>> {
-    let is_send = request.long_dedup && request.acked_below > 0 && request.acked_below == request.request.seq;
-    is_send.then(|| Box::new(request.request))
 }
 
 impl Drop for Outbox {
@@ -382,18 +375,22 @@ impl Outbox {
             false => Vec::new(),
         };
         let (target, send) = send.into_call(seq);
-        sends.insert(0, send);
-        let (sent, Ok((op, params))) = (sends.len(), batch::pack(sends)) else {
-            return commit.fail(format!("the batch of send {first} cannot be encoded"));
+        let sent = 1 + sends.len();
+        // A single send stays an ordinary call, which all releases read.
+        let (op, cause) = if sends.is_empty() {
+            (send.op, send.cause)
+        } else {
+            sends.insert(0, send);
+            (CallOp::SendBatch(SendBatch(sends)), None)
         };
         self.ready.launched(queue);
         let call = self.context.caller.call(OutgoingCall {
-            params: params.map(Into::into),
+            cause,
             timeout: Some(TRY_MAX),
-            // All earlier sends have arrived, or will not be sent again. By this, the target also recognises a send.
+            // All earlier sends have arrived, or will not be sent again.
             request: Some(OwnRequest {
                 id: RequestId { session, seq },
-                acked_below: seq,
+                dedup: Dedup::Send,
             }),
             ..OutgoingCall::new(target, op)
         });
@@ -402,7 +399,7 @@ impl Outbox {
         self.context.tasks.spawn_until_stop(async move {
             let Some(result) = call.await else { return };
             let result = match result.map(|reply| reply.output) {
-                Ok(output) if sent > 1 => Ok(Arrived::Batched(batch::arrived_in(&output).min(sent))),
+                Ok(output) if sent > 1 => Ok(Arrived::Batched(wire::arrived_in(&output).min(sent))),
                 Ok(_) if is_batched => Ok(Arrived::Batched(1)),
                 Ok(output) if is_notice && is_dismissal(&output) => Ok(Arrived::Dismissal),
                 Err(error) if !error.is(group::GUARD, SETTLED) => Err(error),

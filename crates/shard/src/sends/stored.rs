@@ -10,10 +10,10 @@ use clinch_types::codec::{self, CodecError};
 use clinch_types::keyed::KeyedOp;
 use clinch_types::sends::SendId;
 use clinch_types::{
-    ActorError, ActorId, CallOp, Key, RequestId, SessionId, Target, Trailing, WallMs, hash_128, hosted, keyed,
+    ActorError, ActorId, BatchedSend, CallOp, Key, RequestId, SessionId, Target, Trailing, WallMs, hash_128,
+    hosted, keyed,
 };
 
-use super::batch::BatchedSend;
 use crate::store::commit::Commit;
 use crate::store::keys;
 use crate::store::kinds::RecordKind;
@@ -127,8 +127,14 @@ impl StoredSend {
     pub(super) fn into_call(self, number: u64) -> (Target, BatchedSend) {
         let SendRecord { target, op, .. } = self.record;
         let cause = self.cause.0.filter(|_| !matches!(op, CallOp::Keyed(_)));
-        let params = cause.and_then(clinch_actor::cause_as_params).map(Vec::from);
-        (target, BatchedSend { number, op, params })
+        (
+            target,
+            BatchedSend {
+                number,
+                op,
+                cause: cause.map(Box::new),
+            },
+        )
     }
 
     /// The name of its queue, whose sends arrive in order. A retry and a notice are alone in theirs: they have an old number, which the

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clinch_actor::{ActorMeta, ActorType, Error};
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallRequest, CreateSpec, Homing, HomingSlot, Key, Slot, Target,
-    code, codec, fp, group,
+    ActorError, ActorId, CallError, CallOp, CallRequest, CreateSpec, Key, RegionHint, SendBatch, Slot,
+    Target, code, codec, fp, group,
 };
 use tokio::time::Instant;
 
@@ -17,8 +17,6 @@ use super::repair::Repair;
 use super::{Prefetched, Shard};
 use crate::calls::Admission;
 use crate::calls::keyed::Arrived;
-use crate::sends::batch;
-use crate::sends::outbox::id_of_send;
 use crate::store::keys::{self, ActorRecord, KeyHash};
 use crate::{PendingCall, ReplyTo, Work};
 
@@ -44,7 +42,10 @@ fn action_for(
         .filter(|_| !is_hidden)
         .ok_or_else(|| no_action(type_name, action))?;
     if actor_type.actions()[index].is_internal
-        && call.caller.as_ref().is_some_and(|caller| !caller.is_trusted)
+        && call
+            .caller
+            .as_ref()
+            .is_some_and(|caller| !caller.client.may_call_internal)
     {
         let message = format!(
             "the action {action:?} of {type_name} is internal: call it from an actor, or with a secret token"
@@ -89,8 +90,9 @@ impl Shard {
         if let Err(error) = request.check() {
             return reply.send(Err(error.into()));
         }
-        if let Some(send) = id_of_send(&request) {
-            if let Some(sends) = batch::unpack(&request) {
+        if let Some(send) = request.id_of_send() {
+            if let CallOp::SendBatch(SendBatch(sends)) = &mut request.op {
+                let sends = std::mem::take(sends);
                 let meta = self.call_meta(ActorId::default(), Default::default(), false);
                 let first = self
                     .incoming
@@ -104,10 +106,14 @@ impl Shard {
         }
         let reply = crate::find::with_page(reply.over(&request), &request.op, &self.context, deadline);
         let keyed = Arrived::take(&mut request);
-        let id = request.request;
-        let reply = match self.calls.admit(id, request.acked_below, reply) {
+        let reply = match self.calls.admit(request.id, request.acked_below(), reply) {
             Admission::Run(reply) => reply,
-            Admission::Joined => return self.calls.joined_by_unsure.extend(request.id_of_unsure_retry()),
+            Admission::Joined => {
+                return self
+                    .calls
+                    .joined_by_unsure
+                    .extend(request.id_of_uncertain_retry());
+            }
             Admission::Known { seq, answer } => return self.commit.after(seq, answer),
             Admission::Settled(answer) => return self.commit.after(self.commit.horizon(), answer),
         };
@@ -131,21 +137,21 @@ impl Shard {
             target,
             mut op,
             if_active,
-            homing: HomingSlot(homing),
+            region_hint,
             ..
         } = *request;
         if matches!(&target, Target::Key { namespace, .. } if self.copies.removed.has(namespace)) {
             // It may have been created again since the last tick.
             self.copies().follow_removed();
         }
-        if let Some(error) = self.refusal_of_namespace(&target, homing)? {
+        if let Some(error) = self.refusal_of_namespace(&target, region_hint)? {
             self.answer_after(self.commit.horizon(), call, Err(error));
             return Ok(());
         }
         // The id in a call with records only leads to this shard. No region with a promoted copy of this one knows it.
         let is_arrival = matches!((&op, &target), (CallOp::Receive { .. }, Target::Id(id)) if id.region() == self.context.region);
-        let homing = homing.filter(|_| !is_arrival);
-        let Some(mut call) = self.redirect_to_home(&target, (&op, if_active), homing, call)? else {
+        let region_hint = region_hint.filter(|_| !is_arrival);
+        let Some(mut call) = self.redirect_to_home(&target, (&op, if_active), region_hint, call)? else {
             return Ok(());
         };
         if keyed.is_some() || call.long_dedup {
@@ -155,7 +161,10 @@ impl Shard {
                 return Ok(());
             }
             if let CallOp::Action { name: action, .. } = &op
-                && call.caller.as_ref().is_some_and(|caller| !caller.is_trusted)
+                && call
+                    .caller
+                    .as_ref()
+                    .is_some_and(|caller| !caller.client.may_call_internal)
                 && let Some(name) = type_name_of(&self.commit, &target)?
                 && let Some(actor_type) = self.actor_type(&name)
                 && let Err(error) = action_for(&call, &*actor_type, &name, action)
@@ -184,7 +193,7 @@ impl Shard {
                 self.connections().change_relay(&target, *change, call);
                 return Ok(());
             }
-            CallOp::Receive { luggage: moved } => return self.begin_move_in(&moved, call),
+            CallOp::Receive { records } => return self.begin_move_in(&records, call),
             CallOp::Stored { request } => return self.answer_stored(&request, call),
             CallOp::Sends { request } => {
                 let page = self.sends().answer(&request)?;
@@ -192,7 +201,7 @@ impl Shard {
                 self.answer_after(self.commit.horizon(), call, reply.map_err(CallError::from));
                 return Ok(());
             }
-            CallOp::Image { request } => return self.answer_image(target, homing, &request, call),
+            CallOp::Image { request } => return self.answer_image(target, region_hint, &request, call),
             CallOp::Pause { on } => return self.pause(&target, on, call),
             CallOp::Sleep | CallOp::Restart => (self.ask_to_sleep(&target, &op), call),
             CallOp::Move { region } => return self.move_target(&target, region, call),
@@ -201,13 +210,13 @@ impl Shard {
         if op.is_look() {
             return self.look_at(&target, &op, call);
         }
-        self.pass_to_actor((target, found, homing), if_active, op, call)
+        self.pass_to_actor((target, found, region_hint), if_active, op, call)
     }
 
     /// Queues a call for its actor, which is woken or created for it.
     fn pass_to_actor(
         &mut self,
-        (target, found, homing): (Target, Prefetched, Option<Homing>),
+        (target, found, region_hint): (Target, Prefetched, Option<RegionHint>),
         if_active: bool,
         op: CallOp,
         call: PendingCall,
@@ -243,7 +252,7 @@ impl Shard {
                     return Ok(());
                 };
                 let slot = clinch_types::slot_of(&namespace, &name, &key);
-                if let Err(error) = self.check_region(&namespace, homing, (slot, hash), create.region)? {
+                if let Err(error) = self.check_region(&namespace, region_hint, (slot, hash), create.region)? {
                     self.answer(call, Err(error));
                     return Ok(());
                 }
@@ -257,7 +266,7 @@ impl Shard {
     fn refusal_of_namespace(
         &self,
         target: &Target,
-        homing: Option<Homing>,
+        region_hint: Option<RegionHint>,
     ) -> std::io::Result<Option<CallError>> {
         let Target::Key {
             namespace, name, key, ..
@@ -272,7 +281,7 @@ impl Shard {
             return Ok(Some(error));
         }
         Ok(serving
-            .is_behind(namespace, homing)
+            .is_behind(namespace, region_hint)
             .then(|| CallError::Unavailable {
                 shard: self.context.id,
                 reason: format!(

@@ -12,7 +12,7 @@ use clinch_actor::{
     Access, ActionKind, ActorType, BoxFuture, ConnSeat, Error, Frame, Origin, StateArc, Turn, Visit,
 };
 use clinch_types::{
-    ActorId, CallError, CallReply, ConnId, ConnKind, Door, HttpBody, HttpRequest, RequestId, Wait,
+    ActorId, CallError, CallReply, ClientContext, ConnId, ConnKind, HttpBody, HttpRequest, RequestId, Wait,
 };
 use tokio::time::Instant;
 
@@ -131,22 +131,22 @@ impl Shard {
             return admitted(call, args, None);
         };
         if let Some(seat) = caller.seat.take() {
-            return admitted(call, args, Some(Visit::new(caller.door, Some(seat))));
+            return admitted(call, args, Some(Visit::new(caller.client, Some(seat))));
         }
-        if let Some(conn) = caller.door.conn {
+        if let Some(conn) = caller.client.conn {
             let Some(seat) = self.host.seats().get(id, conn) else {
                 self.conn_ended(call, conn);
                 return None;
             };
-            return admitted(call, args, Some(Visit::new(caller.door, Some(seat))));
+            return admitted(call, args, Some(Visit::new(caller.client, Some(seat))));
         }
         let actor_type = self.actors.get(&id)?.actor_type.clone();
         let seat = seat_for_call(&call, &caller);
         if !actor_type.conn_hooks().any {
-            let visit = Visit::new(caller.door, Some(Arc::new(seat)));
+            let visit = Visit::new(caller.client, Some(Arc::new(seat)));
             return admitted(call, args, Some(visit));
         }
-        let visit = Visit::new(caller.door, None);
+        let visit = Visit::new(caller.client, None);
         let (kind, what) = (actor_type.actions()[index].kind, actor_type.actions()[index].name);
         let payload = args.clone();
         let run: Inside = match kind {
@@ -228,9 +228,9 @@ impl Shard {
         let limit = actor_type.options().connect_timeout;
         // The hooks have their own limit. This one ends hooks that ignore it.
         let deadline = Instant::now() + limit * 2;
-        let door = call.caller.take().map(|caller| caller.door).unwrap_or_default();
+        let client = call.caller.take().map(|caller| caller.client).unwrap_or_default();
         let work = ("connect", seat.params.clone().unwrap_or_default());
-        let Some(turn) = self.turn_of(id, &call, work, Visit::new(door, None), deadline) else {
+        let Some(turn) = self.turn_of(id, &call, work, Visit::new(client, None), deadline) else {
             return;
         };
         let Some(state) = self
@@ -265,7 +265,7 @@ impl Shard {
         };
         let actor_type = activation.actor_type.clone();
         let deadline = Instant::now() + actor_type.options().action_timeout;
-        let visit = Visit::new(Door::default(), Some(seat));
+        let visit = Visit::new(ClientContext::default(), Some(seat));
         let data = match &frame {
             Frame::Text(text) => short_name(&[text.as_bytes()]),
             Frame::Binary(data) => data.clone(),
@@ -304,7 +304,7 @@ impl Shard {
             run,
             payload,
         };
-        let visit = Visit::new(caller.door, None);
+        let visit = Visit::new(caller.client, None);
         self.launch_visit(id, call, visit, seat, inner, |call| Running::Request { call });
     }
 
@@ -333,7 +333,7 @@ impl Shard {
             run,
             payload,
         };
-        let visit = Visit::new(caller.door, None);
+        let visit = Visit::new(caller.client, None);
         let then = Guarded::Push { queue, body, wait };
         self.launch_visit(id, call, visit, seat, inner, |call| Running::Guard { call, then });
     }
@@ -344,11 +344,9 @@ impl Shard {
             Guarded::Push { queue, body, wait } => self.push(id, call, &queue, body, wait),
             Guarded::Action { index, args } => {
                 let seat = turn.visit().and_then(Visit::seat);
-                let door = Door::default();
                 call.caller = Some(Box::new(Caller {
                     // Its action was checked when it was queued.
-                    is_trusted: false,
-                    door,
+                    client: ClientContext::default(),
                     params: None,
                     seat,
                 }));
@@ -363,7 +361,7 @@ impl Shard {
             return self.conn_ended(call, conn);
         };
         let deadline = Instant::now();
-        let visit = Visit::new(Door::default(), Some(seat));
+        let visit = Visit::new(ClientContext::default(), Some(seat));
         let work = ("can_subscribe", Bytes::copy_from_slice(event.as_bytes()));
         let Some(turn) = self.turn_of(id, &call, work, visit, deadline) else {
             return;
@@ -420,7 +418,7 @@ impl Shard {
             payload: Bytes::new(),
         };
         let Some(turn) = self.turn(id, init) else { return };
-        turn.set_visit(Visit::new(Door::default(), Some(seat)));
+        turn.set_visit(Visit::new(ClientContext::default(), Some(seat)));
         let Some(state) = self
             .actors
             .get_mut(&id)

@@ -443,8 +443,8 @@ impl Shard {
         if let Some(seat) = seat {
             // The state of the connection may have changed since the action began.
             let seat = self.host.seats().get(id, seat.id).unwrap_or(seat);
-            let door = clinch_types::Door::default();
-            turn.set_visit(clinch_actor::Visit::new(door, Some(seat)));
+            let client = clinch_types::ClientContext::default();
+            turn.set_visit(clinch_actor::Visit::new(client, Some(seat)));
         }
         let Some(mut state) = self.actors.get_mut(&id).and_then(|s| s.state.take()) else {
             return;

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use clinch_types::{ActorError, ActorId, CallError, Grant, Homing, Target, code, codec, group};
+use clinch_types::{ActorError, ActorId, CallError, RegionHint, Target, code, codec, group, wire};
 
 use super::Shard;
 use crate::diagnostics::misreads::Misread;
@@ -36,7 +36,7 @@ impl Shard {
     pub(super) fn answer_image(
         &mut self,
         target: Target,
-        homing: Option<Homing>,
+        region_hint: Option<RegionHint>,
         request: &[u8],
         call: PendingCall,
     ) -> io::Result<()> {
@@ -57,7 +57,7 @@ impl Shard {
                     actor_type: name,
                     key,
                 };
-                match self.check_region(&name.namespace, homing, (name.slot(), name.hash()), None)? {
+                match self.check_region(&name.namespace, region_hint, (name.slot(), name.hash()), None)? {
                     Ok(()) => self.image_step(&name, ticket, step)?,
                     Err(error) => Err(error),
                 }
@@ -136,7 +136,7 @@ impl Shard {
         if mark.phase != Phase::Dropping
             && let Some(error) = self.serving().not_served(namespace)
         {
-            if Grant::of(&error).is_some() || self.copies.removed.has(namespace) {
+            if wire::redirect_in(&error).is_some() || self.copies.removed.has(namespace) {
                 self.imports.store(&mut self.commit, mark, Phase::Dropping);
             }
             return Ok(());

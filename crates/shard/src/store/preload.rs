@@ -51,8 +51,8 @@ pub fn preload_call(
     is_awake: bool,
 ) -> impl Future<Output = ()> + Send + use<> {
     let (callee, inside) = (Callee::of(&request.target), context.clone());
-    let (sends, mut keyed, mut pushes) = (crate::sends::batch::unpack(request), Vec::new(), false);
-    for op in sends.iter().flatten().map(|send| &send.op).chain([&request.op]) {
+    let (mut keyed, mut pushes) = (Vec::new(), false);
+    for op in request.ops() {
         pushes |= matches!(op, CallOp::Push { .. });
         if let CallOp::Keyed(call) = op {
             pushes |= matches!(call.op, KeyedOp::Push { .. });

@@ -9,7 +9,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use clinch_actor::Registry;
-use clinch_types::{ActorError, ActorId, CallError, Grant, Version, code, codec, group, hosted, limit};
+use clinch_types::{ActorError, ActorId, CallError, Version, code, codec, group, hosted, limit, wire};
 
 use super::{
     Blob, DATABASE_PAGES, StoredActor, StoredDatabase, StoredPage, StoredQuery, StoredSchedule, StoredValue,
@@ -107,7 +107,7 @@ impl PageReader<'_> {
             }
             match self.serving.not_served(&record.namespace) {
                 // Another region has taken these actors over, and lists them.
-                Some(error) if Grant::of(&error).is_some() => continue,
+                Some(error) if wire::redirect_in(&error).is_some() => continue,
                 Some(error) if crate::regions::copies::is_removal(&error) => continue,
                 Some(error) => return Ok(Err(error)),
                 None => {}

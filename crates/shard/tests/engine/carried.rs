@@ -14,7 +14,7 @@ use clinch_shard::images::Fold;
 use clinch_shard::recovery::{Claims, ClaimsPage, Rewrite};
 use clinch_shard::{CopyFilter, CopyMark, CopyPart, Discard, Wanted};
 use clinch_storage::Batch;
-use clinch_types::{ActorId, CallOp, Grant, Homing, RegionId, ShardId, Target};
+use clinch_types::{ActorId, CallOp, Grant, RegionHint, RegionId, ShardId, Target, wire};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -96,22 +96,22 @@ impl World {
             region(0)
         };
         for _ in 0..8 {
-            let homing = match grant {
-                Some(Grant::PINNED) => Homing::Pinned,
-                _ => Homing::Spread {
+            let region_hint = match grant {
+                Some(Grant::PINNED) => RegionHint::Pinned,
+                _ => RegionHint::Spread {
                     directory,
                     caller,
                     grant,
                 },
             };
             match self.0[at]
-                .call_with_homing(outgoing(target.clone(), CallOp::Resolve), homing)
+                .call_with_region_hint(outgoing(target.clone(), CallOp::Resolve), region_hint)
                 .await
             {
                 Ok(reply) => return Some((at, reply.meta.actor, reply.meta.version.0)),
                 Err(error) => {
                     (at, grant) =
-                        Grant::of(&error).map(|next| (next.region.0.into(), Some(next.generation)))?
+                        wire::redirect_in(&error).map(|next| (next.region.0.into(), Some(next.generation)))?
                 }
             }
         }

@@ -20,8 +20,8 @@ use clinch_shard::{
 };
 use clinch_storage::{Batch, BatchBuilder, GroupId, GroupReader, MemoryGroup};
 use clinch_types::{
-    ActorId, CallError, CallOp, CallReply, CallRequest, Clock, ClusterId, Epoch, Homes, Homing, HomingSlot,
-    NodeId, Reaction, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs, keyed,
+    ActorId, CallError, CallOp, CallReply, CallRequest, CallResponse, Clock, ClusterId, Epoch, Homes, NodeId,
+    Reaction, RegionHint, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs, keyed,
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -516,10 +516,14 @@ impl Engine {
     }
 
     /// Sends a call once, as a client of a cluster with several regions does.
-    pub async fn call_with_homing(&self, call: OutgoingCall, homing: Homing) -> Result<CallReply, CallError> {
-        let homing = HomingSlot(Some(homing));
+    pub async fn call_with_region_hint(
+        &self,
+        call: OutgoingCall,
+        region_hint: RegionHint,
+    ) -> Result<CallReply, CallError> {
+        let region_hint = Some(region_hint);
         self.request(&CallRequest {
-            homing,
+            region_hint,
             ..self.request_of(call)
         })
         .await
@@ -527,11 +531,20 @@ impl Engine {
 
     /// Sends a call once.
     pub async fn call_once(&self, call: OutgoingCall) -> Result<CallReply, CallError> {
-        self.request(&self.request_of(call)).await
+        self.response_to(call).await.into_result()
+    }
+
+    /// As [`Engine::call_once`], with the whole response.
+    pub async fn response_to(&self, call: OutgoingCall) -> CallResponse {
+        self.respond(&self.request_of(call)).await
     }
 
     /// Sends a request as it is.
     pub async fn request(&self, request: &CallRequest) -> Result<CallReply, CallError> {
+        self.respond(request).await.into_result()
+    }
+
+    async fn respond(&self, request: &CallRequest) -> CallResponse {
         let (reply, answer) = oneshot::channel();
         let until = Instant::now() + CALL_TIMEOUT;
         self.send(Message::Call(
@@ -539,7 +552,7 @@ impl Engine {
             until,
             ReplyTo::Local(reply),
         ));
-        answer.await.unwrap_or_else(|_| Err(dropped()))
+        answer.await.unwrap_or_else(|_| CallResponse::failed(dropped()))
     }
 
     fn send(&self, message: Message) {
@@ -586,31 +599,13 @@ impl Engine {
     }
 
     fn request_of(&self, call: OutgoingCall) -> CallRequest {
-        let is_poll = matches!(call.op, CallOp::Poll { .. });
-        let (request, acked_below) = match (&call.request, &call.idempotency_key) {
-            (Some(own), _) => (own.id, own.acked_below),
-            (None, _) if is_poll => Default::default(),
-            (None, Some(key)) => (keyed::request_id(&call.target, key), 0),
-            (None, None) => {
-                let seq = self.0.calls.fetch_add(1, Ordering::Relaxed) + 1;
-                let session = SessionId(1 + u128::from(self.0.region.0));
-                (RequestId { session, seq }, 1)
-            }
-        };
-        CallRequest {
-            request,
-            acked_below,
-            long_dedup: call.idempotency_key.is_some() || call.request.is_some(),
-            target: call.target,
-            op: keyed::wrap(call.op, call.idempotency_key.as_deref()),
-            if_active: call.if_active,
-            consistency: call.consistency,
-            chain: call.chain,
-            params: call.params.map(Vec::from),
-            trace: [0; 25],
-            door: call.door,
-            homing: HomingSlot::default(),
+        let mut request = call.into_request();
+        if request.needs_id() {
+            let seq = self.0.calls.fetch_add(1, Ordering::Relaxed) + 1;
+            let session = SessionId(1 + u128::from(self.0.region.0));
+            request.set_id(RequestId { session, seq }, 1);
         }
+        request
     }
 }
 

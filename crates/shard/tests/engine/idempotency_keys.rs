@@ -8,7 +8,7 @@ use clinch_engine_tests::Engine;
 use clinch_engine_tests::prelude::*;
 use clinch_engine_tests::socket::{outgoing, target};
 use clinch_types::keyed::{self, CallKey, Idempotency};
-use clinch_types::{CallOp, RegionId};
+use clinch_types::{CallOp, Dedup, RegionId};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -133,11 +133,11 @@ async fn add_over_http(engine: &Engine, name: &str, text: &str) -> Result<(u8, I
         is_http: true,
     };
     engine.raw(name, "a").resolve().await?;
-    let mut result = engine
-        .call_once(outgoing(target(name, "a"), key.wrap(add())))
+    let response = engine
+        .response_to(outgoing(target(name, "a"), key.wrap(add())))
         .await;
-    let idempotency = keyed::detach(&mut result);
-    Ok((result?.output[0], idempotency.unwrap()))
+    let idempotency = response.idempotency;
+    Ok((response.into_result()?.output[0], idempotency.unwrap()))
 }
 
 #[tokio::test(start_paused = true)]
@@ -280,7 +280,10 @@ async fn key_counts_across_the_change_to_layout_7() {
     assert_eq!(till.add().idempotency_key("new").await.unwrap(), 4);
     let mut of_earlier_release = outgoing(target("till", "a"), add());
     let id = keyed::request_id(&of_earlier_release.target, "new");
-    of_earlier_release.request = Some(clinch::OwnRequest { id, acked_below: 0 });
+    of_earlier_release.request = Some(clinch::OwnRequest {
+        id,
+        dedup: Dedup::STANDALONE,
+    });
     assert_eq!(engine.call(of_earlier_release).await.unwrap().output, [4]);
 
     // A new owner may not know the layout yet.

@@ -17,7 +17,7 @@ use clinch_shard::{
     goes_along,
 };
 use clinch_storage::Write;
-use clinch_types::{ActorId, CallOp, Grant, Homing, RegionId, ShardId, Slot, Target};
+use clinch_types::{ActorId, CallOp, RegionHint, RegionId, ShardId, Slot, Target, wire};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
@@ -166,17 +166,17 @@ pub(crate) async fn move_actor(id: ActorId, from: &Engine, to: &Engine, region: 
         let (directory, caller) = (OLD, None);
         (
             outgoing(Target::Id(id), CallOp::Look),
-            Homing::Spread {
+            RegionHint::Spread {
                 directory,
                 caller,
                 grant,
             },
         )
     };
-    let (call, homing) = look(None);
-    let refusal = from.call_with_homing(call, homing).await.unwrap_err();
-    let (call, homing) = look(Some(Grant::of(&refusal).expect("a redirect").generation));
-    to.call_with_homing(call, homing).await.unwrap();
+    let (call, region_hint) = look(None);
+    let refusal = from.call_with_region_hint(call, region_hint).await.unwrap_err();
+    let (call, region_hint) = look(Some(wire::redirect_in(&refusal).expect("a redirect").generation));
+    to.call_with_region_hint(call, region_hint).await.unwrap();
 }
 
 /// Two regions, and an actor that has come from one to the other, and has every kind of record that it can have at once.

@@ -2,7 +2,7 @@
 
 use clinch_engine_tests::prelude::*;
 use clinch_engine_tests::*;
-use clinch_types::{RequestId, SessionId};
+use clinch_types::{Dedup, RequestId, SessionId};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -202,7 +202,7 @@ async fn rule7_repeated_request_takes_effect_once() {
 
     // The session has acknowledged those responses: a late duplicate must not run again.
     let mut next = request_for("rule7", "add", (1,), id(3));
-    next.acked_below = 3;
+    next.dedup = Dedup::Session { acked_below: 3 };
     engine.request(&next).await.unwrap();
     let late = engine.request(&first).await.unwrap_err().into_actor_error();
     assert!(late.is("guard", "request_settled"), "{late}");
@@ -232,7 +232,7 @@ async fn g5_delayed_attempt_does_not_run_after_a_retry_has_joined_another_that_f
     let first = request_for("joined", "everything", ("hang",), id);
     let retry = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        engine.request(&first.as_unsure_retry()).await
+        engine.request(&first.as_uncertain_retry()).await
     };
     let (_, answer) = tokio::join!(engine.request(&first), retry);
     assert!(answer.is_err());
@@ -263,10 +263,10 @@ async fn g5_delayed_attempt_does_not_run_after_its_retry_was_answered_without_ef
             op: clinch_types::keyed::wrap(request.op, has_key.then_some("key")),
             ..request
         });
-        let answer = engine.request(&retry.as_unsure_retry()).await;
+        let answer = engine.request(&retry.as_uncertain_retry()).await;
         if is_acknowledged {
             let mut next = request_for("delayed", "get", [(); 0], id(2));
-            next.acked_below = 2;
+            next.dedup = Dedup::Session { acked_below: 2 };
             engine.request(&next).await.unwrap();
             tokio::time::sleep(Duration::from_secs(2)).await;
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clinch::{Caller, ConnId, Error, OutgoingCall};
 use clinch_types::{
-    CallOp, CallReply, ConnItem, ConnKind, ConnReply, Consistency, Door, Epoch, Key, Polled, Target, codec,
+    CallOp, CallReply, ClientContext, ConnItem, ConnKind, ConnReply, Epoch, Key, Polled, Target, codec,
 };
 use serde::Serialize;
 use serde_json::json;
@@ -21,18 +21,7 @@ pub fn target(name: &str, key: &str) -> Target {
 
 /// A call with every option at its default.
 pub fn outgoing(target: Target, op: CallOp) -> OutgoingCall {
-    OutgoingCall {
-        target,
-        op,
-        timeout: None,
-        idempotency_key: None,
-        consistency: Consistency::Linearizable,
-        if_active: false,
-        chain: Vec::new(),
-        params: None,
-        request: None,
-        door: None,
-    }
+    OutgoingCall::new(target, op)
 }
 
 /// The gateway's side of a connection.
@@ -71,7 +60,10 @@ impl Socket {
         let path = path.into();
         let open = OutgoingCall {
             params,
-            door: Some(Box::new(Door { conn: None, headers })),
+            client: Some(Box::new(ClientContext {
+                headers,
+                ..ClientContext::default()
+            })),
             ..outgoing(room.clone(), CallOp::Connect { conn, kind, path })
         };
         let reply = way.call(open).await?;
@@ -104,9 +96,9 @@ impl Socket {
         let name = name.to_owned();
         let conn = Some(self.conn);
         let routed = OutgoingCall {
-            door: Some(Box::new(Door {
+            client: Some(Box::new(ClientContext {
                 conn,
-                headers: Vec::new(),
+                ..ClientContext::default()
             })),
             ..outgoing(self.actor.clone(), CallOp::Action { name, args })
         };

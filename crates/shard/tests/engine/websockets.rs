@@ -7,7 +7,9 @@ use clinch_engine_tests::actors::visited::{Raw, Room};
 use clinch_engine_tests::prelude::*;
 use clinch_engine_tests::socket::{Socket, outgoing, params, refusal, shown, target};
 use clinch_engine_tests::{Engine, eventually};
-use clinch_types::{CallOp, ConnKind, Door, HttpBody, HttpReply, HttpRequest, Polled, Target, codec, limits};
+use clinch_types::{
+    CallOp, ClientContext, ConnKind, HttpBody, HttpReply, HttpRequest, Polled, Target, codec, limits,
+};
 use serde_json::json;
 
 fn registry() -> Registry {
@@ -112,7 +114,7 @@ async fn call_without_a_socket_is_a_connection_for_its_duration() {
         };
         let routed = OutgoingCall {
             params: params(user),
-            door: Some(Box::default()),
+            client: Some(Box::default()),
             ..outgoing(target("room", "a"), op)
         };
         engine.call(routed)
@@ -238,7 +240,10 @@ async fn raw_sockets_and_raw_requests_reach_their_actor() {
         };
         let headers = vec![("x-test".into(), "1".into())];
         let routed = OutgoingCall {
-            door: Some(Box::new(Door { conn: None, headers })),
+            client: Some(Box::new(ClientContext {
+                headers,
+                ..ClientContext::default()
+            })),
             ..outgoing(target.clone(), CallOp::Http(Box::new(request)))
         };
         engine.call(routed)

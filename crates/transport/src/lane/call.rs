@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use clinch_types::wire::RefusalReason;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -312,6 +313,7 @@ fn finish(peer: &Dest, answer: Answer) -> Result<Bytes, TransportError> {
     match answer {
         Answer::Reply(body) => Ok(body),
         Answer::Refused(refusal) => Err(TransportError::Refused {
+            reason: RefusalReason::decode(&refusal.message),
             peer: peer(),
             code: refusal.code,
             message: refusal.message,

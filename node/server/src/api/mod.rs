@@ -41,7 +41,7 @@ use clinch_membership::{Command, NodeChange, Setting};
 use clinch_runner::Runners;
 use clinch_transport::Transport;
 use clinch_types::{
-    ActorError, ActorId, ActorLook, CallError, CallOp, CallReply, Clock, NodeId, RegionId, RequestId,
+    ActorError, ActorId, ActorLook, CallError, CallOp, CallReply, CallResponse, Clock, NodeId, RegionId,
     ShardId, Target, WallMs, code, codec, group,
 };
 use parking_lot::Mutex;
@@ -178,7 +178,7 @@ impl NodeBackend {
 
     /// Checks a call by actor id with a token for one namespace: the actor must be in that namespace.
     async fn check_namespace(&self, call: &GatewayCall) -> Result<(), CallError> {
-        let (Target::Id(id), Some(token)) = (&call.target, &call.token) else {
+        let (Target::Id(id), Some(token)) = (&call.request.target, &call.token) else {
             return Ok(());
         };
         let Some(allowed) = self.tokens.namespace_of(token)? else {
@@ -210,12 +210,9 @@ fn missing(id: ActorId) -> CallError {
 
 fn routed(call: GatewayCall) -> RoutedCall {
     RoutedCall {
-        door: call.door,
+        request: call.request,
         timeout: Some(call.timeout),
-        if_active: call.if_active,
-        params: call.params.map(Into::into),
-        trace: call.trace,
-        ..RoutedCall::new(call.target, call.op)
+        is_patient: false,
     }
 }
 
@@ -224,17 +221,22 @@ impl Backend for NodeBackend {
         routes::rows()
     }
 
-    fn call(&self, call: GatewayCall) -> BoxFuture<'_, Result<CallReply, CallError>> {
+    fn call(&self, call: GatewayCall) -> BoxFuture<'_, CallResponse> {
         Box::pin(async move {
-            self.until_formed(call.timeout).await?;
-            self.check_namespace(&call).await?;
-            // These need no deduplication because they may be repeated, and they may wait for long.
-            let request =
-                matches!(call.op, CallOp::Poll { .. } | CallOp::Relay(_)).then(|| (RequestId::default(), 0));
+            if let Err(error) = self.until_formed(call.timeout).await {
+                return CallResponse::failed(error);
+            }
+            if let Err(error) = self.check_namespace(&call).await {
+                return CallResponse::failed(error);
+            }
+            let mut call = routed(call);
+            if matches!(call.request.op, CallOp::Poll { .. } | CallOp::Relay(_)) {
+                call.request.skip_dedup();
+            }
             tokio::select! {
                 biased;
-                answer = self.router.call(RoutedCall { request, ..routed(call) }) => answer.map_err(|error| self.explained(error)),
-                reason = self.given_up() => Err(CallError::Perhaps { reason }),
+                response = self.router.respond(&mut call) => response.map_err(|error| self.explained(error)),
+                reason = self.given_up() => CallResponse::failed(CallError::Perhaps { reason }),
             }
         })
     }

@@ -4,7 +4,7 @@ use std::future::ready;
 
 use clinch_actor::Registry;
 use clinch_gateway::{Backend, BoxFuture, GatewayCall, ListQuery, Listing, Scope, StreamBody};
-use clinch_types::{ActorError, ActorId, CallError, CallReply, code, group};
+use clinch_types::{ActorError, ActorId, CallError, CallReply, CallResponse, code, group};
 use serde_json::{Value, json};
 
 use super::auth::{Tokens, waiting_for};
@@ -76,8 +76,8 @@ impl Backend for Starting {
 
     // The gateway refuses requests for the rest, because of `waits_for`.
 
-    fn call(&self, _: GatewayCall) -> BoxFuture<'_, Result<CallReply, CallError>> {
-        self.refuse()
+    fn call(&self, _: GatewayCall) -> BoxFuture<'_, CallResponse> {
+        Box::pin(async { self.refuse::<CallReply, CallError>().await.into() })
     }
 
     fn exchange(

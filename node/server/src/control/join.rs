@@ -215,9 +215,8 @@ pub(crate) async fn confirm_removal(
         fence.close();
         control.bar(Barred::Removed);
         let text = format!(
-            "node {} {}, so {address} does not admit this node: {reason}",
-            request.record.id,
-            Fence::REMOVED
+            "node {} was removed from the cluster, so {address} does not admit this node: {reason}",
+            request.record.id
         );
         refused.send_modify(|known| *known = known.take().or(Some(text)));
     }

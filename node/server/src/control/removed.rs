@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use clinch_raft::{Fence, kinds};
+use clinch_raft::kinds;
 use clinch_storage::Storage;
 use clinch_transport::{PeerId, Refusal, RefusalCode};
+use clinch_types::wire::RefusalReason;
 use clinch_types::{NodeId, codec};
 
 use super::Control;
@@ -56,7 +57,7 @@ impl Removed {
                 ));
             }
             PeerId::Node(node) if kind != kinds::JOIN && self.gone.load().contains(node) => {
-                format!("node {node} {}", Fence::REMOVED)
+                format!("node {node} {}", RefusalReason::SenderRemoved.words())
             }
             // A command does not name its cluster. A node of another one may take this node for its leader.
             PeerId::Node(node) if kind == kinds::COMMAND && !self.known.load().contains(node) => {

@@ -23,7 +23,8 @@ use clinch_shard::{Changes, CopyPart, DiscardStep, RemoteCaller, ReplyTo};
 use clinch_storage::GroupId;
 use clinch_transport::{Inbound, Responder};
 use clinch_types::{
-    CallError, CallReply, CallRequest, Epoch, ListReply, ListRequest, NodeId, ShardId, Target, ViewReply,
+    CallError, CallRequest, CallResponse, Epoch, ListReply, ListRequest, NodeId, ShardId, Target, ViewReply,
+    wire,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -43,8 +44,8 @@ pub(crate) fn group_of(shard: ShardId) -> GroupId {
 pub(crate) struct RemoteCall(pub(crate) Responder);
 
 impl RemoteCaller for RemoteCall {
-    fn answer(self: Box<Self>, result: Result<CallReply, CallError>) {
-        respond_to(self.0, &result);
+    fn answer(self: Box<Self>, response: CallResponse) {
+        respond_to(self.0, &wire::pack_response(response));
     }
 }
 

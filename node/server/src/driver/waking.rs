@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_shard::memory::{Pressure, Room, is_send, needs_memory};
-use clinch_shard::{Callee, Context, Prefetched, ReplyTo, Shard, has_keys, preload_call};
-use clinch_types::{CallError, CallRequest, Slot};
+use clinch_shard::memory::{Pressure, Room, needs_memory};
+use clinch_shard::{Callee, Context, Prefetched, ReplyTo, Shard, preload_call};
+use clinch_types::{CallError, CallOp, CallRequest, Dedup, Slot};
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -67,7 +67,7 @@ impl Waking {
         let (callee, slot) = (Callee::of(&call.0.target), call.0.target.slot());
         let line = self.lines.get(&slot);
         let waits = match owner.awake(callee) {
-            Some(_) if is_cold && line.is_none() => has_keys(&call.0),
+            Some(_) if is_cold && line.is_none() => call.0.ops().any(|op| matches!(op, CallOp::Keyed(_))),
             Some(id) => line
                 .into_iter()
                 .flatten()
@@ -175,7 +175,9 @@ impl Waking {
 
     /// Whether a line may pass the others, because an actor waits for one of its calls.
     fn passes(&self, owner: &Shard, slot: Slot) -> bool {
-        self.lines[&slot].iter().any(|(_, call)| !call.0.chain.is_empty())
+        self.lines[&slot]
+            .iter()
+            .any(|(_, call)| call.0.is_awaited_by_actor())
             && (owner.awake_count() < NESTED_AWAKE_MAX || self.shard.memory.pressure() < Pressure::Exceeded)
     }
 
@@ -185,7 +187,11 @@ impl Waking {
             return None;
         }
         self.next_send_at = Some(now + SEND_PAUSE);
-        let has_send = |slot: &Slot| self.lines[slot].iter().any(|(_, call)| is_send(&call.0));
+        let has_send = |slot: &Slot| {
+            self.lines[slot]
+                .iter()
+                .any(|(_, call)| call.0.dedup == Dedup::Send)
+        };
         let at = self.without_memory.iter().position(has_send)?;
         self.without_memory.remove(at)
     }

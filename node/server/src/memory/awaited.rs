@@ -3,16 +3,14 @@
 
 use clinch_actor::{Body, Caller, Error, OutgoingCall};
 use clinch_client::{Answered, BoxFuture, Cluster};
-use clinch_types::{ActorId, CallReply, ConnId, RegionId};
+use clinch_types::{CallReply, ConnId, RegionId};
 
 /// The caller of all actors of a node.
 pub(crate) struct ActorCaller(pub(crate) Cluster);
 
-/// See `CallRequest::chain`. Nobody waits for a send, which has a request id of its own.
+/// Nobody waits for a send, which has a request id of its own.
 fn marked(mut call: OutgoingCall) -> OutgoingCall {
-    if call.chain.is_empty() && call.request.is_none() {
-        call.chain.push(ActorId::default());
-    }
+    call.has_unblocked_caller = call.chain.is_empty() && call.request.is_none();
     call
 }
 

@@ -17,7 +17,7 @@ use clinch_client::FeedFrame;
 use clinch_shard::ReplyTo;
 use clinch_transport::{InboundExchange, PeerId};
 use clinch_types::{
-    ActorError, CallError, CallOp, CallReply, CallRequest, ConnId, Epoch, Polled, ShardId, codec,
+    ActorError, CallError, CallOp, CallReply, CallRequest, ConnId, Epoch, Polled, ShardId, codec, wire,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -162,7 +162,7 @@ impl Feed {
         self.dispatcher
             .route(Box::new(request), deadline, ReplyTo::Local(reply), Arrival::Aimed);
         self.answers
-            .push(async move { (question, answer.await.ok()) }.boxed());
+            .push(async move { (question, answer.await.ok().map(wire::pack_response)) }.boxed());
     }
 
     /// Handles the answer of a shard. Returns the frame for the gateway.

@@ -8,7 +8,7 @@ use clinch_actor::Body;
 use clinch_client::{Answered, BoxFuture, LocalShards};
 use clinch_raft::{Doubts, WeakDoubts};
 use clinch_shard::{HttpSeat, ReplyTo};
-use clinch_types::{CallError, CallReply, CallRequest, ListRequest, NodeId, RegionId, ShardId, ViewReply};
+use clinch_types::{CallError, CallRequest, CallResponse, ListRequest, NodeId, RegionId, ShardId, ViewReply};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -60,17 +60,13 @@ impl LocalShards for LocalDispatcher {
             .is_some_and(|doubts| doubts.nodes().contains(&node))
     }
 
-    fn call(
-        &self,
-        request: CallRequest,
-        deadline: Instant,
-    ) -> BoxFuture<'static, Result<CallReply, CallError>> {
+    fn call(&self, request: CallRequest, deadline: Instant) -> BoxFuture<'static, CallResponse> {
         let Some(dispatcher) = self.dispatcher.upgrade() else {
-            return Box::pin(async { Err(stopped(ShardId(0))) });
+            return Box::pin(async { CallResponse::failed(stopped(ShardId(0))) });
         };
         let (tx, rx) = oneshot::channel();
         dispatcher.route(Box::new(request), deadline, ReplyTo::Local(tx), Arrival::Inside);
-        Box::pin(async move { wait(rx, deadline).await })
+        Box::pin(async move { wait(rx, deadline).await.unwrap_or_else(CallResponse::failed) })
     }
 
     fn exchange(
@@ -85,7 +81,7 @@ impl LocalShards for LocalDispatcher {
         let (seat, outcome) = HttpSeat::new(body);
         let reply = ReplyTo::Exchange(Box::new(seat));
         dispatcher.route(Box::new(request), deadline, reply, Arrival::Inside);
-        Box::pin(async move { wait(outcome, deadline).await })
+        Box::pin(async move { wait(outcome, deadline).await? })
     }
 
     fn list(
@@ -102,14 +98,14 @@ impl LocalShards for LocalDispatcher {
             Some(handle) => handle.list(request, ListTo::Local(tx)),
             None => drop(tx.send(Err(dispatcher.moved(shard)))),
         }
-        Box::pin(async move { wait(rx, deadline).await })
+        Box::pin(async move { wait(rx, deadline).await? })
     }
 }
 
 /// Waits for the answer of a shard until the deadline.
-async fn wait<T>(rx: oneshot::Receiver<Result<T, CallError>>, deadline: Instant) -> Result<T, CallError> {
+async fn wait<T>(rx: oneshot::Receiver<T>, deadline: Instant) -> Result<T, CallError> {
     match tokio::time::timeout_at(deadline, rx).await {
-        Ok(Ok(result)) => result,
+        Ok(Ok(answer)) => Ok(answer),
         Ok(Err(_)) => Err(CallError::Perhaps {
             reason: "the shard let the call go without an answer".into(),
         }),

@@ -24,10 +24,10 @@ use clinch_runner::Runners;
 use clinch_shard::ReplyTo;
 use clinch_storage::{GroupId, Storage};
 use clinch_transport::{Handler, Inbound, InboundExchange, InboundStream, PeerId, Refusal, RefusalCode};
-use clinch_types::codec::CodecError;
+use clinch_types::wire::{self, RefusalReason};
 use clinch_types::{
-    ActorError, CallError, CallOp, CallRequest, Epoch, Homing, HomingSlot, Incarnation, ListRequest, NodeId,
-    ShardId, Target, code, codec, group, kind,
+    ActorError, CallError, CallOp, CallRequest, Epoch, Incarnation, ListRequest, NodeId, ShardId, Target,
+    code, codec, group, kind,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -249,7 +249,7 @@ impl Dispatcher {
                 .tasks
                 .spawn_until_stop(regions::forward(router, request, deadline, reply));
         }
-        let region = (arrival == Arrival::Aimed || request.homing.0.is_some()).then_some(self.here.region);
+        let region = (arrival == Arrival::Aimed || request.region_hint.is_some()).then_some(self.here.region);
         let router = parts.router.as_ref();
         let shard = router.and_then(|router| router.shard_in(&request.target, region));
         let Some((router, shard)) = router.zip(shard) else {
@@ -516,10 +516,14 @@ fn refuse_while_starting(inbound: Inbound) {
 
 /// Reads a call. Callers that know regions say where its key may belong.
 pub(crate) fn read_call(from: &PeerId, bytes: &[u8], arrival: Arrival) -> Result<CallRequest, Refusal> {
-    let request = decode_call(bytes, arrival).map_err(|error| {
+    let decoded = match arrival == Arrival::Aimed {
+        true => wire::decode_with_hint(bytes),
+        false => codec::decode(bytes),
+    };
+    let request = decoded.map_err(|error| {
         Refusal::new(
             RefusalCode::Invalid,
-            format!("a call that cannot be read: {error}"),
+            format!("{}: {error}", RefusalReason::UnreadableCall.words()),
         )
     })?;
     match (&request.op, from) {
@@ -532,44 +536,20 @@ pub(crate) fn read_call(from: &PeerId, bytes: &[u8], arrival: Arrival) -> Result
     }
 }
 
-fn decode_call(bytes: &[u8], arrival: Arrival) -> Result<CallRequest, CodecError> {
-    if arrival != Arrival::Aimed {
-        return codec::decode(bytes);
-    }
-    let (homing, request): (Option<Homing>, CallRequest) = codec::decode(bytes)?;
-    Ok(CallRequest {
-        homing: HomingSlot(homing),
-        ..request
-    })
-}
-
 #[cfg(test)]
 mod tests {
-    use clinch_types::{ActorId, Consistency, RegionId, RequestId, Slot};
+    use clinch_types::{ActorId, RegionId, Slot};
 
     use super::*;
 
     #[test]
     fn only_a_node_can_send_the_records_of_an_actor() {
         let call = |op| {
-            let request = CallRequest {
-                request: RequestId::default(),
-                acked_below: 0,
-                long_dedup: false,
-                target: Target::Id(ActorId::new(RegionId(0), Slot(7), 1)),
-                op,
-                if_active: false,
-                consistency: Consistency::default(),
-                chain: Vec::new(),
-                params: None,
-                trace: [0; 25],
-                door: None,
-                homing: HomingSlot::default(),
-            };
+            let request = CallRequest::new(Target::Id(ActorId::new(RegionId(0), Slot(7), 1)), op);
             codec::encode(&request).expect("a request")
         };
         let client = PeerId::Client("ops".to_owned());
-        let records = call(CallOp::Receive { luggage: vec![1] });
+        let records = call(CallOp::Receive { records: vec![1] });
         let refusal = read_call(&client, &records, Arrival::Plain).expect_err("records from a client");
         assert_eq!(refusal.code, RefusalCode::Forbidden);
         assert!(refusal.message.contains("only nodes send"), "{refusal:?}");

@@ -14,7 +14,7 @@ use clinch_shard::ReplyTo;
 use clinch_storage::{RegionsMark, Storage};
 use clinch_transport::{Inbound, PeerId, Refusal, RefusalCode};
 use clinch_types::{
-    CallError, CallRequest, Clock, Consistency, Grant, Homing, NodeId, RegionId, ShardId, Target,
+    CallError, CallRequest, Clock, Consistency, Grant, NodeId, Outcome, RegionHint, RegionId, ShardId, Target,
 };
 use tokio::time::Instant;
 
@@ -66,9 +66,12 @@ impl Here {
     /// Whether the first region is asked about a key whose namespace may be pinned to another one. Always `false` in a cluster that
     /// was never asked for a second region.
     pub(crate) fn must_ask(&self, request: &CallRequest, shard: ShardId, arrival: Arrival) -> bool {
-        let is_asked = creates(request) || matches!(request.homing.0, Some(Homing::Spread { .. }));
+        let is_asked = creates(request) || matches!(request.region_hint, Some(RegionHint::Spread { .. }));
         // After the first region is given up, a call brings the grant for a new key to the region that decides in its place.
-        let has_grant = matches!(request.homing.0, Some(Homing::Spread { grant: Some(_), .. }));
+        let has_grant = matches!(
+            request.region_hint,
+            Some(RegionHint::Spread { grant: Some(_), .. })
+        );
         let may_decide = shard.is_in_first_region() || (has_grant && creates(request));
         is_asked && arrival != Arrival::Checked && may_decide && self.may_have_regions()
     }
@@ -117,7 +120,7 @@ pub(crate) async fn confirm_support(storage: Storage, inbound: Inbound) {
 
 /// Passes a call on to the region of its actor, for a caller that does not know regions. The request keeps its id.
 pub(crate) async fn forward(router: Router, request: Box<CallRequest>, deadline: Instant, reply: ReplyTo) {
-    reply.send(router.send(*request, deadline, true).await);
+    reply.respond(router.send(*request, deadline, true).await);
 }
 
 /// Makes sure that the cluster knows the namespace of a call that may create an actor in the first region, and then runs the
@@ -136,9 +139,9 @@ pub(crate) async fn settle(
     };
     match home(&control, &request.target) {
         Home::Here => {}
-        Home::Elsewhere(region) if request.homing.0.is_some() => {
+        Home::Elsewhere(region) if request.region_hint.is_some() => {
             let generation = Grant::PINNED;
-            return reply.send(Err(Grant { region, generation }.refusal()));
+            return reply.respond(Outcome::Redirect(Grant { region, generation }).into());
         }
         // The router of this node is about to learn it, too.
         Home::Elsewhere(_) => return reply.send(Err(again("its namespace is in another region".into()))),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::common::*;
 use clinch::prelude::*;
 use clinch_client::RoutedCall;
-use clinch_types::{CallError, CallOp, CallRequest, RequestId, SessionId};
+use clinch_types::{CallError, CallOp, CallRequest, Dedup, RequestId, SessionId};
 use tokio::time::Instant;
 
 fn registry() -> Registry {
@@ -240,7 +240,7 @@ async fn g5_a_new_owner_gives_the_first_answer_and_refuses_late_copies() {
     cluster.call_owner(&client, &first).await.unwrap();
     let answer = cluster.call_owner(&client, &second).await.unwrap();
     let mut third = request_for("g5", "add", (1,), id(3));
-    third.acked_below = 2;
+    third.dedup = Dedup::Session { acked_below: 2 };
     cluster.call_owner(&client, &third).await.unwrap();
     assert_eq!(runs("g5"), 3);
 

@@ -81,10 +81,10 @@ async fn g5_the_retry_of_a_first_attempt_is_the_same_request() {
     let with_option = attempts_of(|cluster| increment(cluster).if_active()).await;
     for attempts in [plain, with_option] {
         assert_eq!(attempts.len(), 2);
-        assert_eq!(attempts[0].as_unsure_retry(), attempts[1]);
-        assert_eq!(attempts[0].id_of_unsure_retry(), None);
-        assert_eq!(attempts[1].id_of_unsure_retry(), Some(attempts[0].request));
-        assert_ne!(attempts[0].request.seq, 0, "the owner deduplicates it");
+        assert_eq!(attempts[0].as_uncertain_retry(), attempts[1]);
+        assert_eq!(attempts[0].id_of_uncertain_retry(), None);
+        assert_eq!(attempts[1].id_of_uncertain_retry(), Some(attempts[0].id));
+        assert_ne!(attempts[0].id.seq, 0, "the owner deduplicates it");
     }
 }
 

@@ -12,7 +12,7 @@ use clinch::http::{Request, Response};
 use clinch::prelude::*;
 use clinch::{Body, serve_request};
 use clinch_client::RoutedCall;
-use clinch_types::{CallError, CallOp, Door, HttpBody, HttpReply, HttpRequest, Key, Target, codec};
+use clinch_types::{CallError, CallOp, ClientContext, HttpBody, HttpReply, HttpRequest, Key, Target, codec};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -189,11 +189,12 @@ async fn a_raw_request_is_a_connection_as_long_as_it_lasts() {
             create: Some(Default::default()),
         };
         let headers = vec![("x-pass".to_owned(), pass.to_owned())];
-        let call = RoutedCall {
-            params: user.map(|user| clinch::encode(&user).expect("a text").into()),
-            door: Some(Box::new(Door { conn: None, headers })),
-            ..RoutedCall::new(target, CallOp::Http(Box::new(request)))
-        };
+        let mut call = RoutedCall::new(target, CallOp::Http(Box::new(request)));
+        call.request.params = user.map(|user| clinch::encode(&user).expect("a text"));
+        call.request.client = Some(Box::new(ClientContext {
+            headers,
+            ..ClientContext::default()
+        }));
         cluster.node(0).cluster().router().exchange(call, None).await
     };
     let code = |answered: Result<clinch_client::Answered, CallError>| match answered {

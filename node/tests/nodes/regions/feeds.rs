@@ -11,8 +11,8 @@ use clinch_engine_tests::actors::visited::Room;
 use clinch_engine_tests::socket::{Socket, target};
 use clinch_transport::{Exchange, PeerId};
 use clinch_types::{
-    CallError, CallOp, CallReply, CallRequest, ConnId, Homing, NodeId, Polled, RegionId, RequestId, Target,
-    codec, kind,
+    CallError, CallOp, CallReply, CallRequest, ConnId, NodeId, Polled, RegionHint, RegionId, RequestId,
+    Target, codec, kind,
 };
 use serde_json::json;
 use tokio::sync::Mutex;
@@ -156,7 +156,7 @@ impl Gateway {
             op: CallOp::Poll { conn, seen, epoch },
             ..request_for("", "", (), RequestId::default())
         };
-        let body = codec::encode(&(None::<Homing>, poll)).expect("a poll").into();
+        let body = codec::encode(&(None::<RegionHint>, poll)).expect("a poll").into();
         let attempt = 1;
         let frame = FeedFrame { conn, attempt, body };
         self.feed.out.write(frame.encode()).await.expect("an open feed");

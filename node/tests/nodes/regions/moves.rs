@@ -7,7 +7,7 @@ use clinch::prelude::*;
 use clinch_client::RoutedCall;
 use clinch_engine_tests::actors::visited::Room;
 use clinch_engine_tests::socket::{Socket, target};
-use clinch_types::{CallOp, RegionId, RequestId, SessionId, Target};
+use clinch_types::{CallOp, Dedup, RegionId, RequestId, SessionId, Target};
 use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -186,16 +186,13 @@ async fn g5_a_late_copy_of_a_request_does_not_run_again_in_the_new_region() {
             name: "increment".into(),
             args: clinch::encode(&[1]).unwrap(),
         };
-        RoutedCall {
-            request: Some((
-                RequestId {
-                    session: SessionId(7),
-                    seq,
-                },
-                seq,
-            )),
-            ..RoutedCall::new(target("counter", "a"), op)
-        }
+        let mut call = RoutedCall::new(target("counter", "a"), op);
+        call.request.id = RequestId {
+            session: SessionId(7),
+            seq,
+        };
+        call.request.dedup = Dedup::Send;
+        call
     };
     eu.router().call(increment(1)).await.unwrap();
     let second = eu.router().call(increment(2)).await.unwrap();

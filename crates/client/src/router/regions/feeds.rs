@@ -16,7 +16,7 @@ use bytes::{Bytes, BytesMut};
 use clinch_transport::{Dest, InStream, OutStream, Transport, TransportError};
 use clinch_types::{
     ActorError, CallError, CallMeta, CallOp, CallReply, CallRequest, ConnId, ConnItem, Epoch, NodeId, Polled,
-    codec, kind,
+    codec, kind, wire,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::feed_frame::FeedFrame;
 use crate::router::Router;
-use crate::router::failure::Failure;
+use crate::router::failure::{Attempt, Failure};
 
 /// How long a feed waits for a connection to its node.
 const OPEN_MAX: Duration = Duration::from_secs(5);
@@ -98,20 +98,15 @@ impl Router {
         if !self.is_in_other_region(node) || self.refuses_feeds(node) {
             return None;
         }
-        let body = codec::encode(&(request.homing.0, request)).ok()?.into();
+        let body = codec::encode(&wire::with_hint(request)).ok()?.into();
         Some(FarPoll { conn, seen, body })
     }
 
     /// Waits for items in the feed of a node. `None` if the node does not know feeds.
-    pub(crate) async fn poll_feed(
-        &self,
-        node: NodeId,
-        poll: FarPoll,
-        deadline: Instant,
-    ) -> Option<Result<CallReply, Failure>> {
+    pub(crate) async fn poll_feed(&self, node: NodeId, poll: FarPoll, deadline: Instant) -> Option<Attempt> {
         let answer = self.inner.feeds.poll(&self.inner.transport, node, poll);
         Some(match tokio::time::timeout_at(deadline, answer).await {
-            Ok(Ok(answer)) => answer.map_err(Failure::from),
+            Ok(Ok(answer)) => Ok(answer.into()),
             Ok(Err(_)) if self.refuses_feeds(node) => return None,
             Ok(Err(_)) => {
                 let (peer, reason) = (Dest::Node(node), "the feed of events has ended".to_owned());
@@ -325,8 +320,8 @@ mod tests {
         UdpSockets,
     };
     use clinch_types::{
-        ActorId, Homes, Homing, NodeRoute, RegionId, RouteMap, SessionId, ShardId, ShardRoute, Slot, Target,
-        Version, WallMs,
+        ActorId, Homes, NodeRoute, RegionHint, RegionId, RouteMap, SessionId, ShardId, ShardRoute, Slot,
+        Target, Version, WallMs,
     };
     use tokio_util::sync::CancellationToken;
     use tokio_util::task::TaskTracker;
@@ -344,7 +339,7 @@ mod tests {
 
     impl Handler for Earlier {
         fn request(&self, inbound: Inbound) {
-            let (_, poll): (Option<Homing>, CallRequest) = codec::decode(&inbound.body).expect("a poll");
+            let (_, poll): (Option<RegionHint>, CallRequest) = codec::decode(&inbound.body).expect("a poll");
             let (CallOp::Poll { seen, epoch, .. }, Target::Id(actor)) = (poll.op, poll.target) else {
                 panic!("not a poll for an actor");
             };

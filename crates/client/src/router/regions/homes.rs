@@ -8,8 +8,8 @@
 use std::sync::{Arc, OnceLock};
 
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallRequest, Consistency, Grant, Homes, Homing, HomingSlot, Key,
-    NodeId, RegionId, ShardId, Target, code, group, hash_128,
+    ActorError, ActorId, CallError, CallOp, CallRequest, CallResponse, Consistency, Grant, Homes, Key,
+    NodeId, Outcome, RegionHint, RegionId, ShardId, Target, code, group, hash_128,
 };
 use tokio::time::Instant;
 
@@ -82,7 +82,7 @@ impl Search {
     /// Goes on to the next region of a sweep.
     fn ask_next(&mut self, region: RegionId, request: &mut CallRequest) {
         (self.region, self.grant) = (region, None);
-        if let Some(Homing::Spread { directory, grant, .. }) = &mut request.homing.0 {
+        if let Some(RegionHint::Spread { directory, grant, .. }) = &mut request.region_hint {
             *grant = None;
             // So no region takes a key for its own only because it has no record of it.
             if matches!(request.target, Target::Key { .. }) {
@@ -158,7 +158,7 @@ impl Router {
 
     /// Says where to ask first for the actor of a call. `None` if its region is clear.
     pub(crate) fn search(&self, request: &mut CallRequest) -> Result<Option<Search>, CallError> {
-        request.homing = HomingSlot::default();
+        request.region_hint = None;
         let Some(homes) = self.inner.known.several_homes() else {
             return Ok(None);
         };
@@ -183,7 +183,7 @@ impl Router {
             if near.is_none() && homes.is_given_up(*home) {
                 return Err(awaits_promotion(&homes, namespace, *home));
             }
-            request.homing = HomingSlot(Some(Homing::Pinned));
+            request.region_hint = Some(RegionHint::Pinned);
             return Ok(Some(Search {
                 pinned: Some(*home),
                 ..Search::first(hash, near.unwrap_or(*home), None)
@@ -194,12 +194,12 @@ impl Router {
         let known = known.filter(|grant| {
             Some(grant.region) == caller || !self.is_out_of_reach(&homes, grant.region, &request.target)
         });
-        request.homing = HomingSlot(Some(Homing::Spread {
+        request.region_hint = Some(RegionHint::Spread {
             directory: homes.first,
             caller,
             // A hint is no right to create the key: a quorum recovery may have lost its grant, and given out another.
             grant: None,
-        }));
+        });
         let region = known.map(|grant| grant.region).or(caller);
         Ok(Some(Search {
             is_guess: known.is_some_and(|grant| caller.is_some_and(|caller| caller != grant.region)),
@@ -221,11 +221,11 @@ impl Router {
             known.filter(|grant| !reads_copy && !self.is_out_of_reach(homes, grant.region, &request.target));
         let born = Some(id.region()).filter(|region| homes.has_shards_in(*region));
         let directory = born.unwrap_or(homes.first);
-        request.homing = HomingSlot(Some(Homing::Spread {
+        request.region_hint = Some(RegionHint::Spread {
             directory,
             caller: None,
             grant: known.map(|grant| grant.generation),
-        }));
+        });
         if let Some(known) = known {
             return Some(Search::first(key, known.region, Some(known)));
         }
@@ -243,7 +243,7 @@ impl Router {
 
     /// As [`Router::search`], for a call by id that only this region is to answer.
     pub(crate) fn search_in(&self, region: RegionId, id: ActorId, request: &mut CallRequest) -> Search {
-        request.homing = HomingSlot(Some(Homing::Pinned));
+        request.region_hint = Some(RegionHint::Pinned);
         let generation = 0;
         // The next call with this id finds the actor at once.
         Search::first(name_of(id), region, Some(Grant { region, generation }))
@@ -300,51 +300,30 @@ impl Router {
         &self,
         search: &mut Search,
         request: &mut CallRequest,
-        result: Result<T, CallError>,
+        response: CallResponse<T>,
         deadline: Instant,
-    ) -> Option<Result<T, CallError>> {
-        let error = match result {
-            Ok(value) => {
+    ) -> Option<CallResponse<T>> {
+        let mut grant = match response.outcome {
+            Outcome::Done(_) => {
                 self.remember(search, request, deadline).await;
-                return Some(Ok(value));
+                return Some(response);
             }
-            Err(error) => error,
-        };
-        let is_guess = std::mem::take(&mut search.is_guess);
-        // A call that may have run in the lost region is not repeated.
-        if let (CallError::Unavailable { shard, .. }, None) = (&error, search.perhaps.get())
-            && let Some(home) = self.stop_of(search, *shard, request).successor(&self.inner.known)
-        {
-            (search.region, search.pinned, search.grant) = (home, Some(home), None);
-            request.homing = HomingSlot(Some(Homing::Pinned));
-            return None;
-        }
-        let Some(mut grant) = Grant::of(&error) else {
-            let is_unheard = matches!(error, CallError::Unavailable { .. } | CallError::Perhaps { .. });
-            if let Some(Homing::Spread {
-                caller: Some(home),
-                grant,
-                ..
-            }) = request.homing.0.as_mut().filter(|_| is_guess && is_unheard)
-            {
-                // If the other region has executed the call, it still has the actor, and the next answer leads back to it.
-                if let CallError::Perhaps { reason } = error {
-                    search.perhaps.get_or_init(|| reason);
-                }
-                (search.region, search.grant, search.stops) = (*home, None, 1);
-                *grant = None;
-                return None;
+            Outcome::Failed(error) => {
+                let error = self.final_error(search, request, error)?;
+                return Some(CallResponse::failed(error).with_idempotency(response.idempotency));
             }
-            let error = self.explained(search, error);
-            return Some(Err(after(search.perhaps.take(), error)));
+            Outcome::Redirect(grant) => grant,
         };
+        search.is_guess = false;
         match self.around_lost(search, request, grant) {
             Some(Next::Follow(next)) => grant = next,
             Some(Next::Ask(region)) => {
                 search.ask_next(region, request);
                 return None;
             }
-            Some(Next::Fail(error)) => return Some(Err(after(search.perhaps.take(), error))),
+            Some(Next::Fail(error)) => {
+                return Some(CallResponse::failed(after(search.perhaps.take(), error)));
+            }
             None => {}
         }
         if search.sweep.is_none()
@@ -360,7 +339,7 @@ impl Router {
                 grant.region
             );
             let shard = ShardId(0);
-            return Some(Err(after(
+            return Some(CallResponse::failed(after(
                 search.perhaps.take(),
                 CallError::Unavailable { shard, reason },
             )));
@@ -370,17 +349,52 @@ impl Router {
             self.inner.homes.learn(search.key, grant);
         }
         (search.region, search.grant) = (grant.region, Some(grant));
-        if let HomingSlot(Some(homing)) = &mut request.homing {
-            match homing {
-                _ if grant.generation == Grant::PINNED => *homing = Homing::Pinned,
+        if let Some(region_hint) = &mut request.region_hint {
+            match region_hint {
+                _ if grant.generation == Grant::PINNED => *region_hint = RegionHint::Pinned,
                 // A shared home is a hint, too.
-                Homing::Spread { grant: brought, .. } => {
+                RegionHint::Spread { grant: brought, .. } => {
                     *brought = (!search.is_guess).then_some(grant.generation)
                 }
-                Homing::Pinned => {}
+                RegionHint::Pinned => {}
             }
         }
         None
+    }
+
+    /// The error of a call that has failed in a region. `None` if another region must be asked.
+    fn final_error(
+        &self,
+        search: &mut Search,
+        request: &mut CallRequest,
+        error: CallError,
+    ) -> Option<CallError> {
+        let is_guess = std::mem::take(&mut search.is_guess);
+        // A call that may have run in the lost region is not repeated.
+        if let (CallError::Unavailable { shard, .. }, None) = (&error, search.perhaps.get())
+            && let Some(home) = self.stop_of(search, *shard, request).successor(&self.inner.known)
+        {
+            (search.region, search.pinned, search.grant) = (home, Some(home), None);
+            request.region_hint = Some(RegionHint::Pinned);
+            return None;
+        }
+        let is_unheard = matches!(error, CallError::Unavailable { .. } | CallError::Perhaps { .. });
+        if let Some(RegionHint::Spread {
+            caller: Some(home),
+            grant,
+            ..
+        }) = request.region_hint.as_mut().filter(|_| is_guess && is_unheard)
+        {
+            // If the other region has executed the call, it still has the actor, and the next answer leads back to it.
+            if let CallError::Perhaps { reason } = error {
+                search.perhaps.get_or_init(|| reason);
+            }
+            (search.region, search.grant, search.stops) = (*home, None, 1);
+            *grant = None;
+            return None;
+        }
+        let error = self.explained(search, error);
+        Some(after(search.perhaps.take(), error))
     }
 
     /// Keeps the region that has answered a call.
@@ -404,7 +418,7 @@ impl Router {
 
     /// The regions, and that of the caller, for a call by key in a namespace that spans regions.
     fn caller_of(&self, request: &CallRequest) -> Option<(Arc<Homes>, RegionId)> {
-        let Homing::Spread { caller, .. } = request.homing.0? else {
+        let RegionHint::Spread { caller, .. } = request.region_hint? else {
             return None;
         };
         self.inner.known.several_homes().zip(caller)

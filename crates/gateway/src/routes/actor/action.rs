@@ -41,8 +41,8 @@ pub(crate) fn answer(
     let modern = call::undoes_markers(&address, &parts.headers);
     let is_trusted = call::is_trusted(gateway, &parts.headers, address.token.as_deref());
     let mut call = call::of_request(gateway, &parts.headers, address.who, address.token)?;
-    if let Some(door) = call.door.as_mut().filter(|_| is_trusted) {
-        door.trust();
+    if let Some(client) = &mut call.request.client {
+        client.may_call_internal = is_trusted;
     }
     let key = RequestKey::of(gateway, &parts.headers);
     let (writer, extensions) = (call::writer_of(&parts.headers), parts.extensions);
@@ -51,7 +51,7 @@ pub(crate) fn answer(
         let (version, args) = decode(encoding, writer, &body.bytes)?;
         // The connection can use its buffer again. Otherwise it would allocate a new one for each request.
         drop(body);
-        call.op = CallOp::Action { name, args };
+        call.request.op = CallOp::Action { name, args };
         let began = tokio::time::Instant::now();
         let _permit = gateway.admit()?;
         let (reply, idempotency) = idempotency::send(gateway, call, key).await;

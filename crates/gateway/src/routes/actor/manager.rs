@@ -329,7 +329,7 @@ pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<
     };
     let mut call = GatewayCall::resolve(target, None, gateway.config.call_timeout());
     if fresh {
-        call.op = CallOp::Create;
+        call.request.op = CallOp::Create;
     }
     let mut reply = call::send(gateway, call.clone()).await;
     let existed = reply.as_ref().map_or_else(
@@ -339,7 +339,7 @@ pub(crate) async fn create(gateway: &Gateway, request: &RouteRequest) -> Result<
     if let (true, Some(actor), Some(runners)) = (existed, with_input, gateway.backend.runners())
         && runners.create_again(&actor).await
     {
-        call.op = CallOp::Resolve;
+        call.request.op = CallOp::Resolve;
         reply = call::send(gateway, call).await;
     }
     let reply = reply?;
@@ -464,7 +464,7 @@ pub(crate) async fn move_to(gateway: &Gateway, request: &RouteRequest) -> Result
     let id = named(gateway, request).await?.info.id;
     let token = request.token().map(str::to_owned);
     let mut call = GatewayCall::resolve(Target::Id(id), token.clone(), MOVE_MAX);
-    call.op = CallOp::Move { region };
+    call.request.op = CallOp::Move { region };
     call::send(gateway, call).await?;
     // The new region learns from a call that the actor has left the old one.
     let region = gateway.backend.region_name(region);

@@ -58,7 +58,7 @@ pub(crate) async fn answer(
         (Wait::Stored, 0)
     };
     call.timeout += Duration::from_millis(wait_ms);
-    call.op = CallOp::Push {
+    call.request.op = CallOp::Push {
         queue,
         body: message.body,
         wait,

@@ -71,7 +71,7 @@ pub(crate) async fn answer(
             (HttpBody::Streamed { length }, Some(upload))
         }
     };
-    call.op = CallOp::Http(Box::new(HttpRequest {
+    call.request.op = CallOp::Http(Box::new(HttpRequest {
         method: parts.method.as_str().to_owned(),
         uri,
         body,

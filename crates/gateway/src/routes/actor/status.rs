@@ -43,11 +43,11 @@ pub(crate) async fn status_of(
 ) -> Result<ActorLook, HttpError> {
     let timeout = gateway.config.call_timeout();
     let mut call = GatewayCall::resolve(target, token, timeout);
-    call.op = CallOp::Look;
+    call.request.op = CallOp::Look;
     let reply = call::send(gateway, call.clone()).await;
     if reply.as_ref().is_err_and(HttpError::is_not_supported) {
-        call.op = CallOp::Resolve;
-        if let Target::Key { create, .. } = &mut call.target {
+        call.request.op = CallOp::Resolve;
+        if let Target::Key { create, .. } = &mut call.request.target {
             *create = None;
         }
         let info: ActorInfo = decoded(&call::send(gateway, call).await?.output)?;

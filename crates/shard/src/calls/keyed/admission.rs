@@ -6,7 +6,7 @@
 use std::io;
 
 use clinch_actor::Durability;
-use clinch_types::keyed::{self as wire, Answer, CallKey, Idempotency, Keyed, Progress, Step};
+use clinch_types::keyed::{self as call_key, Answer, CallKey, Idempotency, Keyed, Progress, Step};
 use clinch_types::{
     ActorError, ActorId, CallError, CallMeta, CallOp, CallReply, CallRequest, Epoch, Key, RequestId,
     SessionId, Target, Version, code, codec, group, hash_128, hosted,
@@ -45,9 +45,10 @@ impl Arrived {
             }
         };
         let step = op.into_plain().map(|op| request.op = op).err();
-        let send = crate::sends::outbox::id_of_send(request);
-        let unsure = request.id_of_unsure_retry().map(Box::new);
-        let sent_as = (std::mem::take(&mut request.request), request.acked_below);
+        let send = request.id_of_send().map(Box::new);
+        let unsure = request.id_of_uncertain_retry().map(Box::new);
+        let sent_as = (request.id, request.acked_below());
+        request.id = RequestId::default();
         Some(Box::new(Self {
             key,
             step,
@@ -206,7 +207,7 @@ impl Keys<'_> {
                     fingerprint,
                     admitted,
                     has_updated: false,
-                    is_of_step: !key.is_http && key.text.starts_with(wire::OF_STEP),
+                    is_of_step: !key.is_http && key.text.starts_with(call_key::OF_STEP),
                 };
                 self.calls.keyed.0.insert(request, running);
                 self.run_as((request, 0), told(call, what))
@@ -231,7 +232,7 @@ impl Keys<'_> {
             return Ok(Some(call));
         };
         let key = keyed::of_call(target.slot(), KeyHash::of(namespace, name, key), call.request);
-        Ok(match self.stored(&key, wire::fingerprint(op))? {
+        Ok(match self.stored(&key, call_key::fingerprint(op))? {
             Ok(Some((meta, Progress::Ended(answer)))) => self.answer(call, replayed(meta, answer)),
             Ok(_) => Some(call),
             Err(error) => self.answer(call, Err(error)),
@@ -309,7 +310,7 @@ impl Keys<'_> {
         let place = |namespace: &str, name: &str, key: &Key| {
             let (actor, request) = (
                 KeyHash::of(namespace, name, key),
-                wire::request_id_by_key(namespace, name, key, text),
+                call_key::request_id_by_key(namespace, name, key, text),
             );
             let kind = match self
                 .context

@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::Arc;
 
-use clinch_types::{ActorId, CallError, Grant, Homes, Homing, RegionId, codec};
+use clinch_types::{ActorId, CallError, Grant, Homes, RegionHint, RegionId, codec, wire};
 
 use super::promote::JUMP;
 use super::removed::is_removal;
@@ -56,7 +56,7 @@ impl Serving<'_> {
         let homes = (self.context.regions)();
         if let Some(&region) = homes.pinned.get(namespace).filter(|home| **home != me) {
             let generation = Grant::PINNED;
-            return Some(Grant { region, generation }.refusal());
+            return Some(wire::redirect_error(Grant { region, generation }));
         }
         let reason = if !serves(&homes, me, namespace) {
             format!(
@@ -74,8 +74,8 @@ impl Serving<'_> {
 
     /// Whether a call comes from a node that knows more than this one: that the namespace has only this region now. Its copies may have
     /// the key of the call.
-    pub(crate) fn is_behind(&self, namespace: &str, homing: Option<Homing>) -> bool {
-        homing == Some(Homing::Pinned)
+    pub(crate) fn is_behind(&self, namespace: &str, region_hint: Option<RegionHint>) -> bool {
+        region_hint == Some(RegionHint::Pinned)
             && self.state.has_copies_of(namespace)
             && !self.context.is_only_home(namespace)
     }
@@ -147,7 +147,7 @@ impl Serving<'_> {
     pub(crate) fn is_left_over(&self, id: ActorId) -> io::Result<bool> {
         Ok(self
             .refusal_of(id)?
-            .is_some_and(|error| Grant::of(&error).is_some() || is_removal(&error)))
+            .is_some_and(|error| wire::redirect_in(&error).is_some() || is_removal(&error)))
     }
 
     /// Why this region does not serve an actor whose records are here.

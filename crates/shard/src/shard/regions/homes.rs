@@ -5,7 +5,9 @@
 
 use std::io;
 
-use clinch_types::{ActorError, ActorId, CallError, CallOp, Grant, Homing, RegionId, Slot, Target, planted};
+use clinch_types::{
+    ActorError, ActorId, CallError, CallOp, Grant, RegionHint, RegionId, Slot, Target, planted, wire,
+};
 
 use crate::PendingCall;
 use crate::regions::homes::{Known, Place, next_home, put_grant, read_grant};
@@ -18,7 +20,7 @@ impl Shard {
         &mut self,
         target: &Target,
         (op, if_active): (&CallOp, bool),
-        homing: Option<Homing>,
+        region_hint: Option<RegionHint>,
         call: PendingCall,
     ) -> io::Result<Option<PendingCall>> {
         if let Target::Id(id) = target
@@ -29,7 +31,7 @@ impl Shard {
             self.answer_after(self.commit.horizon(), call, Err(error));
             return Ok(None);
         }
-        if let (Target::Id(id), Some(Homing::Pinned)) = (target, homing)
+        if let (Target::Id(id), Some(RegionHint::Pinned)) = (target, region_hint)
             && !self.actors.contains(id)
             && let Some(moved) = self
                 .moved_to(*id)?
@@ -37,14 +39,14 @@ impl Shard {
             && self.commit.get(&keys::record(*id))?.is_none()
         {
             // This region was the new home, and was then lost itself.
-            self.answer_after(self.commit.horizon(), call, Err(moved.refusal()));
+            self.answer_after(self.commit.horizon(), call, Err(wire::redirect_error(moved)));
             return Ok(None);
         }
-        let Some(Homing::Spread {
+        let Some(RegionHint::Spread {
             directory,
             caller,
             grant,
-        }) = homing
+        }) = region_hint
         else {
             return Ok(Some(call));
         };
@@ -109,7 +111,7 @@ impl Shard {
                 if is_new && !planted!("grant-forgotten") {
                     self.record_grant(slot, hash, grant);
                 }
-                self.answer_after(self.commit.horizon(), call, Err(grant.refusal()));
+                self.answer_after(self.commit.horizon(), call, Err(wire::redirect_error(grant)));
                 Ok(None)
             }
         }
@@ -135,7 +137,7 @@ impl Shard {
             // A call that follows the grant of a pinned namespace does not come here, so it cannot go in a circle.
             Some(moved) if moved.region != self.context.region => {
                 let grant = moved;
-                self.answer_after(self.commit.horizon(), call, Err(grant.refusal()));
+                self.answer_after(self.commit.horizon(), call, Err(wire::redirect_error(grant)));
                 Ok(None)
             }
             // The caller has asked here first, because this region may have a copy, or may have promoted its copy.
@@ -145,7 +147,7 @@ impl Shard {
                     region,
                     generation: 0,
                 };
-                self.answer_after(self.commit.horizon(), call, Err(grant.refusal()));
+                self.answer_after(self.commit.horizon(), call, Err(wire::redirect_error(grant)));
                 Ok(None)
             }
             // A higher generation is that of a move, which leads to the last region that had the actor.
@@ -154,7 +156,7 @@ impl Shard {
                 let Some(region) = next else { return Ok(Some(call)) };
                 let generation = 0;
                 let grant = Grant { region, generation };
-                self.answer_after(self.commit.horizon(), call, Err(grant.refusal()));
+                self.answer_after(self.commit.horizon(), call, Err(wire::redirect_error(grant)));
                 Ok(None)
             }
             Some(_) | None => Ok(Some(call)),
@@ -165,19 +167,19 @@ impl Shard {
     pub(in crate::shard) fn check_region(
         &self,
         namespace: &str,
-        homing: Option<Homing>,
+        region_hint: Option<RegionHint>,
         (slot, hash): (Slot, KeyHash),
         wish: Option<RegionId>,
     ) -> io::Result<Result<(), CallError>> {
         let me = self.context.region;
-        Ok(match homing {
-            Some(Homing::Spread { .. }) => Ok(()),
-            Some(Homing::Pinned) if wish.is_some_and(|wish| wish != me) => {
+        Ok(match region_hint {
+            Some(RegionHint::Spread { .. }) => Ok(()),
+            Some(RegionHint::Pinned) if wish.is_some_and(|wish| wish != me) => {
                 let text = "all actors of this namespace live in one region, and the call asks for another one: leave the region \
                             out, or use another namespace";
                 Err(ActorError::new("validation", "invalid_input", text).into())
             }
-            Some(Homing::Pinned) => Ok(()),
+            Some(RegionHint::Pinned) => Ok(()),
             None if self.context.is_only_home(namespace) => Ok(()),
             // The cluster has got a second region, and the node that has sent the call does not know it yet.
             None => match self.grant_of(slot, hash)? {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use clinch_actor::{Error, OutgoingCall};
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, CallReply, Grant, RegionId, Target, Trailing, codec, group,
+    ActorError, ActorId, CallError, CallOp, CallReply, Grant, RegionId, Target, Trailing, codec, group, wire,
 };
 use tokio::time::Instant;
 
@@ -327,7 +327,7 @@ impl Shard {
         }
         // An id of the new region leads to the shard that is to have the actor.
         let target = Target::Id(ActorId::new(to, note.slot, self.context.rng.u128()));
-        self.call_region(target, CallOp::Receive { luggage: moved }, move |result| {
+        self.call_region(target, CallOp::Receive { records: moved }, move |result| {
             Reported::Received {
                 id,
                 result: result.map(drop),
@@ -406,7 +406,7 @@ impl Shard {
         tracing::info!(actor = %id, region = %to, "an actor has moved to another region");
         for sender in self.queue_waiters.take_of(id) {
             // Its message is in the other region, and the retry waits there.
-            self.answer_after(self.commit.horizon(), sender, Err(grant.refusal()));
+            self.answer_after(self.commit.horizon(), sender, Err(wire::redirect_error(grant)));
         }
         match call {
             Some(call) => {

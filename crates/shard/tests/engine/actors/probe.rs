@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::{CallOp, CallRequest, HomingSlot, Key, RequestId, Target};
+use clinch_types::{CallOp, CallRequest, Dedup, Key, RequestId, Target};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -136,21 +136,16 @@ impl Probe {
 pub fn request_for(key: &str, action: &str, args: impl Serialize, request: RequestId) -> CallRequest {
     let args = clinch::encode(&args).expect("arguments");
     CallRequest {
-        request,
-        acked_below: 1,
-        long_dedup: false,
-        target: probe_target(key),
-        op: CallOp::Action {
-            name: action.into(),
-            args,
-        },
-        if_active: false,
+        id: request,
+        dedup: Dedup::Session { acked_below: 1 },
         consistency: Default::default(),
-        chain: Vec::new(),
-        params: None,
-        trace: [0; 25],
-        door: None,
-        homing: HomingSlot::default(),
+        ..CallRequest::new(
+            probe_target(key),
+            CallOp::Action {
+                name: action.into(),
+                args,
+            },
+        )
     }
 }
 

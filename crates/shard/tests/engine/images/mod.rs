@@ -15,7 +15,7 @@ use clinch_engine_tests::actors::post::{Inbox, Sender};
 use clinch_engine_tests::prelude::*;
 use clinch_engine_tests::socket::{Socket, outgoing, target};
 use clinch_shard::images::{Fold, Folded, Identity, Name, Plan, Present, Reply, Row, Step};
-use clinch_types::{ActorId, CallOp, Homing, Key, RegionId, codec};
+use clinch_types::{ActorId, CallOp, Key, RegionHint, RegionId, codec};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -350,18 +350,21 @@ async fn import_is_not_decided_after_its_key_has_gone_to_another_region() {
     // A mark that the owner does not know makes the import wait, as a long purge would.
     engine.put_record(&[&b"X"[..], image.id().as_bytes()].concat(), &[1]);
     assert_eq!(send(&engine, &image.name, 1, &finish).await.unwrap(), Reply::Wait);
-    let from = |region, grant| Homing::Spread {
+    let from = |region, grant| RegionHint::Spread {
         directory: RegionId(0),
         caller: Some(RegionId(region)),
         grant,
     };
     let create = outgoing(target("book", "a"), CallOp::Resolve);
-    engine.call_with_homing(create, from(1, None)).await.unwrap_err();
+    engine
+        .call_with_region_hint(create, from(1, None))
+        .await
+        .unwrap_err();
     sleep(Duration::from_secs(1)).await;
     let request = codec::encode(&(1_u128, finish)).unwrap();
     let finish = outgoing(target("book", "a"), CallOp::Image { request });
     let error = engine
-        .call_with_homing(finish, from(0, Some(9)))
+        .call_with_region_hint(finish, from(0, Some(9)))
         .await
         .unwrap_err();
     assert!(error.to_string().contains("another region has got"), "{error}");

@@ -1,7 +1,7 @@
 //! Sends share their rounds, and still arrive once and in order.
 
 use clinch::{OutgoingCall, OwnRequest};
-use clinch_types::{CallError, RequestId, SessionId};
+use clinch_types::{CallError, CallOp, Dedup, RequestId, SessionId};
 
 use super::*;
 
@@ -192,7 +192,10 @@ async fn attempt(engine: Engine, seq: u64, action: &str) -> Result<(), CallError
         session: SessionId(77),
         seq,
     };
-    let request = Some(OwnRequest { id, acked_below: seq });
+    let request = Some(OwnRequest {
+        id,
+        dedup: Dedup::Send,
+    });
     engine.call_once(OutgoingCall { request, ..call }).await.map(drop)
 }
 

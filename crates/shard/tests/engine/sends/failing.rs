@@ -1,6 +1,6 @@
 //! A send that fails for good is kept, and its sender hears of it once.
 
-use clinch_types::RegionId;
+use clinch_types::{CallOp, Dedup, RegionId};
 
 use super::*;
 use crate::record_kinds::move_actor;
@@ -100,7 +100,10 @@ async fn g5_late_copy_of_a_failed_send_has_no_effect() {
             args: vec![0x81, 0x80],
         };
         let call = OutgoingCall::new(clinch_engine_tests::socket::target("account", "shop"), op);
-        let request = Some(OwnRequest { id, acked_below: seq });
+        let request = Some(OwnRequest {
+            id,
+            dedup: Dedup::Send,
+        });
         engine
             .call(OutgoingCall { request, ..call })
             .await

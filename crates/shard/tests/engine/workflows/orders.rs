@@ -7,7 +7,7 @@ use clinch_engine_tests::prelude::*;
 use clinch_engine_tests::socket::{outgoing, target};
 use clinch_engine_tests::{Engine, eventually};
 use clinch_shard::{CopyFilter, CopyMark, CopyPart, Wanted};
-use clinch_types::{CallOp, Grant, Homing, RegionId, ShardId, Target};
+use clinch_types::{CallOp, RegionHint, RegionId, ShardId, Target, wire};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -239,9 +239,9 @@ async fn workflow_cannot_be_reached_by_clients_of_the_gateway() {
     waiting_order(&engine, HOUR).await;
     let (name, args) = ("$workflow".into(), clinch::encode(&("fulfil", "cancel")).unwrap());
     let mut call = outgoing(target("order", "a"), CallOp::Action { name, args });
-    call.door = Some(Box::default());
+    call.client = Some(Box::default());
     assert_eq!(code_of(engine.call(call.clone()).await), "actor.action_not_found");
-    call.door = None;
+    call.client = None;
     engine.call(call).await.unwrap();
     eventually("it is undone", || async { called() == UNDONE }).await;
 }
@@ -258,17 +258,17 @@ async fn order_continues_in_the_region_to_which_it_has_moved() {
     old.call(call(CallOp::Move { region: RegionId(1) }))
         .await
         .unwrap();
-    let homing = |grant| Homing::Spread {
+    let region_hint = |grant| RegionHint::Spread {
         directory: RegionId(0),
         caller: None,
         grant,
     };
     let moved = old
-        .call_with_homing(call(CallOp::Look), homing(None))
+        .call_with_region_hint(call(CallOp::Look), region_hint(None))
         .await
         .unwrap_err();
-    let grant = Grant::of(&moved).unwrap().generation;
-    new.call_with_homing(call(CallOp::Look), homing(Some(grant)))
+    let grant = wire::redirect_in(&moved).unwrap().generation;
+    new.call_with_region_hint(call(CallOp::Look), region_hint(Some(grant)))
         .await
         .unwrap();
     sleep(70 * SECOND).await;

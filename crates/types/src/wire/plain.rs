@@ -7,12 +7,11 @@ use bincode::enc::write::Writer;
 use bincode::enc::{Encode, Encoder};
 use bincode::error::EncodeError;
 
+use super::request::ACTION;
 use crate::{CallOp, RequestId, Slot, Target, codec, limits};
 
 /// Maximum length of an encoded target: enough for a key of two UUIDs.
 const TARGET_MAX: usize = 101;
-/// The number of [`CallOp::Action`] on the wire.
-const ACTION: u32 = 0;
 /// The fields of a request behind its operation, all with their defaults.
 const NO_OPTIONS: [u8; 30] = [0; 30];
 
@@ -107,7 +106,7 @@ impl Encode for Encoded<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ActorId, CallRequest, Consistency, CreateSpec, HomingSlot, Key, RegionId, SessionId};
+    use crate::{ActorId, CallRequest, CreateSpec, Dedup, Key, RegionId, SessionId};
 
     fn by_key(name: &str, key: &[&str], create: Option<CreateSpec>) -> Target {
         Target::Key {
@@ -141,25 +140,16 @@ mod tests {
                 (u64::MAX, action(9, limits::ARGS_MAX)),
             ] {
                 let request = CallRequest {
-                    request: RequestId {
+                    id: RequestId {
                         session: SessionId(u128::from(seq) << 40),
                         seq,
                     },
-                    acked_below: seq - 1,
-                    long_dedup: false,
-                    target: target.clone(),
-                    op: op.clone(),
-                    if_active: false,
-                    consistency: Consistency::default(),
-                    chain: Vec::new(),
-                    params: None,
-                    trace: [0; 25],
-                    door: None,
-                    homing: HomingSlot::default(),
+                    dedup: Dedup::Session { acked_below: seq - 1 },
+                    ..CallRequest::new(target.clone(), op.clone())
                 };
                 let plain = PlainCall::new(&EncodedTarget::new(&target).unwrap(), op).unwrap();
                 assert_eq!(
-                    codec::encode(&plain.request(request.request, seq - 1)),
+                    codec::encode(&plain.request(request.id, seq - 1)),
                     codec::encode(&request)
                 );
                 assert_eq!(plain.slot(), target.slot());
