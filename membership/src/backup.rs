@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bincode::{Decode, Encode};
-use clinch_types::{RegionId, ShardId, WallMs, codec};
+use clinch_types::{Capability, RegionId, ShardId, WallMs, codec};
 
 use crate::layout::LAYOUT_NOTES;
 use crate::state::{RUNNERS_NOTE, ShardPlacement};
@@ -57,7 +57,7 @@ impl ClusterState {
     }
 
     pub(crate) fn set_backup(&mut self, setting: Option<&BackupSetting>) -> Result<(), Rejected> {
-        if !self.has_layout_7() {
+        if !self.supports(Capability::AutomaticBackups) {
             return Err(Rejected::NeedsLayout7);
         }
         let len = setting.map_or(0, |setting| setting.target.len());
@@ -77,7 +77,7 @@ impl ClusterState {
         target: &str,
         failure: Option<String>,
     ) -> Result<(), Rejected> {
-        if !self.has_layout_7() {
+        if !self.supports(Capability::AutomaticBackups) {
             return Err(Rejected::NeedsLayout7);
         }
         let is_current = self

@@ -62,12 +62,12 @@ impl ClusterState {
             &self.tokens,
         );
         // Only the state in a backup has no nodes.
-        let is_saved = self.has_layout_7() && self.nodes.is_empty();
+        let is_saved = self.layout() >= 7 && self.nodes.is_empty();
         if is_saved || !self.notes.is_empty() || self.needs_format_5() {
             let mut bytes = vec![if is_saved { SAVED_WITH_LAYOUT_7 } else { ALL }];
             let all = (fields, &self.regions, &self.copies, &self.access, &self.restore);
             codec::encode_into(&all, &mut bytes)?;
-            let is_saved_with_8 = is_saved && self.has_layout_8();
+            let is_saved_with_8 = is_saved && self.layout() >= 8;
             if is_saved_with_8 || !self.notes.is_empty() {
                 bytes[0] = if is_saved_with_8 {
                     SAVED_WITH_LAYOUT_8

@@ -4,7 +4,7 @@
 //! Not here: the check that it has no actors (`clinch`), its records (`clinch-shard`).
 
 use bincode::{Decode, Encode};
-use clinch_types::{RegionId, Version, WallMs};
+use clinch_types::{Capability, RegionId, Version, WallMs};
 
 use crate::{ClusterState, Rejected};
 
@@ -69,10 +69,12 @@ impl ClusterState {
             base,
             import,
         } = begin;
-        if !self.has_layout_7() {
+        if !self.supports(Capability::Imports) {
             return Err(Rejected::NeedsLayout7);
         }
-        if base != self.version || self.import_of(&name).is_some() && !self.has_layout_8() {
+        if base != self.version
+            || self.import_of(&name).is_some() && !self.supports(Capability::NamespaceRestores)
+        {
             return Ok(());
         }
         let refuse = |reason| {
@@ -81,7 +83,7 @@ impl ClusterState {
                 reason,
             })
         };
-        if self.copies.to.contains_key(&name) && !self.has_layout_8() {
+        if self.copies.to.contains_key(&name) && !self.supports(Capability::NamespaceRestores) {
             return refuse(format!(
                 "it has a copy, which `clinch namespaces set {name} --no-copy` drops"
             ));
@@ -91,7 +93,7 @@ impl ClusterState {
         }
         if !self.spans_regions(&name) {
             self.create_namespace_in(name.clone(), region, now)?;
-        } else if !self.has_layout_8() {
+        } else if !self.supports(Capability::NamespaceRestores) {
             return refuse("it spans regions. Run `clinch set layout 8`, or remove it".to_owned());
         }
         // A copy of half an import must not be promoted.

@@ -3,12 +3,11 @@
 //! Invariant: a cluster has a layout only while all of its nodes can read it. The layout never falls.
 //! Not here: the mark in each data directory (`clinch-storage`).
 
-use clinch_types::WallMs;
+use clinch_types::{Capability, WallMs};
 
 use crate::{ClusterState, Command, NodeRecord, Rejected, TokenKind, TokenRecord};
 
-/// The newest layout. Layout 6 has patches of large states, and the pages of SQL databases. Layout 7 has the answers to calls with
-/// idempotency keys. Layout 8 has the causes of pending work. Each includes those before it.
+/// The newest layout. Each includes those before it, and [`Capability`] lists what it adds.
 pub const LAYOUT_NEWEST: u8 = 8;
 
 /// A node has these names among its actor types: one for each layout from 6 on that it can read. No actor type has a `/` in its name.
@@ -33,24 +32,17 @@ impl Command {
 }
 
 impl ClusterState {
-    /// Whether owners may write the records of layout 6.
-    pub fn has_layout_6(&self) -> bool {
-        self.layout() >= 6
+    /// Whether the layout of the cluster has this capability.
+    pub fn supports(&self, capability: Capability) -> bool {
+        capability.is_in(self.layout())
     }
 
-    /// Whether owners may write the records of layout 7.
-    pub fn has_layout_7(&self) -> bool {
-        self.layout() >= 7
-    }
-
-    /// Whether owners may write the records of layout 8.
-    pub fn has_layout_8(&self) -> bool {
-        self.layout() >= 8
-    }
-
-    /// When the cluster got layout 8, if it has.
-    pub fn layout_8_since(&self) -> Option<WallMs> {
-        Some(self.tokens.get(LAYOUT_NOTES[2])?.created)
+    /// When the cluster got this capability, if it has it.
+    pub fn supported_since(&self, capability: Capability) -> Option<WallMs> {
+        let mut notes = (6..)
+            .zip(LAYOUT_NOTES)
+            .filter(|(layout, _)| capability.is_in(*layout));
+        notes.find_map(|(_, note)| Some(self.tokens.get(note)?.created))
     }
 
     /// The number of the layout. 5 stands for all earlier ones, which only data directories tell apart.
@@ -63,7 +55,7 @@ impl ClusterState {
 
     /// Refuses a state with a node that cannot read its layout, and one that needs layout 6 and lacks it.
     pub(crate) fn check_layout(&self) -> Result<(), Rejected> {
-        if self.needs_format_5() && !self.has_layout_6() {
+        if self.needs_format_5() && !self.supports(Capability::ManagedAccess) {
             return Err(Rejected::NeedsLayout6);
         }
         let layout = self.layout();

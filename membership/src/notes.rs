@@ -1,6 +1,6 @@
 //! The notes of a cluster with layout 7: small facts by name. A new kind of fact needs no new format of the cluster state.
 
-use clinch_types::ShardId;
+use clinch_types::{Capability, ShardId};
 
 use crate::apply::shortened;
 use crate::{ClusterState, Rejected};
@@ -28,7 +28,7 @@ impl ClusterState {
     }
 
     pub(crate) fn note_split_off(&mut self, shard: ShardId) {
-        if self.has_layout_8() {
+        if self.supports(Capability::SplitNotes) {
             self.notes.insert(format!("{SPLIT_OFF}{}", shard.0), Vec::new());
         }
     }
@@ -49,7 +49,7 @@ impl ClusterState {
     }
 
     pub(crate) fn make_scoped_secret(&mut self, secret: [u8; 32]) -> Result<(), Rejected> {
-        if !self.has_layout_7() {
+        if !self.supports(Capability::ScopedTokens) {
             return Err(Rejected::NeedsLayout7);
         }
         self.notes
@@ -78,7 +78,7 @@ impl ClusterState {
                 name: shortened(name),
             });
         }
-        if !self.has_layout_7() {
+        if !self.supports(Capability::NamespaceLimits) {
             return Err(Rejected::NeedsLayout7);
         }
         self.notes

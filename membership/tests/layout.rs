@@ -44,7 +44,7 @@ fn layout_6_waits_for_the_last_node_and_then_keeps_earlier_releases_out() {
     assert_eq!(state.apply(join(3, 1, false)), earlier(3));
     assert_eq!(state.apply(join(2, 3, false)), earlier(2));
     let id = "layout-6".to_owned();
-    assert!(state.apply(Command::RemoveToken { id }).unwrap().has_layout_6());
+    assert!(state.apply(Command::RemoveToken { id }).unwrap().layout() >= 6);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn keeps_earlier_releases_away(layout: u8, format: u8) {
         .unwrap()
         .apply(raise())
         .unwrap();
-    assert!(state.has_layout_6());
+    assert!(state.layout() >= 6);
     assert_eq!(state.apply(join(2, 1, true)), earlier(2));
     let id = format!("layout-{layout}");
     assert_eq!(state.apply(Command::RemoveToken { id }).unwrap().layout(), layout);

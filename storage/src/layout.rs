@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use clinch_types::Capability;
 use parking_lot::Mutex;
 
 use crate::disk::{self, Disk};
@@ -59,9 +60,11 @@ pub(crate) fn is_known(text: &str) -> bool {
     }
 }
 
-/// Whether a directory has layout 7, or a later one.
-pub(crate) fn is_7(disk: &dyn Disk) -> io::Result<bool> {
-    Ok(matches!(&*words(disk)?[0], SEVEN | EIGHT))
+/// Whether the layout of a directory has this capability.
+pub(crate) fn supports(disk: &dyn Disk, capability: Capability) -> io::Result<bool> {
+    Ok(words(disk)?[0]
+        .parse()
+        .is_ok_and(|number| capability.is_in(number)))
 }
 
 /// Adds the word of a format to the file. Durable on return.
@@ -263,7 +266,9 @@ impl Storage {
             words[0] = number.max(words[0].parse().unwrap_or(0)).to_string();
             layout.put(words);
         })?;
-        self.core.has_layout_7.fetch_or(number >= 7, Ordering::Release);
+        self.core
+            .stores_digests
+            .fetch_or(Capability::StoredDigests.is_in(number), Ordering::Release);
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use std::io;
 use std::sync::Arc;
 
 use bincode::{Decode, Encode};
-use clinch_types::codec;
+use clinch_types::{Capability, codec};
 use openraft::storage::RaftLogStorageExt as _;
 
 use crate::disk::Disk;
@@ -158,7 +158,7 @@ fn repair(
         if is_noted(meta, HAS_PEERS) && !is_noted(meta, LOST_LOG) {
             meta.put_all(disk, &[(LOST_LOG, YES), (REPLACING, YES)])?;
         }
-    } else if !is_noted(meta, HAS_PEERS) || !layout::is_7(disk)? {
+    } else if !is_noted(meta, HAS_PEERS) || !layout::supports(disk, Capability::LogRepair)? {
         // The releases of earlier layouts would not read the record.
         let Some((key, value)) = &options.lose_log_with else {
             return Repair::discard(disk).map(|()| false);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use clinch_types::{fp, limit, planted, step_aside};
+use clinch_types::{Capability, fp, limit, planted, step_aside};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -57,7 +57,7 @@ pub(crate) struct Core {
     /// The layout of the directory, as far as this run knows it.
     pub(crate) layout: Mutex<Layout>,
     pub(crate) regions_mark: RegionsMark,
-    pub(crate) has_layout_7: Arc<AtomicBool>,
+    pub(crate) stores_digests: Arc<AtomicBool>,
     pub(crate) condition: Arc<DiskCondition>,
     numbers: AtomicU64,
 }
@@ -130,7 +130,7 @@ impl Core {
             Arc::clone(&self.waiting),
             (
                 stored,
-                GroupDigest::new(Arc::clone(&self.has_layout_7), digest, stored_digest.is_some()),
+                GroupDigest::new(Arc::clone(&self.stores_digests), digest, stored_digest.is_some()),
             ),
             lost,
         ));
@@ -177,7 +177,8 @@ impl Storage {
         let mut meta = NodeMeta::open(&*disk)?;
         layout::write_copy(&*disk).map_err(OpenError::io("copy the layout"))?;
         let layout = Layout::read(&*disk).map_err(OpenError::io("read the layout"))?;
-        let has_layout_7 = layout::is_7(&*disk).map_err(OpenError::io("read the layout"))?;
+        let stores_digests =
+            layout::supports(&*disk, Capability::StoredDigests).map_err(OpenError::io("read the layout"))?;
         // Asked only if the log is damaged. A store that is damaged, too, replaces no entries.
         let sound = Mutex::new(BTreeMap::new());
         let stored = |group| {
@@ -204,7 +205,7 @@ impl Storage {
             remains: Mutex::default(),
             layout: Mutex::new(layout),
             regions_mark: RegionsMark::new(layout),
-            has_layout_7: Arc::new(has_layout_7.into()),
+            stores_digests: Arc::new(stores_digests.into()),
             condition,
             numbers: AtomicU64::new(0),
             released,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_actor::{Error, Kv};
-use clinch_types::{CallError, code, codec, group};
+use clinch_types::{CallError, Capability, code, codec, group};
 
 use crate::pools;
 use crate::runners::Runners;
@@ -90,7 +90,7 @@ impl Runners {
         namespace: &str,
         change: Option<Change>,
     ) -> Result<BTreeMap<String, Eviction>, CallError> {
-        if !self.is_enabled() || self.layout_8_since().is_none() {
+        if !self.is_enabled() || !self.supports(Capability::RunnerEviction) {
             return Ok(BTreeMap::new());
         }
         match ask(

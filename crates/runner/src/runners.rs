@@ -11,7 +11,7 @@ use clinch_actor::{BoxFuture, Ctx, Registry};
 use clinch_client::{Recent, Router};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_transport::{Class, Inbound, Refusal, RefusalCode, Transport};
-use clinch_types::{ActorError, CallError, Clock, NodeId, RegionId, WallMs, codec, hosted, kind};
+use clinch_types::{ActorError, CallError, Capability, Clock, NodeId, RegionId, WallMs, codec, hosted, kind};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -43,10 +43,8 @@ pub trait ClusterView: Send + Sync + 'static {
     fn has_runners(&self) -> bool;
     /// Records that, if all nodes know runners.
     fn admit_runners(&self) -> BoxFuture<'_, Result<(), ActorError>>;
-    /// Whether the cluster has layout 7, as far as this node knows. All nodes then know idempotency keys.
-    fn has_layout_7(&self) -> bool;
-    /// When the cluster got layout 8, if it has.
-    fn layout_8_since(&self) -> Option<WallMs>;
+    /// When the cluster got this capability, if this node knows that it has it.
+    fn supported_since(&self, capability: Capability) -> Option<WallMs>;
     /// Whether any node has a Rust actor type of this name.
     fn has_rust_type(&self, name: &str) -> bool;
     /// Whether an operator has drained this node.
@@ -194,14 +192,18 @@ impl Runners {
         c.data::<Weak<Self>>().ok()?.upgrade()
     }
 
-    /// When the cluster got layout 8, if it has.
-    pub fn layout_8_since(&self) -> Option<WallMs> {
-        self.cluster.layout_8_since()
+    /// When the cluster got this capability, if this node knows that it has it.
+    pub fn supported_since(&self, capability: Capability) -> Option<WallMs> {
+        self.cluster.supported_since(capability)
+    }
+
+    pub(crate) fn supports(&self, capability: Capability) -> bool {
+        self.supported_since(capability).is_some()
     }
 
     /// Most bytes of a message between a client and an actor. Nodes that lack layout 8 drop their link after a much longer one.
     pub fn client_message_max(&self) -> usize {
-        if self.layout_8_since().is_some() {
+        if self.supports(Capability::LargeClientMessages) {
             CLIENT_MESSAGE_MAX
         } else {
             PIECE_MAX

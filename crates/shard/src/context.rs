@@ -11,7 +11,7 @@ use std::time::Duration;
 use clinch_actor::{Caller, Registry};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_storage::GroupReader;
-use clinch_types::{Clock, ClusterId, Homes, NodeId, RegionId, ShardId, WallMs};
+use clinch_types::{Capability, Clock, ClusterId, Homes, NodeId, RegionId, ShardId, WallMs};
 use tokio::sync::mpsc;
 
 use crate::{Asked, CrashNotes, EventHub, Finished, ProposerConfig, RemovedNamespaces, ShardThread};
@@ -59,12 +59,8 @@ pub struct Context {
     pub regions: KnownRegions,
     /// Returns the removed namespaces, if this node has a newer cluster state than the given version.
     pub removed_namespaces: Box<dyn Fn(u64) -> Option<RemovedNamespaces> + Send + Sync>,
-    /// Returns whether the cluster has layout 6, so that patches of states and pages of SQL databases may be written.
-    pub has_layout_6: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Returns whether the cluster has layout 7, so that its records may be written. A new owner may learn it later than the one before.
-    pub has_layout_7: Box<dyn Fn() -> bool + Send + Sync>,
-    /// The same for layout 8.
-    pub has_layout_8: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Returns whether the cluster has a capability. A new owner may learn it later than the one before.
+    pub capabilities: Box<dyn Fn(Capability) -> bool + Send + Sync>,
     /// Returns since when the cluster runs what is due: 0 unless it was restored. `None` while it is quiet after a restore.
     pub resumed: Box<dyn Fn() -> Option<WallMs> + Send + Sync>,
     /// Decides whether the shard may store more.
@@ -85,6 +81,10 @@ pub struct Context {
 pub(crate) struct Ownership(u64);
 
 impl Context {
+    pub(crate) fn supports(&self, capability: Capability) -> bool {
+        (self.capabilities)(capability)
+    }
+
     /// Begins an ownership.
     pub(crate) fn next_ownership(&self) -> Ownership {
         Ownership(self.next_turn())

@@ -5,6 +5,7 @@
 //! Not here: cluster membership (`membership`), transport of bytes (`transport`), the programming model (`actor`).
 
 mod call;
+mod capability;
 mod clock;
 pub mod codec;
 mod conn;
@@ -33,6 +34,7 @@ mod turns;
 pub mod wire;
 
 pub use call::{CallMeta, CallOp, CallReply, Consistency, CreateSpec, Target, Wait};
+pub use capability::Capability;
 pub use clock::{Clock, WallMs};
 pub use conn::{
     ClientContext, ConnId, ConnIdError, ConnItem, ConnKind, ConnReply, HttpBody, HttpReply, HttpRequest,

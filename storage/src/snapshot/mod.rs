@@ -324,7 +324,7 @@ fn redo(core: &Core, group: GroupId) -> Result<(), OpenError> {
         Arc::clone(&core.waiting),
         (
             Applied::default(),
-            GroupDigest::new(Arc::clone(&core.has_layout_7), None, false),
+            GroupDigest::new(Arc::clone(&core.stores_digests), None, false),
         ),
         false,
     );

@@ -15,7 +15,7 @@ struct Limit {
     instead: &'static str,
 }
 
-const LIMITS: [Limit; 2] = [
+const LIMITS: [Limit; 4] = [
     Limit {
         name: "Shard",
         keyword: "impl",
@@ -29,6 +29,20 @@ const LIMITS: [Limit; 2] = [
         folder: "crates/gateway/src",
         methods: 53,
         instead: "add a route of the node, as CONTRIBUTING.md describes",
+    },
+    Limit {
+        name: "Storage",
+        keyword: "impl",
+        folder: "storage/src",
+        methods: 89,
+        instead: "give the feature a type of its own, which holds the parts that it needs",
+    },
+    Limit {
+        name: "ClusterState",
+        keyword: "impl",
+        folder: "membership/src",
+        methods: 154,
+        instead: "put the method on the part of the state that it reads, or on a type that borrows the state",
     },
 ];
 
@@ -130,7 +144,7 @@ mod more {
 pub trait Backend: Send {
     fn one(&self);
 }";
-        assert_eq!(LIMITS.map(|limit| limit.count(text)), [3, 1]);
+        assert_eq!(LIMITS.map(|limit| limit.count(text)), [3, 1, 0, 0]);
     }
 
     #[test]

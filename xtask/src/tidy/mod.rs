@@ -4,6 +4,7 @@
 //! Each rule is a pure function from content to findings. Only [`run()`] reads files.
 
 mod arrows;
+mod formats;
 mod layers;
 mod methods;
 mod releases;
@@ -54,6 +55,7 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
         findings.extend(words::check(path, &text));
         findings.extend(releases::check(path, &text, &released));
         findings.extend(sources::check(path, &text));
+        findings.extend(formats::check(path, &text));
         findings.extend(layers::check(path, &text));
         findings.extend(layers::check_log_targets(path, &text));
         notes.extend(sources::note(path, &text));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_types::keyed::CallKey;
-use clinch_types::{ActorError, ActorId, CallError, code, group, limits};
+use clinch_types::{ActorError, ActorId, CallError, Capability, code, group, limits};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 
@@ -172,7 +172,7 @@ impl Runners {
         };
         let purpose = match (key, body) {
             // The owner passes the key of a Rust program on only with that layout.
-            (Some(key), Some(body)) if !key.is_http || self.cluster.has_layout_7() => {
+            (Some(key), Some(body)) if !key.is_http || self.supports(Capability::IdempotencyKeys) => {
                 Purpose::Keyed(Box::new(key), head, body)
             }
             (_, body) => Purpose::Request(head, body),

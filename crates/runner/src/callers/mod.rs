@@ -9,7 +9,9 @@ mod websocket;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::{ActorError, ActorId, CallError, CreateSpec, Key, NodeId, Target, code, group, hosted};
+use clinch_types::{
+    ActorError, ActorId, CallError, Capability, CreateSpec, Key, NodeId, Target, code, group, hosted,
+};
 use futures_util::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -412,7 +414,7 @@ impl Runners {
     /// # Errors
     /// As any call, and before the cluster has layout 7.
     pub async fn sleep(self: &Arc<Self>, actor: &HostedActor) -> Result<(), CallError> {
-        if !self.cluster.has_layout_7() {
+        if !self.supports(Capability::SleepOnRequest) {
             let message =
                 "putting a TypeScript actor to sleep needs data layout 7: run `clinch set layout 7`";
             return Err(ActorError::new("validation", "invalid_input", message).into());

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use clinch_types::{WallMs, planted};
+use clinch_types::{Capability, WallMs, planted};
 use tokio::sync::{SetOnce, mpsc};
 use tokio::time::Instant;
 
@@ -183,7 +183,8 @@ impl Queue<'_> {
     }
 
     fn check_layout(&mut self) {
-        self.sqlite.may_patch = self.sqlite.may_patch || self.socket.runners.cluster.has_layout_7();
+        self.sqlite.may_patch =
+            self.sqlite.may_patch || self.socket.runners.supports(Capability::HostedPatches);
     }
 
     async fn answer(&mut self, request: SqliteRequest, answer: Result<SqliteAnswer, StoreError>) {

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use clinch_client::{RoutedCall, Router};
-use clinch_types::{ActorError, ActorId, CallError, CallOp, Target, code, codec, group, hosted, limits};
+use clinch_types::{
+    ActorError, ActorId, CallError, CallOp, Capability, Target, code, codec, group, hosted, limits,
+};
 
 use super::actor::{READ, WRITE};
 use super::messages::{Change, Claimed, FencedChange, FencedQuery, Query};
@@ -150,7 +152,7 @@ impl Store {
         protocol: Protocol,
     ) -> Result<Start, StoreError> {
         let is_marked = Box::pin(OldData(self).prepare(protocol)).await?;
-        let fork = match protocol >= Protocol::Envoy9 && runners.layout_8_since().is_some() {
+        let fork = match protocol >= Protocol::Envoy9 && runners.supports(Capability::HostedForks) {
             true => Box::pin(super::fork::original(self, runners, &claimed.key, is_marked)).await?,
             false => None,
         };

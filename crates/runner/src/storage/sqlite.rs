@@ -31,7 +31,7 @@ pub(crate) struct Sqlite {
     /// The page after the last one that was read.
     next_page: u32,
     patches: Patches,
-    /// Whether the cluster has layout 7, so that patches may be written.
+    /// Whether patches may be written.
     pub(crate) may_patch: bool,
     /// The token of RivetKit's inspector, which the next commit stores.
     pub(crate) token: Option<Vec<u8>>,

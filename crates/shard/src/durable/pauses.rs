@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
-use clinch_types::{ActorError, ActorId, code, codec, group, hosted};
+use clinch_types::{ActorError, ActorId, Capability, code, codec, group, hosted};
 
 use crate::Context;
 use crate::sends::admin::actor_record;
@@ -67,7 +67,7 @@ impl Pauses {
             self.end(commit, id);
         } else if hosted::is_hosted(&record.name) {
             return refuse("this gateway cannot pause a TypeScript actor: upgrade its node");
-        } else if !(context.has_layout_7)() {
+        } else if !context.supports(Capability::Pauses) {
             return refuse("pausing an actor needs layout 7: run `clinch set layout 7`");
         } else {
             self.begin(commit, id);

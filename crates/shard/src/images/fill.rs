@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::Bound;
 
-use clinch_types::{ActorId, CallError, Grant, RegionId, Slot, Version};
+use clinch_types::{ActorId, CallError, Capability, Grant, RegionId, Slot, Version};
 
 use super::imports::has_room;
 use super::records::{self, Last};
@@ -273,7 +273,7 @@ fn write(shard: &mut Copies<'_>, part: Part, version: Version) -> io::Result<()>
         if let Some(mut send) = SendRow::read(&row, &value) {
             send.number += sends::first_number(version);
             row[1..].copy_from_slice(&send.number.to_be_bytes());
-            value = send.imported(actor, now, (shard.context.has_layout_8)())?;
+            value = send.imported(actor, now, shard.context.supports(Capability::Causes))?;
         }
         if rows::is_state(&row) {
             let version = Version(version.0 + sends::VERSIONS);

@@ -105,14 +105,14 @@ impl SendRow {
         mut self,
         sender: &super::Identity,
         now: WallMs,
-        has_layout_8: bool,
+        stores_causes: bool,
     ) -> io::Result<Vec<u8>> {
         match &mut self.record {
             Record::Waiting(send) => send.record.at = now,
             Record::Failed(failed) => failed.at = now,
         }
         let (Record::Waiting(send) | Record::Failed(FailedRecord { send, .. })) = &mut self.record;
-        if has_layout_8 {
+        if stores_causes {
             let (source, number) = (sender.id, self.number);
             send.set_namespace(SendId { source, number }, &sender.name.namespace);
         } else {

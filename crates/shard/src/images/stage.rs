@@ -6,7 +6,7 @@ use std::io;
 
 use clinch_actor::Error;
 use clinch_actor::database::PAGE;
-use clinch_types::{ActorError, ActorId, CallError, Grant, code, codec, group, hosted};
+use clinch_types::{ActorError, ActorId, CallError, Capability, Grant, code, codec, group, hosted};
 use tokio::time::Instant;
 
 use super::imports::{Imports, Mark, Phase, Task, has_room};
@@ -63,7 +63,7 @@ pub(super) fn check_layout(
     row: &[u8],
     value: &[u8],
 ) -> Result<(), CallError> {
-    if (context.has_layout_8)()
+    if context.supports(Capability::Causes)
         || super::sends::KINDS.iter().any(|kind| kind.has(row))
         || !rows::has_cause(row, value)
     {
@@ -106,7 +106,7 @@ pub(crate) struct Stage<'a> {
 impl Stage<'_> {
     pub(crate) fn check(&self, plan: Plan) -> io::Result<Answer> {
         let (name, refuse) = (self.name, |why: String| Ok(Err(refused(why))));
-        if !(self.context.has_layout_7)() {
+        if !self.context.supports(Capability::Imports) {
             return refuse("importing an actor needs layout 7: run `clinch set layout 7`".into());
         }
         if let Err(error) = check_type(self.context, name, plan.code) {

@@ -13,7 +13,7 @@ use clinch_actor::{
     BoxFuture, Caller, ConnSeat, Error, Host, MessageId, ReadState, RunRecord, ScheduleEntry, ScheduleId,
     Spawn, Stored, Turn, UpdateState,
 };
-use clinch_types::{ActorId, CallError, Epoch, NodeId, WallMs, codec};
+use clinch_types::{ActorId, CallError, Capability, Epoch, NodeId, WallMs, codec};
 use tokio::sync::oneshot;
 
 use crate::connections::subscribers::OpenConnections;
@@ -107,7 +107,7 @@ impl PageStore for ShardHost {
         let head = pages::Head::read(&self.provisional, actor)
             .map_err(Error::internal)?
             .shown();
-        if head.count == 0 && !(self.context.has_layout_6)() {
+        if head.count == 0 && !self.context.supports(Capability::Sql) {
             let message = "SQL needs data layout 6, which this cluster does not have yet: upgrade all nodes, then run `clinch set layout 6`";
             return Err(Error::new("sql", "unavailable", message));
         }
@@ -154,7 +154,7 @@ impl Host for ShardHost {
     }
 
     fn stores_causes(&self) -> bool {
-        (self.context.has_layout_8)() && !clinch_types::planted!("keys-without-causes")
+        self.context.supports(Capability::Causes) && !clinch_types::planted!("keys-without-causes")
     }
 
     fn restored_at(&self, actor: ActorId) -> Result<Option<WallMs>, Error> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clinch_actor::{FailedSend, SEND_FAILED};
 use clinch_types::sends::{SendId, SendStatus};
-use clinch_types::{ActorError, Target, WallMs, codec};
+use clinch_types::{ActorError, Capability, Target, WallMs, codec};
 use tokio::time::Instant;
 
 use super::admin::actor_record;
@@ -83,7 +83,7 @@ impl FailedSends {
         let op = hook.map(|_| FailedSend::notice(send.record.target.clone(), &send.record.op, &error));
         let op = op.transpose().map_err(io::Error::other)?;
         let [target, action, cause] = labels_of(&send.record, &error);
-        if (context.has_layout_7)() {
+        if context.supports(Capability::FailedSends) {
             tracing::warn!(send = %id, target, action, cause, error = error.message, "a send has failed; `clinch sends ls` shows it");
             let record = codec::encode(&FailedRecord { at, error, send });
             commit.put_encoded(key_of(RecordKind::FailedSend, id), record, "a failed send");

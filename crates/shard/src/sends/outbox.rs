@@ -14,8 +14,8 @@ use std::time::Duration;
 use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
 use clinch_types::sends::{SendId, SendStatus};
 use clinch_types::{
-    ActorError, ActorId, BatchedSend, CallOp, Dedup, Reaction, RequestId, SendBatch, Trailing, Version,
-    WallMs, code, group, keyed, limit, limits, planted, wire,
+    ActorError, ActorId, BatchedSend, CallOp, Capability, Dedup, Reaction, RequestId, SendBatch, Trailing,
+    Version, WallMs, code, group, keyed, limit, limits, planted, wire,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -185,7 +185,7 @@ impl Outbox {
         for (index, SendOut { target, op, cause }) in sends.into_iter().enumerate() {
             // The version grows with every turn that writes, across all owners. `OUTBOX_MAX` keeps the index below 2^12.
             let number = (version.0 << TURN_BITS) | index as u64;
-            let op = match (self.context.has_layout_7)() {
+            let op = match self.context.supports(Capability::IdempotencyKeys) {
                 true => with_own_key(op, SendId { source, number }, 0),
                 // Earlier releases cannot read a send with an idempotency key.
                 false => keyed::unwrap(op),
@@ -197,7 +197,7 @@ impl Outbox {
                 cause: Trailing(cause),
                 namespace: Trailing(None),
             };
-            if (self.context.has_layout_8)() {
+            if self.context.supports(Capability::Causes) {
                 send.set_namespace(SendId { source, number }, namespace);
             }
             send.write(commit, SendId { source, number });
@@ -369,7 +369,7 @@ impl Outbox {
             queue.1
         };
         let (session, seq, is_notice) = (session_of(first.source, name), first.number, send.is_notice());
-        let is_batched = send.may_be_batched() && (self.context.has_layout_8)();
+        let is_batched = send.may_be_batched() && self.context.supports(Capability::SendBatches);
         let mut sends = match is_batched && !is_inquiry {
             true => self.followers(commit, queue, &send),
             false => Vec::new(),
@@ -441,7 +441,7 @@ impl Outbox {
         }
         match result {
             Ok(Arrived::Batched(count)) => self.batch_arrived(commit, queue, count, sent),
-            Ok(Arrived::Dismissal) if (self.context.has_layout_7)() => {
+            Ok(Arrived::Dismissal) if self.context.supports(Capability::FailedSends) => {
                 self.failed.delete(commit, first);
                 self.arrived(commit, queue, first);
             }

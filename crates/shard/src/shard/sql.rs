@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clinch_actor::database::{PagesOut, SqlRequest};
 use clinch_actor::{ActionKind, Error, Origin, Turn};
-use clinch_types::{ActorError, ActorId};
+use clinch_types::{ActorError, ActorId, Capability};
 use tokio::time::Instant;
 
 use super::Shard;
@@ -21,10 +21,12 @@ impl Shard {
         if let Some(activation) = self.actors.get(&id) {
             activation.life.database().advance();
         }
-        if let Err(error) = self
-            .pages
-            .write(&mut self.commit, id, pages, (self.context.has_layout_8)())
-        {
+        if let Err(error) = self.pages.write(
+            &mut self.commit,
+            id,
+            pages,
+            self.context.supports(Capability::PagePatches),
+        ) {
             self.commit.unreadable(&error);
         }
     }

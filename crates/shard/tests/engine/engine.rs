@@ -21,7 +21,7 @@ use clinch_shard::{
 use clinch_storage::{Batch, BatchBuilder, GroupId, GroupReader, MemoryGroup};
 use clinch_types::{
     ActorId, CallError, CallOp, CallReply, CallRequest, CallResponse, Clock, ClusterId, Epoch, Homes, NodeId,
-    Reaction, RegionHint, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs, keyed,
+    Reaction, RegionHint, RegionId, RequestId, SessionId, ShardId, Slot, Target, WallMs,
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -258,15 +258,14 @@ impl Engine {
                 let engine = self.clone();
                 Box::new(move || *engine.0.resumed.lock())
             },
-            has_layout_6: Box::new(move || layout.0.has_layout_6.load(Ordering::Relaxed)),
-            has_layout_8: {
-                let engine = self.clone();
-                Box::new(move || engine.0.has_layout_8.load(Ordering::Relaxed))
-            },
-            has_layout_7: {
-                let engine = self.clone();
-                Box::new(move || engine.0.has_layout_7.load(Ordering::Relaxed))
-            },
+            capabilities: Box::new(move |capability| {
+                let has = match capability.first_layout() {
+                    6 => &layout.0.has_layout_6,
+                    7 => &layout.0.has_layout_7,
+                    _ => &layout.0.has_layout_8,
+                };
+                has.load(Ordering::Relaxed)
+            }),
             replicas: Box::new(|| Replicas {
                 up: vec![(NodeId(1), Duration::MAX)],
                 all: 1,

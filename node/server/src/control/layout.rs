@@ -43,7 +43,7 @@ impl Control {
 /// Marks a data directory for what a cluster state has, before the node uses that state. A node that has lost its disk, or has an older
 /// one from a backup, is not asked again. Without the mark, it would create actors of pinned namespaces in the first region.
 pub(crate) fn mark_layout(storage: &Storage, state: &ClusterState) -> io::Result<()> {
-    if state.has_layout_6() {
+    if state.layout() >= 6 {
         storage.mark_layout(state.layout())?;
     }
     if state.has_runners() {

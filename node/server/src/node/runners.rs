@@ -8,7 +8,7 @@ use clinch_actor::BoxFuture;
 use clinch_actor::Registry;
 use clinch_membership::{ClusterState, Command, NodeState};
 use clinch_runner::ClusterView;
-use clinch_types::{ActorError, Clock, NodeId, code, group};
+use clinch_types::{ActorError, Capability, Clock, NodeId, code, group};
 use std::sync::Arc;
 
 use crate::control::{CHANGE_MAX, Control};
@@ -99,12 +99,8 @@ impl ClusterView for RunnersInCluster {
         self.control.state().is_some_and(is_drained)
     }
 
-    fn layout_8_since(&self) -> Option<clinch_types::WallMs> {
-        self.control.state()?.layout_8_since()
-    }
-
-    fn has_layout_7(&self) -> bool {
-        self.control.state().is_some_and(|state| state.has_layout_7())
+    fn supported_since(&self, capability: Capability) -> Option<clinch_types::WallMs> {
+        self.control.state()?.supported_since(capability)
     }
 
     fn has_rust_type(&self, name: &str) -> bool {

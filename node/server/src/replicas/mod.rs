@@ -32,7 +32,7 @@ use clinch_raft::{Group, GroupParts, open_group};
 use clinch_seams::{NodeRng, Tasks};
 use clinch_shard::{Context, CrashNotes, EventHub, RemovedNamespaces, Replicas, Watchdog};
 use clinch_transport::Transport;
-use clinch_types::{Clock, NodeId, ShardId, fp, planted};
+use clinch_types::{Capability, Clock, NodeId, ShardId, fp, planted};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -241,9 +241,7 @@ impl LocalReplicas {
             crash_notes,
             regions: Box::new(move || regions.maps().1),
             removed_namespaces: removed_namespaces(&self.control),
-            has_layout_6: has_layout(&self.control, 6),
-            has_layout_7: has_layout(&self.control, 7),
-            has_layout_8: has_layout(&self.control, 8),
+            capabilities: capabilities(&self.control),
             resumed: Box::new(move || restore.borrow().as_deref().and_then(ClusterState::resumed)),
             replicas: Box::new(move || replicas_of(id, node, &router, &transport)),
             room: ShardRoom::new(id, &self.dispatcher.health, self.control.watch()),
@@ -434,13 +432,13 @@ fn removed_namespaces(control: &Control) -> Box<dyn Fn(u64) -> Option<RemovedNam
     })
 }
 
-fn has_layout(control: &Control, layout: u8) -> Box<dyn Fn() -> bool + Send + Sync> {
+fn capabilities(control: &Control) -> Box<dyn Fn(Capability) -> bool + Send + Sync> {
     let states = control.watch();
-    Box::new(move || {
+    Box::new(move |capability| {
         states
             .borrow()
             .as_deref()
-            .is_some_and(|state| state.layout() >= layout)
+            .is_some_and(|state| state.supports(capability))
     })
 }
 

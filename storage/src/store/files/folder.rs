@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use clinch_types::Capability;
+
 use super::Engine;
 use super::database::{Database, damage};
 use super::redb::Redb;
@@ -46,7 +48,7 @@ pub(super) struct Folder {
     pub(super) cache_bytes: u64,
     /// Bytes of large values that may stay in sled.
     pub(super) large_bytes: u64,
-    has_seen_layout_7: Arc<AtomicBool>,
+    has_seen_compact_pages: Arc<AtomicBool>,
 }
 
 impl Folder {
@@ -55,7 +57,7 @@ impl Folder {
             disk: Arc::new(disk.without_lock()),
             cache_bytes,
             large_bytes: 4 * cache_bytes,
-            has_seen_layout_7: Arc::default(),
+            has_seen_compact_pages: Arc::default(),
         }
     }
 
@@ -103,14 +105,16 @@ impl Folder {
         layout::add_format(&*self.disk, format)
     }
 
-    /// Whether the formats of layout 7 may be written.
-    pub(super) fn has_layout_7(&self) -> io::Result<bool> {
-        if !self.has_seen_layout_7.load(Ordering::Acquire) && layout::is_7(&*self.disk)? {
+    /// Whether the directory has [`Capability::CompactPages`].
+    pub(super) fn has_compact_pages(&self) -> io::Result<bool> {
+        if !self.has_seen_compact_pages.load(Ordering::Acquire)
+            && layout::supports(&*self.disk, Capability::CompactPages)?
+        {
             // Another thread may have renamed the file a moment ago.
             self.sync()?;
-            self.has_seen_layout_7.store(true, Ordering::Release);
+            self.has_seen_compact_pages.store(true, Ordering::Release);
         }
-        Ok(self.has_seen_layout_7.load(Ordering::Acquire))
+        Ok(self.has_seen_compact_pages.load(Ordering::Acquire))
     }
 
     /// Makes the names in the data directory durable.

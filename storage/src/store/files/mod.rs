@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use clinch_types::Capability;
 use parking_lot::{MappedRwLockReadGuard, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use tokio::time::Instant;
 
@@ -92,7 +93,7 @@ impl FileStore {
         let engine = Engine::choose(&folder, wanted)?;
         let open = || {
             // With digests, the sound groups can be kept.
-            if !layout::is_7(disk)? || !folder.has(engine) {
+            if !layout::supports(disk, Capability::StoredDigests)? || !folder.has(engine) {
                 folder.check_noted_damage()?;
             }
             migration::prepare(&folder, engine)?;

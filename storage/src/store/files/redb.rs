@@ -106,7 +106,10 @@ impl Database for Redb {
             let mut writing = self.db.begin_write().map_err(failure)?;
             writing.set_durability(Durability::None).map_err(failure)?;
             let mut table = writing.open_table(TABLE).map_err(failure)?;
-            let tails = self.folder.has_layout_7()?.then(|| writing.open_table(TAILS));
+            let tails = self
+                .folder
+                .has_compact_pages()?
+                .then(|| writing.open_table(TAILS));
             let (mut tails, mut growth) = (tails.transpose().map_err(failure)?, 0);
             for (key, value) in writes {
                 let encoded = value

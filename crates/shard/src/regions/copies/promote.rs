@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::Error;
-use clinch_types::{ActorId, codec, limit};
+use clinch_types::{ActorId, Capability, codec, limit};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -257,7 +257,10 @@ impl Copies<'_> {
     fn promote_record(&mut self, id: ActorId, key: &[u8], value: &Bytes) -> io::Result<()> {
         let value = match RecordKind::of(key) {
             Some(RecordKind::State) => {
-                let now = (self.context.has_layout_7)().then(|| self.context.clock.wall());
+                let now = self
+                    .context
+                    .supports(Capability::VersionsFromClock)
+                    .then(|| self.context.clock.wall());
                 above_lost(value, now)?.into()
             }
             // Written with the record of the actor.

@@ -6,7 +6,7 @@ use std::num::NonZeroU64;
 
 use clinch_gateway::RouteRequest;
 use clinch_membership::{AccessCommand, ClusterState, Command, Rejected};
-use clinch_types::ActorError;
+use clinch_types::{ActorError, Capability};
 use serde::Deserialize;
 
 use super::removal::check_exists;
@@ -53,7 +53,7 @@ async fn change(
 ) -> Result<NamespaceLimit, ActorError> {
     let namespace = show(node, request).await?.namespace;
     // A control leader of an earlier release could not say what is wrong.
-    if !node.recent_state()?.has_layout_7() {
+    if !node.recent_state()?.supports(Capability::NamespaceLimits) {
         return Err(invalid(Rejected::NeedsLayout7.to_string()));
     }
     let command = Command::Access(AccessCommand::LimitNamespace(namespace.clone(), limit_bytes));

@@ -19,7 +19,7 @@ use clinch_gateway::AccessRequest;
 use clinch_membership::{AccessCommand, ClusterState, Command, NodeState};
 use clinch_raft::kinds;
 use clinch_transport::Class;
-use clinch_types::{ActorError, NodeId, code, codec, group};
+use clinch_types::{ActorError, Capability, NodeId, code, codec, group};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
@@ -88,7 +88,7 @@ impl NodeBackend {
         has_it: impl Fn(&ClusterState) -> bool,
     ) -> Result<Vec<NodeId>, ActorError> {
         let state = self.recent_state()?;
-        if !state.has_layout_6() {
+        if !state.supports(Capability::ManagedAccess) {
             // A control leader of an earlier release could not say what is wrong.
             state
                 .apply(command.clone())

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use clinch_backup::target::{self, Target};
 use clinch_backup::{BackupOptions, Error, Event, Gateway, Thin, USUAL_RATES};
 use clinch_membership::{AccessCommand, BackupSetting, ClusterState, Command};
-use clinch_types::{code, text};
+use clinch_types::{Capability, code, text};
 use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 
@@ -183,11 +183,9 @@ fn options<'a>(node: &'a NodeBackend, setting: &BackupSetting) -> BackupOptions<
 
 /// Tells the cluster of a failure, or of its end. The next attempt or cut repeats this if it gets lost.
 async fn record(node: &NodeBackend, setting: &BackupSetting, failure: Option<String>) {
-    if node
-        .control
-        .state()
-        .is_some_and(|state| state.has_layout_7() && state.backup_failure() != failure.as_deref())
-    {
+    if node.control.state().is_some_and(|state| {
+        state.supports(Capability::AutomaticBackups) && state.backup_failure() != failure.as_deref()
+    }) {
         let command = AccessCommand::NoteBackupFailure(setting.target.clone(), failure);
         drop(node.control.propose(Command::Access(command), CHANGE_MAX).await);
     }

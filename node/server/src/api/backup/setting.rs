@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use clinch_gateway::RouteRequest;
 use clinch_membership::{AccessCommand, BackupSetting, ClusterState, Command, Rejected};
-use clinch_types::{ActorError, text};
+use clinch_types::{ActorError, Capability, text};
 use serde::Deserialize;
 
 use super::automatic::KEEP_S;
@@ -69,7 +69,7 @@ pub(crate) async fn remove(node: &NodeBackend, _: &RouteRequest) -> Answer {
 
 async fn change(node: &NodeBackend, setting: Option<BackupSetting>) -> Answer {
     // A control leader of an earlier release could not say what is wrong.
-    if !node.recent_state()?.has_layout_7() {
+    if !node.recent_state()?.supports(Capability::AutomaticBackups) {
         return Err(invalid(Rejected::NeedsLayout7.to_string()));
     }
     let command = Command::Access(AccessCommand::SetBackup(setting.clone()));

@@ -5,7 +5,7 @@
 use clinch_gateway::ListQuery;
 use clinch_membership::{AccessCommand, BeginImport, ClusterState, Command, Import, Rejected};
 use clinch_shard::images::{Fill, Reply, is_state, unused_version};
-use clinch_types::{ActorId, CallError, CallOp, RegionId, Slot, Version, codec, hosted};
+use clinch_types::{ActorId, CallError, CallOp, Capability, RegionId, Slot, Version, codec, hosted};
 
 use super::STEP_MAX;
 use crate::api::{NodeBackend, invalid};
@@ -33,7 +33,9 @@ pub(super) async fn close(node: &NodeBackend, closing: &Closing) -> Result<Reply
                 "the import of another image has begun. Finish that, or add --replace",
             ));
         }
-        None if !state.has_layout_7() => return Err(invalid(Rejected::NeedsLayout7.to_string()).into()),
+        None if !state.supports(Capability::Imports) => {
+            return Err(invalid(Rejected::NeedsLayout7.to_string()).into());
+        }
         None => {}
     }
     // Programs may use a namespace without creating it, unless it was removed.
@@ -54,7 +56,7 @@ pub(super) async fn replace(
     after: Option<Version>,
 ) -> Result<Reply, CallError> {
     let (state, name) = (node.recent_state()?, &closing.namespace);
-    if !state.has_layout_8() {
+    if !state.supports(Capability::NamespaceRestores) {
         return Err(refusal(
             name,
             "replacing its actors needs layout 8. Run `clinch set layout 8`",

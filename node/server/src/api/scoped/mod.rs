@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use clinch_gateway::scoped::{IssuedToken, ScopedToken, ScopedTokens, TokenRequest};
 use clinch_gateway::{BoxFuture, RouteRequest, Scope};
 use clinch_membership::{AccessCommand, ClusterState, Command, Rejected};
-use clinch_types::{ActorError, code, group};
+use clinch_types::{ActorError, Capability, code, group};
 
 use self::claims::{Claims, Issuer};
 use super::model::{Enforced, TokenRevoked};
@@ -77,9 +77,9 @@ fn unavailable(why: &str) -> ActorError {
 }
 
 /// A control leader of an earlier release could not say what is wrong.
-fn state_with_layout_7(node: &NodeBackend) -> Result<Arc<ClusterState>, ActorError> {
+fn state_with_scoped_tokens(node: &NodeBackend) -> Result<Arc<ClusterState>, ActorError> {
     Some(node.recent_state()?)
-        .filter(|state| state.has_layout_7())
+        .filter(|state| state.supports(Capability::ScopedTokens))
         .ok_or_else(|| invalid(Rejected::NeedsLayout7.to_string()))
 }
 
@@ -88,7 +88,7 @@ async fn secret_for(
     node: &NodeBackend,
     namespace: &str,
 ) -> Result<(Arc<ClusterState>, [u8; 32]), ActorError> {
-    let mut state = state_with_layout_7(node)?;
+    let mut state = state_with_scoped_tokens(node)?;
     if !state.serves_namespace(namespace) {
         let shown: String = namespace.chars().take(64).collect();
         return Err(ActorError::new(
@@ -115,7 +115,7 @@ pub(super) async fn revoke_all(
     node: &NodeBackend,
     _: &RouteRequest,
 ) -> Result<Enforced<TokenRevoked>, ActorError> {
-    let old = state_with_layout_7(node)?.scoped_secret().copied();
+    let old = state_with_scoped_tokens(node)?.scoped_secret().copied();
     let is_new = |state: &ClusterState| old.is_none() || state.scoped_secret() != old.as_ref();
     let unreached = node
         .enforce(Command::Access(AccessCommand::RevokeScoped), is_new)
