@@ -66,7 +66,7 @@ impl Source {
             let file = format!("{name}-{}.crate", env!("CARGO_PKG_VERSION"));
             ensure!(
                 folder.join(&file).is_file(),
-                "this is no clone of Clinch, and it has no file {file}, which `cargo package` writes"
+                "this is no clone of Clinch, and it has no file {file}, which `cargo crates` writes in a clone"
             );
             files.insert(name, folder.join(file));
         }
