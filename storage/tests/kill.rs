@@ -33,6 +33,7 @@ const WANTS_REDB: &str = "wants-redb";
 const KEYS: u64 = 40;
 
 fn main() {
+    const NAME: &str = "acknowledged_records_survive_kill_9";
     if let Ok(dir) = std::env::var(CHILD_DIR) {
         child(Path::new(&dir));
         return;
@@ -42,8 +43,14 @@ fn main() {
     if args.iter().any(|arg| arg == "--list") {
         // nextest also asks for the ignored tests, and skips those that are listed.
         if !args.iter().any(|arg| arg == "--ignored") {
-            println!("acknowledged_records_survive_kill_9: test");
+            println!("{NAME}: test");
         }
+        return;
+    }
+    if args
+        .first()
+        .is_some_and(|filter| !filter.starts_with('-') && !NAME.contains(filter))
+    {
         return;
     }
     let number = |name: &str, default| {
@@ -54,12 +61,12 @@ fn main() {
     };
     let rounds = number("CLINCH_CRASH_ROUNDS", 200);
     let seed = number("CLINCH_CRASH_SEED", u64::from(std::process::id()));
-    println!("test acknowledged_records_survive_kill_9 ({rounds} rounds, CLINCH_CRASH_SEED={seed}) ...");
+    println!("test {NAME} ({rounds} rounds, CLINCH_CRASH_SEED={seed}) ...");
     a_second_process_is_told_who_has_the_directory();
     let began = Instant::now();
     let acknowledged = acknowledged_records_survive_kill_9(rounds, seed);
     println!(
-        "ok: {acknowledged} acknowledged records, none lost, {:.1} s",
+        "test result: ok. 1 passed; {acknowledged} acknowledged records, none lost, {:.1} s",
         began.elapsed().as_secs_f64()
     );
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 
-use crate::{gate, needs, packages, run, tidy};
+use crate::{gate, needs, packages, run, rust_tests, tidy};
 
 /// The steps, fast ones first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,10 +67,7 @@ impl Step {
         let passed = match self {
             Self::Fmt => run::cargo(root, &["fmt", "--all", "--check"], &[])?,
             Self::Tidy => tidy::run(root)?,
-            Self::Clippy => {
-                let args = with(&["clippy"], &["--all-targets", "--", "-D", "warnings"]);
-                run::cargo(root, &args, &[])?
-            }
+            Self::Clippy => clippy(root, &["--locked", "--", "-D", "warnings"])?,
             Self::Test => return test(root),
             // The same arguments as the test build, so that nothing is compiled again.
             Self::Sim => {
@@ -102,21 +99,20 @@ pub(crate) fn tested<'a>(before: &[&'a str], after: &[&'a str]) -> Vec<&'a str> 
     with(before, &[&["--exclude", "clinch-fuzzer"], after].concat())
 }
 
+/// Runs clippy on all targets of the workspace.
+pub(crate) fn clippy(root: &Path, options: &[&str]) -> Result<bool> {
+    let on = |targets: &[&str]| {
+        let args = [&["clippy", "--workspace", "--all-features"], targets, options].concat();
+        run::cargo(root, &args, &[])
+    };
+    Ok(on(&["--all-targets"])? && on(rust_tests::EVERY_TEST)?)
+}
+
 /// Runs every test that this machine can run, and lists the others.
 fn test(root: &Path) -> Result<Outcome> {
-    let runner: &[_] = if run::has_cargo(root, "nextest") {
-        &["nextest", "run"]
-    } else {
-        &["test"]
-    };
     needs::check_programs()?;
     let skipped = needs::unmet(root)?;
-    // Cargo's default test targets. Naming targets would build the examples as tests, and some tests run them as programs.
-    let mut args = tested(runner, &["--no-fail-fast", "--", "--include-ignored"]);
-    args.extend(skipped.iter().flat_map(|test| ["--skip", &test.name]));
-    // Some tests start the program. Without its path cargo would build it once more, with fewer features.
-    let program = run::program(root, "clinch");
-    let passed = run::cargo(root, &args, &[("TESTED_PROGRAM", &program)])?;
+    let passed = rust_tests::run(root, &skipped)?;
     for test in &skipped {
         println!("SKIP {}: {}", test.name, test.reason);
     }

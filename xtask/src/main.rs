@@ -12,6 +12,7 @@ mod packages;
 mod pins;
 mod preload;
 mod run;
+mod rust_tests;
 mod tidy;
 
 use std::path::{Path, PathBuf};
@@ -39,7 +40,7 @@ Usage: cargo xtask <command>
 
 Steps of check, in order: fmt, tidy, clippy, test, sim, doctest, doc, deny (licences, pinned versions), advisories.
 advisories needs the network and cargo-deny, and runs only when named with --only.
-test skips the tests whose needs this machine does not meet, and lists them with the reason.
+test runs `cargo test` and then all other tests. It skips those whose needs this machine does not meet, and lists them with the reason.
 
 Suites of gate (--only adds build where a suite needs it; .ci/run takes the same options, and installs the tools first):
 {}
@@ -105,16 +106,7 @@ fn try_main() -> Result<ExitCode> {
 /// Fixes what can be fixed automatically.
 fn fix(root: &Path) -> Result<bool> {
     preload::write(root)?;
-    let clippy = [
-        "clippy",
-        "--fix",
-        "--allow-dirty",
-        "--allow-staged",
-        "--workspace",
-        "--all-targets",
-        "--all-features",
-    ];
-    let fixed = run::cargo(root, &clippy, &[])?;
+    let fixed = check::clippy(root, &["--fix", "--allow-dirty", "--allow-staged"])?;
     // Formatting comes last, since clippy's changes are not formatted.
     Ok(run::cargo(root, &["fmt", "--all"], &[])? && fixed)
 }

@@ -4,9 +4,8 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use serde_json::Value as Json;
 use spdx::{Expression, LicenseReq};
 use toml::{Table, Value};
@@ -101,17 +100,7 @@ impl Rules {
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let file = std::fs::read_to_string(root.join("deny.toml")).context("cannot read deny.toml")?;
     let rules = Rules::of(&file.parse().context("deny.toml is not TOML")?);
-    let listed = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()))
-        .args(["metadata", "--format-version", "1", "--locked", "--all-features"])
-        .current_dir(root)
-        .output()
-        .context("cannot start cargo metadata")?;
-    ensure!(
-        listed.status.success(),
-        "cargo metadata: {}",
-        String::from_utf8_lossy(&listed.stderr).trim()
-    );
-    let listed: Json = serde_json::from_slice(&listed.stdout).context("cargo metadata is not JSON")?;
+    let listed = crate::run::metadata(root)?;
     let packages = listed["packages"]
         .as_array()
         .context("cargo metadata has no packages")?;

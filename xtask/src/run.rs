@@ -48,6 +48,28 @@ pub(crate) fn cargo(root: &Path, args: &[&str], env: &[(&str, &str)]) -> Result<
     Ok(status.success())
 }
 
+/// What cargo prints, if it succeeds.
+pub(crate) fn cargo_output(root: &Path, args: &[&str]) -> Result<String> {
+    output_of(command(root, cargo_path()).args(args))
+}
+
+/// What a command prints, if it succeeds.
+pub(crate) fn output_of(command: &mut Command) -> Result<String> {
+    let program = command.get_program().display().to_string();
+    let output = command
+        .output()
+        .with_context(|| format!("cannot start {program}"))?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    anyhow::ensure!(output.status.success(), "{program}: {}", said.trim());
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// All packages of the workspace and of its dependencies.
+pub(crate) fn metadata(root: &Path) -> Result<serde_json::Value> {
+    let args = ["metadata", "--format-version", "1", "--locked", "--all-features"];
+    serde_json::from_str(&cargo_output(root, &args)?).context("cargo metadata is not JSON")
+}
+
 /// The folder in which cargo builds.
 pub(crate) fn target(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir))

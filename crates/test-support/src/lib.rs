@@ -2,10 +2,12 @@
 //!
 //! Invariant: nothing here depends on the product.
 
+mod alone;
 mod damage;
 mod http;
 mod network;
 
+pub use self::alone::has_run_alone;
 pub use self::http::{HttpRequest, HttpResponse};
 pub use self::network::{Host, Switch};
 pub use damage::DiskImage;

@@ -26,19 +26,6 @@ fn demo(args: &[&str]) -> (Option<i32>, Value, String) {
 }
 
 #[test]
-fn nothing_acknowledged_is_lost_when_an_owner_is_killed() {
-    let (code, result, said) = demo(&["--increments", "5000", "--actors", "50", "--kills", "1"]);
-    assert_eq!(code, Some(0), "{said}");
-    assert!(result["acknowledged"].as_u64().unwrap() >= 5000, "{result}");
-    assert_eq!(
-        (&result["lost"], &result["wrong"], &result["kills"]),
-        (&0.into(), &0.into(), &1.into())
-    );
-    assert!(result["failover_samples"].as_u64().unwrap() > 0, "{result}");
-    assert!(result["failover_ms_p99"].as_u64().unwrap() > 0, "{result}");
-}
-
-#[test]
 fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once() {
     let args = [
         "--increments",

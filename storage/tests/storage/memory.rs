@@ -28,6 +28,9 @@ fn own_memory() -> u64 {
 
 #[test]
 fn values_replaced_by_large_batches_leave_memory() {
+    if clinch_test_support::has_run_alone() {
+        return;
+    }
     let folder = folder_for_sled();
     let disk = FileDisk::open(folder.path()).unwrap();
     let store = FileStore::open(&disk, CACHE).unwrap();
@@ -61,6 +64,9 @@ fn large_values_do_not_stay_in_the_memory_of_redb() {
 
 /// Writes and reads 128 MiB.
 fn large_values_do_not_stay_in_memory(engine: Engine) {
+    if clinch_test_support::has_run_alone() {
+        return;
+    }
     let folder = folder_for_sled();
     let disk = FileDisk::open(folder.path()).unwrap();
     let store = FileStore::open_with(&disk, Some(engine), CACHE).unwrap();

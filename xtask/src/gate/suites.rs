@@ -1,7 +1,7 @@
 //! The suites of the gate: what each runs, for how long at most, and in which lane.
 //!
 //! Invariant: nothing that `build` has compiled is compiled again. The other suites run the programs that it has made, or call cargo with
-//! the same arguments.
+//! the same features.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use super::session::{BUDGET, Job};
 use super::tally::{self, Tally};
-use crate::{book, check, needs, run};
+use crate::{book, needs, run, rust_tests};
 
 // Time limits, in seconds.
 const BUILD_MAX: u64 = 2400;
@@ -105,7 +105,7 @@ pub(super) static SUITES: [Suite; 20] = [
     },
     Suite {
         name: "test",
-        about: "the Rust tests",
+        about: "cargo test, and then all other Rust tests",
         lane: Lane::Tests,
         uses_build: true,
         run: rust_tests,
@@ -228,12 +228,10 @@ fn seaweedfs(job: &Job<'_>) -> Result<Tally> {
 }
 
 fn build(job: &Job<'_>) -> Result<Tally> {
-    let mut cargo = job.command(run::cargo_path());
-    whole(
-        job,
-        BUILD_MAX,
-        cargo.args(check::tested(&["test"], &["--no-run"])),
-    )
+    for args in rust_tests::builds() {
+        whole(job, BUILD_MAX, job.command(run::cargo_path()).args(args))?;
+    }
+    Ok(Tally::passed(1))
 }
 
 /// With `.ci/rustc`, the build has checked the lints. Without it, clippy has to read every crate once more.
@@ -246,7 +244,6 @@ fn lints(job: &Job<'_>) -> Result<Tally> {
     }
 }
 
-/// The same command as in the README.
 fn rust_tests(job: &Job<'_>) -> Result<Tally> {
     counted(
         job,

@@ -168,6 +168,9 @@ pub(super) fn fuzz(log: &str) -> Tally {
 pub(super) fn lints(build: &str) -> Tally {
     let mut failures = after_word(build, "warning: ");
     failures.retain(|line| line.starts_with('`') && line.contains(" generated "));
+    // Each call of cargo repeats them.
+    failures.sort();
+    failures.dedup();
     if !build
         .lines()
         .any(|line| line.trim_start().starts_with("Finished `"))

@@ -8,10 +8,8 @@ mod npm;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::Value as Json;
 
 use crate::{book, run};
 
@@ -168,7 +166,7 @@ fn add_crates(root: &Path, work: &Path, folder: &Path) -> Result<()> {
     let mut args = vec!["package", "--quiet", "--frozen", "--no-verify", "--allow-dirty"];
     args.extend(["--target-dir", work]);
     args.extend(ours.iter().flat_map(|(name, _)| ["--package", name]));
-    output(root, &args)?;
+    run::cargo_output(root, &args)?;
     for (name, version) in &ours {
         let file = format!("{name}-{version}.crate");
         copy(&Path::new(work).join("package").join(&file), &folder.join(file))?;
@@ -181,11 +179,7 @@ fn third_party(root: &Path) -> Result<String> {
     let mut text =
         "The program contains these packages. A text that several of them have is given once.\n".to_owned();
     let used = dependencies(root, &["--features", FEATURES])?;
-    let metadata = output(
-        root,
-        &["metadata", "--format-version", "1", "--locked", "--all-features"],
-    )?;
-    let metadata: Json = serde_json::from_str(&metadata)?;
+    let metadata = run::metadata(root)?;
     let mut given: Vec<(String, String)> = Vec::new();
     for package in metadata["packages"].as_array().into_iter().flatten() {
         let field = |name: &str| package[name].as_str().unwrap_or_default().to_owned();
@@ -225,7 +219,7 @@ fn notices(folder: &Path) -> Result<Vec<(String, String)>> {
 /// Name and version of the package `clinch`, and of all that it depends on with these features.
 fn dependencies(root: &Path, features: &[&str]) -> Result<Vec<(String, String)>> {
     let tree = "tree --locked --package clinch --edges normal --prefix none".split(' ');
-    let tree = output(root, &tree.chain(features.iter().copied()).collect::<Vec<_>>())?;
+    let tree = run::cargo_output(root, &tree.chain(features.iter().copied()).collect::<Vec<_>>())?;
     let package = |line: &str| {
         let (name, rest) = line.split_once(" v")?;
         Some((name.to_owned(), rest.split(' ').next()?.to_owned()))
@@ -237,20 +231,6 @@ fn dependencies(root: &Path, features: &[&str]) -> Result<Vec<(String, String)>>
 }
 
 /// The output of a cargo command that must succeed.
-fn output(root: &Path, args: &[&str]) -> Result<String> {
-    output_of(run::command(root, run::cargo_path()).args(args))
-}
-
-fn output_of(command: &mut Command) -> Result<String> {
-    let program = command.get_program().display().to_string();
-    let output = command
-        .output()
-        .with_context(|| format!("cannot start {program}"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{program}: {}", said.trim());
-    Ok(String::from_utf8(output.stdout)?)
-}
-
 fn copy(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to.parent().context("a file lies in a folder")?)?;
     fs::copy(from, to).with_context(|| format!("cannot copy {}", from.display()))?;

@@ -9,7 +9,8 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 use serde_json::{Value as Json, json};
 
-use super::{VERSION, copy, output_of};
+use super::{VERSION, copy};
+use crate::run::output_of;
 
 /// Writes `clinch` and the archive of this machine's platform into `out`, and prints their paths. `notices` is the file with the
 /// licences of the libraries.

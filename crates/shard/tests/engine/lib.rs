@@ -1,4 +1,5 @@
 //! One shard without a cluster, and actors for tests of shards and of nodes.
+#![cfg(feature = "harness")]
 #![expect(
     missing_docs,
     reason = "the fields and methods of actors for tests say what they are"

@@ -282,6 +282,9 @@ async fn g5_delayed_attempt_does_not_run_after_its_retry_was_answered_without_ef
 #[tokio::test(start_paused = true)]
 async fn rule8_idle_actors_cost_no_task_and_little_memory() {
     const ACTORS: u64 = 4000;
+    if clinch_test_support::has_run_alone() {
+        return;
+    }
     let engine = Engine::start(registry());
     let cluster_of = engine.clone();
     cluster_of.get::<Probe>("warm").get().await.unwrap();
