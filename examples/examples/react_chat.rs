@@ -1,5 +1,5 @@
 //! The chat rooms of the React page in `examples/react-chat`. The program has all commands of `clinch`, with its own
-//! actor: `cargo run --example react_chat -- up` runs a cluster of three processes.
+//! actor: `cargo run -p clinch-examples --example react_chat -- up` runs a cluster of three processes.
 use clinch::prelude::*;
 use serde::{Deserialize, Serialize};
 use ts_rs::TS;

@@ -1,6 +1,6 @@
 //! A few power cuts with the real log and the real store (see `jepsen_like_tests::power`).
 //!
-//! For more, run `cargo run --bin jepsen-like-tests -- power-cuts --cuts 500`.
+//! For more, run `cargo run -p jepsen-like-tests -- power-cuts --cuts 500`.
 
 use std::path::Path;
 use std::process::Command;
