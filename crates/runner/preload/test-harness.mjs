@@ -5,6 +5,7 @@
 // It uses the TCP ports PORT to PORT + 2, and the UDP port PORT + 1000. With WORDS, only the tests
 // whose name matches that pattern run. Other variables:
 //
+//   REPOSITORY its root, if this folder is a copy
 //   RUNTIME    the program `bun` or `deno`, for the runners; default: this Node.js
 //   VERSION    of RivetKit; default: 3.0.0
 //   VERBOSE=1  shows what the processes print
@@ -23,6 +24,7 @@ import { Relay } from "./test-relay.mjs";
 export const { PROGRAM = "", RIVETKIT = "", RUNTIME, VERBOSE, VERSION = "3.0.0" } = process.env;
 if (!PROGRAM || !RIVETKIT) throw new Error("Set PROGRAM and RIVETKIT; see the top of test-harness.mjs.");
 export const PORT = Number(process.env.PORT ?? 21000);
+const REPOSITORY = process.env.REPOSITORY ?? path.join(import.meta.dirname, "../../..");
 const TEST_MS = 40_000;
 /** How long a process gets to start or to end. The whole run has no limit of its own. */
 const PROCESS_MS = 30_000;
@@ -105,6 +107,8 @@ async function setUp() {
   for (const file of [actorsFile, "test-programs.mjs", "test-rule-actors.mjs"]) {
     fs.copyFileSync(new URL(file, import.meta.url), path.join(folder, file));
   }
+  const page = fs.readFileSync(path.join(REPOSITORY, "docs/reference/preload.md"), "utf8");
+  fs.writeFileSync(path.join(folder, "error-reports.mjs"), page.split("### Error reports")[1].split(/```\w*/)[1]);
   await restartCluster();
   await relay.listen(PORT + 1);
 }

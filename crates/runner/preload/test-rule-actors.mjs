@@ -63,9 +63,11 @@ const ruled = actor({
     },
     async report(c, dsn) {
       const Sentry = await outsideActors(() => import("@sentry/node"));
+      // The harness takes this file from the manual.
+      const { report } = await outsideActors(() => import("./error-reports.mjs"));
       outsideActors(() => Sentry.init({ dsn, defaultIntegrations: false, skipOpenTelemetrySetup: true, sendClientReports: false }));
       c.state.count++;
-      await outside(c.key[0]).catch((error) => outsideActors(() => Sentry.captureException(error)));
+      await outside(c.key[0]).catch(report);
     },
   },
 });

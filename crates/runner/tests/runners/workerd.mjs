@@ -1,11 +1,14 @@
 // As server.mjs, but it bundles the actors as a Cloudflare Worker, and then becomes workerd. A Worker is always serverless.
+// With --entry, it bundles that file instead of the actors.
 import { copyFileSync, mkdtempSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { build, stop } from "esbuild";
 import workerd from "workerd";
 
-const { values: opt } = parseArgs({ options: { rivetkit: { type: "string" }, actors: { type: "string" }, serverless: { type: "string" } } });
+const { values: opt } = parseArgs({
+	options: { rivetkit: { type: "string" }, actors: { type: "string" }, entry: { type: "string" }, serverless: { type: "string" } },
+});
 const [dir, name, bindings] = [resolve(mkdtempSync("worker-")), `rivetkit-${opt.rivetkit}`, `rivetkit-wasm-${opt.rivetkit}`];
 
 const contents = `
@@ -28,8 +31,9 @@ export default {
 		return response;
 	},
 };`;
+const alias = { rivetkit: name, "@rivetkit/rivetkit-wasm": bindings, "@rivetkit/rivetkit-wasm/rivetkit_wasm_bg.wasm": "./core.wasm" };
 await build({
-	stdin: { contents, resolveDir: import.meta.dirname },
+	...(opt.entry ? { entryPoints: [opt.entry], alias } : { stdin: { contents, resolveDir: import.meta.dirname } }),
 	bundle: true,
 	format: "esm",
 	conditions: ["workerd", "worker"],

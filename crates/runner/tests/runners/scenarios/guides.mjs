@@ -7,9 +7,10 @@ import { basename, dirname, join } from "node:path";
 import pg from "pg";
 import { Services } from "../application/services.mjs";
 import { assert, soon, until } from "../lib/checks.mjs";
+import { program } from "../lib/cluster.mjs";
 
-/** The first has a test with a browser, and the second shows vitest. */
-const OTHER_PAGES = ["tutorial-typescript", "developing"];
+/** The first has a test with a browser, `.ci/packages` runs the second, and the third calls a Rust actor. */
+const OTHER_PAGES = ["tutorial-typescript", "developing", "typescript"];
 
 const inRepository = (path) => join(process.env.REPOSITORY, path);
 const fileOf = (block) => /^(?:\/\/|#) (\S+\.(?:ts|sh))\n/.exec(block)?.[1];
@@ -159,10 +160,51 @@ export default {
 			assert.equal(await (await fetch(url)).json(), { a: "first" });
 		},
 
+		async "the README's counter counts"(t) {
+			write(t.cluster, "readme.mjs", blocksOf("../../README", "js")[0]);
+			await startRunner(t, "readme.mjs");
+			for (const count of [3, 6]) assert.equal(await t.cluster.gateway.call("counter", "readme", "increment", 3), count);
+		},
+
+		async "the scoped token opens the user's cart"(t) {
+			write(t.cluster, "carts.mjs", 'import { setup } from "rivetkit";\nimport { cart } from "./src/cart.ts";\nsetup({ use: { cart } }).start();');
+			await startRunner(t, "carts.mjs");
+			await t.cluster.gateway.call("cart", "grace", "setCount", "tea", 7);
+			write(t.cluster, "scoped.mjs", `
+				import { createClient } from "rivetkit/client";
+				const [endpoint, user, askBackend] = ["${t.cluster.gateway.url}", "grace", async () => (console.log("asked"), token)];
+				const client = createClient({ endpoint });
+				${blocksOf("access", "js")[0]}
+				console.log(await connection.items());
+				process.exit();`);
+			await run(t, "scoped", [process.execPath, "scoped.mjs"]);
+			assert.match(t.cluster.log("scoped"), /asked[^]*tea: 7/);
+		},
+
 		async "the types of the examples pass the check of a new project"(t) {
 			write(t.cluster, "tsconfig.json", readFileSync(inRepository("node/cli/src/new/typescript/tsconfig.json"), "utf8"));
 			write(t.cluster, "src/pg.d.ts", 'declare module "pg";');
+			// A doc test compares this string with the generated types.
+			write(t.cluster, "src/web/actors.d.ts", /r#"([^]*)"#/.exec(blocksOf("typescript", "rust").join(""))[1]);
+			write(t.cluster, "src/web/client.ts", blocksOf("typescript", "ts")[0]);
 			await run(t, "tsc", ["tsc"]);
+		},
+
+		// The last one, because the pool stays serverless.
+		async "the Worker keeps its count when it is killed"(t) {
+			const { gateway, port } = t.cluster;
+			const url = `http://127.0.0.1:${port + 9}/api/rivet`;
+			const command = [...program({ rivetkit: "2.3.19", serverless: port + 9, isWorker: true }), "--entry", "worker.mjs"];
+			write(t.cluster, "worker.mjs", blocksOf("workers", "js")[0]);
+			for (const count of [3, 6]) {
+				await t.cluster.untilRunners(0);
+				const worker = launch(t, "worker", command, { RIVET_ENDPOINT: gateway.url });
+				await until("the Worker", () => fetch(`${url}/metadata`));
+				await t.cluster.command("pools", "set", "default", "--serverless", url);
+				await until("an answer", () => gateway.call("tally", "a", "increment", 0).then(() => true));
+				assert.equal(await gateway.call("tally", "a", "increment", 3), count);
+				await worker.end("SIGKILL");
+			}
 		},
 	},
 };
