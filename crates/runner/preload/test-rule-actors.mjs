@@ -29,6 +29,7 @@ const effects = {
   reading: (c) => c.db.transaction((tx) => tx.execute("SELECT * FROM items")),
   writing: (c) => c.db.transaction((tx) => tx.execute("INSERT INTO items VALUES (1)")),
   save: (c) => c.saveState({ immediate: true }),
+  unawaitedSave: async (c) => void effects.save(c),
 };
 
 const items = { onMigrate: (sql) => sql.execute("CREATE TABLE IF NOT EXISTS items (n)"), warnOnManualTransactions: false };
@@ -52,9 +53,12 @@ const ruled = actor({
     },
     subscribe(c, port) {
       const [key] = c.key;
-      const forward = async (text) => (`${text}` === "own" && c.state.count++, outside(key));
+      const callee = c.client().callee.getOrCreate([key]);
+      const forward = async (text) => (`${text}` === "own" && c.state.count++, `${text}` === "call" && (await callee.read()), outside(key));
       sockets.get(port).on("data", (text) => forward(text).catch(() => at(key, "refused")));
     },
+    setCron: (c) => c.cron.every({ name: "tick", interval: 3_600_000, action: "read" }),
+    deleteCron: (c) => c.cron.delete("tick"),
     holdTransaction: (c) => c.db.transaction(() => (at(c.key[0], "transaction"), untilAllowed(c.key[0]))),
     outlast(c) {
       const [key] = c.key;

@@ -70,10 +70,27 @@ export const rules = {
     await failWith(actor, "fetch");
     const outcome = (message) => (actor.socket.write(message), Promise.race([once(relay, `outside ${key}`).then(() => "sent"), reaches("refused", key).then(() => "refused")]));
     if (!RUNTIME) assert.equal(await outcome("own"), "refused");
+    if (!RUNTIME && VERSION !== "2.3.11") assert.equal(await outcome("call"), "refused");
     assert.equal(await outcome("other"), "sent");
   },
   async "an immediate save throws after a failed commit"(key) {
     await Promise.all([reaches("error", key), failWith(await openWithSocket(key), "save")]);
+  },
+  async "an immediate save that is not awaited does not end the runner"(key) {
+    await failWith(await openWithSocket(key), "unawaitedSave");
+    await open("ruled", `${key}-other`);
+  },
+  async "a recurring schedule that is set during the deletion of its name stays"(key) {
+    const { handle, id } = await openWithSocket(key);
+    await handle.setCron();
+    relay.hold(id);
+    const calls = [handle.deleteCron()];
+    await once(relay, `commit ${id}`);
+    calls.push(handle.setCron());
+    await delay(EARLY_MS);
+    relay.release(id);
+    await Promise.all(calls);
+    assert.equal(await handle.deleteCron(), true);
   },
   async "an immediate save returns during a start"(key) {
     assert.equal(await client.ruled.getOrCreate([key]).read(), 1);

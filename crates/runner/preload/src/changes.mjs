@@ -53,3 +53,12 @@ export function wrapChanges({ ActorContext, ConnHandle, Kv, Queue, Schedule }) {
   wrap(Queue, "send", track);
   wrap(Schedule, SCHEDULE_WRITES, track);
 }
+
+/** @param {Native} Context The class of `c`. A failed save that the program does not await must not end the process. */
+export function wrapSaves(Context) {
+  wrap(Context, "saveState", (_, call) => {
+    const save = call();
+    save.catch(() => {});
+    return save;
+  });
+}

@@ -275,10 +275,15 @@ export function wrapReceipts({ ActorContext, CoreRegistry, Queue, QueueMessage, 
     await queue[GATE].execute(SQL.forgetMessages, [], queue[GATE].database.isInTransaction);
   });
   // If the code lacks its action, the first deletion may only postpone a schedule.
-  wrap(Schedule, "cancel cronDelete", async (_, call) => (await call()) && (await call(), true));
+  wrap(Schedule, "cronDelete", async (schedule, call, [name]) => {
+    const wasSet = await call();
+    const left = wasSet && (await schedule.cronGet(name));
+    if (left && !schedule[GATE].actions.includes(left.action)) await call();
+    return wasSet;
+  });
   wrap(Schedule, "cancel", async (schedule, call, [id]) => {
     const wasWaiting = await call();
-    if (wasWaiting) await discard(schedule[GATE], [SCHEDULE + id]);
+    if (wasWaiting) await call().then(() => discard(schedule[GATE], [SCHEDULE + id]));
     return wasWaiting;
   });
   // A workflow commits the messages that it has received with its history.

@@ -106,8 +106,8 @@ pub(super) fn bypass_proxy(command: &mut Command, endpoint: &str) {
     }
     for (name, other) in [("NO_PROXY", "no_proxy"), ("no_proxy", "NO_PROXY")] {
         match variable(name).or_else(|| variable(other)) {
-            // Some programs know the wildcard only if it stands alone.
-            Some(hosts) if hosts == "*" => command.env(name, hosts),
+            // Some programs know the wildcard only if it stands alone. RivetKit reads `NO_PROXY`, and does not apply it to addresses.
+            Some(hosts) if hosts == "*" && name == "no_proxy" => command.env(name, hosts),
             Some(hosts) => command.env(name, format!("{hosts},{host}")),
             None => command.env(name, host),
         };
