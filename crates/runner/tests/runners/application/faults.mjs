@@ -8,14 +8,17 @@ const CONTENDING = ["pg-transaction", "pg-transaction", "pg", "node-redis", "nod
 const SETTLE_MS = 2000;
 
 /** Wakes customers until one runner has enough of them for a sale. */
-async function chooseVictim({ cluster, fleet, random }, count) {
-	const keys = Array.from({ length: (count - 1) * fleet.runners.length + 1 }, (_, number) => `buyer-${number}`);
-	const buyers = new Map(fleet.runners.map((runner) => [runner.process.pid, { runner, keys: [] }]));
-	for (;;) {
-		const [key] = keys.splice(random.below(keys.length), 1);
-		const victim = buyers.get((await cluster.gateway.call("customer", key, "servedBy")).pid);
-		if (victim.keys.push(key) === count) return victim;
-	}
+async function chooseVictim({ cluster, fleet, faults }, count) {
+	// The last victim has the fewest actors, and would be chosen each time.
+	const spared = faults.length % 3 === 0 ? faults.at(-1)?.runner.node : undefined;
+	const candidates = new Map(fleet.runners.map((runner) => [runner.process.pid, { runner, keys: [] }]));
+	let number = 0;
+	const wakeNext = async () => {
+		const key = `buyer-${number++}`;
+		const candidate = candidates.get((await cluster.gateway.call("customer", key, "servedBy")).pid);
+		return candidate.keys.push(key) === count && candidate.runner.node !== spared && candidate;
+	};
+	return await until(`${count} customers on one runner`, wakeNext, 0);
 }
 
 /** The actors whose data a node owns. */

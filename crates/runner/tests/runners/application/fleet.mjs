@@ -57,7 +57,7 @@ export class Fleet {
 			const ms = runner.checks++ === 0 ? 0 : Date.now() - began;
 			this.slowestCheckMs = Math.max(this.slowestCheckMs, ms);
 			if (answer !== "ok" || ms > HEALTH_MAX_MS) this.failedChecks.push(`${runner.log} after ${ms} ms: ${answer}`);
-			await sleep(400);
+			await sleep(600);
 		}
 	}
 

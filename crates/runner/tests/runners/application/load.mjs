@@ -3,7 +3,7 @@ import { PATIENCE_MS, sleep, until } from "../lib/checks.mjs";
 import { TOKENS } from "./services.mjs";
 
 export const DRIVERS = ["pg-transaction", "pg", "postgres.js", "node-redis", "ioredis"];
-/** The mean time between two calls of a user. It leaves processor time for other suites. */
+/** The unit of the time between two calls of a user. It leaves processor time for other suites. */
 const PAUSE_MS = 1000;
 
 // The kinds of calls. A call leaves *facts*: its id and a word, stored in an actor or outside.
@@ -47,8 +47,10 @@ export class Load {
 		this.#users = this.#kinds.map(async (kind, user) => {
 			for (let round = user; !this.#isStopped; round++) {
 				await this.fleet.pause;
+				const began = Date.now();
 				await this.call({ ...kind, user }, kind.hasDriver ? [DRIVERS[round % DRIVERS.length]] : (kind.args ?? []));
-				await sleep(this.random.below(2 * PAUSE_MS));
+				// A slow machine gets fewer calls.
+				await sleep(this.random.below(PAUSE_MS) + Math.min(8 * (Date.now() - began), 3 * PAUSE_MS));
 			}
 		});
 		await until("a token on the WebSocket", () => this.events.length > 0);

@@ -39,34 +39,48 @@ function randomFor(purpose) {
 }
 
 const [clinch, first] = [resolve(opt.clinch), resolve(opt["upgrade-from"] ?? opt.clinch)];
+const runners = opt.all ? 3 : 2;
 const cluster = new Cluster({ clinch: first, dir: resolve(opt.dir), port: Number(opt.port) });
 const services = new Services();
 const fleet = new Fleet(cluster, { clinch: first, isPlain: opt["no-preload"] });
 const load = new Load(cluster, fleet, randomFor("load"));
-const t = { cluster, services, fleet, load, faults: [], random: randomFor("victims") };
+const t = { cluster, services, fleet, load, faults: [], random: randomFor("moments") };
 const invariants = new Invariants(t);
 const score = new Score();
 
 async function start() {
 	await Promise.all([services.start(cluster), cluster.up()]);
 	fleet.variables = { ...services.variables, SHOP_RIVETKIT: opt.rivetkit };
-	await Promise.all(cluster.nodes.slice(0, opt.all ? 3 : 2).map((node) => fleet.start(node)));
+	await Promise.all(cluster.nodes.slice(0, runners).map((node) => fleet.start(node)));
 	await fleet.untilReady();
 	await load.start(opt.rivetkit);
 	await load.progress();
 }
 
+async function exit() {
+	await services.stop();
+	score.exit();
+}
+
+async function recover() {
+	assert.equal(fleet.runners.length, runners, "the runners that have started");
+	await fleet.untilReady();
+	await Promise.all([load.progress(), invariants.untilTraced()]);
+}
+
 /** After each step, all users must be served, traces must arrive, and the invariants must hold. */
-function step(name, body, ...args) {
-	return score.run(name, async () => {
+async function step(name, body, ...args) {
+	let hasRecovered = false;
+	await score.run(name, async () => {
 		let failure;
 		const keep = (error) => void (failure ??= error);
 		const note = await body(t, ...args).catch(keep);
-		await fleet.untilReady().catch(keep);
-		await Promise.all([load.progress(), invariants.untilTraced()]).catch(keep);
+		await recover().then(() => (hasRecovered = true), keep);
 		await invariants.check(failure);
 		return note;
 	});
+	// Each further step would only wait for its timeout.
+	if (!hasRecovered) await exit();
 }
 
 async function upgrade() {
@@ -102,5 +116,4 @@ if (await score.run(`the shop starts with RivetKit ${opt.rivetkit} and seed ${op
 	await score.run("the work that only the newer release knows has run", () => untilCampaignIsDone(t));
 	await score.run("all other accepted work has run", finish);
 }
-await services.stop();
-score.exit();
+await exit();

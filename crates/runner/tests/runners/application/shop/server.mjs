@@ -21,4 +21,6 @@ app.post("/customers/:key/orders", async (c) => {
 	return c.json({ output: await client.customer.getOrCreate([c.req.param("key")]).order(...args) });
 });
 app.onError(({ group, code, message }, c) => c.json({ group, code, message }, 500));
-serve({ fetch: app.fetch, hostname: "127.0.0.1", port: 0 }, ({ port }) => witness(process.pid, `listens on ${port}`));
+// The load balancer closes idle connections. If the server did, it could cut off a request.
+const serverOptions = { keepAliveTimeout: 0 };
+serve({ fetch: app.fetch, hostname: "127.0.0.1", port: 0, serverOptions }, ({ port }) => witness(process.pid, `listens on ${port}`));
