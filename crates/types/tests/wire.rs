@@ -247,3 +247,52 @@ fn relays_keep_their_bytes() {
         [1, 6, 1, 0, 1, 8, 3, 2, 4, 3, 0, 0, 0, 1]
     );
 }
+
+#[test]
+fn released_capabilities_keep_their_layouts() {
+    use clinch_types::Capability::*;
+    for (layout, capabilities) in [
+        (6, vec![StatePatches, Sql, ManagedAccess]),
+        (
+            7,
+            vec![
+                IdempotencyKeys,
+                FailedSends,
+                Pauses,
+                SleepOnRequest,
+                Imports,
+                VersionsFromClock,
+                AutomaticBackups,
+                NamespaceLimits,
+                ScopedTokens,
+                HostedPatches,
+                StoredDigests,
+                LogRepair,
+                CompactPages,
+            ],
+        ),
+        (
+            8,
+            vec![
+                Causes,
+                SendBatches,
+                PagePatches,
+                NamespaceRestores,
+                MissingMoveSources,
+                SplitNotes,
+                LiteralKeys,
+                LargeClientMessages,
+                RunnerEviction,
+                FastHostedCreation,
+                HostedForks,
+            ],
+        ),
+    ] {
+        for capability in capabilities {
+            assert!(
+                capability.is_in(layout) && !capability.is_in(layout - 1),
+                "{capability:?}"
+            );
+        }
+    }
+}

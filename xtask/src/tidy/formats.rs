@@ -61,15 +61,25 @@ fn has_marker(code: &str) -> bool {
 
 /// Whether the line has a name such as `has_layout_8`, or compares a layout with a number.
 fn checks_layout(code: &str) -> bool {
-    code.split("layout").skip(1).any(|after| {
-        let rest = after.trim_start_matches("()");
-        let mut operands = ["_", " >= ", " > ", " <= ", " < ", " == ", " != "]
-            .into_iter()
-            .filter_map(|sign| rest.strip_prefix(sign));
-        after.starts_with("() >")
-            || after.starts_with("() <")
-            || operands.any(|operand| operand.starts_with(|c: char| c.is_ascii_digit()))
-    })
+    if !code.contains("layout") {
+        return false;
+    }
+    let names_number = |digit| {
+        ["<", "<=", ">", ">=", "=="]
+            .iter()
+            .any(|sign| code.contains(&format!("{digit} {sign} layout")))
+            || code.contains("has_layout(") && code.contains(&format!("{digit})"))
+    };
+    ('0'..='9').any(names_number)
+        || code.split("layout").skip(1).any(|after| {
+            let rest = after.trim_start_matches("()");
+            let mut operands = ["_", " >= ", " > ", " <= ", " < ", " == ", " != "]
+                .into_iter()
+                .filter_map(|sign| rest.strip_prefix(sign));
+            after.starts_with("() >")
+                || after.starts_with("() <")
+                || operands.any(|operand| operand.starts_with(|c: char| c.is_ascii_digit()))
+        })
 }
 
 #[cfg(test)]
@@ -90,6 +100,8 @@ mod tests {
             ("state.has_layout_9()", table),
             ("state.layout() >= NEWEST", table),
             ("if layout == 7 {", table),
+            ("if 7 <= layout {", table),
+            ("has_layout(&cluster, 7)", table),
         ] {
             let found = [FEATURE, home, "crates/shard/tests/a.rs"].map(|path| check(path, code).len());
             assert_eq!(found, [1, 0, 0], "{code}");
