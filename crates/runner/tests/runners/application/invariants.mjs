@@ -50,7 +50,8 @@ export class Invariants {
 		if (new Set(runs.map(([, , action]) => action)).size < runs.length) yield ["a call has run twice", "action"];
 		const { outcome, body } = call.attempts.at(-1);
 		if (outcome === "ok" && call.path.startsWith("action") && body.output !== call.id) yield ["a call has a wrong result", body.output];
-		const pids = runs.map(([, , , pid]) => Number(pid));
+		// Where a retry has run says nothing about the first attempt.
+		const pids = runs.filter((run) => Number(run.at(-1)) <= call.attempts[0].ended).map(([, , , pid]) => Number(pid));
 		if (call.attempts[0].outcome !== call.expected && !this.#wasStruck(call, pids)) yield ["a call has failed without a fault of its own", `run at ${pids}`];
 	}
 
@@ -59,7 +60,7 @@ export class Invariants {
 		const { fleet, load } = this;
 		const [calls, events] = [load.calls.filter((call) => call.ended), [...load.events]];
 		const count = await this.#facts();
-		const runs = Map.groupBy(fleet.witnessed("(\\S+) runs (\\w+) at (\\d+)"), ([, id]) => id);
+		const runs = Map.groupBy(fleet.witnessed("(\\S+) runs (\\w+) at (\\d+) since (\\d+)"), ([, id]) => id);
 		const ofCall = (call) => [...this.#violationsOf(call, count, runs.get(call.id) ?? [])].map(([law, what]) => [law, `${what} of ${describe(call)}`]);
 		const found = [
 			...calls.flatMap(ofCall),

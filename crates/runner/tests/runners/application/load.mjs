@@ -86,7 +86,7 @@ export class Load {
 		const answer = await request;
 		runner?.requests.delete(request);
 		// RivetKit chooses the status of an error of the program.
-		return { ...answer, outcome: answer.outcome.replace(/^\d+ user\./, "user."), node, runner };
+		return { ...answer, outcome: answer.outcome.replace(/^\d+ user\./, "user."), node, runner, ended: Date.now() };
 	}
 
 	/** Waits until each user that is `wanted` has made a new call with success. */

@@ -17,6 +17,6 @@ export const witness = (subject, what) => appendFileSync(process.env.WITNESS, `$
 
 /** An action whose first argument identifies the call. */
 export const traced = (name, action) => (c, id, ...rest) => {
-	witness(id, `runs ${name} at ${process.pid}`);
+	witness(id, `runs ${name} at ${process.pid} since ${Date.now()}`);
 	return inSpan(name, () => action(c, id, ...rest));
 };
