@@ -99,8 +99,10 @@ impl HostedActor {
     }
 }
 
-/// Where actors ran when they were last called.
-pub(crate) struct Places(clinch_client::Recent<(Arc<str>, Arc<str>, Address), Whereabouts>);
+/// Where actors ran when they were last called, and when that was looked up.
+pub(crate) struct Places(clinch_client::Recent<PlaceKey, (Whereabouts, Instant)>);
+
+type PlaceKey = (Arc<str>, Arc<str>, Address);
 
 impl Default for Places {
     fn default() -> Self {
@@ -167,13 +169,10 @@ impl Call<'_> {
     async fn open(mut self, id: Option<TunnelId>, timeout: Duration) -> Result<Option<Opened>, CallError> {
         let (runners, actor, deadline) = (self.runners, self.actor, Instant::now() + timeout);
         let cache_key = (actor.namespace.clone(), actor.name.clone(), actor.address.clone());
-        let mut cached = runners
-            .places
-            .0
-            .get(&cache_key)
-            .filter(|at| runners.directory.has(at.node, at.socket));
+        let mut cached = self.cached_place(&cache_key).await;
         let mut pause = Duration::ZERO;
         loop {
+            let asked = Instant::now();
             let (located, is_cached) = match cached.take() {
                 Some(at) => (Located::At(at, None), true),
                 None => (Box::pin(self.locate()).await?, false),
@@ -195,7 +194,7 @@ impl Call<'_> {
                     match self.attempt(at, last, id, deadline).await? {
                         Ok(opened) if is_cached => return Ok(Some(opened)),
                         Ok(opened) => {
-                            runners.places.0.insert(cache_key, at);
+                            runners.places.0.insert(cache_key, (at, asked));
                             return Ok(Some(opened));
                         }
                         Err(reason) => reason,
@@ -211,6 +210,25 @@ impl Call<'_> {
             }
             pause = (pause * 2).clamp(PAUSE_MIN, PAUSE_MAX);
         }
+    }
+
+    /// A node that was paused or cut off does not know which of its generations were replaced, and would run the call on their old state.
+    async fn cached_place(&self, key: &PlaceKey) -> Option<Whereabouts> {
+        let runners = self.runners;
+        let (at, asked) = runners.places.0.get(key)?;
+        if !runners.directory.has(at.node, at.socket) {
+            return None;
+        }
+        if runners.directory.has_gap_since(asked) {
+            // By id, which needs no other region.
+            let (asked, target) = (Instant::now(), Target::Id(at.id));
+            let (_, found): (_, Found) = Box::pin(query(&runners.router, target, Query::Locate))
+                .await
+                .ok()?;
+            found.place.filter(|place| place.socket == at.socket)?;
+            runners.places.0.insert(key.clone(), (at, asked));
+        }
+        Some(at)
     }
 
     /// The inner error says why the attempt has had no effect.

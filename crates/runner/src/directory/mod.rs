@@ -110,6 +110,8 @@ pub(crate) struct List {
 pub(crate) struct Directory {
     node: NodeId,
     lists: Mutex<BTreeMap<NodeId, (Instant, List)>>,
+    /// When a list was last found to be too old. Locked after `lists`.
+    last_gap: Mutex<Option<Instant>>,
     /// Fires when a runner comes, goes or changes its status.
     changed: watch::Sender<()>,
 }
@@ -124,6 +126,7 @@ impl Directory {
         Self {
             node,
             lists: Mutex::new(BTreeMap::from([(node, (Instant::now(), own))])),
+            last_gap: Mutex::new(None),
             changed: watch::Sender::new(()),
         }
     }
@@ -154,6 +157,7 @@ impl Directory {
         let states =
             |list: &List| Vec::from_iter(list.runners.iter().map(|runner| (runner.socket, runner.status)));
         let mut lists = self.lists.lock();
+        self.note_gap(&lists);
         let old = lists.get(&node).map(|(_, old)| old);
         if old.is_some_and(|old| old.start == list.start && old.number > list.number) {
             return;
@@ -168,6 +172,7 @@ impl Directory {
     /// Forgets old lists. Returns whether any runner is left.
     fn expire(&self) -> bool {
         let mut lists = self.lists.lock();
+        self.note_gap(&lists);
         let is_old = |node: &NodeId, (heard, _): &mut (Instant, List)| {
             *node != self.node && heard.elapsed() >= LIST_LASTS
         };
@@ -179,6 +184,19 @@ impl Directory {
             self.changed.send_replace(());
         }
         lists.values().any(|(_, list)| !list.runners.is_empty())
+    }
+
+    fn note_gap(&self, lists: &BTreeMap<NodeId, (Instant, List)>) {
+        let now = Instant::now();
+        if lists.values().any(|(heard, _)| now - *heard >= LIST_LASTS) {
+            *self.last_gap.lock() = Some(now);
+        }
+    }
+
+    /// Whether a node, perhaps this one, has since been paused or cut off for so long that actors may have left its runners.
+    pub(crate) fn has_gap_since(&self, time: Instant) -> bool {
+        self.note_gap(&self.lists.lock());
+        self.last_gap.lock().is_some_and(|gap| gap > time)
     }
 
     pub(crate) fn has(&self, node: NodeId, socket: SocketId) -> bool {

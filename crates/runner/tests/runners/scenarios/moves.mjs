@@ -133,6 +133,19 @@ const scenarios = {
 		return await ledger.verify([UNKNOWN]);
 	},
 
+	async "a node that was frozen passes no new call to a replaced actor"(t) {
+		const [{ cluster }, key] = [t, unique()];
+		await cluster.untilRunners(0);
+		const [frozen, other] = [cluster.node(1), cluster.node(2)];
+		await t.runner(1);
+		await frozen.gateway.call("counter", key, "increment", 1);
+		await t.runner(2);
+		frozen.process.signal("SIGSTOP");
+		const count = await until("the actor on the other runner", () => other.gateway.call("counter", key, "increment", 1)).finally(() => frozen.process.signal("SIGCONT"));
+		await until("the node serving again", () => frozen.gateway.must("GET", "/ready").then(() => true));
+		assert.equal(await frozen.gateway.call("counter", key, "increment", 1), count + 1);
+	},
+
 	"a connection of RivetKit 3.0.0 hibernates over a sleep and a move": (t) => connection(t, "3.0.0"),
 
 	"a connection of RivetKit 2.3.19 hibernates over a sleep and a move": (t) => connection(t, "2.3.19"),
