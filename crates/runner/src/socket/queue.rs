@@ -35,6 +35,8 @@ pub(super) enum Step {
     SetAlarm(Option<WallMs>, Share),
     /// A gateway may be about to read the token of RivetKit's inspector.
     StoreToken,
+    /// Ends the generation if it was replaced.
+    Confirm,
 }
 
 /// See the module.
@@ -70,6 +72,7 @@ impl Queue<'_> {
                     self.release(held).await;
                 }
                 Step::Kv(request, op, _share) => Box::pin(self.kv(request, op)).await,
+                Step::Confirm => Box::pin(self.release(Vec::new())).await,
                 Step::StoreToken => {
                     self.defers_token = false;
                     Box::pin(self.store_token()).await;

@@ -139,11 +139,14 @@ const scenarios = {
 		const [frozen, other] = [cluster.node(1), cluster.node(2)];
 		await t.runner(1);
 		await frozen.gateway.call("counter", key, "increment", 1);
-		await t.runner(2);
+		const next = await t.runner(2);
 		frozen.process.signal("SIGSTOP");
 		const count = await until("the actor on the other runner", () => other.gateway.call("counter", key, "increment", 1)).finally(() => frozen.process.signal("SIGCONT"));
 		await until("the node serving again", () => frozen.gateway.must("GET", "/ready").then(() => true));
 		assert.equal(await frozen.gateway.call("counter", key, "increment", 1), count + 1);
+		// The actor returns to the runner that still has its first generation.
+		await next.process.end("SIGTERM");
+		assert.equal(await other.gateway.call("counter", key, "increment", 1), count + 2);
 	},
 
 	"a connection of RivetKit 3.0.0 hibernates over a sleep and a move": (t) => connection(t, "3.0.0"),
