@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_types::{
-    ActorError, ActorId, CallError, Capability, CreateSpec, Key, NodeId, Target, code, group, hosted,
+    ActorError, ActorId, CallError, Capability, CreateSpec, Key, NodeId, Target, code, group, hosted, planted,
 };
 use futures_util::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
@@ -117,6 +117,11 @@ struct Whereabouts {
     socket: SocketId,
 }
 
+/// False only with the planted bugs that need a call to reach such a generation, as one through an open connection still can.
+pub(crate) fn avoids_replaced_generations() -> bool {
+    ![planted!("runner-no-confirm"), planted!("runner-no-fence")].contains(&true)
+}
+
 /// A tunnel whose first message has come.
 struct Opened {
     actor: ActorId,
@@ -219,7 +224,7 @@ impl Call<'_> {
         if !runners.directory.has(at.node, at.socket) {
             return None;
         }
-        if runners.directory.has_gap_since(asked) {
+        if runners.directory.has_gap_since(asked) && avoids_replaced_generations() {
             // By id, which needs no other region.
             let (asked, target) = (Instant::now(), Target::Id(at.id));
             let (_, found): (_, Found) = Box::pin(query(&runners.router, target, Query::Locate))
