@@ -29,6 +29,7 @@ impl ClusterState {
     pub fn apply(&self, command: Command) -> Result<Self, Rejected> {
         self.check_not_given_up(&command)?;
         self.check_not_restoring(&command)?;
+        crate::Switches(self).check(&command)?;
         let mut next = self.clone();
         match command {
             Command::Join { record } => next.join(record)?,
@@ -69,6 +70,7 @@ impl ClusterState {
             Command::ForgetLost(namespace, from) => next.copies.forget_lost(&namespace, from),
             Command::Access(command) => next.change_access(command)?,
             Command::Restore(command) => next.change_restore(command)?,
+            Command::Switch(command) => command.apply(&mut next)?,
         }
         next.check_layout()?;
         next.release_given_up();

@@ -125,6 +125,7 @@ impl ClusterState {
         let shards = self.shards_to_back_up(without).into_iter();
         saved.shards = shards.map(|shard| (shard, nowhere.clone())).collect();
         saved.nodes.clear();
+        crate::switches::cancel_if(&mut saved, |_, _| true);
         saved.forget_split_offs();
         // A restored cluster needs a target of its own.
         saved.notes.retain(|name, _| name != SETTING && name != FAILURE);

@@ -146,6 +146,8 @@ pub enum Command {
     Access(AccessCommand),
     /// A step of a restore. A control leader of a release that does not know this command refuses it.
     Restore(RestoreCommand),
+    /// A step of a planned switch, or of unpinning. Needs layout 9.
+    Switch(crate::SwitchCommand),
 }
 
 impl Command {
@@ -476,4 +478,7 @@ pub enum Rejected {
         /// Why not.
         reason: String,
     },
+    /// A switch cannot begin, or is in the way. The text has the remedy.
+    #[error("{0}")]
+    Switch(String),
 }

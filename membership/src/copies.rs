@@ -12,6 +12,7 @@ use clinch_types::{CopiesSlot, RegionId};
 use crate::command::Rejected;
 use crate::imports::COPY_NOTE;
 use crate::state::ClusterState;
+use crate::switches::{self, Switches};
 
 /// The copies of a cluster. Empty until the first one is asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -72,7 +73,7 @@ impl Copies {
     }
 
     /// What nodes need to know of the copies.
-    pub(crate) fn known(&self) -> CopiesSlot {
+    pub(crate) fn known(&self, switches: Switches<'_>) -> CopiesSlot {
         let mut left: BTreeMap<String, BTreeSet<RegionId>> = BTreeMap::new();
         for (key, region) in &self.lost {
             left.entry(namespace_in(key).to_owned())
@@ -83,6 +84,10 @@ impl Copies {
             to: self.to.clone(),
             left,
             may_be_old: false,
+            switches: switches
+                .all()
+                .map(|(name, switch)| (name.to_owned(), switch))
+                .collect(),
         }
     }
 }
@@ -154,6 +159,7 @@ impl ClusterState {
         if let Some(reason) = self.given_up_text(from).filter(|_| home.is_none()) {
             return Err(refused(reason));
         }
+        switches::cancel_if(self, |name, _| name == namespace);
         let to = self.successor(&namespace, from);
         self.copies.to.remove(&namespace);
         self.regions.homes.insert(namespace.clone(), to);

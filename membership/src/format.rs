@@ -28,6 +28,8 @@ const SAVED_WITH_LAYOUT_7: u8 = 6;
 const NOTES: u8 = 7;
 /// The format of the state in a backup with layout 8. It has the fields of [`NOTES`].
 const SAVED_WITH_LAYOUT_8: u8 = 8;
+/// The same with layout 9.
+const SAVED_WITH_LAYOUT_9: u8 = 9;
 
 /// The fields of format 1, in their order.
 type Fields = (
@@ -67,13 +69,13 @@ impl ClusterState {
             let mut bytes = vec![if is_saved { SAVED_WITH_LAYOUT_7 } else { ALL }];
             let all = (fields, &self.regions, &self.copies, &self.access, &self.restore);
             codec::encode_into(&all, &mut bytes)?;
-            let is_saved_with_8 = is_saved && self.layout() >= 8;
-            if is_saved_with_8 || !self.notes.is_empty() {
-                bytes[0] = if is_saved_with_8 {
-                    SAVED_WITH_LAYOUT_8
-                } else {
-                    NOTES
-                };
+            let with_notes = match self.layout() {
+                8 if is_saved => Some(SAVED_WITH_LAYOUT_8),
+                9.. if is_saved => Some(SAVED_WITH_LAYOUT_9),
+                _ => (!self.notes.is_empty()).then_some(NOTES),
+            };
+            if let Some(format) = with_notes {
+                bytes[0] = format;
                 codec::encode_into(&self.notes, &mut bytes)?;
             }
             return Ok(bytes);
@@ -104,7 +106,7 @@ impl ClusterState {
                 (fields, regions, copies, access, restore) = codec::decode_body(body)?;
                 (fields, regions, copies)
             }
-            Some((&(NOTES | SAVED_WITH_LAYOUT_8), body)) => {
+            Some((&(NOTES | SAVED_WITH_LAYOUT_8 | SAVED_WITH_LAYOUT_9), body)) => {
                 let (fields, regions, copies);
                 (fields, regions, copies, access, restore, notes) = codec::decode_body(body)?;
                 (fields, regions, copies)

@@ -243,6 +243,11 @@ impl ClusterState {
             self.shards.remove(&split.to);
             self.table_mut(split.from).0.shards -= 1;
         }
+        crate::switches::cancel_if(self, |_, switch| {
+            given_up
+                .iter()
+                .any(|region| switch.from == *region || switch.to == Some(*region))
+        });
         let (has_two, homes) = (self.living_regions().count() == 2, &self.regions.homes);
         self.copies
             .to

@@ -8,13 +8,13 @@ use clinch_types::{Capability, WallMs};
 use crate::{ClusterState, Command, NodeRecord, Rejected, TokenKind, TokenRecord};
 
 /// The newest layout. Each includes those before it, and [`Capability`] lists what it adds.
-pub const LAYOUT_NEWEST: u8 = 8;
+pub const LAYOUT_NEWEST: u8 = 9;
 
 /// A node has these names among its actor types: one for each layout from 6 on that it can read. No actor type has a `/` in its name.
-pub const KNOWS_LAYOUTS: [&str; 3] = ["layout/6", "layout/7", "layout/8"];
+pub const KNOWS_LAYOUTS: [&str; 4] = ["layout/6", "layout/7", "layout/8", "layout/9"];
 
 /// The keys in the token table that mark a cluster with one of these layouts.
-pub(crate) const LAYOUT_NOTES: [&str; 3] = ["layout-6", "layout-7", "layout-8"];
+pub(crate) const LAYOUT_NOTES: [&str; 4] = ["layout-6", "layout-7", "layout-8", "layout-9"];
 
 impl Command {
     /// Gives the cluster a layout from 6 to [`LAYOUT_NEWEST`]. Refused while one of its nodes cannot read that.

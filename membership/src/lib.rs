@@ -35,6 +35,7 @@ pub mod size;
 pub mod slots;
 mod split;
 mod state;
+mod switches;
 mod voters;
 
 pub use access::{Access, AccessCommand, AccessKind, AccessToken, Removal};
@@ -54,4 +55,5 @@ pub use split::Split;
 pub use state::{
     ClusterState, DEFAULT_NAMESPACE, NamespaceRecord, Settings, ShardPlacement, TokenKind, TokenRecord,
 };
+pub use switches::{SwitchAction, SwitchCommand, Switches};
 pub use voters::{cannot_lose, voters};

@@ -69,6 +69,7 @@ impl ClusterState {
                 self.region_names().join(", ")
             )));
         }
+        crate::switches::cancel_if(self, |_, _| true);
         let homes = self.homes();
         let sources = self
             .copies

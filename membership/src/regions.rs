@@ -347,7 +347,7 @@ impl ClusterState {
                 .filter_map(|region| Some((region.name?.to_owned(), region.id)))
                 .collect(),
             nodes: nodes.map(|node| (node.id, node.region)).collect(),
-            copies: self.copies.known(),
+            copies: self.copies.known(crate::Switches(self)),
         }
     }
 

@@ -130,6 +130,7 @@ impl ClusterState {
                 | Command::Access(crate::AccessCommand::BeginImport(_))
                 | Command::SetCopy { .. }
                 | Command::TakeOver { .. }
+                | Command::Switch(_)
         );
         match self.restore_progress().filter(|_| must_wait) {
             Some(progress) => Err(Rejected::Restore(progress)),

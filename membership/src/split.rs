@@ -65,6 +65,9 @@ impl ClusterState {
     /// The shard to split next, so that each node can own one: the one with most slots. `None` if there are enough, if the user
     /// has chosen their number, or while replicas move.
     pub fn shard_for_more_nodes(&self) -> Option<ShardId> {
+        if crate::Switches(self).under_way().is_some() {
+            return None;
+        }
         if self.has_regions() {
             let mut regions = self
                 .each_region()

@@ -23,6 +23,8 @@ const SIX: &str = "6";
 const SEVEN: &str = "7";
 /// The layout in which pending work has its cause. It has the words of [`SIX`].
 const EIGHT: &str = "8";
+/// The layout in which a namespace can change its regions. It has the words of [`SIX`].
+const NINE: &str = "9";
 
 /// Held while the file is changed: the storage changes the number, and the state store adds words.
 static CHANGING: Mutex<()> = Mutex::new(());
@@ -55,7 +57,9 @@ pub(crate) fn is_known(text: &str) -> bool {
     let mut words = text.split_whitespace();
     let is_format = |word: &str| StoreFormat::ALL.iter().any(|format| format.word() == word);
     match words.next() {
-        Some(SIX | SEVEN | EIGHT) => words.all(|word| is_format(word) || Layout::named(word).is_some()),
+        Some(SIX | SEVEN | EIGHT | NINE) => {
+            words.all(|word| is_format(word) || Layout::named(word).is_some())
+        }
         number => number.and_then(Layout::numbered).is_some() && words.all(is_format),
     }
 }
@@ -154,7 +158,7 @@ impl Layout {
     const ALL: [Self; 4] = [Self::Ordinary, Self::Split, Self::Regions, Self::Copies];
 
     /// The numbers of all layouts, for people.
-    pub(crate) const KNOWN: &str = "2, 3, 4, 5, 6, 7 and 8, also with `redb`, `large-values` or `runners`";
+    pub(crate) const KNOWN: &str = "2, 3, 4, 5, 6, 7, 8 and 9, also with `redb`, `large-values` or `runners`";
 
     /// The number in the file.
     pub(crate) fn number(self) -> &'static str {
@@ -198,7 +202,7 @@ impl Layout {
 
     /// Puts this layout into the words of the file.
     fn put(self, words: &mut Vec<String>) {
-        if !matches!(words[0].as_str(), SIX | SEVEN | EIGHT) {
+        if !matches!(words[0].as_str(), SIX | SEVEN | EIGHT | NINE) {
             return self.number().clone_into(&mut words[0]);
         }
         words.retain(|word| Self::named(word).is_none());

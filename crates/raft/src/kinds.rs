@@ -5,7 +5,7 @@ pub const FIRST: u8 = 32;
 
 /// Whether a number lies among those that nodes use.
 pub fn is_used(kind: u8) -> bool {
-    (FIRST..=CAN_LAYOUT_8).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
+    (FIRST..=CAN_LAYOUT_9).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
 }
 
 /// Append entries to a log. Heartbeats are appends without entries.
@@ -88,6 +88,10 @@ pub const RELEASE: u8 = 75;
 pub const CAN_LAYOUT_7: u8 = 77;
 /// The same for layout 8. Releases before 0.1.2 refuse this kind.
 pub const CAN_LAYOUT_8: u8 = 88;
+/// The same for layout 9. Releases before 0.1.3 refuse this kind, as the next one.
+pub const CAN_LAYOUT_9: u8 = 89;
+/// A step of a namespace's change of regions, in the owner of a shard.
+pub const SWITCH: u8 = 90;
 /// Ask for the clock, the disk and the links of the node. Releases before 0.1.1 refuse this kind.
 pub const HEALTH: u8 = 78;
 /// Ask the node to verify its replica of a group. Releases before 0.1.1 refuse this kind.

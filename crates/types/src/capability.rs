@@ -60,6 +60,8 @@ pub enum Capability {
     FastHostedCreation,
     /// The first start of a forked TypeScript actor names its original.
     HostedForks,
+    /// A namespace can switch to its copy, and span regions again.
+    RegionSwitches,
 }
 
 impl Capability {
@@ -91,6 +93,7 @@ impl Capability {
             | Self::RunnerEviction
             | Self::FastHostedCreation
             | Self::HostedForks => 8,
+            Self::RegionSwitches => 9,
         }
     }
 

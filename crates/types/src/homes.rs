@@ -11,12 +11,12 @@ use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
 use bincode::{BorrowDecode, Decode, Encode};
 
-use crate::{ActorId, NodeId, RegionId, RouteMap, ShardId, Slot, Target};
+use crate::{ActorId, NodeId, RegionId, RouteMap, ShardId, Slot, Switch, Target};
 
 /// Where actors live in a cluster with shards in several regions. Empty while there is one.
 ///
-/// A region in an id never changes, and the regions of a namespace only when a copy takes over. So this map is nearly never wrong, but it may
-/// lack a new region or namespace.
+/// A region in an id never changes, and the regions of a namespace only when a copy takes over or it is unpinned. So this map is nearly
+/// never wrong, but it may lack a new region or namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct Homes {
     /// The first region. It knows the region of each key, except in pinned namespaces.
@@ -44,6 +44,8 @@ pub struct CopiesSlot {
     pub left: BTreeMap<String, BTreeSet<RegionId>>,
     /// Whether this node has heard nothing from the cluster since its start. Another region may then have taken over a copied namespace.
     pub may_be_old: bool,
+    /// The last switch of each namespace that has had one.
+    pub switches: BTreeMap<String, Switch>,
 }
 
 impl Encode for CopiesSlot {

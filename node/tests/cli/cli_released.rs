@@ -258,7 +258,7 @@ fn a_cluster_of_an_earlier_release_gets_a_layout_only_by_the_command() {
         1,
     );
     assert!(refusal.contains("clinch set layout 7"), "{refusal}");
-    for (number, reached) in [("7", 7), ("6", 7), ("8", 8), ("7", 8)] {
+    for (number, reached) in [("7", 7), ("6", 7), ("8", 8), ("7", 8), ("9", 9)] {
         stdout_of(&["set", "layout", number, "--gateway", &gateway]);
         assert_eq!(layout(), format!("{reached} splits"));
     }

@@ -366,7 +366,7 @@ mod tests {
         }
         std::fs::create_dir(dir.path().join("log")).unwrap();
         for (written, found) in [
-            (Some("9"), "layout 9"),
+            (Some("10"), "layout 10"),
             (Some("5 regions"), "layout 5 regions"),
             (Some("2 other"), "layout 2 other"),
             (None, "layout 1"),
@@ -378,7 +378,7 @@ mod tests {
             }
             let error = FileDisk::open(dir.path()).unwrap_err().to_string();
             assert!(
-                error.contains(found) && error.contains("2, 3, 4, 5, 6, 7 and 8"),
+                error.contains(found) && error.contains("2, 3, 4, 5, 6, 7, 8 and 9"),
                 "{error}"
             );
         }

@@ -50,7 +50,7 @@ enum SetCommand {
     #[command(
         after_help = "Layout 6 stores only the changes of large states, and allows SQL. Layout 7 includes it, and stores \
                       the answers to calls with an Idempotency-Key. All nodes must be up and run this release. \
-                      Afterwards no earlier release opens their data. Layout 8 keeps the keys of side effects right across restores. New clusters begin with it.\n\nExample:\n  clinch set layout 8"
+                      Afterwards no earlier release opens their data. Layout 8 keeps the keys of side effects right across restores. Layout 9 lets a namespace change its regions. New clusters begin with it.\n\nExample:\n  clinch set layout 9"
     )]
     Layout {
         /// Number of the layout

@@ -26,7 +26,8 @@ impl Control {
         let can = match layout {
             6 => kinds::CAN_LAYOUT_6,
             7 => kinds::CAN_LAYOUT_7,
-            _ => kinds::CAN_LAYOUT_8,
+            8 => kinds::CAN_LAYOUT_8,
+            _ => kinds::CAN_LAYOUT_9,
         };
         let checked = state.apply(command.clone());
         let raised = checked.map_err(|why| ControlError::Rejected(format!("{what}: {why}")))?;

@@ -411,7 +411,8 @@ impl Handler for Dispatcher {
             | kinds::CAN_COPY_BOTH_WAYS
             | kinds::CAN_LAYOUT_6
             | kinds::CAN_LAYOUT_7
-            | kinds::CAN_LAYOUT_8 => match self.parts.load().storage.clone() {
+            | kinds::CAN_LAYOUT_8
+            | kinds::CAN_LAYOUT_9 => match self.parts.load().storage.clone() {
                 Some(storage) => self
                     .tasks
                     .spawn_until_stop(regions::confirm_support(storage, inbound)),

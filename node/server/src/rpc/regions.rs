@@ -110,6 +110,7 @@ pub(crate) async fn confirm_support(storage: Storage, inbound: Inbound) {
         kinds::CAN_LAYOUT_6 => storage.mark_layout(6),
         kinds::CAN_LAYOUT_7 => storage.mark_layout(7),
         kinds::CAN_LAYOUT_8 => storage.mark_layout(8),
+        kinds::CAN_LAYOUT_9 => storage.mark_layout(9),
         _ => storage.mark_copies(),
     };
     match marked {

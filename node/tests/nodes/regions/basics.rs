@@ -457,5 +457,5 @@ async fn g9_a_node_without_the_mark_for_regions_asks_the_cluster_about_an_unknow
     );
     let (_, known) = world.request("GET", "/namespaces", &Value::Null).await;
     assert!(known.to_string().contains("\"late\""), "{known}");
-    assert!(std::fs::read_to_string(&layout).unwrap().starts_with("8 regions"));
+    assert!(std::fs::read_to_string(&layout).unwrap().starts_with("9 regions"));
 }
