@@ -10,12 +10,14 @@
 
 mod clock;
 pub mod entropy;
+mod names;
 mod net;
 mod socket;
 mod trace;
 mod world;
 
 pub use clock::MachineClock;
+pub use names::Lookups;
 pub use net::{LinkRule, NetCounts};
 pub use socket::MachineSockets;
 pub use trace::Trace;

@@ -15,6 +15,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::Trace;
+use crate::names::Names;
 
 /// Maximum unread packets of a socket. Further packets are dropped, as in a kernel.
 const BUFFER_PACKETS: usize = 4096;
@@ -97,6 +98,7 @@ pub(crate) struct Net {
     cuts: BTreeMap<(IpAddr, IpAddr), ()>,
     /// Machines that are off.
     down: BTreeMap<IpAddr, ()>,
+    pub(crate) names: Names,
     pub(crate) counts: NetCounts,
     pub(crate) trace: Trace,
 }
@@ -115,6 +117,7 @@ impl Net {
             distances: BTreeMap::new(),
             cuts: BTreeMap::new(),
             down: BTreeMap::new(),
+            names: Names::default(),
             counts: NetCounts::default(),
             trace: Trace::default(),
         }

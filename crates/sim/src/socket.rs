@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_transport::{Resolving, Sockets};
@@ -13,12 +14,14 @@ use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
+use crate::Machine;
 use crate::net::{Inbox, Net};
 
 /// The source of sockets of one machine.
 #[derive(Clone)]
 pub struct MachineSockets {
     pub(crate) net: Arc<Mutex<Net>>,
+    pub(crate) machine: Machine,
     pub(crate) ip: IpAddr,
 }
 
@@ -42,16 +45,19 @@ impl Sockets for MachineSockets {
     }
 
     fn resolve(&self, address: &str) -> Resolving {
-        let parsed = address
-            .parse::<SocketAddr>()
-            .map(|address| vec![address])
-            .map_err(|_| {
-                io::Error::new(
-                    io::ErrorKind::NotFound,
-                    format!("{address}: names are not simulated"),
-                )
-            });
-        Box::pin(std::future::ready(parsed))
+        if let Ok(address) = address.parse() {
+            return Box::pin(std::future::ready(Ok(vec![address])));
+        }
+        let net = self.net.lock();
+        let answer = address.rsplit_once(':').and_then(|(name, port)| {
+            let now = Duration::from_nanos(net.now_ns());
+            net.names.look_up(self.machine, name, now).zip(port.parse().ok())
+        });
+        Box::pin(async move {
+            let ((ips, delay), port) = answer.ok_or(io::ErrorKind::NotFound)?;
+            tokio::time::sleep(delay).await;
+            Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+        })
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 use crate::net::Net;
-use crate::{LinkRule, MachineClock, MachineSockets, NetCounts, Trace};
+use crate::{LinkRule, Lookups, MachineClock, MachineSockets, NetCounts, Trace};
 
 /// The length of one step.
 pub(crate) const STEP_NS: u64 = 1_000_000;
@@ -132,6 +132,23 @@ impl World {
         self.machines[machine.0].ip
     }
 
+    /// Switches a machine off, and gives it another address. Cuts, rules and distances stay with the old one.
+    pub fn set_ip(&mut self, machine: Machine, ip: IpAddr) {
+        self.power_off(machine);
+        self.machines[machine.0].ip = ip;
+    }
+
+    /// Lets a host name stand for the present addresses of these machines.
+    pub fn set_name(&mut self, name: &str, machines: &[Machine]) {
+        let ips = machines.iter().map(|machine| self.ip(*machine)).collect();
+        self.net.lock().names.set(name, self.now(), ips);
+    }
+
+    /// Sets how a machine looks host names up.
+    pub fn set_lookups(&mut self, machine: Machine, lookups: Lookups) {
+        self.net.lock().names.lookups.insert(machine, lookups);
+    }
+
     /// The machine's clock.
     pub fn clock(&self, machine: Machine) -> MachineClock {
         self.machines[machine.0].clock.clone()
@@ -141,6 +158,7 @@ impl World {
     pub fn sockets(&self, machine: Machine) -> MachineSockets {
         MachineSockets {
             net: self.net.clone(),
+            machine,
             ip: self.machines[machine.0].ip,
         }
     }

@@ -37,6 +37,11 @@ pub trait Clock: Send + Sync + 'static {
     fn mono(&self) -> Instant;
     /// Wall time: only for schedules and timestamps. It may jump forwards or backwards.
     fn wall(&self) -> WallMs;
+    /// By how much the true time may be later than [`Clock::wall`], while the nodes cannot tell whose clock is right.
+    #[doc(hidden)]
+    fn uncertainty(&self) -> Duration {
+        Duration::ZERO
+    }
     /// How long the machine has been suspended in total. On some systems monotonic time does not include it.
     fn suspended(&self) -> Duration {
         Duration::ZERO

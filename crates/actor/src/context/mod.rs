@@ -3,6 +3,7 @@
 pub(crate) mod causes;
 pub(crate) mod conn;
 pub(crate) mod ctx;
+pub(crate) mod delays;
 pub(crate) mod effects;
 pub(crate) mod failed_send;
 pub(crate) mod kv;

@@ -59,6 +59,11 @@ pub struct Spawn {
 pub trait Host: Send + Sync + 'static {
     /// Wall time.
     fn now(&self) -> WallMs;
+
+    /// By how much the true time may be later than [`Host::now`].
+    fn clock_uncertainty(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
     /// Random bits from the node's seeded source.
     fn random_u128(&self) -> u128;
     /// One KV value as of the last executed turn. Contexts apply their turn's own writes on top.

@@ -23,6 +23,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::cbor;
+use crate::context::delays::start_of_schedule;
 use crate::context::turn::Effect;
 use crate::define::args;
 use crate::{
@@ -577,15 +578,14 @@ impl<R> Call<R> {
         if keyed.is_some() && !is_firing && Schedules::new(&turn).get(id)?.is_some() {
             return Ok(id);
         }
+        let due = match at {
+            Some(at) => at,
+            None => start_of_schedule(&turn)?.after(delay),
+        };
         if let Some(cause) = turn.stored_cause_of(&[b"schedule", action.as_bytes()], &args) {
             turn.record(Effect::ScheduleCause(id, cause))?;
         }
-        let entry = ScheduleEntry::once(
-            id,
-            at.unwrap_or_else(|| turn.host.now().after(delay)),
-            action,
-            args,
-        );
+        let entry = ScheduleEntry::once(id, due, action, args);
         turn.record(Effect::Schedule(ScheduleOp::Put(entry)))?;
         Ok(id)
     }
@@ -620,7 +620,7 @@ impl<R> Call<R> {
                 )
             })?,
             (Some(due), None) => due,
-            (None, _) => timing.first(turn.host.now())?.ok_or_else(|| {
+            (None, _) => timing.first(start_of_schedule(&turn)?)?.ok_or_else(|| {
                 Error::new(
                     group::SCHEDULE,
                     "invalid_timing",

@@ -153,6 +153,10 @@ impl Host for ShardHost {
         self.context.clock.wall()
     }
 
+    fn clock_uncertainty(&self) -> std::time::Duration {
+        self.context.clock.uncertainty()
+    }
+
     fn stores_causes(&self) -> bool {
         self.context.supports(Capability::Causes) && !clinch_types::planted!("keys-without-causes")
     }

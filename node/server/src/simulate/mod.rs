@@ -38,6 +38,7 @@
 //! process with a single simulation, on a thread that has not used random numbers before.
 //! Not here: the machines ([`clinch_sim`]), the checkers of Clinch's own guarantees (`jepsen-like-tests`).
 
+mod addresses;
 mod builder;
 mod fault_test;
 mod faults;
@@ -52,6 +53,8 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clinch_actor::Registry;
 use clinch_client::{Client, ClientConfig, Cluster};
+#[doc(hidden)]
+pub use clinch_sim::Lookups;
 use clinch_sim::World;
 pub use clinch_sim::{LinkRule, Machine, MachineClock, NetCounts, Trace, entropy};
 use clinch_storage::SimDisk;
