@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ciborium::Value;
+use fallible_iterator::FallibleIterator as _;
 use parking_lot::Mutex;
-use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::{Batch, Statement};
 
 use crate::file::File;
 use crate::foreign_keys::{self, ForeignKeys};
+use crate::versions::prepare_one;
 use crate::{Access, Changes, EachRow, Error, Outside, PAGE, Ran, rules, statement, values, vfs};
 
 /// Changed pages that a transaction keeps in memory. With few, a large one would write the same pages to its file again and again.
@@ -66,7 +67,7 @@ impl Connection {
             failure: None,
         };
         rules::impose(
-            &connection.sqlite,
+            &mut connection.sqlite,
             &connection.file,
             connection.is_trusted.clone(),
             connection.keys.seen.clone(),
@@ -118,7 +119,7 @@ impl Connection {
     /// Those of the statement and of `each`.
     pub fn run(&mut self, sql: &str, parameters: &Value, each: EachRow<'_>) -> Result<Ran, Error> {
         self.statements(|this| {
-            let (mut statement, request) = this.keys.watch(|| this.sqlite.prepare_cached(sql))?;
+            let (mut statement, request) = this.keys.watch(|| prepare_one(&this.sqlite, sql))?;
             let ran = this.keys.around(&this.sqlite, request, || {
                 this.step(&mut statement, parameters, each)
             });

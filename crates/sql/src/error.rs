@@ -64,12 +64,14 @@ impl Error {
 
 impl From<rusqlite::Error> for Error {
     fn from(error: rusqlite::Error) -> Self {
+        let no_statement = || Self::Failed("the text has no statement".into());
         let (code, text) = match error {
             rusqlite::Error::SqliteFailure(code, text) => (code, text.unwrap_or_else(|| code.to_string())),
             rusqlite::Error::SqlInputError { error, msg, .. } => (error, msg),
             rusqlite::Error::MultipleStatement => {
                 return Self::Failed("the text has several statements: run them with `batch`".into());
             }
+            other if crate::versions::is_empty_text(&other) => return no_statement(),
             other => return Self::Failed(other.to_string()),
         };
         match code.code {
@@ -82,7 +84,7 @@ impl From<rusqlite::Error> for Error {
             )),
             ErrorCode::OutOfMemory => Self::TooLarge(crate::memory::exceeded()),
             // What SQLite says for a statement that consists of comments and white space.
-            ErrorCode::ApiMisuse => Self::Failed("the text has no statement".into()),
+            ErrorCode::ApiMisuse => no_statement(),
             _ => Self::Failed(text),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: outside of [`files`], SQLite gets pages, time and random numbers only from its caller, and opens no file by name.
 //! No type of rusqlite is public.
-//! Not here: turns and the conversion of rows (`clinch-actor`), the records of pages (`clinch-shard`). The tests of the engine cover this crate.
+//! Not here: turns and the conversion of rows (`clinch-actor`), the records of pages (`clinch-shard`). Most tests are those of the engine.
 
 mod connection;
 mod dropped;
@@ -18,6 +18,7 @@ mod scratch;
 mod session;
 mod statement;
 mod values;
+mod versions;
 mod vfs;
 
 pub use connection::Connection;

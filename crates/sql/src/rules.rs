@@ -16,6 +16,7 @@ use rusqlite::{Connection, ffi};
 use crate::file::File;
 use crate::foreign_keys::{Request, Seen};
 use crate::migrations::{COMPATIBLE, TABLE};
+use crate::versions::{Checked as _, set_authorizer};
 use crate::{PAGE, VALUE_MAX};
 
 /// For the error of a statement that breaks a rule.
@@ -73,26 +74,31 @@ pub(crate) fn settings(changed_pages: usize) -> String {
 
 /// Sets the rules of a new connection. They do not hold while `is_trusted` is set.
 pub(crate) fn impose(
-    sqlite: &Connection,
+    sqlite: &mut Connection,
     file: &Arc<Mutex<File>>,
     is_trusted: Arc<AtomicBool>,
     seen: Arc<Mutex<Seen>>,
 ) -> rusqlite::Result<()> {
-    sqlite.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0)?;
-    sqlite.authorizer(Some(move |context: AuthContext<'_>| {
-        match is_trusted.load(Ordering::Relaxed) {
-            true => Authorization::Allow,
-            false => authorize(&context, &mut seen.lock()),
-        }
-    }));
+    sqlite.set_limit(Limit::SQLITE_LIMIT_ATTACHED, 0).checked()?;
+    set_authorizer(
+        sqlite,
+        Some(
+            move |context: AuthContext<'_>| match is_trusted.load(Ordering::Relaxed) {
+                true => Authorization::Allow,
+                false => authorize(&context, &mut seen.lock()),
+            },
+        ),
+    )?;
     set_limits(sqlite, file)
 }
 
 /// Sets what holds for any connection: its limits, and its source of random numbers.
-pub(crate) fn set_limits(sqlite: &Connection, file: &Arc<Mutex<File>>) -> rusqlite::Result<()> {
+pub(crate) fn set_limits(sqlite: &mut Connection, file: &Arc<Mutex<File>>) -> rusqlite::Result<()> {
     sqlite.set_prepared_statement_cache_capacity(STATEMENTS);
     sqlite.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
-    sqlite.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_MAX as i32)?;
+    sqlite
+        .set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_MAX as i32)
+        .checked()?;
     let watched = file.clone();
     let must_end = move || {
         !watched
@@ -100,7 +106,7 @@ pub(crate) fn set_limits(sqlite: &Connection, file: &Arc<Mutex<File>>) -> rusqli
             .access()
             .is_ok_and(|access| access.outside.goes_on())
     };
-    sqlite.progress_handler(INSTRUCTIONS, Some(must_end));
+    sqlite.progress_handler(INSTRUCTIONS, Some(must_end)).checked()?;
 
     let file = file.clone();
     let random = move || file.lock().access().map_or(0, |access| access.outside.random());

@@ -4,9 +4,10 @@
 
 use ciborium::Value;
 use rusqlite::Statement;
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 
 use crate::Error;
+use crate::versions::parameter;
 
 /// Binds a list by position, a map by name, null as no parameters, and any other value as the only one.
 pub(crate) fn bind(statement: &mut Statement<'_>, parameters: &Value) -> Result<(), Error> {
@@ -67,7 +68,7 @@ pub(crate) fn bind_one(statement: &mut Statement<'_>, at: usize, value: &Value) 
         }
         _ => return Err(nested()),
     };
-    Ok(statement.raw_bind_parameter(at, ToSqlOutput::Borrowed(value))?)
+    Ok(statement.raw_bind_parameter(at, parameter(value))?)
 }
 
 /// A value of a row, and the bytes with which it counts towards the limit of a result.

@@ -33,7 +33,7 @@ pub(crate) fn connect(file: Arc<Mutex<File>>) -> rusqlite::Result<rusqlite::Conn
     OPENING.set(Some(file));
     let flags =
         OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-    let opened = rusqlite::Connection::open_with_flags_and_vfs("actor", flags, NAME);
+    let opened = rusqlite::Connection::open_with_flags_and_vfs("actor", flags, &*NAME.to_string_lossy());
     OPENING.set(None);
     opened
 }

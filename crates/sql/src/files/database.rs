@@ -5,11 +5,12 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use ciborium::Value;
-use rusqlite::fallible_iterator::FallibleIterator as _;
+use fallible_iterator::FallibleIterator as _;
 use rusqlite::{Batch, Connection};
 
 use super::{Source, dump, failed};
 use crate::migrations::{COMPATIBLE, TABLE};
+use crate::versions::{has_table, set_authorizer};
 use crate::{EachRow, Error, PAGE, Ran, Snapshot, statement, values};
 
 /// The table in which Drizzle notes the migrations of a TypeScript actor.
@@ -20,9 +21,9 @@ const DRIZZLE: &str = "__drizzle_migrations";
 /// # Errors
 /// Those of the statements and of `each`.
 pub fn run(file: &Path, sql: &str, parameters: &Value, each: EachRow<'_>) -> Result<Ran, Error> {
-    let sqlite = Connection::open(file)?;
+    let mut sqlite = Connection::open(file)?;
     sqlite.execute_batch("PRAGMA journal_mode = MEMORY; PRAGMA synchronous = OFF; BEGIN")?;
-    sqlite.authorizer(Some(dump::authorize));
+    set_authorizer(&mut sqlite, Some(dump::authorize))?;
     let (mut all, mut batch) = (Ran::default(), Batch::new(&sqlite, sql));
     while let Some(mut next) = batch.next()? {
         if next.parameter_count() > 0 {
@@ -64,7 +65,7 @@ pub fn try_migrations(file: &Path, migrations: &[(String, i64)], now_ms: u64) ->
 
 /// `None` if the table is missing.
 fn numbers(sqlite: &Connection, column: &str, table: &str) -> Result<Option<Vec<i64>>, Error> {
-    if !sqlite.table_exists(None, table)? {
+    if !has_table(sqlite, table)? {
         return Ok(None);
     }
     let mut query = sqlite.prepare(&format!("SELECT {column} FROM {table} ORDER BY _rowid_"))?;

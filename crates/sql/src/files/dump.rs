@@ -3,7 +3,7 @@
 use std::ffi::CString;
 use std::io::BufRead;
 
-use rusqlite::fallible_iterator::FallibleIterator as _;
+use fallible_iterator::FallibleIterator as _;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::{Batch, Connection, ffi};
 
@@ -11,6 +11,7 @@ use super::failed;
 use crate::Error;
 use crate::migrations::{COMPATIBLE, TABLE};
 use crate::rules::{DENIED_FUNCTIONS, is_among};
+use crate::versions::set_authorizer;
 
 /// Bytes of a statement.
 const STATEMENT_MAX: usize = 256 << 20;
@@ -19,9 +20,9 @@ const SHOWN_MAX: usize = 60;
 
 /// `None` if it needs the tables of a `target`.
 pub(super) fn run(mut text: impl BufRead, target: Option<&Connection>) -> Result<Option<Connection>, Error> {
-    let sqlite = Connection::open("")?;
+    let mut sqlite = Connection::open("")?;
     sqlite.execute_batch("PRAGMA foreign_keys = OFF; PRAGMA journal_mode = MEMORY")?;
-    sqlite.authorizer(Some(authorize));
+    set_authorizer(&mut sqlite, Some(authorize))?;
     // The lines since the last statement, and the number of the first one.
     let (mut lines, mut first) = (String::new(), 1);
     // What ends the string, name or comment that is open. Within one, a check of the whole text would take quadratic time.
@@ -57,7 +58,7 @@ pub(super) fn run(mut text: impl BufRead, target: Option<&Connection>) -> Result
     if !sqlite.is_autocommit() {
         return Err(failed("it is cut off: its transaction has no COMMIT"));
     }
-    sqlite.authorizer(None::<fn(AuthContext<'_>) -> Authorization>);
+    set_authorizer(&mut sqlite, None::<fn(AuthContext<'_>) -> Authorization>)?;
     // A dump writes its virtual tables straight into the schema.
     sqlite.execute_batch("PRAGMA writable_schema = RESET")?;
     Ok(Some(sqlite))

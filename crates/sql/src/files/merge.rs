@@ -6,11 +6,11 @@
 use std::path::Path;
 
 use rusqlite::limits::Limit;
-use rusqlite::types::ToSqlOutput;
 use rusqlite::{Connection, OptionalExtension as _};
 
 use super::{Source, failed};
 use crate::dropped::quoted;
+use crate::versions::{Checked as _, has_table, parameter};
 use crate::{Error, PAGE, VALUE_MAX};
 
 /// What a merge has done.
@@ -173,7 +173,9 @@ impl Source {
     /// Names the table that does not fit. The file is of no use then.
     pub fn merge_into(&self, file: &Path, replaces: bool) -> Result<Merged, Error> {
         let target = Connection::open(file)?;
-        target.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_MAX as i32)?;
+        target
+            .set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_MAX as i32)
+            .checked()?;
         if file.metadata().map_err(failed)?.len() == 0 {
             target.execute_batch(&format!("PRAGMA page_size = {PAGE}; PRAGMA auto_vacuum = FULL"))?;
         }
@@ -225,7 +227,7 @@ impl Source {
             let rows = self.sqlite.query_row(
                 &format!("SELECT count(*) FROM {}", quoted(&table.name)),
                 (),
-                |row| row.get(0),
+                |row| row.get(0).map(i64::unsigned_abs),
             );
             merged
                 .tables
@@ -273,7 +275,7 @@ impl Source {
         let (mut rows, mut count) = (select.raw_query(), 0);
         while let Some(row) = rows.next()? {
             for column in 0..columns.len() {
-                insert.raw_bind_parameter(column + 1, ToSqlOutput::Borrowed(row.get_ref(column)?))?;
+                insert.raw_bind_parameter(column + 1, parameter(row.get_ref(column)?))?;
             }
             count += insert.raw_execute()? as u64;
         }
@@ -300,10 +302,7 @@ fn sequence(sqlite: &Connection, table: &str) -> rusqlite::Result<Option<Option<
             )
             .optional()
     };
-    sqlite
-        .table_exists(None, "sqlite_sequence")?
-        .then(read)
-        .transpose()
+    has_table(sqlite, "sqlite_sequence")?.then(read).transpose()
 }
 
 /// The tables that have a row without a parent, or a foreign key that SQLite cannot check.

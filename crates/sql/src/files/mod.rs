@@ -33,7 +33,8 @@ impl Source {
     /// When the file is neither, is damaged or cut off, or has no tables.
     pub fn open(path: &Path, target: Option<&Path>) -> Result<Option<Self>, Error> {
         let mut file = BufReader::new(File::open(path).map_err(failed)?);
-        let sqlite = match file.fill_buf().map_err(failed)?.starts_with(MAGIC) {
+        let is_database = file.fill_buf().map_err(failed)?.starts_with(MAGIC);
+        let sqlite = match is_database {
             true => {
                 let path = std::path::absolute(path).map_err(failed)?;
                 Connection::open_with_flags(
@@ -58,7 +59,7 @@ impl Source {
             }
         }
         let page: i64 = sqlite.query_row("PRAGMA page_size", (), |row| row.get(0))?;
-        if sqlite.is_readonly("main")?
+        if is_database
             && !path
                 .metadata()
                 .map_err(failed)?

@@ -8,16 +8,18 @@ mod searches;
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ciborium::Value;
+use fallible_iterator::FallibleIterator as _;
 use parking_lot::Mutex;
-use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::hooks::AuthContext;
 use rusqlite::{Batch, Statement};
 
 use self::rules::Author;
 use crate::file::File;
 use crate::memory::Held;
+use crate::versions::{is_empty_text, prepare_one, set_authorizer, set_commit_hook};
 use crate::{Access, Changes, Error, Outside, PAGE, statement, values, vfs};
 
 /// Changed pages that a transaction keeps in memory.
@@ -47,6 +49,8 @@ pub struct Session {
     sqlite: rusqlite::Connection,
     file: Arc<Mutex<File>>,
     author: Arc<Mutex<Author>>,
+    /// Turns a commit among the statements of a batch into a rollback.
+    refuses_commit: Arc<AtomicBool>,
     held: Held,
     failure: Option<Error>,
     /// The size of the database when its growth was last limited.
@@ -84,8 +88,8 @@ impl Session {
         });
         let mut held = Held::default();
         let (sqlite, failure) = vfs::at_time(0, || {
-            let sqlite = vfs::connect(file.clone())?;
-            crate::rules::set_limits(&sqlite, &file)?;
+            let mut sqlite = vfs::connect(file.clone())?;
+            crate::rules::set_limits(&mut sqlite, &file)?;
             searches::limit(&sqlite)?;
             let settings = crate::rules::settings(CHANGED_PAGES);
             sqlite.execute_batch(&format!(
@@ -94,15 +98,20 @@ impl Session {
             ))?;
             held.add_call().map_err(Error::TooLarge).map(|()| sqlite)
         });
-        let (sqlite, author) = (failure.map_or(sqlite, Err)?, Arc::new(Mutex::new(Author::User)));
+        let (mut sqlite, author) = (failure.map_or(sqlite, Err)?, Arc::new(Mutex::new(Author::User)));
         let current = author.clone();
-        sqlite.authorizer(Some(move |context: AuthContext<'_>| {
-            rules::authorize(&context.action, *current.lock())
-        }));
+        set_authorizer(
+            &mut sqlite,
+            Some(move |context: AuthContext<'_>| rules::authorize(&context.action, *current.lock())),
+        )?;
+        let refuses_commit = Arc::new(AtomicBool::new(false));
+        let refuses = refuses_commit.clone();
+        set_commit_hook(&mut sqlite, move || refuses.load(Ordering::Relaxed))?;
         Ok(Self {
             sqlite,
             file,
             author,
+            refuses_commit,
             held,
             failure: None,
             limited_at: None,
@@ -191,7 +200,10 @@ impl Request<'_> {
     /// # Errors
     /// Those of the statement.
     pub fn statement(&self, sql: &str, parameters: &[Value]) -> Result<Rows, Error> {
-        let mut statement = self.session.sqlite.prepare_cached(sql)?;
+        let mut statement = match prepare_one(&self.session.sqlite, sql) {
+            Err(error) if is_empty_text(&error) && parameters.is_empty() => return Ok(Rows::default()),
+            other => other?,
+        };
         let rows = self.run(&mut statement, parameters);
         if sql.len() > CACHED_MAX {
             statement.discard();
@@ -222,14 +234,13 @@ impl Request<'_> {
         self.statement("BEGIN", &[])?;
         let sqlite = &self.session.sqlite;
         let ended = || Error::Failed("a batch is one transaction: remove COMMIT and ROLLBACK from it".into());
-        // Turns a commit among them into a rollback.
-        sqlite.commit_hook(Some(|| true));
+        self.session.refuses_commit.store(true, Ordering::Relaxed);
         let each = statements.iter().map(|(sql, parameters)| {
             let rows = self.statement(sql, parameters)?;
             self.session.is_in_transaction().then_some(rows).ok_or_else(ended)
         });
         let all: Result<Vec<Rows>, Error> = each.collect();
-        sqlite.commit_hook(None::<fn() -> bool>);
+        self.session.refuses_commit.store(false, Ordering::Relaxed);
         let committed = all.and_then(|all| self.statement("COMMIT", &[]).map(|_| all));
         if self.session.is_in_transaction() {
             sqlite.execute_batch("ROLLBACK")?;

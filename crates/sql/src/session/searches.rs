@@ -5,8 +5,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rusqlite::functions::{Context, FunctionFlags};
 use rusqlite::limits::Limit;
-use rusqlite::types::{ToSqlOutput, Value, ValueRef};
+use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, params_from_iter};
+
+use crate::versions::{Checked as _, parameter};
 
 /// Each with its number of arguments.
 const FUNCTIONS: [(&str, i32); 6] = [
@@ -23,7 +25,9 @@ const PRODUCT_MAX: u64 = 4_000_000_000;
 const PATTERN_MAX: i32 = 1000;
 
 pub(super) fn limit(sqlite: &Connection) -> rusqlite::Result<()> {
-    sqlite.set_limit(Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_MAX)?;
+    sqlite
+        .set_limit(Limit::SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_MAX)
+        .checked()?;
     let flags =
         FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_DETERMINISTIC | FunctionFlags::SQLITE_INNOCUOUS;
     let original = Arc::new(Mutex::new(None));
@@ -54,13 +58,13 @@ fn call_original(
         Some(open) => open,
         None => connection.insert(Connection::open_in_memory()?),
     };
-    let arguments = (0..call.len()).map(|at| ToSqlOutput::Borrowed(call.get_raw(at)));
+    let arguments = (0..call.len()).map(|at| parameter(call.get_raw(at)));
     connection
         .prepare_cached(sql)?
         .query_row(params_from_iter(arguments), |row| {
             Ok(match row.get_ref(0)? {
                 ValueRef::Text(text) => Value::Text(String::from_utf8_lossy(text).into_owned()),
-                other => other.into(),
+                _ => row.get(0)?,
             })
         })
 }
