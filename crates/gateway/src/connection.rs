@@ -81,6 +81,8 @@ pub(crate) enum Peer {
     },
     /// Anyone beyond a limit. A probe is answered, and any other request gets this error.
     OverLimit(&'static str),
+    /// Another machine that speaks plain HTTP to a port with TLS. Only a probe is answered.
+    WithoutTls,
 }
 
 /// A connection that is admitted.
@@ -127,7 +129,7 @@ enum End {
 
 impl Connection {
     /// Does the TLS handshake if there is to be one, and serves the connection.
-    pub(crate) async fn accept(self, stream: TcpStream) {
+    pub(crate) async fn accept(mut self, stream: TcpStream) {
         let stream = WriteTimeout::of_tcp(stream, self.context.reading.clone());
         let Some(tls) = self.tls.clone() else {
             return self.run(stream).await;
@@ -139,6 +141,12 @@ impl Connection {
         };
         match accepted {
             Ok(Ok(Accepted::Plain(stream))) => self.run(stream).await,
+            Ok(Ok(Accepted::PlainFromElsewhere(stream))) => {
+                self.peer = Peer::WithoutTls;
+                self.builder.http1().keep_alive(false);
+                let _closed =
+                    tokio::time::timeout(self.first_request_timeout, Box::pin(self.run(stream))).await;
+            }
             Ok(Ok(Accepted::Tls(stream))) => self.run(stream).await,
             Ok(Err(error)) => tracing::debug!(%error, "the TLS handshake failed"),
             Err(_) => {}
@@ -211,19 +219,20 @@ impl Shared {
     /// The client that a proxy names. `None` if the client of the connection counts.
     ///
     /// # Errors
-    /// The message for a request beyond a limit of connections.
-    fn forwarded(&self, request: &Request<Incoming>) -> Result<Option<Client>, &'static str> {
+    /// The code and the message for a request that this peer may not make.
+    fn forwarded(&self, request: &Request<Incoming>) -> Result<Option<Client>, (&'static str, &'static str)> {
         match &self.peer {
             Peer::Client => Ok(None),
             _ if is_probe(request) => Ok(None),
-            Peer::OverLimit(message) => Err(message),
+            Peer::OverLimit(message) => Err((code::OVERLOADED, message)),
+            Peer::WithoutTls => Err(("tls_required", "Plain HTTP was sent to a port that wants https")),
             Peer::Proxy {
                 address,
                 trusted,
                 clients,
             } => {
                 let client = clients.connect(proxies::client_of(trusted, *address, request.headers()));
-                client.map(Some).ok_or(TOO_MANY_OF_ADDRESS)
+                client.map(Some).ok_or((code::OVERLOADED, TOO_MANY_OF_ADDRESS))
             }
         }
     }
@@ -272,7 +281,7 @@ impl Shared {
             // It counts until its request is answered.
             let _client = match forwarded {
                 Ok(client) => client,
-                Err(message) => return Ok(HttpError::guard(code::OVERLOADED, message).into_response()),
+                Err((code, message)) => return Ok(HttpError::guard(code, message).into_response()),
             };
             let mut response = pin!(self.routes.answer(request));
             // Over HTTP/1 this runs in the task of the connection, which polls it after the stop. So it needs no wake-up of its own.

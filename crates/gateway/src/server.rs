@@ -33,6 +33,10 @@ use crate::state::ConnectionContext;
 
 /// Concurrent streams of one HTTP/2 connection. Browsers use about a hundred.
 const H2_STREAMS_MAX: u32 = 256;
+/// Bytes of a request body that a client may send before its handler reads them.
+const H2_STREAM_WINDOW: u32 = 512 << 10;
+/// Each stream has its own share, so bodies that are not read never delay another request.
+const H2_CONNECTION_WINDOW: u32 = H2_STREAMS_MAX * H2_STREAM_WINDOW;
 /// Time between two pings of an HTTP/2 connection.
 const H2_PING: Duration = Duration::from_secs(20);
 /// The longest time until the answer. A slow client first reads the megabytes before the ping.
@@ -134,6 +138,8 @@ fn builder(config: &GatewayConfig, tracker: TaskTracker) -> Builder<Tracked> {
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(H2_STREAMS_MAX)
+        .initial_stream_window_size(H2_STREAM_WINDOW)
+        .initial_connection_window_size(H2_CONNECTION_WINDOW)
         .max_header_list_size(u32::try_from(config.max_header_bytes).unwrap_or(u32::MAX))
         .keep_alive_interval(Some(H2_PING))
         .keep_alive_timeout(H2_ANSWER_MAX);

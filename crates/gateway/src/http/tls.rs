@@ -1,7 +1,7 @@
 //! TLS on the port of the gateway: HTTP/2 and HTTP/1.1 by ALPN, as browsers need them.
 //!
 //! Invariant: with a certificate, only clients on this machine may speak plain HTTP, so that local tools go on working.
-//! A client from elsewhere that does so gets an error, and its connection is closed.
+//! A client from elsewhere that does so gets an error, unless it sends a probe, as Kubernetes does.
 //! Not here: TLS between nodes (`transport`), which has its own certificates.
 
 use std::io;
@@ -12,14 +12,12 @@ use std::time::Duration;
 use clinch_types::{WallMs, pem};
 use parking_lot::RwLock;
 use rustls_pki_types::CertificateDer;
-use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::{self, ServerConfig};
 use x509_parser::time::ASN1Time;
 
-use super::error::HttpError;
 use super::write_timeout::WriteTimeout;
 use crate::config::GatewayConfig;
 
@@ -152,7 +150,7 @@ impl Tls {
 
     /// Detects from the first byte whether the client speaks TLS or plain HTTP, and does the TLS handshake. `Err` when
     /// the connection cannot be served.
-    pub(crate) async fn accept(&self, mut stream: WriteTimeout<TcpStream>) -> io::Result<Accepted> {
+    pub(crate) async fn accept(&self, stream: WriteTimeout<TcpStream>) -> io::Result<Accepted> {
         let mut first = [0];
         if stream.get_ref().peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -165,16 +163,15 @@ impl Tls {
         if stream.get_ref().peer_addr()?.ip().to_canonical().is_loopback() {
             return Ok(Accepted::Plain(stream));
         }
-        let message = "Plain HTTP was sent to a port that wants https";
-        let refusal = HttpError::guard("tls_required", message).into_bytes();
-        stream.write_all(&refusal).await?;
-        Err(io::Error::other("plain HTTP from another machine"))
+        Ok(Accepted::PlainFromElsewhere(stream))
     }
 }
 
 /// A connection whose protocol is known.
 pub(crate) enum Accepted {
     Plain(WriteTimeout<TcpStream>),
+    /// Only probes may be answered.
+    PlainFromElsewhere(WriteTimeout<TcpStream>),
     Tls(Box<tokio_rustls::server::TlsStream<WriteTimeout<TcpStream>>>),
 }
 

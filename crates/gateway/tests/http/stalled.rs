@@ -1,11 +1,15 @@
 //! Clients that stop in the middle, in virtual time: a client without progress loses its connection.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use axum::body::{Body, Bytes};
+use axum::routing::post;
 use clinch_gateway::{GatewayConfig, router, serve_one};
 use clinch_types::ConnItem;
 use futures_util::{SinkExt, StreamExt};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::task::JoinHandle;
@@ -374,4 +378,56 @@ async fn socket_beyond_the_memory_budget_is_refused_with_the_setting() {
         assert!(first.contains(expected), "{first}");
         sockets.push(socket);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn uploads_that_are_not_read_take_bounded_memory_and_delay_no_other_stream() {
+    static PART: [u8; 16 << 10] = [0; 16 << 10];
+    const UPLOADS: usize = 255;
+    let router = axum::Router::new()
+        .route(
+            "/waits",
+            post(async |_unread: Body| std::future::pending::<()>().await),
+        )
+        .route("/reads", post(async |_: Bytes| ()));
+    let (ours, theirs) = tokio::io::duplex(1 << 20);
+    tokio::spawn(serve_one_owned(
+        theirs,
+        router,
+        GatewayConfig::default(),
+        TaskTracker::new(),
+    ));
+    let mut client = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
+    let (mut sender, connection) = client
+        .max_send_buf_size(PART.len())
+        .handshake(TokioIo::new(ours))
+        .await
+        .unwrap();
+    tokio::spawn(connection);
+    let mut send = |path, body| {
+        sender.send_request(
+            hyper::Request::post(format!("http://gateway/{path}"))
+                .body(body)
+                .unwrap(),
+        )
+    };
+    let sent = Arc::new(AtomicUsize::new(0));
+    let endless = |sent: Arc<AtomicUsize>| {
+        Body::from_stream(futures_util::stream::repeat_with(move || {
+            sent.fetch_add(PART.len(), Ordering::Relaxed);
+            std::io::Result::Ok(&PART[..])
+        }))
+    };
+    let _uploads: Vec<_> = (0..UPLOADS)
+        .map(|_| send("waits", endless(sent.clone())))
+        .collect();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let answer = timeout(
+        Duration::from_secs(1),
+        send("reads", Body::from(vec![0; 2_000_000])),
+    )
+    .await;
+    assert_eq!(answer.expect("the uploads delay it").unwrap().status(), 200);
+    let kib = (sent.load(Ordering::Relaxed) / UPLOADS) >> 10;
+    assert!((512..600).contains(&kib), "{kib} KiB of each upload");
 }
