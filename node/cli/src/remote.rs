@@ -52,9 +52,11 @@ pub struct Aim {
     pub trust: Trust,
     /// The file of the CA, if it is from the folder of a cluster.
     pub(crate) cluster_ca: Option<PathBuf>,
+    /// The file of `--ca-cert`.
+    pub(crate) given_ca: Option<PathBuf>,
 }
 
-fn path(given: Option<&str>) -> Option<PathBuf> {
+pub(crate) fn path(given: Option<&str>) -> Option<PathBuf> {
     let given = text::setting(given?);
     (!given.is_empty()).then(|| text::at_home(Path::new(given), std::env::home_dir()))
 }
@@ -88,6 +90,7 @@ impl Authority {
             token: token(given_token)?,
             trust: Trust::default(),
             cluster_ca: None,
+            given_ca: path(ca).map(std::path::absolute).transpose()?,
         };
         let mut to_choose_from = None;
         if let Some(dir) = path(self.cluster.as_deref()) {

@@ -38,6 +38,23 @@ fn https_commands_accept_only_a_trusted_certificate_with_the_right_name() {
         let output = run_command(command, PATIENCE);
         assert!(output.status.success(), "{variable}: {}", text(&output.stderr));
     }
+    let count = "cat $NODE_EXTRA_CA_CERTS $SSL_CERT_FILE </dev/null | grep -c BEGIN";
+    let mut runner = clinch(&[
+        "runner",
+        "--endpoint",
+        &url,
+        "--ca-cert",
+        &own,
+        "--",
+        "sh",
+        "-c",
+        count,
+    ]);
+    runner
+        .env_remove("NODE_EXTRA_CA_CERTS")
+        .env("SSL_CERT_FILE", &other)
+        .env("TMPDIR", nodes.dir.path());
+    assert_eq!(text(&run_command(runner, PATIENCE).stdout).trim(), "3");
     let report = text(&run(&["doctor", "--gateway", &url, "--ca-cert", &own]).stdout);
     assert!(report.contains("the node serves every shard"), "{report}");
 

@@ -136,7 +136,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     }
     let mut command = args.program.command(&endpoint)?;
     if let Some(ca) = &aim.cluster_ca {
-        trust::add(&mut command, ca)?;
+        trust::add(&mut command, ca, ca.parent());
+    }
+    // A pipe cannot be read again.
+    if let Some(ca) = aim.given_ca.as_ref().filter(|ca| ca.is_file()) {
+        trust::add(&mut command, ca, None);
     }
     let token = aim.token;
     for (names, value) in [

@@ -4,7 +4,6 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::Context as _;
 use clinch_server::internal::input;
 
 /// Where systems keep the CAs that `SSL_CERT_FILE` replaces.
@@ -15,28 +14,35 @@ const OF_SYSTEM: [&str; 4] = [
     "/etc/ssl/cert.pem",
 ];
 
-pub(super) fn add(command: &mut Command, ca: &Path) -> anyhow::Result<()> {
+/// New files go to `folder`, or else to a temporary one.
+pub(super) fn add(command: &mut Command, ca: &Path, folder: Option<&Path>) {
     // Node.js reads the first variable, and the native part of RivetKit the second. Each takes one file.
     for (name, defaults) in [("NODE_EXTRA_CA_CERTS", &[][..]), ("SSL_CERT_FILE", &OF_SYSTEM)] {
-        let given = std::env::var_os(name).map(PathBuf::from);
+        let added = command
+            .get_envs()
+            .find(|(set, _)| *set == name)
+            .and_then(|(_, file)| file);
+        let given = added
+            .map(ToOwned::to_owned)
+            .or_else(|| std::env::var_os(name))
+            .map(PathBuf::from);
         let mut files = given.into_iter().chain(defaults.iter().map(PathBuf::from));
-        let file = match files.find_map(|file| input::read(&file, input::SETTINGS_MIB).ok()) {
-            Some(others) => joined(ca, others).with_context(|| {
-                format!(
-                    "{} cannot be added to {name}: make its folder or TMPDIR writable",
-                    ca.display()
-                )
-            })?,
-            None => ca.to_owned(),
-        };
-        command.env(name, file);
+        let others = files.find_map(|file| input::read(&file, input::SETTINGS_MIB).ok());
+        match others.map_or_else(|| Ok(ca.to_owned()), |others| joined(ca, &others, folder)) {
+            Ok(file) => _ = command.env(name, file),
+            // The program may trust it already.
+            Err(error) => super::say(&format!(
+                "warning: {} cannot be added to {name}: {error}. Make TMPDIR writable",
+                ca.display()
+            )),
+        }
     }
-    Ok(())
 }
 
 /// A file with all CAs. It outlives this process, so its content gives it its name, and later starts replace it.
-fn joined(ca: &Path, others: Vec<u8>) -> std::io::Result<PathBuf> {
-    let all = [others, std::fs::read(ca)?].join(&b'\n');
+fn joined(ca: &Path, others: &[u8], folder: Option<&Path>) -> std::io::Result<PathBuf> {
+    let own = std::fs::read(ca)?;
+    let all = [others, own.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&own)].join(&b'\n');
     let name = format!(
         "clinch-trust-{}-{:032x}.pem",
         rustix::process::geteuid().as_raw(),
@@ -49,5 +55,10 @@ fn joined(ca: &Path, others: Vec<u8>) -> std::io::Result<PathBuf> {
         file.persist(&path)?;
         std::io::Result::Ok(path)
     };
-    write_in(ca.parent().unwrap_or(ca)).or_else(|_| write_in(&std::env::temp_dir()))
+    // A container with a read-only root may have only the last one.
+    let temporary =
+        || write_in(&std::env::temp_dir()).or_else(|error| write_in(Path::new("/dev/shm")).or(Err(error)));
+    folder
+        .and_then(|folder| write_in(folder).ok())
+        .map_or_else(temporary, Ok)
 }
