@@ -239,6 +239,33 @@ fn s3_errors_do_not_repeat_the_secrets_in_an_answer() {
 }
 
 #[test]
+fn s3_commands_without_keys_read_the_file_of_keys() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &file,
+        "AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=hush # of May\n",
+    )
+    .unwrap();
+    let keys = [
+        ("AWS_ACCESS_KEY_ID", ""),
+        ("CLINCH_BACKUP_KEYS", file.path().to_str().unwrap()),
+    ];
+    with_answers(
+        &[(
+            "404 Not Found",
+            "<Code>NoSuchBucket</Code><Message>for hush</Message>",
+        )],
+        |port| {
+            assert_fails(
+                command(port, "backup ls s3://backups", &keys),
+                1,
+                "NoSuchBucket: for …",
+            );
+        },
+    );
+}
+
+#[test]
 fn bucket_that_has_answered_outlasts_an_outage() {
     let (empty, busy) = (
         ("200 OK", "<ListBucketResult></ListBucketResult>"),

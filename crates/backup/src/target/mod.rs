@@ -5,8 +5,10 @@
 mod folder;
 #[cfg(feature = "s3")]
 mod s3;
+pub mod variables;
 
 use std::io;
+use std::path::Path;
 
 use bytes::Bytes;
 use clinch_types::{WallMs, text};
@@ -56,10 +58,11 @@ pub struct Listed {
 /// # Errors
 /// When the name is no such thing, with the remedy.
 pub fn open(name: &str) -> Result<Box<dyn Target>, String> {
-    open_with(name, "")
+    open_with(name, None)
 }
 
-/// As [`open`]. The lines `NAME=value` of `keys` override the variables of this process.
+/// As [`open`]. The lines `NAME=value` of the file `keys`, if it exists, override the variables of this process. Its keys are read again
+/// for each request.
 ///
 /// # Errors
 /// As [`open`].
@@ -67,7 +70,7 @@ pub fn open(name: &str) -> Result<Box<dyn Target>, String> {
     not(feature = "s3"),
     expect(unused_variables, reason = "a folder has no keys")
 )]
-pub fn open_with(name: &str, keys: &str) -> Result<Box<dyn Target>, String> {
+pub fn open_with(name: &str, keys: Option<&Path>) -> Result<Box<dyn Target>, String> {
     let name = text::setting(name);
     match name.split_once("://") {
         _ if name.is_empty() => Err("the target is empty: give a folder, or s3://bucket/prefix".to_owned()),
@@ -82,11 +85,7 @@ pub fn open_with(name: &str, keys: &str) -> Result<Box<dyn Target>, String> {
         Some((scheme, place)) if scheme.eq_ignore_ascii_case("s3") => {
             let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
             let variables = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value)));
-            let lines = keys
-                .lines()
-                .filter_map(|line| line.trim().trim_start_matches("export ").split_once('='));
-            let lines = lines.map(|(name, value)| (name.trim().to_owned(), value.to_owned()));
-            Ok(Box::new(Bucket::new(place, variables.chain(lines))?))
+            Ok(Box::new(Bucket::with_keys(place, variables.collect(), keys)?))
         }
         #[cfg(not(feature = "s3"))]
         Some((scheme, _)) if scheme.eq_ignore_ascii_case("s3") => {

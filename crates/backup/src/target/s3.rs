@@ -2,11 +2,16 @@
 //!
 //! Each file is one conditional `PUT`, so no unfinished upload stays behind, and no file is replaced. Until the bucket has answered
 //! once, a failure is reported at once: the settings are probably wrong. Afterwards a request is repeated for [`OUTAGE_MAX`].
-//! Not here: the variables (`settings`), and the words of an error (`failure`).
+//! Not here: the variables (`settings`), the renewal of keys (`keys`), and the words of an error (`failure`).
 
 mod failure;
+mod keys;
 mod settings;
+#[cfg(test)]
+mod tests;
+mod token_file;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fmt, io};
@@ -15,13 +20,14 @@ use bytes::Bytes;
 use clinch_types::WallMs;
 use futures_util::future::BoxFuture;
 use futures_util::{TryFutureExt as _, TryStreamExt as _};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use object_store::aws::AmazonS3;
 use object_store::path::Path;
 use object_store::{ObjectStore as _, ObjectStoreExt as _, PutMode};
 use tokio::time::Instant;
 
 use self::failure::Failure;
-use self::settings::{SINGLE_WRITER, Settings};
+use self::keys::{Client, Keys};
+use self::settings::{SINGLE_WRITER, Settings, Variables};
 use super::{FILE_MAX, Listed, Target};
 
 /// How long the store may send nothing.
@@ -39,10 +45,7 @@ const PROBE: &str = "probe";
 
 /// The files below a prefix in a bucket.
 pub struct Bucket {
-    /// Sends a checksum with each file, which a bucket with Object Lock demands.
-    store: AmazonS3,
-    /// Sends none, unless a variable asks for one.
-    plain: AmazonS3,
+    keys: Keys,
     refuses_checksums: AtomicBool,
     /// Whether the store may ignore `If-None-Match`, so that each name is looked up before it is written.
     looks_first: AtomicBool,
@@ -56,23 +59,18 @@ impl Bucket {
     /// # Errors
     /// When the place or a variable is wrong, or the keys are missing. The text has the remedy, and no secret.
     pub fn new(place: &str, variables: impl IntoIterator<Item = (String, String)>) -> Result<Self, String> {
-        let settings = Settings::new(place, variables)?;
-        // reqwest takes the provider of the process. An error means that the program has chosen one.
-        #[expect(deprecated, reason = "see `rustls` in Cargo.toml")]
-        let _is_chosen = rustls::crypto::ring::default_provider().install_default();
-        let build = |builder: AmazonS3Builder| {
-            builder.build().map_err(|error| {
-            let cause = settings.shown(&failure::first_cause(&error));
-            format!("S3 cannot be used: {cause}. Check the AWS_* variables, and the package ca-certificates or SSL_CERT_FILE")
-        })
-        };
-        let mut builder = settings.builder();
-        if builder.get_config_value(&AmazonS3ConfigKey::Checksum).is_none() {
-            builder = builder.with_checksum_algorithm(Checksum::SHA256);
-        }
+        Self::with_keys(place, variables.into_iter().collect(), None)
+    }
+
+    /// As [`Self::new`], with a file that overrides the variables.
+    pub(super) fn with_keys(
+        place: &str,
+        variables: Variables,
+        file: Option<&std::path::Path>,
+    ) -> Result<Self, String> {
+        let (keys, settings) = Keys::open(place, variables, file)?;
         Ok(Self {
-            store: build(builder)?,
-            plain: build(settings.builder())?,
+            keys,
             refuses_checksums: AtomicBool::new(false),
             looks_first: AtomicBool::new(false),
             settings,
@@ -89,24 +87,25 @@ impl Bucket {
     }
 
     /// Makes one attempt to store a file: with a checksum, unless the store takes it only without one.
-    async fn put(&self, name: &str, bytes: &Bytes) -> Result<(), Failure> {
+    async fn put(&self, client: &Client, name: &str, bytes: &Bytes) -> Result<(), Failure> {
         let path = self.path(name);
         if self.refuses_checksums.load(Ordering::Relaxed) {
-            return put(&self.plain, &path, bytes).await;
+            return put(&client.plain, &path, bytes).await;
         }
-        let refusal = match put(&self.store, &path, bytes).await {
+        let refusal = match put(&client.store, &path, bytes).await {
             Err(failure) if failure.may_be_unknown_header() => failure,
             other => return other,
         };
-        match put(&self.plain, &path, bytes).await {
+        match put(&client.plain, &path, bytes).await {
             Err(failure) if failure.may_be_unknown_header() => Err(refusal),
             other => other.inspect(|()| self.refuses_checksums.store(true, Ordering::Relaxed)),
         }
     }
 
     /// Makes one attempt to look a name up. Keys that may only list a prefix get 403 for a missing object.
-    async fn has(&self, name: &str) -> Result<bool, Failure> {
-        match within(SILENCE_MAX, self.store.get(&self.path(name))).await {
+    async fn has(&self, client: &Client, name: &str) -> Result<bool, Failure> {
+        match within(SILENCE_MAX, client.store.get(&self.path(name))).await {
+            Err(failure) if failure.is_about_keys() => Err(failure),
             Err(Failure::Status {
                 status: 403 | 404, ..
             }) => Ok(false),
@@ -115,15 +114,17 @@ impl Bucket {
     }
 
     /// Makes attempts until one succeeds, fails for good, or the time is over.
-    async fn repeat<T, F>(&self, attempt: impl Fn() -> F) -> io::Result<T>
+    async fn repeat<T, F>(&self, attempt: impl Fn(Arc<Client>) -> F) -> io::Result<T>
     where
         F: Future<Output = Result<T, Failure>>,
     {
         let (mut first_failed, mut pause) = (None, Duration::from_millis(100));
         loop {
-            let failure = match attempt().await {
+            let client = self.keys.client().await;
+            let failure = match attempt(client.clone()).await {
                 Ok(answer) => {
                     self.has_answered.store(true, Ordering::Relaxed);
+                    client.is_accepted.store(true, Ordering::Relaxed);
                     return Ok(answer);
                 }
                 Err(failure) => failure,
@@ -133,8 +134,20 @@ impl Bucket {
                 Failure::Silent(_) => Duration::ZERO,
                 _ => FIRST_OUTAGE_MAX,
             };
-            if !failure.may_pass() || first_failed.get_or_insert_with(Instant::now).elapsed() >= patience {
-                return Err(failure.explain(&self.settings));
+            // New keys may be from a file that is half written, and stores differ in how they refuse those.
+            let is_new = !client.is_accepted.load(Ordering::Relaxed);
+            let needs_keys = failure.is_about_keys()
+                || is_new
+                    && matches!(
+                        failure,
+                        Failure::Status {
+                            status: 400..=403,
+                            ..
+                        }
+                    );
+            let may_pass = failure.may_pass() || needs_keys && self.keys.may_change(&client);
+            if !may_pass || first_failed.get_or_insert_with(Instant::now).elapsed() >= patience {
+                return Err(failure.explain(&client.settings));
             }
             tokio::time::sleep(pause).await;
             pause = PAUSE_MAX.min(pause * 2);
@@ -166,13 +179,13 @@ async fn put(store: &AmazonS3, path: &Path, bytes: &Bytes) -> Result<(), Failure
 impl Target for Bucket {
     fn create<'a>(&'a self, name: &'a str, bytes: Bytes) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(
-            self.repeat(move || {
+            self.repeat(move |client| {
                 let bytes = bytes.clone();
                 async move {
-                    if self.looks_first.load(Ordering::Relaxed) && self.has(name).await? {
+                    if self.looks_first.load(Ordering::Relaxed) && self.has(&client, name).await? {
                         return Ok(false);
                     }
-                    self.put(name, &bytes).await.map(|()| true)
+                    self.put(&client, name, &bytes).await.map(|()| true)
                 }
             })
             .and_then(async |is_new| is_new.then_some(()).ok_or(io::ErrorKind::AlreadyExists.into())),
@@ -184,8 +197,9 @@ impl Target for Bucket {
             if self.settings.is_single_writer || self.looks_first.load(Ordering::Relaxed) {
                 return Ok(None);
             }
-            let probe = || async {
-                match self.put(PROBE, &Bytes::from_static(b"clinch\n")).await {
+            let probe = |client: Arc<Client>| async move {
+                match self.put(&client, PROBE, &Bytes::from_static(b"clinch\n")).await {
+                    Err(failure) if failure.is_about_keys() => Err(failure),
                     // The keys may be limited to the folders of a backup, or to new objects.
                     Err(Failure::Status { status: 403, .. }) => {
                         Ok("refuses the object `probe`, and may ignore")
@@ -210,8 +224,8 @@ impl Target for Bucket {
     }
 
     fn get<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<Bytes>> {
-        Box::pin(self.repeat(move || async move {
-            let found = within(SILENCE_MAX, self.store.get(&self.path(name))).await?;
+        Box::pin(self.repeat(move |client| async move {
+            let found = within(SILENCE_MAX, client.store.get(&self.path(name))).await?;
             if found.meta.size > FILE_MAX {
                 return Err(Failure::TooLarge);
             }
@@ -225,8 +239,8 @@ impl Target for Bucket {
     }
 
     fn list<'a>(&'a self, folder: &'a str) -> BoxFuture<'a, io::Result<Vec<Listed>>> {
-        Box::pin(self.repeat(move || async move {
-            let (mut objects, mut files) = (self.store.list(Some(&self.path(folder))), Vec::new());
+        Box::pin(self.repeat(move |client| async move {
+            let (mut objects, mut files) = (client.store.list(Some(&self.path(folder))), Vec::new());
             while let Some(object) = within(SILENCE_MAX, objects.try_next()).await? {
                 let Some(name) = object.location.prefix_match(&self.settings.prefix) else {
                     continue;
@@ -243,8 +257,12 @@ impl Target for Bucket {
 
     fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
-            let path = self.path(name);
-            let delete = || within(SILENCE_MAX, self.store.delete(&path)).map_err(Failure::of_deletion);
+            let path = &self.path(name);
+            let delete = |client: Arc<Client>| async move {
+                within(SILENCE_MAX, client.store.delete(path))
+                    .await
+                    .map_err(Failure::of_deletion)
+            };
             match self.repeat(delete).await {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 other => other,

@@ -125,7 +125,13 @@ fn thin_in(rule: &str) -> Result<Thin, String> {
 }
 
 fn open(name: &str) -> Outcome<Box<dyn Target>> {
-    target::open(name).map_err(Failure::usage)
+    let variable = |name| crate::remote::path(std::env::var(name).ok().as_deref());
+    // In the container of a node, a command with keys of its own inherits the variable of the node.
+    let has_keys = variable("AWS_ACCESS_KEY_ID")
+        .or(variable("CLINCH_S3_USE_ROLE"))
+        .is_some();
+    let file = variable("CLINCH_BACKUP_KEYS").filter(|_| !has_keys);
+    target::open_with(name, file.as_deref()).map_err(Failure::usage)
 }
 
 impl From<Error> for Failure {

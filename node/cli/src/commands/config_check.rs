@@ -81,13 +81,11 @@ pub(crate) fn problems(config: &NodeConfig, tuning: &Tuning, now: WallMs) -> Vec
         tuning
             .backup
             .keys
-            .as_ref()
-            .and_then(|path| std::fs::read(path).ok())
-            .unwrap_or_default(),
+            .as_deref()
+            .filter(|path| std::fs::File::open(path).is_ok()),
     );
     if !target.is_empty()
-        && let Err(why) =
-            clinch_server::internal::automatic::open(target, text::decode(&keys).unwrap_or_default())
+        && let Err(why) = clinch_server::internal::automatic::open(target, keys)
     {
         problems.push(format!("backup.target: {why}"));
     }

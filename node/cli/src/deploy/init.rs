@@ -228,7 +228,7 @@ fn backup_keys(dir: &Path, cluster: &Cluster, args: &Args) -> anyhow::Result<Fil
     let Some(target) = args.backup.as_deref().map(text::setting) else {
         return Ok(Files::new());
     };
-    automatic::open(target, "").map_err(|why| anyhow!("--backup: {why}"))?;
+    automatic::open(target, None).map_err(|why| anyhow!("--backup: {why}"))?;
     if target.starts_with('/') {
         let is_hidden = ["/home", "/root", "/tmp", "/var/tmp", "/dev", "/run/user"]
             .iter()
@@ -260,7 +260,7 @@ fn backup_keys(dir: &Path, cluster: &Cluster, args: &Args) -> anyhow::Result<Fil
     keys.extend(
         variables
             .iter()
-            .map(|(name, value)| format!("{name}={}\n", text::setting(value))),
+            .map(|(name, value)| clinch_backup::target::variables::line(name, text::setting(value))),
     );
     let mut files = Files::from([(BACKUP_ENV.to_owned(), keys)]);
     if let Some(path) = std::env::var_os("SSL_CERT_FILE")

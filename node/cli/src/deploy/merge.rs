@@ -4,18 +4,13 @@
 //! Not here: the configuration (`bundle::updated`).
 
 use anyhow::{Context as _, ensure};
-use clinch_types::{pem, text};
+use clinch_backup::target::variables::assignment;
+use clinch_types::pem;
 
 use super::bundle::{BACKUP_CA, BACKUP_ENV, Files, Manifest, RUNNER_ENV, sha256};
 use super::folder::CA;
 
 pub(super) const TOKEN: &str = "CLINCH_TOKEN";
-
-/// The name and the value in a line of a file of variables.
-pub(super) fn assignment(line: &str) -> Option<(&str, &str)> {
-    let (name, value) = line.trim().trim_start_matches("export ").split_once('=')?;
-    (!name.starts_with('#')).then(|| (name.trim(), text::setting(value)))
-}
 
 /// The value of a variable. Its last line counts.
 pub(super) fn variable<'a>(file: &'a str, name: &str) -> Option<&'a str> {

@@ -82,16 +82,9 @@ fn answer(status: u16, code: &str, message: &str) -> String {
 impl Failure {
     /// The same failure, of a deletion. Stores differ in the status with which they protect a file.
     pub(super) fn of_deletion(self) -> Self {
-        const OTHER_CAUSES: [&str; 7] = [
-            "ExpiredToken",
-            "InvalidAccessKeyId",
-            "InvalidToken",
-            "OperationAborted",
-            "RequestTimeout",
-            "RequestTimeTooSkewed",
-            "SignatureDoesNotMatch",
-        ];
+        const OTHER_CAUSES: [&str; 3] = ["OperationAborted", "RequestTimeout", "RequestTimeTooSkewed"];
         match self {
+            _ if self.is_about_keys() => self,
             Self::Status {
                 status: status @ (400 | 403 | 405 | 409 | 501),
                 code,
@@ -99,6 +92,19 @@ impl Failure {
             } if !OTHER_CAUSES.contains(&code.as_str()) => Self::Undeletable(answer(status, &code, &message)),
             other => other,
         }
+    }
+
+    /// Whether the keys are wrong or have expired.
+    pub(super) fn is_about_keys(&self) -> bool {
+        const CODES: [&str; 6] = [
+            "ExpiredToken",
+            "InvalidAccessKeyId",
+            "InvalidToken",
+            "InvalidTokenId",
+            "SignatureDoesNotMatch",
+            "TokenRefreshRequired",
+        ];
+        matches!(self, Self::Status { status, code, .. } if *status == 401 || CODES.contains(&code.as_str()))
     }
 
     /// Whether the store may have refused a header that it does not know.
@@ -110,6 +116,7 @@ impl Failure {
                 ..
             }
         ) && !self.may_pass()
+            && !self.is_about_keys()
     }
 
     pub(super) fn may_pass(&self) -> bool {

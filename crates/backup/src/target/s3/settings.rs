@@ -26,7 +26,15 @@ const SECRETS: [&str; 4] = [
     "AWS_SSE_CUSTOMER_KEY_BASE64",
 ];
 
+/// What is renewed together.
+const KEYS: [&str; 4] = [KEY_ID, SECRET_KEY, "AWS_SESSION_TOKEN", "AWS_TOKEN"];
+const ROLE_SERVICE: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
+
+/// Names and values. The last value of a name counts.
+pub(super) type Variables = Vec<(String, String)>;
+
 /// Has secrets, and so no `Debug`.
+#[derive(Clone)]
 pub(super) struct Settings {
     pub(super) bucket: String,
     pub(super) prefix: Path,
@@ -45,18 +53,13 @@ impl Settings {
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, String> {
         let (bucket, prefix) = bucket_and_prefix(place)?;
-        let variables = variables.into_iter().filter_map(|(name, value)| {
-            let value = text::setting(&value).to_owned();
-            let is_known = name.starts_with("AWS_") || [USE_ROLE, SINGLE_WRITER, CA_FILE].contains(&&*name);
-            (is_known && !value.is_empty()).then_some((name, value))
-        });
         let mut settings = Self {
             bucket,
             prefix,
             is_single_writer: false,
             endpoint: None,
             authorities: Vec::new(),
-            variables: variables.collect(),
+            variables: known(variables).collect(),
         };
         settings.check_keys()?;
         settings.is_single_writer = settings.is_on(SINGLE_WRITER)?;
@@ -71,7 +74,33 @@ impl Settings {
                 "{name} is {region:?}, which is no region: write one like eu-west-1"
             ));
         }
+        if let Some(value) = settings
+            .variables
+            .get(ROLE_SERVICE)
+            .filter(|_| settings.uses_role())
+            && !(Url::parse(value).is_ok_and(|url| url.has_host())
+                && value.chars().all(|c| c.is_ascii_graphic()))
+        {
+            return Err(format!(
+                "{ROLE_SERVICE} is no address: write one like http://127.0.0.1:8080/keys"
+            ));
+        }
         Ok(settings)
+    }
+
+    /// These settings with the keys of a file that overrides `given`. `None` unless it has keys that are complete and differ.
+    pub(super) fn with_new_keys(&self, given: &Variables, file: Variables) -> Option<Self> {
+        let keys = |all: Variables| known(all).filter(|(name, _)| KEYS.contains(&name.as_str()));
+        let mut of_file = keys(file).peekable();
+        of_file.peek()?;
+        let mut new = self.clone();
+        new.variables.retain(|name, _| !KEYS.contains(&name.as_str()));
+        new.variables.extend(keys(given.clone()).chain(of_file));
+        (new.variables != self.variables && !new.uses_role() && new.check_keys().is_ok()).then_some(new)
+    }
+
+    pub(super) fn uses_role(&self) -> bool {
+        !self.variables.contains_key(KEY_ID)
     }
 
     fn first_of<'a>(&self, names: &[&'a str]) -> Option<(&'a str, &str)> {
@@ -174,8 +203,7 @@ impl Settings {
     pub(super) fn builder(&self) -> AmazonS3Builder {
         let is_http = self.endpoint.as_ref().is_some_and(|url| url.scheme() == "http");
         // A machine may have no certificates. Without keys, the service that grants a role may need them.
-        let client =
-            ClientOptions::new().with_no_system_certificates(is_http && self.variables.contains_key(KEY_ID));
+        let client = ClientOptions::new().with_no_system_certificates(is_http && !self.uses_role());
         let client = self
             .authorities
             .iter()
@@ -197,13 +225,22 @@ impl Settings {
             max_retries: 0,
             ..RetryConfig::default()
         };
-        builder
+        super::token_file::take_over(builder)
             .with_bucket_name(&self.bucket)
             .with_allow_http(is_http)
             // Some stores lack the bulk request, and it reports failures inside an answer 200.
             .with_disable_bulk_delete(true)
             .with_retry(retry)
     }
+}
+
+/// The variables for S3 that have a value.
+fn known(variables: impl IntoIterator<Item = (String, String)>) -> impl Iterator<Item = (String, String)> {
+    variables.into_iter().filter_map(|(name, value)| {
+        let value = text::setting(&value).to_owned();
+        let is_known = name.starts_with("AWS_") || [USE_ROLE, SINGLE_WRITER, CA_FILE].contains(&&*name);
+        (is_known && !value.is_empty()).then_some((name, value))
+    })
 }
 
 fn bucket_and_prefix(place: &str) -> Result<(String, Path), String> {

@@ -38,7 +38,7 @@ pub(crate) struct AutomaticBackups {
 }
 
 /// Opens a target for nodes. Nothing is read or written yet.
-pub fn open(name: &str, keys: &str) -> Result<Box<dyn Target>, String> {
+pub fn open(name: &str, keys: Option<&Path>) -> Result<Box<dyn Target>, String> {
     let target = target::open_with(name, keys)?;
     if name.contains(char::is_control) || !(name.starts_with('/') || name.contains("://")) {
         return Err(format!(
@@ -70,16 +70,8 @@ impl AutomaticBackups {
     }
 
     /// Opens a target with the keys of this node.
-    pub(super) async fn open(&self, name: &str) -> Result<Box<dyn Target>, String> {
-        let Some(path) = &self.tuning.keys else {
-            return open(name, "");
-        };
-        let unusable = |error: &dyn std::fmt::Display| format!("backup.keys {}: {error}", path.display());
-        match tokio::fs::read(path).await {
-            Ok(bytes) => open(name, text::decode(&bytes).map_err(|error| unusable(&error))?),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => open(name, ""),
-            Err(error) => Err(unusable(&error)),
-        }
+    pub(super) fn open(&self, name: &str) -> Result<Box<dyn Target>, String> {
+        open(name, self.tuning.keys.as_deref())
     }
 
     /// What this node has to do now.
@@ -133,14 +125,14 @@ impl AutomaticBackups {
             && let Some((setting, latest)) = self.setting(&state).zip(state.last_backup())
             && super::shared_disk::is_shared(&setting.target, &self.data_dir).await
         {
-            let target = self.open(&setting.target).await.map_err(Error::Target)?;
+            let target = self.open(&setting.target).map_err(Error::Target)?;
             clinch_backup::prune_unused(&*target, &options(node, &setting), (state.cluster, latest)).await?;
         }
         Ok(())
     }
 
     async fn follow(&self, node: &NodeBackend, setting: &BackupSetting) -> Result<(), Error> {
-        let target = self.open(&setting.target).await.map_err(Error::Target)?;
+        let target = self.open(&setting.target).map_err(Error::Target)?;
         let target =
             super::shared_disk::limited(target, &setting.target, &self.data_dir, &node.health.disk).await;
         crate::info!(%target, "this node takes the backups");

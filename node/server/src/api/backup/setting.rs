@@ -49,7 +49,6 @@ pub(crate) async fn set(node: &NodeBackend, request: &RouteRequest) -> Answer {
     });
     node.automatic_backups
         .open(&target)
-        .await
         .map_err(|why| invalid(format!("node {}: {why}", node.node)))?;
     request.audit(format!("target={target:?}"));
     change(
