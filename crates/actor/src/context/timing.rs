@@ -10,7 +10,7 @@ use clinch_types::{WallMs, group};
 use croner::Cron;
 use croner::parser::{CronParser, Year};
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
+use jiff::tz::{AmbiguousOffset, TimeZone};
 
 use crate::Error;
 
@@ -93,10 +93,37 @@ fn next_cron(expression: &str, zone: &str, after: WallMs) -> Result<Option<WallM
         return Ok(None);
     };
     // An expression that matches no further time ends its schedule.
-    let Ok(next) = cron.find_next_occurrence(&after.to_zoned(zone), false) else {
-        return Ok(None);
+    let next = if has_fixed_times(expression) {
+        next_fixed_time(&cron, &zone, after)
+    } else {
+        let next = cron.find_next_occurrence(&after.to_zoned(zone), false);
+        next.ok().map(|next| next.timestamp())
     };
-    Ok(u64::try_from(next.timestamp().as_millisecond()).ok().map(WallMs))
+    Ok(next
+        .and_then(|next| u64::try_from(next.as_millisecond()).ok())
+        .map(WallMs))
+}
+
+/// Whether an expression names its times of day, also in lists and ranges. croner takes only a single time for fixed.
+fn has_fixed_times(expression: &str) -> bool {
+    let mut of_time = expression.split_whitespace().rev().skip(3).peekable();
+    of_time.peek().is_some() && of_time.all(|field| !field.contains(['*', '?']))
+}
+
+/// A time that a clock change repeats is due once. One that it skips is due at the change.
+fn next_fixed_time(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
+    let mut local = zone.to_datetime(after);
+    loop {
+        local = cron.find_next_occurrence(&local, false).ok()?;
+        let time = zone.to_ambiguous_timestamp(local);
+        let mut due = time.earlier().ok()?;
+        if matches!(time.offset(), AmbiguousOffset::Gap { .. }) {
+            due = zone.following(due).next()?.timestamp();
+        }
+        if due > after {
+            return Some(due);
+        }
+    }
 }
 
 impl Timing {
@@ -227,6 +254,26 @@ mod tests {
             let first = seen[0];
             let expected: Vec<_> = first.series(jiff::ToSpan::days(1)).take(days).collect();
             assert_eq!(seen, expected, "one a day");
+        }
+    }
+
+    #[test]
+    fn a_clock_change_neither_drops_nor_doubles_a_tick_of_a_list_and_keeps_intervals() {
+        // Both changes are at 01:00 UTC.
+        let (spring, autumn) = ("2025-03-30", "2025-10-26");
+        for (expression, day, times) in [
+            ("0 2,14 * * *", spring, ["00:00:00.5", "01:00", "12:00"]),
+            ("0 15,45 2-3 * * *", spring, ["00:00", "01:00", "01:15"]),
+            ("0 2-4 * * *", spring, ["00:00", "01:00", "02:00"]),
+            ("30 2,14 * * *", autumn, ["00:00:00.5", "00:30", "13:30"]),
+            ("15,45 2-3 * * *", autumn, ["01:05", "02:15", "02:45"]),
+            ("30 * * * *", autumn, ["00:00", "00:30", "01:30"]),
+            ("@hourly", autumn, ["00:00", "01:00", "02:00"]),
+        ] {
+            for pair in times.map(|time| at(&format!("{day}T{time}Z"))).windows(2) {
+                let next = cron(expression, "Europe/Berlin").first(pair[0]).expect("sound");
+                assert_eq!(next, Some(pair[1]), "{expression} on {day}");
+            }
         }
     }
 
