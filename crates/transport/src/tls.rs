@@ -146,14 +146,14 @@ pub fn check_identity(identity: &CertBundle, now: WallMs) -> Result<Duration, Id
     WebPkiClientVerifier::builder_with_provider(trusted.clone(), provider.clone())
         .build()
         .map_err(|e| refused(e.to_string()))?
-        .verify_client_cert(certificate, &[], at)
+        .verify_client_cert(certificate, &identity.intermediates, at)
         .map_err(|e| refused(e.to_string()))?;
     if identity.peer().node().is_some() {
         let name = ServerName::try_from(SERVER_NAME).map_err(|e| refused(e.to_string()))?;
         WebPkiServerVerifier::builder_with_provider(trusted, provider)
             .build()
             .map_err(|e| refused(e.to_string()))?
-            .verify_server_cert(certificate, &[], &name, &[], at)
+            .verify_server_cert(certificate, &identity.intermediates, &name, &[], at)
             .map_err(|e| refused(e.to_string()))?;
     }
     Ok(Duration::from_secs(
@@ -174,7 +174,7 @@ fn server_tls(
         .with_protocol_versions(&[&TLS13])
         .map_err(invalid)?
         .with_client_cert_verifier(verifier)
-        .with_single_cert(vec![identity.certificate.clone()], identity.key.clone_key())
+        .with_single_cert(identity.chain(), identity.key.clone_key())
         .map_err(invalid)?;
     tls.alpn_protocols = vec![ALPN.to_vec()];
     tls.session_storage = Arc::new(NoServerSessionStorage {});
@@ -192,7 +192,7 @@ fn client_tls(
         .with_protocol_versions(&[&TLS13])
         .map_err(invalid)?
         .with_root_certificates(roots)
-        .with_client_auth_cert(vec![identity.certificate.clone()], identity.key.clone_key())
+        .with_client_auth_cert(identity.chain(), identity.key.clone_key())
         .map_err(invalid)?;
     tls.alpn_protocols = vec![ALPN.to_vec()];
     tls.resumption = rustls::client::Resumption::disabled();

@@ -243,3 +243,34 @@ async fn an_expired_certificate_is_refused() {
         }
     }
 }
+
+#[tokio::test]
+async fn nodes_of_intermediate_authorities_need_to_trust_only_the_root() {
+    use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+    let key = || KeyPair::generate().unwrap();
+    let authority = |name: String| {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params
+    };
+    let root = CertifiedIssuer::self_signed(authority("root".into()), key()).unwrap();
+    let [client, server] = [1, 2].map(|id| {
+        let issuer = CertifiedIssuer::signed_by(authority(format!("site {id}")), key(), &root).unwrap();
+        let (mut params, key) = (CertificateParams::new(["clinch".to_owned()]).unwrap(), key());
+        let name = format!("clinch://ours/node/{id}").try_into().unwrap();
+        params.subject_alt_names.push(SanType::URI(name));
+        let chain = params.signed_by(&key, &issuer).unwrap().pem() + &issuer.pem();
+        let dir = tempfile::tempdir().unwrap();
+        let bundle = CertBundle::from_pem(&root.pem(), &chain, &key.serialize_pem()).unwrap();
+        bundle.save(dir.path()).unwrap();
+        let bundle = CertBundle::load(dir.path(), bundle.peer()).unwrap();
+        clinch_transport::check_identity(&bundle, WallMs(1_800_000_000_000)).unwrap();
+        start(TransportConfig::default(), bundle, Some(loopback()))
+    });
+    client.transport.set_route(PeerId::Node(TWO), server.address());
+    let call = client
+        .transport
+        .call(TWO, Class::Action, ECHO, Bytes::new(), LONG);
+    call.await.unwrap();
+}

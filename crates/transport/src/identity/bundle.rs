@@ -20,6 +20,8 @@ pub struct CertBundle {
     /// The trusted authorities. There are several while an authority is being replaced.
     pub(crate) roots: Vec<CertificateDer<'static>>,
     pub(crate) certificate: CertificateDer<'static>,
+    /// Those that follow it in its file. They lead to one of the authorities.
+    pub(crate) intermediates: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,
     pub(crate) reset_key: Option<[u8; 32]>,
     cluster: String,
@@ -40,18 +42,21 @@ impl CertBundle {
         let roots = pem::certificates(roots.as_bytes()).map_err(bad("authorities"))?;
         let certificate = pem::certificates(certificate.as_bytes()).map_err(bad("certificate"))?;
         let key = pem::private_key(key.as_bytes()).map_err(bad("private key"))?;
-        Self::new(roots, first(certificate), key)
+        Self::new(roots, certificate, key)
     }
 
+    /// `chain` begins with the peer's own certificate.
     pub(super) fn new(
         roots: Vec<CertificateDer<'static>>,
-        certificate: CertificateDer<'static>,
+        mut chain: Vec<CertificateDer<'static>>,
         key: PrivateKeyDer<'static>,
     ) -> Result<Self, IdentityError> {
+        let certificate = chain.remove(0);
         let (cluster, peer) = name_in(&certificate)?;
         Ok(Self {
             roots,
             certificate,
+            intermediates: chain,
             key,
             reset_key: None,
             cluster,
@@ -80,7 +85,7 @@ impl CertBundle {
     /// When a file is missing or invalid.
     pub fn load_files(roots: &Path, certificate: &Path, key: &Path) -> Result<Self, IdentityError> {
         let (roots, certificate) = (files::certificates(roots)?, files::certificates(certificate)?);
-        Self::new(roots, first(certificate), files::private_key(key)?)
+        Self::new(roots, certificate, files::private_key(key)?)
     }
 
     /// Writes `ca.pem`, `<peer>.pem` and `<peer>.key` (mode 0600) to a directory. Creates the directory if it is
@@ -99,7 +104,7 @@ impl CertBundle {
         )?;
         files::write(
             &dir.join(certificate),
-            &files::to_pem("CERTIFICATE", &self.certificate),
+            &String::from_iter(self.chain().iter().map(|one| files::to_pem("CERTIFICATE", one))),
             files::PUBLIC,
         )
     }
@@ -111,6 +116,11 @@ impl CertBundle {
             reset_key: Some(key),
             ..self
         }
+    }
+
+    /// The certificates that peers are sent.
+    pub(crate) fn chain(&self) -> Vec<CertificateDer<'static>> {
+        [std::slice::from_ref(&self.certificate), &self.intermediates].concat()
     }
 
     /// When the certificate expires.
@@ -138,9 +148,9 @@ impl CertBundle {
             .collect()
     }
 
-    /// Whether both have the same certificate and the same authorities.
+    /// Whether both have the same certificates and the same authorities.
     pub fn is_same(&self, other: &Self) -> bool {
-        self.certificate == other.certificate && self.roots == other.roots && self.key == other.key
+        self.chain() == other.chain() && self.roots == other.roots && self.key == other.key
     }
 
     /// The peer that the certificate names.
@@ -152,11 +162,6 @@ impl CertBundle {
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
-}
-
-/// The first certificate is the peer's own. Certificates of intermediate authorities may follow.
-fn first(mut certificates: Vec<CertificateDer<'static>>) -> CertificateDer<'static> {
-    certificates.swap_remove(0)
 }
 
 fn key_label(key: &PrivateKeyDer<'_>) -> &'static str {
@@ -173,6 +178,7 @@ impl Clone for CertBundle {
         Self {
             roots: self.roots.clone(),
             certificate: self.certificate.clone(),
+            intermediates: self.intermediates.clone(),
             key: self.key.clone_key(),
             reset_key: self.reset_key,
             cluster: self.cluster.clone(),

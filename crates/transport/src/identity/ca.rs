@@ -215,7 +215,7 @@ impl ClusterCa {
         let key = KeyPair::generate_for(KEY_KIND)?;
         let certificate = params.signed_by(&key, &self.issuer)?.der().clone();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        CertBundle::new(self.trusted.clone(), certificate, key)
+        CertBundle::new(self.trusted.clone(), vec![certificate], key)
     }
 }
 
