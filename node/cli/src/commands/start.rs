@@ -58,7 +58,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, mut app: App) -> Outcome {
-    let mut signals = Signals::listen()?;
+    let mut signals = Signals::of_server()?;
     let (file, join) = (args.config, args.join);
     let read = move || {
         let mut settings = Settings::load(&file)?;

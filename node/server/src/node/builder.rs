@@ -152,7 +152,7 @@ impl NodeBuilder {
                 self.platform.clock.clone(),
             ),
             registry: self.registry.clone(),
-            metrics: Metrics::of_process()?,
+            metrics: Metrics::of_process(),
         };
         let clock = self.platform.clock.clone();
         let gateways = Listeners::open(config, tuning, starting, self.routes.take(), clock, door.clone())?;
@@ -211,13 +211,13 @@ impl NodeBuilder {
 
     /// Starts the node and runs it until a signal stops the process (SIGINT, SIGTERM, or SIGHUP of a terminal that
     /// closes) or the store fails. After SIGTERM it first waits as [`Node::announce_stop`] does, unless a second signal comes.
-    /// SIGUSR1 makes it read its file and its certificates again. If the disk has failed or stalls, and the node cannot stop, the process exits
-    /// with status 1.
+    /// SIGUSR1, or SIGHUP without a terminal, makes it read its file and its certificates again. If the disk has failed or stalls, and the node
+    /// cannot stop, the process exits with status 1.
     ///
     /// # Errors
     /// As [`NodeBuilder::start`], and the fatal error of a running node.
     pub async fn run(self) -> anyhow::Result<()> {
-        self.run_until(Signals::listen()?).await
+        self.run_until(Signals::of_server()?).await
     }
 
     #[doc(hidden)]
@@ -225,7 +225,7 @@ impl NodeBuilder {
         let Some(node) = signals.unless_stopped(self.start()).await?.transpose()? else {
             return Ok(());
         };
-        let reload = || node.parts.backend.reload.on_signal();
+        let reload = |signal: &str| node.parts.backend.reload.on_signal(signal);
         let (waits, result) = tokio::select! {
             by = signals.next_reloading(&reload) => (by == AskedBy::Supervisor, Ok(())),
             reason = node.failed() => {

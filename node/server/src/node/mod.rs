@@ -147,7 +147,7 @@ impl Node {
         let ends_failed_start = stop.drop_guard();
         let simulated = platform.seed.is_some();
         let (rng, clock) = (Arc::new(NodeRng::new(platform.seed)), platform.clock);
-        let metrics = Metrics::of_process()?;
+        let metrics = Metrics::of_process();
         note_stage("it reads its data directory");
         if platform.store.is_none()
             && let Some(written) = opening::last_written(&config)

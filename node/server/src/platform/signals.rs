@@ -1,4 +1,4 @@
-//! The signals that stop the process, and the one that reloads a node.
+//! The signals that stop the process, and those that reload a node.
 
 use std::io;
 use std::time::Duration;
@@ -22,8 +22,10 @@ pub enum AskedBy {
 pub struct Signals {
     terminate: Signal,
     interrupt: Signal,
-    /// `None` if the process was started with `nohup`.
+    /// `None` if the process was started with `nohup`, and the signal would stop it.
     hang_up: Option<Signal>,
+    /// Whether SIGHUP means the same as SIGUSR1.
+    hang_up_reloads: bool,
     /// SIGUSR1. Without a handler, it would end the process.
     reload: Signal,
 }
@@ -34,8 +36,21 @@ impl Signals {
     /// # Errors
     /// The error of the system.
     pub fn listen() -> io::Result<Self> {
+        Self::new(false)
+    }
+
+    /// As [`Signals::listen`]. Without a terminal that could close, SIGHUP asks for a reload, as it does with other servers.
+    ///
+    /// # Errors
+    /// The error of the system.
+    pub fn of_server() -> io::Result<Self> {
+        Self::new(std::fs::File::open("/dev/tty").is_err())
+    }
+
+    fn new(hang_up_reloads: bool) -> io::Result<Self> {
         Ok(Self {
-            hang_up: (!is_ignored(libc::SIGHUP))
+            hang_up_reloads,
+            hang_up: (hang_up_reloads || !is_ignored(libc::SIGHUP))
                 .then(|| signal(SignalKind::hangup()))
                 .transpose()?,
             terminate: signal(SignalKind::terminate())?,
@@ -49,19 +64,22 @@ impl Signals {
         self.wait(None).await
     }
 
-    /// As [`Signals::next`]. Meanwhile it calls `reload` for each SIGUSR1, also for one that came before.
-    pub(crate) async fn next_reloading(&mut self, reload: &(dyn Fn() + Sync)) -> AskedBy {
+    /// As [`Signals::next`]. Meanwhile it calls `reload` with the name of each signal that asks for it, also for one that came before.
+    pub(crate) async fn next_reloading(&mut self, reload: &(dyn Fn(&str) + Sync)) -> AskedBy {
         self.wait(Some(reload)).await
     }
 
-    async fn wait(&mut self, reload: Option<&(dyn Fn() + Sync)>) -> AskedBy {
+    async fn wait(&mut self, reload: Option<&(dyn Fn(&str) + Sync)>) -> AskedBy {
         loop {
             let hang_up = async { self.hang_up.as_mut()?.recv().await };
             tokio::select! {
                 _ = self.terminate.recv() => return AskedBy::Supervisor,
                 _ = self.interrupt.recv() => return AskedBy::Terminal,
-                Some(()) = hang_up => return AskedBy::Terminal,
-                Some(()) = self.reload.recv(), if reload.is_some() => reload.iter().for_each(|reload| reload()),
+                Some(()) = hang_up, if reload.is_some() || !self.hang_up_reloads => match reload {
+                    Some(reload) if self.hang_up_reloads => reload("SIGHUP"),
+                    _ => return AskedBy::Terminal,
+                },
+                Some(()) = self.reload.recv(), if reload.is_some() => reload.iter().for_each(|reload| reload("SIGUSR1")),
             }
         }
     }
@@ -72,7 +90,7 @@ impl Signals {
     /// # Errors
     /// The system has refused to install a signal handler.
     pub async fn unless_stopped<T>(&mut self, part: impl Future<Output = T>) -> io::Result<Option<T>> {
-        let (watcher, mut same) = (Tasks::default(), Self::listen()?);
+        let (watcher, mut same) = (Tasks::default(), Self::new(self.hang_up_reloads)?);
         let _ends_watcher = watcher.stop().clone().drop_guard();
         watcher.spawn_until_stop(async move {
             same.next().await;

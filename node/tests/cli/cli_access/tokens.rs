@@ -308,3 +308,24 @@ fn node_that_has_missed_the_first_token_is_closed_after_its_restart() {
         (status == 401).then_some(())
     });
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn sighup_reloads_a_node_without_a_terminal() {
+    let (nodes, mut start) = (Nodes::new(), std::process::Command::new("setsid"));
+    start
+        .arg(crate::cli_support::clinch(&[]).get_program())
+        .env_clear();
+    start
+        .args(["start", "--config"])
+        .arg(nodes.configure(1, "cluster.replicas = 1"));
+    let node = Running::start_command(start, nodes.dir.path().join("1.log"));
+    nodes.wait_for(1, "/ready", 200, "ready");
+    nodes.configure(
+        1,
+        &format!("cluster.replicas = 1\n{}", file_token("admin", "new")),
+    );
+    node.signal(libc::SIGHUP);
+    nodes.wait_for(1, "/cluster", 401, "unauthorized");
+    assert_eq!(User::new(nodes.gateway(1), "new").increment("default").0, 200);
+}

@@ -79,13 +79,13 @@ impl Reload {
     }
 
     /// Reloads, and writes the audit line that a request would get from the gateway.
-    pub(crate) fn on_signal(&self) {
+    pub(crate) fn on_signal(&self, signal: &str) {
         let outcome = if self.run().is_ok() {
             "ok"
         } else {
             "validation.invalid_input"
         };
-        tracing::info!(target: "clinch::audit", who = "signal", from = %"local", what = "SIGUSR1", details = "", outcome, "audit");
+        tracing::info!(target: "clinch::audit", who = "signal", from = %"local", what = signal, details = "", outcome, "audit");
     }
 
     /// Reloads, and logs the result.

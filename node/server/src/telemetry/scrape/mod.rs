@@ -7,10 +7,9 @@ mod histograms;
 mod names;
 
 use std::fmt::Write as _;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use parking_lot::Mutex;
 
 use self::histograms::{Both, Histograms};
 pub(crate) use self::names::{
@@ -27,20 +26,18 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Installs the recorder of the process, unless another node has done so.
-    ///
-    /// # Errors
-    /// When the program has installed a recorder of its own.
-    pub(crate) fn of_process() -> anyhow::Result<Self> {
-        static INSTALLED: Mutex<Option<Metrics>> = Mutex::new(None);
-        let mut installed = INSTALLED.lock();
-        if let Some(metrics) = &*installed {
-            return Ok(metrics.clone());
-        }
-        let (metrics, recorder) = Self::new();
-        let is_first = metrics::set_global_recorder(recorder).is_ok();
-        anyhow::ensure!(is_first, "another metrics recorder is installed in this process");
-        Ok(installed.insert(metrics).clone())
+    /// Installs the recorder of the process, unless another node or the program has installed one.
+    pub(crate) fn of_process() -> Self {
+        static INSTALLED: LazyLock<Metrics> = LazyLock::new(|| {
+            let (metrics, recorder) = Metrics::new();
+            if metrics::set_global_recorder(recorder).is_err() {
+                crate::info!(
+                    "the program's own recorder gets the metrics, so /metrics has only the gauges that it computes for each request"
+                );
+            }
+            metrics
+        });
+        INSTALLED.clone()
     }
 
     fn new() -> (Self, Both) {
@@ -148,6 +145,17 @@ mod tests {
                 "{line} in {text}"
             );
         }
+    }
+
+    #[test]
+    fn recorder_of_the_program_stays_and_gets_the_metrics() {
+        // No other test of this crate installs a recorder or starts a node.
+        let (own, recorder) = Metrics::new();
+        assert!(metrics::set_global_recorder(recorder).is_ok());
+        let of_node = Metrics::of_process();
+        metrics::counter!("after.the.start").increment(1);
+        assert!(own.render("").contains("after_the_start 1"));
+        assert!(of_node.render(&gauge(SHARDS, 2)).contains("clinch_shards 2"));
     }
 
     #[test]
