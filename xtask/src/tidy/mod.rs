@@ -1,10 +1,11 @@
 //! Repository rules that no compiler checks: allowed dependencies between crates and between the folders of a node, the length of files,
-//! the number of methods, forbidden words, past releases in the manual.
+//! the number of methods, forbidden words, past releases in the manual, the build context of the image.
 //!
 //! Each rule is a pure function from content to findings. Only [`run()`] reads files.
 
 mod arrows;
 mod formats;
+mod image;
 mod layers;
 mod methods;
 mod releases;
@@ -63,6 +64,8 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     }
     findings.extend(methods.check());
     findings.extend(check_manifests(root)?);
+    let ignored = std::fs::read_to_string(root.join(image::IGNORE_FILE)).context(image::IGNORE_FILE)?;
+    findings.extend(image::check(&ignored, &files));
     findings.extend(check_changelog(&changelog));
     findings.extend(preload::check(root).err().map(|error| Finding {
         path: preload::SHIPPED.to_owned(),
