@@ -172,6 +172,11 @@ impl BenchStore {
         Ok(c.kv().get_bytes(format!("{part}-0"))?.is_some())
     }
 
+    #[action]
+    fn text(&self, bytes: u32) -> String {
+        "x".repeat(bytes as usize)
+    }
+
     /// Stores a MiB of random bytes as the part with this number.
     #[action]
     fn fill(&mut self, c: &Ctx<Self>, part: u32) -> Result<()> {

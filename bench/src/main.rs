@@ -11,6 +11,7 @@ mod caller;
 mod compare;
 mod endpoint;
 mod floors;
+mod link;
 mod measure;
 mod options;
 mod report;
@@ -61,10 +62,12 @@ async fn measure() -> ExitCode {
             config,
             no_actors,
             delay_ms,
-        }) => serve::run(&config, no_actors, delay_ms).await.map(|()| true),
+            far,
+        }) => serve::run(&config, no_actors, delay_ms, far).await.map(|()| true),
         Some(Command::Volume { dir }) => volume::serve(&dir).map(|()| true),
         Some(Command::Endpoint(asked)) => endpoint::run(asked).await,
         Some(Command::Compare(asked)) => compare::run(asked).await,
+        Some(Command::Link(asked)) => link::run(asked).await.map(|()| true),
         None => measure_all(cli.options.resolved()).await,
     };
     match result {

@@ -49,6 +49,8 @@ pub(crate) enum Command {
         /// Round trip to the other nodes of a local cluster
         #[arg(long, hide = true, value_parser = milliseconds)]
         delay_ms: Option<Duration>,
+        #[command(flatten)]
+        far: crate::serve::Far,
     },
     /// Mount a volume until the standard input ends
     #[command(hide = true)]
@@ -57,6 +59,8 @@ pub(crate) enum Command {
     Compare(Compare),
     /// Call counters of a running cluster, or of another system with the same paths
     Endpoint(Endpoint),
+    /// Measure a copy and calls between two regions, over a link with packet loss
+    Link(crate::link::Link),
 }
 
 /// A set of runs.

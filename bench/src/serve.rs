@@ -1,5 +1,6 @@
 //! Runs a measured node, with the actors of the benchmark.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,11 +8,27 @@ use std::time::Duration;
 use clinch::{Platform, RunNode, Settings};
 use clinch_transport::DelayedSockets;
 
+/// The link to the nodes of other regions.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Far {
+    #[arg(long = "far", hide = true)]
+    nodes: Vec<SocketAddr>,
+    #[arg(long = "far-ms", hide = true, default_value_t = 0)]
+    round_trip_ms: u64,
+    #[arg(long = "far-loss", hide = true, default_value_t = 0.0)]
+    loss: f64,
+}
+
 /// Runs a node until a signal stops the process.
 ///
 /// # Errors
 /// When the configuration is wrong, or the node ends because of a fatal error.
-pub(crate) async fn run(config: &Path, no_actors: bool, delay: Option<Duration>) -> anyhow::Result<()> {
+pub(crate) async fn run(
+    config: &Path,
+    no_actors: bool,
+    delay: Option<Duration>,
+    far: Far,
+) -> anyhow::Result<()> {
     let mut settings = Settings::load(config)?;
     if settings.tuning.log.is_empty() {
         settings.tuning.log = "warn".to_owned();
@@ -33,6 +50,15 @@ pub(crate) async fn run(config: &Path, no_actors: bool, delay: Option<Duration>)
             .map(|settings| settings.node.listen)
             .collect();
         platform.sockets = Arc::new(DelayedSockets::new(platform.sockets, nodes, round_trip, 0));
+    }
+    if !far.nodes.is_empty() {
+        let (nodes, round_trip) = (
+            far.nodes.into_iter().collect(),
+            Duration::from_millis(far.round_trip_ms),
+        );
+        let sockets = DelayedSockets::new(platform.sockets, nodes, round_trip, settings.node.node.0);
+        sockets.set_loss(far.loss);
+        platform.sockets = Arc::new(sockets);
     }
     registry.node_from(settings).platform(platform).run().await
 }
