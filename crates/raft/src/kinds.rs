@@ -5,7 +5,7 @@ pub const FIRST: u8 = 32;
 
 /// Whether a number lies among those that nodes use.
 pub fn is_used(kind: u8) -> bool {
-    (FIRST..=CAN_LAYOUT_9).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
+    (FIRST..=SWITCH).contains(&kind) && ![44, 46, 76, 80, 83, 84, 87].contains(&kind)
 }
 
 /// Append entries to a log. Heartbeats are appends without entries.

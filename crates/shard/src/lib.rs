@@ -14,7 +14,7 @@
 //! | `durable` | what an actor keeps beside its state: KV, pages of SQL, queues, schedules, pauses |
 //! | `sends` | the outbox and its limit, failed sends |
 //! | `connections` | connections, subscriptions, delivery |
-//! | `regions` | homes, moves and copies |
+//! | `regions` | homes, moves, copies and switches |
 //! | `memory` | which actors sleep early when memory is short |
 //! | `space` | what turns add to the store, and the sizes of namespaces |
 //! | `split` | a shard's part in its split |
@@ -67,7 +67,9 @@ pub use regions::copies::{
     CopyFilter, CopyMark, CopyPart, Discard, DiscardStep, LostActor, LostActors, LostQuery, Page,
     RemovedNamespaces, Row, Side, Summary, Wanted, Which,
 };
+pub use regions::switches::{HomeKey, KeysPage, SwitchStep, SwitchTask};
 pub use sends::incoming::BatchReply;
+pub use shard::regions::switching::waits_for_switch;
 pub use shard::{Asked, Finished, Held, Prefetched, Shard, WaitingBatch};
 pub use split::slots::{first_record, given_slots, goes_along, last_given_slots};
 pub use store::changes::Changes;

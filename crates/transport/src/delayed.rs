@@ -80,7 +80,7 @@ impl DelayedSockets {
         }
     }
 
-    /// Loses this share of the packets to other regions, from 0 to 1. What is sent in one system call is lost together.
+    /// Loses this share of the packets to other regions, from 0 to 1.
     pub fn set_loss(&self, share: f64) {
         self.links.state.lock().loss = share.clamp(0.0, 1.0);
     }
@@ -254,6 +254,10 @@ impl AsyncUdpSocket for DelayedSocket {
     }
 
     fn max_transmit_segments(&self) -> usize {
+        // What is sent in one system call would be lost together.
+        if self.links.state.lock().loss > 0.0 {
+            return 1;
+        }
         self.under.max_transmit_segments()
     }
 

@@ -247,7 +247,7 @@ impl Found {
         let fits = actor_type.actions()[action].kind == ActionKind::Shared
             && actor_type.options().durability == Durability::Replicated
             && !actor_type.has_vars();
-        if !fits {
+        if !fits || !(is_copy || crate::regions::switches::may_read_stale(context, &record.namespace).ok()?) {
             return None;
         }
         // A turn that is applied between the reads of the head and of the patches makes the state look damaged.

@@ -79,6 +79,11 @@ impl Places {
 }
 
 impl ConnectionTable {
+    /// The actors with connections.
+    pub(crate) fn actors(&self) -> BTreeSet<ActorId> {
+        self.by_actor.keys().copied().collect()
+    }
+
     /// Leaves the end of all present connections to a later ownership, unless their clients close them.
     pub(crate) fn put_off_ends(&mut self) {
         self.put_off = self.subscribers.keys().copied().collect();

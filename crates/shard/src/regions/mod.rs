@@ -6,3 +6,4 @@
 pub(crate) mod copies;
 pub(crate) mod homes;
 pub(crate) mod moves;
+pub(crate) mod switches;

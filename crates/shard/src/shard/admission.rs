@@ -144,6 +144,7 @@ impl Shard {
             // It may have been created again since the last tick.
             self.copies().follow_removed();
         }
+        let region_hint = self.serving().hint_for(&target, region_hint);
         if let Some(error) = self.refusal_of_namespace(&target, region_hint)? {
             self.answer_after(self.commit.horizon(), call, Err(error));
             return Ok(());
@@ -268,6 +269,9 @@ impl Shard {
         target: &Target,
         region_hint: Option<RegionHint>,
     ) -> std::io::Result<Option<CallError>> {
+        if let Some(error) = self.serving().awaits_switch(target, region_hint)? {
+            return Ok(Some(error));
+        }
         let Target::Key {
             namespace, name, key, ..
         } = target

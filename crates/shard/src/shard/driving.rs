@@ -165,6 +165,9 @@ impl Shard {
     /// The reason why the ownership must end: the store or the shard's own records cannot be trusted.
     pub fn settle_all(&mut self) -> Result<(), Fault> {
         self.put_to_sleep();
+        if self.copies.is_draining() {
+            self.save_all();
+        }
         self.commit.take_fault().map_or(Ok(()), Err)
     }
 

@@ -12,6 +12,7 @@ use clinch_types::ActorId;
 use tokio::sync::oneshot;
 
 use super::Shard;
+use super::regions::switching;
 use crate::calls::keyed::Keys;
 use crate::connections::Connections;
 use crate::regions::copies::{Copies, CopiesState, CopyPart, DiscardStep, Serving};
@@ -84,12 +85,19 @@ impl Shard {
 
     /// Only a promotion and a deletion need the moves, so they are no part of [`Copies`].
     pub(super) fn tick_copies(&mut self) {
+        let was_draining = self.copies.is_draining();
         let mut copies = Copies {
             state: &mut self.copies,
             commit: &mut self.commit,
             context: &self.context,
         };
         copies.tick(&mut self.moves);
+        if !was_draining
+            && self.copies.is_draining()
+            && let Err(error) = switching::disconnect(self)
+        {
+            self.commit.unreadable(&error);
+        }
     }
 
     /// Stores the next records of a copy. `done` gets an answer after their commit. It is dropped if they cannot be stored now.
@@ -109,7 +117,9 @@ impl Shard {
 
     /// Whether the ownership must end now, and begin again.
     pub fn must_begin_again(&self) -> bool {
-        self.copies.must_begin_again(&self.commit) || self.quiet.must_begin_again(&self.commit)
+        self.copies
+            .must_begin_again(|| self.commit.busy() || switching::is_finishing(self))
+            || self.quiet.must_begin_again(&self.commit)
     }
 
     pub(super) fn connections(&mut self) -> Connections<'_> {

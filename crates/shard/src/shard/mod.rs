@@ -24,7 +24,7 @@ mod life;
 mod listing;
 mod planted;
 mod queues;
-mod regions;
+pub(crate) mod regions;
 mod repair;
 mod sql;
 mod state;

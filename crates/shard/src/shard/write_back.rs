@@ -41,6 +41,7 @@ impl Shard {
         // While an earlier turn of the actor is uncommitted, the events of this turn would leave before those of the earlier
         // one.
         lossy
+            && !self.copies.is_draining()
             && activation.seen() <= self.commit.committed()
             && !save
             && !destroy

@@ -108,7 +108,7 @@ record_kinds! {
     CopyMark = b'y',
     /// id: what the copy had of the actor when it was promoted.
     Promoted = b'b',
-    /// Namespace: a mark that its records are being deleted. With a suffix: the mark of a removed or imported namespace.
+    /// Namespace: a mark that its records are being deleted. With a suffix: the mark of a removed, imported or switched namespace.
     DiscardMark = b'x',
     /// Nothing: the slots that splits have given to other shards.
     GivenSlots = b'G',

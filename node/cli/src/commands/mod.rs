@@ -24,6 +24,7 @@ pub(crate) mod shard;
 mod split;
 pub(crate) mod start;
 pub(crate) mod status;
+mod switch;
 pub(crate) mod test;
 pub(crate) mod tokens;
 #[cfg(feature = "typescript")]

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::lost::{diff, discard};
 use super::namespaces::{copy_path, copy_text};
 use super::status::{Lists, cell};
-use super::status_notes;
+use super::{status_notes, switch};
 use crate::exit::{Failure, Outcome};
 use crate::remote::Common;
 use crate::terminal::{print, table};
@@ -50,6 +50,25 @@ enum RegionsCommand {
         #[command(flatten)]
         common: Common,
     },
+    /// Move a namespace to its copy while both regions run, without losing a write
+    #[command(
+        after_help = "Calls wait until the copy has everything and has taken over. The namespace is then pinned to that region, and the old home keeps its copy. The cluster goes on if the command is interrupted.\n\nExample:\n  clinch regions switch --to us --namespace shop"
+    )]
+    Switch {
+        /// The region with the copy
+        #[arg(long, value_name = "REGION", required_unless_present = "cancel")]
+        to: Option<String>,
+        /// End a switch or an unpinning, and leave the namespace where it is now
+        #[arg(long, conflicts_with = "to")]
+        cancel: bool,
+        #[command(flatten)]
+        args: switch::Args,
+    },
+    /// Let a pinned namespace span regions, as it did before a promotion or a switch
+    #[command(
+        after_help = "Existing actors stay where they are until you move them. New ones live in the region of their caller. All regions must be running.\n\nExample:\n  clinch regions unpin --namespace default"
+    )]
+    Unpin(switch::Args),
     /// Let the copy of a namespace take over, because its region is lost
     #[command(
         after_help = "The command says what may be missing, and changes nothing without --region-is-off. It is refused while a node of the lost region answers, and while the copy is not complete or its region does not answer. Give the flag only if no node of the lost region runs any more: nothing can stop nodes that are cut off, and they would serve the same actors. Nodes that come back later do not serve the namespace.\n\nExample:\n  clinch regions promote --from eu --to us --namespace shop"
@@ -150,6 +169,11 @@ pub(crate) async fn run(args: &Args) -> Outcome {
             data_is_not_needed,
             common,
         } => remove(name, *data_is_not_needed, common).await,
+        RegionsCommand::Switch {
+            cancel: true, args, ..
+        } => switch::cancel(args).await,
+        RegionsCommand::Switch { to, args, .. } => switch::run(args, to.as_deref()).await,
+        RegionsCommand::Unpin(args) => switch::run(args, None).await,
         RegionsCommand::Diff { lost, states } => diff(lost, *states).await,
         RegionsCommand::Discard {
             lost,

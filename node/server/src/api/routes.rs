@@ -7,6 +7,7 @@ use clinch_gateway::Route;
 
 use super::access::{admission, limits};
 use super::backup::setting;
+use super::copies::switch;
 use super::{NodeBackend, find, images, import, overview, recovery, scoped, sends, verify};
 
 /// A row whose handler is an `async fn(&NodeBackend, &RouteRequest) -> Result<impl Serialize, ActorError>`.
@@ -40,6 +41,9 @@ pub(super) fn rows() -> Vec<Route> {
         row!("GET /cluster/limits/{namespace}", limits::show),
         row!("PUT /cluster/limits/{namespace}", limits::set),
         row!("DELETE /cluster/limits/{namespace}", limits::remove),
+        row!("GET /cluster/switches/{namespace}", switch::show),
+        row!("PUT /cluster/switches/{namespace}", switch::begin),
+        row!("DELETE /cluster/switches/{namespace}", switch::cancel),
         row!("DELETE /cluster/tokens/issued", scoped::revoke_all).without_permit(),
         row!("POST /cluster/import/{namespace}", import::step),
         of_images("POST /cluster/images/export", true),

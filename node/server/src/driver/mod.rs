@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use clinch_raft::{respond, respond_to};
 use clinch_shard::overview::{CannotWake, HotActor, ShardReport};
-use clinch_shard::{Changes, CopyPart, DiscardStep, RemoteCaller, ReplyTo};
+use clinch_shard::{Changes, CopyPart, DiscardStep, RemoteCaller, ReplyTo, SwitchStep};
 use clinch_storage::GroupId;
 use clinch_transport::{Inbound, Responder};
 use clinch_types::{
@@ -85,6 +85,8 @@ pub(crate) enum ShardMsg {
     StoreCopy { part: Box<CopyPart>, done: Stored },
     /// Delete the next records of a namespace that another region has taken over. `done` is dropped if that is not possible now.
     Discard { step: Box<DiscardStep>, done: Stored },
+    /// Take a step of a switch between regions. `done` is dropped if that is not possible now.
+    Switch { step: Box<SwitchStep>, done: Stored },
     /// Whether a call or a batch of the owner is unfinished.
     #[cfg(feature = "simulate")]
     HasWork { reply: oneshot::Sender<bool> },

@@ -417,6 +417,7 @@ impl Node {
         let (renewing, removing) = (backend.clone(), backend.clone());
         work.spawn_until_stop(async move { renewing.reload.certificates.watch().await });
         work.spawn_until_stop(async move { removing.remove_namespaces().await });
+        work.spawn_until_stop(crate::api::copies::switch::drive(backend.clone()));
         let node = backend.clone();
         work.spawn_until_stop(async move { node.automatic_backups.run(&node).await });
         let upkeep = backend.clone();

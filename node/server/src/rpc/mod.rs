@@ -400,7 +400,7 @@ impl Handler for Dispatcher {
                 None => refuse_while_starting(inbound),
             },
             kind::HOME => regions::share_home(self.parts.load().router.as_ref(), inbound),
-            kinds::COPY | kinds::COPY_AGES | kinds::LOST | kinds::DISCARD | kinds::BACKUP => {
+            kinds::COPY | kinds::COPY_AGES | kinds::LOST | kinds::DISCARD | kinds::SWITCH | kinds::BACKUP => {
                 match self.service(inbound.kind) {
                     Some(service) => service.request(inbound),
                     None => refuse_while_starting(inbound),

@@ -48,7 +48,10 @@ impl KnownHomes {
     }
 
     pub(crate) fn learn(&self, key: u128, grant: Grant) {
-        let is_newer = |known: Grant| grant.generation > known.generation;
+        // A namespace may change its home, or be unpinned.
+        let is_newer = |known: Grant| {
+            grant.generation > known.generation || known.generation == Grant::PINNED && known != grant
+        };
         if self.get(key).is_none_or(is_newer) {
             self.0.insert(key, grant);
         }
@@ -172,7 +175,8 @@ impl Router {
             return Ok(self.search_id(&homes, request));
         };
         if let Some(region) = create.as_ref().and_then(|create| create.region)
-            && (!homes.has_shards_in(region) || homes.is_given_up(region))
+            && (!homes.has_shards_in(region)
+                || homes.is_given_up(region) && !homes.pinned.contains_key(namespace))
         {
             return Err(no_shards(&homes, region));
         }
@@ -331,6 +335,15 @@ impl Router {
         {
             (grant, search.is_guess) = (shared, true);
         }
+        let pause = self.inner.config.pause_max;
+        if grant.generation == Grant::PINNED && search.stops > 1 && Instant::now() + pause < deadline {
+            // Two regions name each other until both have heard of a switch.
+            Box::pin(tokio::time::sleep(pause)).await;
+            search.stops = 1;
+        }
+        if search.pinned.is_some_and(|home| home != grant.region) {
+            Box::pin(self.learn_homes(deadline)).await;
+        }
         search.stops += 1;
         let is_known = search.stops < STOPS_MAX && Box::pin(self.knows(grant.region, deadline)).await;
         if !is_known {
@@ -355,6 +368,15 @@ impl Router {
                 // A shared home is a hint, too.
                 RegionHint::Spread { grant: brought, .. } => {
                     *brought = (!search.is_guess).then_some(grant.generation)
+                }
+                // The namespace was unpinned.
+                RegionHint::Pinned if matches!(request.target, Target::Key { .. }) => {
+                    let homes = self.maps().1;
+                    *region_hint = RegionHint::Spread {
+                        directory: homes.first,
+                        caller: self.region(&homes),
+                        grant: Some(grant.generation),
+                    };
                 }
                 RegionHint::Pinned => {}
             }

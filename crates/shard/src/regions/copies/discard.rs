@@ -73,6 +73,10 @@ impl Copies<'_> {
             // Soon there is room, or this node has heard from the cluster.
             return;
         }
+        if step.part == Discard::Taken && self.serving().is_promoting(&self.state.homes, &step.namespace) {
+            // The promotion still needs these records.
+            return;
+        }
         if let Some(reason) = self.needs(&step) {
             // The caller may have stopped waiting.
             return drop(done.send(Err(Error::new("validation", "invalid_input", reason))));

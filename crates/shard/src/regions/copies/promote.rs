@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clinch_actor::Error;
-use clinch_types::{ActorId, Capability, codec, limit};
+use clinch_types::{ActorId, Capability, Homes, SwitchStage, codec, limit};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -22,6 +22,7 @@ use crate::Release;
 use crate::images::imports::{Mark, is_of_import};
 use crate::images::versions::above_lost;
 use crate::regions::moves::Moves;
+use crate::regions::switches::{Fences, stage_of};
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
 use crate::store::kinds::RecordKind;
 use crate::store::owners::owner_of;
@@ -48,6 +49,7 @@ pub(super) struct Promotion {
 impl Copies<'_> {
     pub(crate) fn load(&mut self) -> io::Result<()> {
         self.state.homes = (self.context.regions)();
+        self.state.fences = Fences::load(self.commit, self.context, &self.state.homes)?;
         self.load_removed()?;
         self.load_marks()
     }
@@ -77,6 +79,11 @@ impl Copies<'_> {
         if promotes || self.commit.has_pending() && self.commit.pending_bytes() + bytes + page > BATCH_MAX {
             return;
         }
+        match self.may_store(&part, &homes) {
+            Ok(true) => self.state.fences.mark_news(self.commit, self.context, &homes),
+            Ok(false) => return,
+            Err(error) => return self.commit.unreadable(&error),
+        }
         match self.write_copy(part) {
             Ok(()) => {
                 let release = Release::Update {
@@ -87,6 +94,23 @@ impl Copies<'_> {
             }
             Err(error) => self.commit.unreadable(&error),
         }
+    }
+
+    /// A switch relies on how far the copy is. So a part that was asked for long ago must not set it back.
+    fn may_store(&self, part: &CopyPart, homes: &Homes) -> io::Result<bool> {
+        let pair = (homes.region_of_shard(part.source), Some(self.context.region));
+        let mut switches = homes.copies.switches.iter();
+        let closing = switches
+            .find(|(_, switch)| switch.stage == SwitchStage::Closing && (switch.from, switch.to) == pair);
+        if let Some((name, _)) = closing
+            && let Some(stored) = self.commit.get(&keys::copy_mark(part.source))?
+        {
+            let stored: CopyMark = codec::decode(&stored).map_err(io::Error::other)?;
+            if part.mark.index < stored.index || !part.mark.namespaces.contains(name) {
+                return Ok(false);
+            }
+        }
+        Ok(!self.state.fences.is_behind())
     }
 
     fn write_copy(&mut self, part: CopyPart) -> io::Result<()> {
@@ -116,11 +140,14 @@ impl Copies<'_> {
                     && !self.serving().is_promoting(&homes, name)
             };
             let known = before.pinned.keys().chain(before.copies.to.keys());
-            if known.chain(homes.copies.left.keys()).any(has_changed) {
+            let serves_others = known.chain(homes.copies.left.keys()).any(has_changed);
+            let fences = &mut self.state.fences;
+            fences.mark_news(self.commit, self.context, &homes);
+            if serves_others || fences.closed_by(self.context, &homes) != fences.closed {
                 self.begin_again();
             }
         }
-        if self.state.marks.is_empty() {
+        if self.state.marks.is_empty() || self.state.fences.is_behind() {
             return;
         }
         let names = self.state.marks.iter().flat_map(|mark| &mark.namespaces);
@@ -189,7 +216,11 @@ impl Copies<'_> {
                 Some(record) if !namespaces.contains(&record.namespace) => continue,
                 Some(record) => {
                     promoted.add(id, &record, (inner, value))?;
-                    self.promote_record(id, inner, value)?;
+                    if RecordKind::Actor.has(inner) {
+                        // From here on, the actor is known to come from the copy.
+                        std::mem::take(&mut promoted).store(self.commit)?;
+                    }
+                    self.promote_record((id, &record.namespace), inner, value)?;
                     if RecordKind::Actor.has(inner)
                         && let Some(key) = missing_key(self.commit, &record)?
                     {
@@ -254,9 +285,17 @@ impl Copies<'_> {
             .then_some(record))
     }
 
-    fn promote_record(&mut self, id: ActorId, key: &[u8], value: &Bytes) -> io::Result<()> {
+    fn promote_record(
+        &mut self,
+        (id, namespace): (ActorId, &str),
+        key: &[u8],
+        value: &Bytes,
+    ) -> io::Result<()> {
         let value = match RecordKind::of(key) {
-            Some(RecordKind::State) => {
+            // After a switch the copy has every version. A jump would look like a restore to the actor.
+            Some(RecordKind::State)
+                if stage_of(&self.state.homes, namespace) != Some(SwitchStage::Clearing) =>
+            {
                 let now = self
                     .context
                     .supports(Capability::VersionsFromClock)

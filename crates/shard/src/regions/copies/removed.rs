@@ -141,7 +141,7 @@ impl Copies<'_> {
     }
 
     /// Deletes the records of those actors of a namespace that were on their way here. Returns whether none is left.
-    pub(super) fn delete_arrivals(&mut self, namespace: &str, moves: &mut Moves) -> io::Result<bool> {
+    pub(crate) fn delete_arrivals(&mut self, namespace: &str, moves: &mut Moves) -> io::Result<bool> {
         for id in moves.incoming.keys().copied().collect::<Vec<_>>() {
             if self.commit.full() {
                 return Ok(false);

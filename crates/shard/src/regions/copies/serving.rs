@@ -7,12 +7,15 @@
 use std::io;
 use std::sync::Arc;
 
-use clinch_types::{ActorId, CallError, Grant, Homes, RegionHint, RegionId, codec, wire};
+use clinch_types::{
+    ActorId, CallError, Capability, Grant, Homes, RegionHint, RegionId, SwitchStage, Target, codec, wire,
+};
 
 use super::promote::JUMP;
 use super::removed::is_removal;
 use super::state::CopiesState;
 use crate::Context;
+use crate::regions::switches::stage_of;
 use crate::sends::stored::StoredSend;
 use crate::store::commit::Commit;
 use crate::store::keys::{self, ActorRecord, KeyHash, copied};
@@ -31,7 +34,7 @@ pub(crate) struct Serving<'a> {
 }
 
 impl Serving<'_> {
-    /// The error for a call, if its namespace is removed or being imported.
+    /// The error for a call, if its namespace is removed, being imported, or closed for a switch.
     pub(crate) fn closure_of(&self, namespace: &str) -> Option<CallError> {
         let importing = || CallError::Unavailable {
             shard: self.context.id,
@@ -40,6 +43,70 @@ impl Serving<'_> {
         self.state
             .removal_of(namespace)
             .or_else(|| self.state.importing.has(namespace).then(importing))
+            .or_else(|| {
+                self.state
+                    .fences
+                    .closed
+                    .contains_key(namespace)
+                    .then(|| self.switching(namespace))
+            })
+    }
+
+    /// The error for a call that has to wait for the next step of a switch.
+    pub(crate) fn switching(&self, namespace: &str) -> CallError {
+        CallError::Unavailable {
+            shard: self.context.id,
+            reason: format!("namespace {namespace:?} is changing its regions"),
+        }
+    }
+
+    /// Why this region cannot say yet that it has no such actor.
+    pub(crate) fn awaits_switch(
+        &self,
+        target: &Target,
+        region_hint: Option<RegionHint>,
+    ) -> io::Result<Option<CallError>> {
+        let homes = &self.state.homes;
+        let waiting = match target {
+            // Another region may create the key as soon as the namespace is unpinned.
+            Target::Key {
+                namespace, name, key, ..
+            } if stage_of(homes, namespace) == Some(SwitchStage::Sealing) => self
+                .commit
+                .id_of(KeyHash::of(namespace, name, key))?
+                .is_none()
+                .then_some(namespace),
+            // The old home has sent the call here, and the actor or its answer may still be a copy.
+            Target::Id(id)
+                if region_hint == Some(RegionHint::Pinned)
+                    && self.commit.get(&keys::record(*id))?.is_none() =>
+            {
+                homes.copies.switches.keys().find(|name| {
+                    matches!(
+                        stage_of(homes, name),
+                        Some(SwitchStage::Closing | SwitchStage::Clearing)
+                    ) && self.state.has_copies_of(name)
+                })
+            }
+            Target::Key { .. } | Target::Id(_) => None,
+        };
+        Ok(waiting.map(|namespace| self.switching(namespace)))
+    }
+
+    /// The hint that counts for a call. A caller that has not heard of an unpinning must not create a key without its grant.
+    pub(crate) fn hint_for(&self, target: &Target, region_hint: Option<RegionHint>) -> Option<RegionHint> {
+        if let (Target::Key { namespace, .. }, Some(RegionHint::Pinned)) = (target, region_hint)
+            && self.state.homes.copies.switches.contains_key(namespace)
+            && let homes = (self.context.regions)()
+            && !homes.pinned.contains_key(namespace)
+        {
+            return Some(RegionHint::Spread {
+                directory: homes.first,
+                caller: None,
+                grant: None,
+            });
+        }
+        region_hint
     }
 
     /// Why this region does not serve the actors of a namespace. It is removed or being imported, or another region has promoted its copy.
@@ -87,7 +154,8 @@ impl Serving<'_> {
 
     /// Whether this region serves an actor although it is promoting the copy of the namespace: the actor was here before.
     pub(crate) fn is_own(&self, id: ActorId, namespace: &str) -> io::Result<bool> {
-        let is_here = self.is_promoting(&(self.context.regions)(), namespace);
+        let is_here = self.is_promoting(&(self.context.regions)(), namespace)
+            && !self.state.fences.closed.contains_key(namespace);
         Ok(is_here && self.commit.get(&keys::record(id))?.is_some() && !self.is_from_copy(id)?)
     }
 
@@ -105,7 +173,10 @@ impl Serving<'_> {
             return Ok(false);
         };
         let epoch_offset: u64 = codec::decode(&epoch_offset).map_err(io::Error::other)?;
-        Ok(epoch_offset >= JUMP)
+        // The offset may be from an earlier promotion, if the namespace was unpinned since.
+        Ok(epoch_offset >= JUMP
+            && (!self.context.supports(Capability::RegionSwitches)
+                || self.commit.get(&keys::promoted(id))?.is_some()))
     }
 
     /// Whether the actors in memory are those that this region serves, as far as this node knows.
@@ -113,6 +184,7 @@ impl Serving<'_> {
         let homes = (self.context.regions)();
         self.state.must_begin_again.is_none()
             && !homes.copies.may_be_old
+            && !self.state.fences.is_behind()
             && Arc::ptr_eq(&homes, &self.state.homes)
     }
 
@@ -155,6 +227,7 @@ impl Serving<'_> {
         let homes = &self.state.homes;
         if homes.pinned.is_empty()
             && homes.copies.to.is_empty()
+            && self.state.fences.closed.is_empty()
             && self.state.removed.is_empty()
             && self.state.importing.is_empty()
         {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_types::Homes;
+use clinch_types::{Homes, Switch};
 use tokio::time::Instant;
 
 use super::CopyMark;
@@ -15,6 +15,7 @@ use super::removed::Importing;
 use super::serving::Serving;
 use super::upkeep::Upkeep;
 use crate::Context;
+use crate::regions::switches::Fences;
 use crate::store::commit::Commit;
 
 /// How long an ownership that must begin again waits for a moment without a batch.
@@ -32,6 +33,7 @@ pub(crate) struct CopiesState {
     pub(super) upkeep: Upkeep,
     pub(crate) removed: Closed,
     pub(crate) importing: Importing,
+    pub(crate) fences: Fences,
     /// Since when the ownership must begin again, because the actors of the shard have changed.
     pub(super) must_begin_again: Option<Instant>,
 }
@@ -49,9 +51,21 @@ impl CopiesState {
     }
 
     /// Whether the ownership must end now, and begin again.
-    pub(crate) fn must_begin_again(&self, commit: &Commit) -> bool {
+    pub(crate) fn must_begin_again(&self, is_busy: impl FnOnce() -> bool) -> bool {
         let since = self.must_begin_again;
-        since.is_some_and(|since| !commit.busy() || since.elapsed() >= RESTART_WAIT_MAX)
+        since.is_some_and(|since| !is_busy() || since.elapsed() >= RESTART_WAIT_MAX)
+    }
+
+    /// Whether the ownership is about to end in a cluster that has had a switch. That is planned, so it interrupts and loses nothing.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.must_begin_again.is_some() && !self.homes.copies.switches.is_empty()
+    }
+
+    /// Whether this ownership acts on exactly this step of a switch.
+    pub(crate) fn is_at(&self, namespace: &str, switch: &Switch) -> bool {
+        self.must_begin_again.is_none()
+            && !self.fences.is_behind()
+            && self.homes.copies.switches.get(namespace) == Some(switch)
     }
 
     /// Whether copies are being promoted.

@@ -172,9 +172,17 @@ impl Shard {
         wish: Option<RegionId>,
     ) -> io::Result<Result<(), CallError>> {
         let me = self.context.region;
+        // This region stands in for those that the namespace has left.
+        let has_left = |region| {
+            (self.context.regions)()
+                .copies
+                .left
+                .get(namespace)
+                .is_some_and(|left| left.contains(&region))
+        };
         Ok(match region_hint {
             Some(RegionHint::Spread { .. }) => Ok(()),
-            Some(RegionHint::Pinned) if wish.is_some_and(|wish| wish != me) => {
+            Some(RegionHint::Pinned) if wish.is_some_and(|wish| wish != me && !has_left(wish)) => {
                 let text = "all actors of this namespace live in one region, and the call asks for another one: leave the region \
                             out, or use another namespace";
                 Err(ActorError::new("validation", "invalid_input", text).into())

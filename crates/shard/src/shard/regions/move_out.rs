@@ -118,6 +118,15 @@ impl Shard {
         if !regions.has_shards_in(to) || regions.is_given_up(to) {
             return self.end_move_call(id, call, refused(format!("region {to} has no shards")));
         }
+        let is_switching = regions
+            .copies
+            .switches
+            .get(&record.namespace)
+            .is_some_and(|switch| switch.is_under_way());
+        if is_switching || self.copies.fences.closed.contains_key(&record.namespace) {
+            let error = self.serving().switching(&record.namespace);
+            return self.end_move_call(id, call, Err(error));
+        }
         if let Some(home) = regions.pinned.get(&record.namespace) {
             let text = format!(
                 "all actors of namespace {:?} live in region {}",

@@ -224,7 +224,7 @@ fn check_regions(
         ),
         (Some(running), None) => format!(
             "region {from} is not lost: {running}. Both regions would serve the same actors, and acknowledged writes would be lost. To \
-             let region {to} take over, stop all nodes of region {from} first"
+             let region {to} take over, stop all nodes of region {from} first. `clinch regions switch` needs no stop, and loses nothing"
         ),
         (None, Some(problem)) => format!("region {to} cannot take over: {problem}. Start its nodes first"),
     }))

@@ -7,6 +7,7 @@ pub(crate) mod diff;
 pub(crate) mod discard;
 mod lost_region;
 mod promoted;
+pub(crate) mod switch;
 
 use std::time::Duration;
 

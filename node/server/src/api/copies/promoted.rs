@@ -43,6 +43,18 @@ pub(super) struct Promoted {
 }
 
 impl Promoted {
+    /// A namespace that goes from one region to another one, with the shards of this state.
+    pub(super) fn between(state: Arc<ClusterState>, namespace: &str, from: RegionId, home: RegionId) -> Self {
+        Self {
+            namespace: namespace.to_owned(),
+            from,
+            home,
+            routes: Arc::new(state.route_map(&Default::default())),
+            homes: Arc::new(state.homes()),
+            state,
+        }
+    }
+
     /// Whether no other region with the namespace was lost since.
     pub(super) fn is_latest(&self) -> bool {
         self.state.copies.lost.get(&self.namespace) == Some(&self.from)

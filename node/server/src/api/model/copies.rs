@@ -126,3 +126,18 @@ pub struct ChangedActor {
     #[serde(rename = "isCut")]
     pub is_cut: bool,
 }
+
+/// The answer of the routes at `/cluster/switches/{namespace}`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SwitchStatus {
+    pub namespace: String,
+    /// The region to which it is pinned.
+    pub region: Option<String>,
+    /// The region of its copy.
+    pub copy: Option<String>,
+    /// The stage of its last switch, and a number that grows with each stage.
+    pub stage: Option<String>,
+    pub step: u64,
+    pub under_way: bool,
+}

@@ -601,6 +601,7 @@ impl ShardTask {
             }
             ShardMsg::StoreCopy { part, done } => self.store_copy(*part, done),
             ShardMsg::Discard { step, done } => self.discard(*step, done),
+            ShardMsg::Switch { step, done } => self.switch(&step, done),
             #[cfg(feature = "simulate")]
             ShardMsg::HasWork { reply } => {
                 let has_work = matches!(&self.role, Role::Owner { owner, .. } if owner.has_work());
@@ -668,6 +669,7 @@ impl ShardTask {
                         .giving
                         .as_ref()
                         .is_none_or(|g| g.lets_in(owner, &request.chain))
+                    && !clinch_shard::waits_for_switch(owner, &request)
                     || (planted!("lease-through-transfer") && owner.is_look(&request)) =>
             {
                 owner.call_prefetched(request, found, deadline, reply)

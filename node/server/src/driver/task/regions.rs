@@ -2,7 +2,7 @@
 //!
 //! Not here: the changes themselves (`clinch-shard`), who asks for them (`crate::replicas::copies`).
 
-use clinch_shard::{CopyPart, DiscardStep, Shard};
+use clinch_shard::{CopyPart, DiscardStep, Shard, SwitchStep};
 
 use super::{Role, ShardTask};
 use crate::driver::Stored;
@@ -17,6 +17,12 @@ impl ShardTask {
     pub(super) fn discard(&mut self, step: DiscardStep, done: Stored) {
         if let Some(owner) = self.free_owner() {
             owner.discard(step, done);
+        }
+    }
+
+    pub(super) fn switch(&mut self, step: &SwitchStep, done: Stored) {
+        if let Some(owner) = self.free_owner() {
+            step.take(owner, done);
         }
     }
 

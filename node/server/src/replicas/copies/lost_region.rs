@@ -73,7 +73,7 @@ impl Source {
     }
 
     /// The group of a shard that this node owns. Everything that was acknowledged before is applied.
-    async fn owned(&self, shard: ShardId) -> anyhow::Result<Group> {
+    pub(super) async fn owned(&self, shard: ShardId) -> anyhow::Result<Group> {
         let group = self.groups.lock().get(&shard).cloned();
         let group = group.context("this node has no replica of the shard")?;
         ensure!(group.raft.is_leader(), "this node does not own the shard");

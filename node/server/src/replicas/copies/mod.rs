@@ -8,6 +8,7 @@ mod ages;
 pub(crate) mod bulk;
 pub(crate) mod lost_region;
 mod source;
+pub(crate) mod switch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -189,8 +190,12 @@ impl LocalReplicas {
             if is_complete {
                 next.at = at;
             }
-            let is_due =
-                !answer.rows.is_empty() || answer.page.is_some() || stored_at.elapsed() >= MARK_EVERY;
+            // A switch waits for the stored position.
+            let is_awaited = homes.copies.switches.values().any(|switch| switch.is_under_way());
+            let is_due = is_awaited
+                || !answer.rows.is_empty()
+                || answer.page.is_some()
+                || stored_at.elapsed() >= MARK_EVERY;
             if is_due && ask.after.is_some() {
                 next = self.store((to, from), answer, next).await?;
                 stored_at = Instant::now();
@@ -314,6 +319,10 @@ impl Service for LocalReplicas {
             kinds::DISCARD => {
                 let (source, dispatcher) = (self.source(), self.dispatcher.clone());
                 self.tasks.spawn_until_stop(source.discard(dispatcher, inbound));
+            }
+            kinds::SWITCH => {
+                self.tasks
+                    .spawn_until_stop(switch::answer(self.source(), self.dispatcher.clone(), inbound))
             }
             _ => respond(inbound, &self.ages()),
         }
