@@ -3,7 +3,7 @@
 //! Invariant: a region that answers with a grant has not executed the call. So the call goes on to the next region, under the same
 //! request id.
 //! Not here: the decision of each region (`clinch-shard`), finding the owner inside a region (`router`), the way around a lost region
-//! (`sweep`).
+//! (`sweep`) or an unreachable one (`detour`).
 
 use std::sync::{Arc, OnceLock};
 
@@ -13,6 +13,7 @@ use clinch_types::{
 };
 use tokio::time::Instant;
 
+use super::detour::{Detour, Stop};
 use super::shared_homes::is_third;
 use super::sweep::{Next, Sweep};
 use crate::recent::Recent;
@@ -74,12 +75,22 @@ pub(crate) struct Search {
     perhaps: OnceLock<String>,
     /// The regions that are asked in turn, because the one that would know the way is lost.
     sweep: Option<Sweep>,
+    /// Set while the call may still ask other regions instead of an unreachable one.
+    detour: Option<Detour>,
 }
 
 impl Search {
     /// How long the call waits for the region that is asked now.
     pub(crate) fn patience(&self, of_call: Patience) -> Patience {
-        if self.is_guess { Patience::Short } else { of_call }
+        let has_detour = self
+            .detour
+            .as_ref()
+            .is_some_and(|detour| detour.avoids(self.region));
+        if self.is_guess || has_detour {
+            Patience::Short
+        } else {
+            of_call
+        }
     }
 
     /// Goes on to the next region of a sweep.
@@ -104,6 +115,7 @@ impl Search {
             is_guess: false,
             perhaps: OnceLock::new(),
             sweep: None,
+            detour: None,
         }
     }
 }
@@ -207,6 +219,7 @@ impl Router {
         let region = known.map(|grant| grant.region).or(caller);
         Ok(Some(Search {
             is_guess: known.is_some_and(|grant| caller.is_some_and(|caller| caller != grant.region)),
+            detour: Detour::new(&homes, caller),
             ..Search::first(hash, region.unwrap_or_else(|| homes.directory()), known)
         }))
     }
@@ -281,10 +294,62 @@ impl Router {
         if !is_lost && search.sweep.is_none() {
             return None;
         }
+        search.detour = None;
         let sweep = search
             .sweep
             .get_or_insert_with(|| self.sweep_without(&homes, grant.region, target));
         Some(sweep.answered(&homes, search.region, (grant, is_lost), is_by_id))
+    }
+
+    /// Decides about the silence of a region, and about the answers of those that are asked instead. Returns whether the call goes on.
+    fn takes_detour<T>(
+        &self,
+        search: &mut Search,
+        request: &mut CallRequest,
+        outcome: &Outcome<T>,
+        deadline: Instant,
+    ) -> bool {
+        let Some(detour) = &mut search.detour else {
+            return false;
+        };
+        let region = search.region;
+        let brought = match &mut request.region_hint {
+            Some(RegionHint::Spread { grant, .. }) => Some(grant),
+            Some(RegionHint::Pinned) | None => None,
+        };
+        match outcome {
+            Outcome::Redirect(grant) if !detour.follows(region, *grant) => {}
+            Outcome::Failed(error @ (CallError::Unavailable { .. } | CallError::Perhaps { .. }))
+                if detour.avoids(region)
+                    && !search.is_guess
+                    && Instant::now() + self.inner.config.pause_max < deadline =>
+            {
+                if let CallError::Perhaps { reason } = error {
+                    search.perhaps.get_or_init(|| reason.clone());
+                }
+                // A call that may have run stays with this region, and now waits for it as long as its caller wants.
+                let Some(brought) = brought.as_deref().filter(|_| search.perhaps.get().is_none()) else {
+                    search.detour = None;
+                    return true;
+                };
+                detour.missed(Stop {
+                    region,
+                    named_by: search.grant,
+                    brought: *brought,
+                });
+            }
+            Outcome::Done(_) | Outcome::Redirect(_) | Outcome::Failed(_) => return false,
+        }
+        let homes = self.inner.known.maps().1;
+        let reachable = homes
+            .living()
+            .filter(|region| !self.is_region_cut_off(*region, &request.target));
+        let Some((stop, brought)) = detour.next(reachable).zip(brought) else {
+            return false;
+        };
+        (search.region, search.grant, *brought) = (stop.region, stop.named_by, stop.brought);
+        search.detour.take_if(|detour| !detour.has_begun());
+        true
     }
 
     /// The shard to ask now. `any` is the one of the first region.
@@ -307,6 +372,9 @@ impl Router {
         response: CallResponse<T>,
         deadline: Instant,
     ) -> Option<CallResponse<T>> {
+        if self.takes_detour(search, request, &response.outcome, deadline) {
+            return None;
+        }
         let mut grant = match response.outcome {
             Outcome::Done(_) => {
                 self.remember(search, request, deadline).await;
@@ -423,7 +491,8 @@ impl Router {
     async fn remember(&self, search: &Search, request: &CallRequest, deadline: Instant) {
         let is_look_by_id = matches!(request.target, Target::Id(_)) && request.op == CallOp::Look;
         // What was known before may lead to a region that is lost or cut off.
-        if search.sweep.is_some() || (is_look_by_id && search.stops == 0) {
+        let is_detour = search.detour.as_ref().is_some_and(Detour::has_begun);
+        if search.sweep.is_some() || is_detour || (is_look_by_id && search.stops == 0) {
             let (region, generation) = (search.region, 0);
             self.inner
                 .homes
