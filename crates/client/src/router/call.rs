@@ -97,6 +97,7 @@ impl RoutedCall {
     pub(crate) fn patience(&self) -> Patience {
         match Patience::of(self.is_patient) {
             Patience::Full if matches!(self.request.op, CallOp::Poll { .. }) => Patience::Full,
+            Patience::Full if self.timeout.is_none() && self.request.id_of_send().is_some() => Patience::Near,
             // An actor that waits for another region would keep its own callers waiting.
             Patience::Full if self.timeout.is_none() || !self.request.chain.is_empty() => Patience::InRegion,
             patience => patience,
@@ -109,6 +110,8 @@ impl RoutedCall {
 pub(crate) enum Patience {
     /// Neither for a missing majority, nor for a region that is cut off.
     Short,
+    /// Only for a missing majority in the region of the caller.
+    Near,
     /// For a missing majority, but not for a region that is cut off.
     InRegion,
     /// For both.

@@ -52,7 +52,8 @@ impl Router {
     ) -> Option<String> {
         let known = &self.inner.known;
         match since.patience {
-            Patience::Short => {
+            Patience::Near if !self.is_shard_far(shard) => None,
+            Patience::Short | Patience::Near => {
                 // Calls that follow do not wait again.
                 let unheard = self
                     .unheard(shard, node)
@@ -64,6 +65,12 @@ impl Router {
             }
             Patience::InRegion | Patience::Full => None,
         }
+    }
+
+    fn is_shard_far(&self, shard: ShardId) -> bool {
+        let routes = self.inner.known.routes();
+        let replica = routes.shards.get(&shard).and_then(|route| route.replicas.first());
+        replica.is_some_and(|node| self.is_in_other_region(*node))
     }
 
     /// The region of a node, for an error.

@@ -20,6 +20,8 @@ use super::stored::{queue_by_id, queue_by_key, session_of};
 
 /// Sends of an actor at which a cycle stops too. It multiplies its sends, and would fill the disk.
 const CYCLE_MAX: usize = 100 * OUTBOX_MAX;
+/// Sends of an actor at which those that wait for an unreachable region count like all others.
+const EXEMPT_MAX: usize = 10 * OUTBOX_MAX;
 /// Actors that a refusal names. An actor that waits for so many counts as part of a cycle.
 const AWAITED_MAX: usize = 64;
 /// How long a refusal counts: twice the longest pause between two attempts.
@@ -89,14 +91,19 @@ impl Backlogs {
         }
     }
 
-    /// Whether a turn that has run may commit with so many sends.
-    pub(crate) fn check(&mut self, turn: &Turn, sends: usize) -> Result<(), Error> {
+    /// Whether a turn that has run may commit with so many sends. `exempt` counts the earlier ones that do not limit it.
+    pub(super) fn check(
+        &mut self,
+        turn: &Turn,
+        sends: usize,
+        exempt: impl FnOnce() -> usize,
+    ) -> Result<(), Error> {
         if sends == 0 {
             return Ok(());
         }
         let (id, backlog) = (turn.actor.id, self.0.get_mut(&turn.actor.id));
         let have = backlog.as_ref().map_or(0, |backlog| backlog.count);
-        if have + sends <= OUTBOX_MAX {
+        if have + sends <= OUTBOX_MAX || have < EXEMPT_MAX && have + sends <= OUTBOX_MAX + exempt() {
             return Ok(());
         }
         let has_caller = matches!(turn.origin, Origin::Call | Origin::Create) && !turn.is_sent();

@@ -10,6 +10,7 @@ pub(crate) mod failed;
 mod gauges;
 pub(crate) mod incoming;
 pub(crate) mod outbox;
+mod places;
 mod ready;
 pub(crate) mod refusals;
 pub(crate) mod stored;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut};
+use clinch_actor::{Error, OutgoingCall, OwnRequest, SendOut, Turn};
 use clinch_types::sends::{SendId, SendStatus};
 use clinch_types::{
     ActorError, ActorId, BatchedSend, CallOp, Capability, Dedup, Reaction, RequestId, SendBatch, Trailing,
@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 use super::backlog::Backlogs;
 use super::failed::{FailedSends, bounded};
 use super::gauges::{Counts, Gauges, Labels, labels_of};
-use super::ready::Ready;
-use super::stored::{StoredSend, id_in, is_dismissal, own_queue, session_of, with_own_key};
+use super::places::Places;
+use super::stored::{StoredSend, id_in, is_dismissal, own_queue, queue_to, session_of, with_own_key};
 use crate::calls::SETTLED;
 use crate::context::Ownership;
 use crate::store::commit::Commit;
@@ -83,7 +83,7 @@ pub(crate) struct Outbox {
     queues: BTreeMap<QueueId, Queue>,
     pub(crate) backlogs: Backlogs,
     pub(super) failed: FailedSends,
-    ready: Ready,
+    places: Places,
     /// Sends that have arrived and are still stored. Their deletion is not worth a round of its own.
     arrived: Vec<SendId>,
     /// Queues that pause after a failed attempt.
@@ -102,6 +102,8 @@ pub(crate) struct Attempt {
     first: SendId,
     sent: usize,
     is_inquiry: bool,
+    /// Whether the region of the target is unreachable.
+    is_cut_off: bool,
     ownership: Ownership,
     /// An error is that of the first send.
     result: Result<Arrived, Error>,
@@ -129,7 +131,7 @@ impl Outbox {
             queues: BTreeMap::new(),
             backlogs: Backlogs::default(),
             failed: FailedSends::new(),
-            ready: Ready::default(),
+            places: Places::default(),
             arrived: Vec::new(),
             paused: BTreeSet::new(),
             lost: CancellationToken::new(),
@@ -143,7 +145,7 @@ impl Outbox {
         let numbers = &mut self.queues.entry(queue).or_default().numbers;
         numbers.push_back(id.number);
         if numbers.len() == 1 {
-            self.ready.push(queue);
+            self.places.of(queue).push(queue);
         }
     }
 
@@ -167,6 +169,22 @@ impl Outbox {
             }
         }
         Ok(())
+    }
+
+    /// Whether a turn that has run may commit with these sends. Those that wait for a region count only against further sends to their
+    /// targets.
+    pub(crate) fn check(&mut self, turn: &Turn, sends: &[SendOut]) -> Result<(), Error> {
+        let (source, places) = (turn.actor.id, &self.places);
+        self.backlogs.check(turn, sends.len(), || {
+            if sends
+                .iter()
+                .any(|send| places.is_cut_off((source, queue_to(&send.target))))
+            {
+                return 0;
+            }
+            let queues = places.cut_off_of(source).filter_map(|id| self.queues.get(id));
+            queues.map(|queue| queue.numbers.len()).sum()
+        })
     }
 
     /// Writes the sends of a turn into its batch. They leave when the batch is committed.
@@ -286,9 +304,9 @@ impl Outbox {
             && until <= now
         {
             self.paused.pop_first();
-            self.ready.push(queue);
+            self.places.of(queue).push(queue);
         }
-        while let Some(queue) = self.ready.pop(limit!("outbox.in_flight", IN_FLIGHT_MAX)) {
+        while let Some(queue) = self.places.pop(limit!("outbox.in_flight", IN_FLIGHT_MAX)) {
             let Some((id, mut send)) = self.first_of(commit, queue) else {
                 self.advance(queue, 1);
                 continue;
@@ -383,10 +401,14 @@ impl Outbox {
             sends.insert(0, send);
             (CallOp::SendBatch(SendBatch(sends)), None)
         };
-        self.ready.launched(queue);
+        self.places.of(queue).launched(queue);
+        // Without a timeout of its own, the attempt does not wait for an unreachable region. The next one does, in another place.
+        let (was_cut_off, began) = (self.places.is_cut_off(queue), Instant::now());
+        let waits =
+            was_cut_off || !(self.context.regions)().are_several() || planted!("region-sends-share-places");
         let call = self.context.caller.call(OutgoingCall {
             cause,
-            timeout: Some(TRY_MAX),
+            timeout: waits.then_some(TRY_MAX),
             // All earlier sends have arrived, or will not be sent again.
             request: Some(OwnRequest {
                 id: RequestId { session, seq },
@@ -405,11 +427,17 @@ impl Outbox {
                 Err(error) if !error.is(group::GUARD, SETTLED) => Err(error),
                 Ok(_) | Err(_) => Ok(Arrived::Alone),
             };
+            // The router retries all other such errors until its timeout.
+            let is_unheard =
+                |error: &Error| matches!(error.reaction(), Reaction::Elsewhere | Reaction::SameRequest);
+            let is_cut_off = result.as_ref().is_err_and(is_unheard)
+                && (was_cut_off || !waits && began.elapsed() < TRY_MAX);
             let attempt = Attempt {
                 queue,
                 first,
                 sent,
                 is_inquiry,
+                is_cut_off,
                 ownership,
                 result,
             };
@@ -429,10 +457,12 @@ impl Outbox {
             first,
             sent,
             is_inquiry,
+            is_cut_off,
             result,
             ..
         } = attempt;
-        self.ready.ended(queue);
+        self.places.of(queue).ended(queue);
+        self.places.set_cut_off(queue, is_cut_off);
         if let Some(queue) = self.queues.get_mut(&queue) {
             match result {
                 Ok(_) => queue.has_inquired = false,
@@ -446,7 +476,7 @@ impl Outbox {
                 self.arrived(commit, queue, first);
             }
             Ok(Arrived::Alone | Arrived::Dismissal) => self.arrived(commit, queue, first),
-            Err(_) if is_inquiry => self.ready.push(queue),
+            Err(_) if is_inquiry => self.places.of(queue).push(queue),
             // With a full batch, the next attempt gets the same error.
             Err(error) if error.delays_work() || commit.full() => self.delay(commit, queue, &error),
             Err(error) => self.fail(commit, queue, error.to_actor_error()),
@@ -525,11 +555,12 @@ impl Outbox {
     /// Removes the first sends of a queue, and lets the next ones leave.
     pub(crate) fn advance(&mut self, id: QueueId, count: usize) {
         self.backlogs.remove(id.0, count);
+        self.places.set_cut_off(id, false);
         match self.queues.get_mut(&id) {
             Some(queue) if queue.numbers.len() > count => {
                 queue.numbers.drain(..count);
                 queue.delay = None;
-                self.ready.push(id);
+                self.places.of(id).push(id);
             }
             _ => drop(self.queues.remove(&id)),
         }

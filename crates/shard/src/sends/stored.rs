@@ -140,12 +140,9 @@ impl StoredSend {
     /// The name of its queue, whose sends arrive in order. A retry and a notice are alone in theirs: they have an old number, which the
     /// target would refuse after a later one.
     pub(crate) fn queue(&self, number: u64) -> u128 {
-        match &self.record.target {
-            _ if self.retries > 0 || self.is_notice() => own_queue(number, self.retries, self.is_notice()),
-            Target::Id(id) => queue_by_id(*id),
-            Target::Key {
-                namespace, name, key, ..
-            } => queue_by_key(namespace, name, key),
+        match self.retries > 0 || self.is_notice() {
+            true => own_queue(number, self.retries, self.is_notice()),
+            false => queue_to(&self.record.target),
         }
     }
 
@@ -187,6 +184,15 @@ pub(super) fn queue_by_key(namespace: &str, name: &str, key: &Key) -> u128 {
     let mut parts: Vec<&[u8]> = vec![b"key", namespace.as_bytes(), name.as_bytes()];
     parts.extend(key.components().iter().map(|c| c.as_bytes()));
     hash_128(&parts)
+}
+
+pub(super) fn queue_to(target: &Target) -> u128 {
+    match target {
+        Target::Id(id) => queue_by_id(*id),
+        Target::Key {
+            namespace, name, key, ..
+        } => queue_by_key(namespace, name, key),
+    }
 }
 
 /// The session of the requests of a queue.

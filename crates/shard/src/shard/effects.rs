@@ -207,7 +207,7 @@ impl Shard {
         }
         check_settled(&self.commit, id, &effects.queue)?;
         schedules::check(&self.commit, turn, effects)?;
-        self.outbox.backlogs.check(turn, effects.sends.len())?;
+        self.outbox.check(turn, &effects.sends)?;
         let Some(actor) = self.actors.get(&id) else {
             return Ok(None);
         };
