@@ -2,6 +2,8 @@
 //!
 //! Not here: that actor, and the processes (`clinch-runner`).
 
+use crate::{Key, RegionId};
+
 /// The stored name of a hosted actor is this and its name. The names of Rust types cannot have it.
 pub const PREFIX: &str = "@";
 
@@ -29,6 +31,17 @@ pub fn shown_name(stored: &str) -> &str {
 /// Whether a stored name is that of a hosted actor.
 pub fn is_hosted(stored: &str) -> bool {
     stored.starts_with(PREFIX) && stored != POOLS
+}
+
+/// The key of the [`POOLS`] actor that mirrors the pools in a region. It lives there without a grant. The original has the empty key.
+pub fn key_of_mirror(region: RegionId) -> Key {
+    Key::new([region.0.to_string()]).expect("a number is shorter than the limit of a key")
+}
+
+/// The region of the actor with this stored name and key, if it is such a mirror.
+pub fn region_of_mirror(stored: &str, key: &Key) -> Option<RegionId> {
+    let number = key.components().first().filter(|_| stored == POOLS)?;
+    number.parse().ok().map(RegionId)
 }
 
 /// The CBOR of arguments: a text if there is one, and bytes.

@@ -109,6 +109,8 @@ pub(crate) struct IncomingMove {
 pub(crate) struct Moves {
     pub(crate) outgoing: BTreeMap<ActorId, OutgoingMove>,
     pub(crate) incoming: BTreeMap<ActorId, IncomingMove>,
+    /// Actors that are created here only to take the answers for their idempotency keys to this other region.
+    pub(crate) after_creation: BTreeMap<ActorId, RegionId>,
     /// For actors from other regions: the actor's epoch minus the shard's.
     pub(crate) epoch_offsets: BTreeMap<ActorId, u64>,
     /// The actors that have just left, oldest first. A list may have asked their new region before they came.

@@ -42,6 +42,8 @@ pub(crate) struct PendingCall {
     pub(crate) reply: ReplyTo,
     /// Whether this call created the actor.
     pub(crate) created: bool,
+    /// The region to which the actor moves, if this call creates it.
+    pub(crate) moves_to: Option<clinch_types::RegionId>,
     /// The client, if the call comes from outside the cluster and has not passed the connection hooks.
     pub(crate) caller: Option<Box<Caller>>,
     /// Set if the call counts for the overview.
@@ -470,6 +472,7 @@ impl PendingCall {
             trace: (request.trace != [0; 25]).then(|| Box::new(request.trace)),
             reply,
             created: false,
+            moves_to: None,
             mark: None,
         }
     }

@@ -378,6 +378,7 @@ impl Shard {
         let id = ActorId::new(self.context.region, slot, self.context.rng.u128());
         let meta = self.meta(id, &namespace, &name, key, self.context.clock.wall());
         call.created = true;
+        self.moves.after_creation.extend(call.moves_to.map(|to| (id, to)));
         let input = spec.input.map(Bytes::from);
         self.create_actor(meta, actor_type, input, call.cause());
         self.enqueue_call(id, op, call);

@@ -10,7 +10,7 @@ use std::io;
 
 use clinch_actor::ActorMeta;
 use clinch_types::keyed::{Answer, Progress};
-use clinch_types::{CallError, CallMeta, RequestId, WallMs, codec, planted};
+use clinch_types::{CallError, CallMeta, RequestId, Slot, WallMs, codec, planted};
 
 pub(crate) use self::admission::{Arrived, Keys};
 pub(crate) use self::expiry::Expiry;
@@ -104,6 +104,13 @@ impl Running {
         }
     }
 
+    /// Whether a call to the actor with this key is recorded or runs. The actor may be destroyed.
+    pub(crate) fn has_calls_of(&self, commit: &Commit, slot: Slot, actor: KeyHash) -> io::Result<bool> {
+        let range = Prefix::of(keyed::prefix(slot, actor));
+        Ok(!commit.scan(range.start(), range.end(), 1)?.is_empty()
+            || self.0.values().any(|call| call.actor == actor))
+    }
+
     /// Keeps the records of an actor reachable by its id. Call it before the actor's own record is deleted.
     pub(crate) fn destroyed(
         &self,
@@ -112,11 +119,8 @@ impl Running {
         meta: CallMeta,
         at: WallMs,
     ) -> io::Result<()> {
-        let range = Prefix::of(keyed::prefix(meta.actor.slot(), actor));
-        let has_keys = !commit.scan(range.start(), range.end(), 1)?.is_empty()
-            || self.0.values().any(|call| call.actor == actor);
         // The record may be destroyed because it cannot be read.
-        if has_keys
+        if self.has_calls_of(commit, meta.actor.slot(), actor)?
             && let Some(record) = commit.get(&keys::record(meta.actor))?
             && let Ok(ActorRecord {
                 namespace, name, key, ..

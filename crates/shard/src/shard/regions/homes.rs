@@ -1,18 +1,45 @@
 //! Sends calls by key to the region where the key belongs, in a cluster whose namespaces span regions.
 //!
-//! Invariant: a grant is sent only after it is committed.
+//! Invariant: a grant is sent only after it is committed. A key with recorded answers for idempotency keys leaves only by a move, which
+//! takes them along.
 //! Not here: the rules (`crate::regions::homes`), following the answer (`clinch-client`).
 
 use std::io;
 
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, Grant, RegionHint, RegionId, Slot, Target, planted, wire,
+    ActorError, ActorId, CallError, CallOp, Grant, RegionHint, RegionId, Slot, Target, hosted, planted, wire,
 };
 
-use crate::PendingCall;
 use crate::regions::homes::{Known, Place, next_home, put_grant, read_grant};
 use crate::shard::Shard;
 use crate::store::keys::{self, KeyHash};
+use crate::{Context, PendingCall};
+
+/// Whether an operation creates a missing actor. `is_asked` is whether its caller wants that.
+fn creates(op: &CallOp, is_asked: bool) -> bool {
+    match op {
+        CallOp::Create => true,
+        CallOp::Destroy => false,
+        op => is_asked && !op.is_look(),
+    }
+}
+
+fn living_region(context: &Context, name: &str) -> Option<RegionId> {
+    let homes = (context.regions)();
+    homes
+        .names
+        .get(name)
+        .copied()
+        .filter(|region| !homes.is_given_up(*region))
+}
+
+/// Sends a call to a region that knows more.
+fn redirect_without_grant(region: RegionId) -> CallError {
+    wire::redirect_error(Grant {
+        region,
+        generation: 0,
+    })
+}
 
 impl Shard {
     /// Redirects the call if its key belongs to another region. Otherwise returns it, and this region may create the actor.
@@ -21,7 +48,7 @@ impl Shard {
         target: &Target,
         (op, if_active): (&CallOp, bool),
         region_hint: Option<RegionHint>,
-        call: PendingCall,
+        mut call: PendingCall,
     ) -> io::Result<Option<PendingCall>> {
         if let Target::Id(id) = target
             && self.copies.keeps_copies()
@@ -50,31 +77,28 @@ impl Shard {
         else {
             return Ok(Some(call));
         };
-        let Target::Key {
-            namespace,
-            name,
-            key,
-            create,
-        } = target
-        else {
-            return match target {
-                Target::Id(id) => self.redirect_id_to_home(*id, (directory, grant), call),
-                Target::Key { .. } => Ok(Some(call)),
-            };
+        let (namespace, name, key, create) = match target {
+            Target::Id(id) => return self.redirect_id_to_home(*id, (directory, grant), call),
+            Target::Key {
+                namespace,
+                name,
+                key,
+                create,
+            } => (namespace, name, key, create),
         };
         if self.context.is_only_home(namespace) {
             // The caller does not know yet that the other region is lost.
             return Ok(Some(call));
         }
-        let hash = KeyHash::of(namespace, name, key);
-        if self.actors.with_key(hash).is_some() || self.commit.id_of(hash)?.is_some() {
+        let (me, hash) = (self.context.region, KeyHash::of(namespace, name, key));
+        let mirror = hosted::region_of_mirror(name, key);
+        if let Some(region) = mirror.filter(|region| *region != me) {
+            self.answer(call, Err(redirect_without_grant(region)));
+            return Ok(None);
+        }
+        if mirror.is_some() || self.actors.with_key(hash).is_some() || self.commit.id_of(hash)?.is_some() {
             return Ok(Some(call));
         }
-        let creates = match op {
-            CallOp::Create => true,
-            CallOp::Destroy => false,
-            op => create.is_some() && !op.is_look() && !if_active,
-        };
         let slot = target.slot();
         if let Some(generation) = grant
             && let Some(id) = self.incoming_with_key(slot, hash)?
@@ -82,25 +106,25 @@ impl Shard {
         {
             return Ok(Some(call));
         }
-        let me = self.context.region;
-        let rule = || {
-            let rule = self.actor_type(name)?.options().region?;
-            let homes = (self.context.regions)();
-            homes
-                .names
-                .get(rule)
-                .copied()
-                .filter(|region| !homes.is_given_up(*region))
-        };
+        let rule = || living_region(&self.context, self.actor_type(name)?.options().region?);
         let wished = create.as_ref().and_then(|create| create.region);
-        let wished = wished.or_else(rule).or(caller);
+        let mut wish = creates(op, create.is_some() && !if_active)
+            .then(|| wished.or_else(rule).or(caller).unwrap_or(me));
+        // An import brings its own answers.
+        if wish.is_some_and(|wish| wish != me)
+            && !matches!(op, CallOp::Image { .. })
+            && self.calls.keyed.has_calls_of(&self.commit, slot, hash)?
+            && !planted!("region-key-without-answers")
+        {
+            call.moves_to = wish.replace(me);
+        }
         let known = Known {
             me,
             directory,
             stored: self.grant_of(slot, hash)?,
             brought: grant,
         };
-        match known.place(creates.then(|| wished.unwrap_or(me))) {
+        match known.place(wish) {
             Place::Here { record } => {
                 if let Some(grant) = record {
                     self.record_grant(slot, hash, grant);
@@ -142,21 +166,14 @@ impl Shard {
             }
             // The caller has asked here first, because this region may have a copy, or may have promoted its copy.
             None if grant.is_none() && born != self.context.region => {
-                let region = born;
-                let grant = Grant {
-                    region,
-                    generation: 0,
-                };
-                self.answer_after(self.commit.horizon(), call, Err(wire::redirect_error(grant)));
+                self.answer_after(self.commit.horizon(), call, Err(redirect_without_grant(born)));
                 Ok(None)
             }
             // A higher generation is that of a move, which leads to the last region that had the actor.
             None if matches!(grant, None | Some(0 | Grant::PINNED)) => {
                 let next = next_home(&(self.context.regions)(), self.context.region, born);
                 let Some(region) = next else { return Ok(Some(call)) };
-                let generation = 0;
-                let grant = Grant { region, generation };
-                self.answer_after(self.commit.horizon(), call, Err(wire::redirect_error(grant)));
+                self.answer_after(self.commit.horizon(), call, Err(redirect_without_grant(region)));
                 Ok(None)
             }
             Some(_) | None => Ok(Some(call)),

@@ -217,6 +217,15 @@ impl Shard {
 
     /// Takes the next step of each move.
     pub(in crate::shard) fn tick_moves(&mut self) {
+        for (id, to) in std::mem::take(&mut self.moves.after_creation) {
+            match self.commit.get(&keys::record(id)) {
+                Ok(Some(_)) if !self.moves.outgoing.contains_key(&id) => self.begin_own_move(id, Some(to)),
+                // Its hooks still run.
+                Ok(None) if self.actors.contains(&id) => drop(self.moves.after_creation.insert(id, to)),
+                Ok(_) => {}
+                Err(error) => self.commit.unreadable(&error),
+            }
+        }
         let ids: Vec<ActorId> = self.moves.outgoing.keys().copied().collect();
         let under_way = ids.iter().filter(|id| self.moves.is_under_way(**id)).count();
         let mut room = UNDER_WAY_MAX.saturating_sub(under_way);
