@@ -4,6 +4,7 @@
 //! Not here: handing shards over (`replicas::step_aside`), showing problems (`api::status`).
 
 mod clock;
+mod freshness;
 mod peers;
 mod problem;
 mod replicas;
@@ -27,6 +28,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::clock::AgreedClock;
 use self::clock::{GUESS_MAX, Sample, TOLERANCE};
+use self::freshness::{Freshness, Standing};
 pub(crate) use self::peers::Start;
 use self::peers::{Answer, Peers, Report};
 pub(crate) use self::problem::{Problem, ProblemKind};
@@ -53,6 +55,7 @@ pub(crate) struct Health {
     pub(crate) clock: Arc<AgreedClock>,
     pub(crate) disk: Arc<DiskCondition>,
     pub(crate) usage: Usage,
+    pub(crate) freshness: Freshness,
     /// The latest start of this node that another one has reported.
     pub(crate) reported_start: watch::Sender<Option<Start>>,
     peers: Mutex<Peers>,
@@ -72,6 +75,7 @@ impl Health {
             clock,
             disk,
             usage,
+            freshness: Freshness::default(),
             reported_start: watch::Sender::default(),
             peers,
             is_a_peer_full,
@@ -96,7 +100,12 @@ impl Health {
 
     /// Whether a node should own no shards.
     pub(crate) fn steps_aside(&self, node: NodeId) -> bool {
-        self.problems(node).iter().any(|problem| problem.steps_aside)
+        let standing = match node == self.me {
+            true => self.freshness.own(),
+            false => self.peers.lock().report(node).and_then(|report| report.standing),
+        };
+        standing == Some(Standing::Unconfirmed)
+            || self.problems(node).iter().any(|problem| problem.steps_aside)
     }
 
     /// Whether a node of this region answers, and may own shards.
@@ -170,6 +179,7 @@ impl Health {
             reaches,
             problems: self.problems(self.me),
             usage: self.usage.owned(),
+            standing: self.freshness.own(),
         };
         if let Ok(bytes) = serde_json::to_vec(&report) {
             inbound.respond(bytes.into());
@@ -258,6 +268,7 @@ impl Health {
         }
         let is_near = self.peers.lock().near.contains(&node);
         if let Some(report) = report.as_mut().filter(|_| is_near) {
+            self.freshness.learn(report.standing);
             self.usage.learn(std::mem::take(&mut report.usage));
             self.is_a_peer_full.fetch_or(report.is_full, Ordering::Relaxed);
         }

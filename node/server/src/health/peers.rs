@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::Problem;
 use super::clock::Sample;
+use super::freshness::Standing;
 use super::usage::ShardUsage;
 
 /// How long an answer counts.
@@ -36,6 +37,8 @@ pub(super) struct Report {
     pub(super) reaches: BTreeSet<NodeId>,
     pub(super) problems: Vec<Problem>,
     pub(super) usage: ShardUsage,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) standing: Option<Standing>,
 }
 
 /// One start of a node, as the cluster state has it.

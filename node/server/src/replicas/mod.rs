@@ -12,6 +12,7 @@ mod members;
 pub(crate) mod purge;
 pub(crate) mod recovery;
 mod reopen;
+mod restarted;
 pub(crate) mod rewrite;
 mod scrub;
 pub(crate) mod sizes;
@@ -21,6 +22,7 @@ pub(crate) mod unopened;
 mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -33,6 +35,7 @@ use clinch_seams::{NodeRng, Tasks};
 use clinch_shard::{Context, CrashNotes, EventHub, RemovedNamespaces, Replicas, Watchdog};
 use clinch_transport::Transport;
 use clinch_types::{Capability, Clock, NodeId, ShardId, fp, planted};
+use futures_util::future::try_select;
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -95,6 +98,7 @@ impl LocalReplicas {
         replicas.spawn(step_aside::run);
         replicas.spawn(scrub::run);
         replicas.spawn(usage::run);
+        replicas.spawn(restarted::run);
         let requests = replicas.dispatcher.recovery_requests();
         replicas.spawn(|this| async move { recovery::serve(&this, requests).await });
     }
@@ -108,7 +112,8 @@ impl LocalReplicas {
         let mut states = self.control.watch();
         let mut owners = self.owners.changes();
         let (mut freed, mut is_first) = (self.unopened.freed(), true);
-        let mut empty = BTreeSet::new();
+        let freshness = &self.dispatcher.health.freshness;
+        let (mut confirmed, mut empty) = (freshness.changes(), BTreeSet::new());
         loop {
             let state = states.borrow_and_update().clone();
             owners.mark_unchanged();
@@ -157,11 +162,11 @@ impl LocalReplicas {
                 metrics::gauge!(REPLICAS).set(state.shards_on(self.config.node).count() as f64);
                 self.map_version.store(state.version, Ordering::Relaxed);
                 let mut homes = state.homes();
+                let (me, start) = (self.config.node, self.dispatcher.incarnation());
+                homes.copies.may_be_old = !freshness.follow(&state, me, start);
                 // The cluster has recorded this start, so the state is not older than it.
-                let me = state.nodes.get(&self.config.node);
-                homes.copies.may_be_old = me.is_none_or(|me| me.incarnation != self.dispatcher.incarnation());
-                let placed =
-                    (are_open && !homes.copies.may_be_old).then(|| mine.into_iter().map(group_of).collect());
+                let is_recorded = state.nodes.get(&me).is_some_and(|me| me.incarnation == start);
+                let placed = (are_open && is_recorded).then(|| mine.into_iter().map(group_of).collect());
                 self.parts.dispatcher.doubts().note_placed(placed);
                 self.router.set_maps(state.route_map(&self.owners.all()), homes);
                 for id in empty.extract_if(.., |id| state.has_records(*id)) {
@@ -171,10 +176,11 @@ impl LocalReplicas {
                     }
                 }
             }
+            let (freed, confirmed) = (pin!(freed.changed()), pin!(confirmed.changed()));
             tokio::select! {
                 changed = states.changed() => if changed.is_err() { return },
                 changed = owners.changed() => if changed.is_err() { return },
-                changed = freed.changed() => if changed.is_err() { return },
+                changed = try_select(freed, confirmed) => if changed.is_err() { return },
             }
         }
     }

@@ -42,6 +42,13 @@ impl Leaving {
         *known = incarnation.max(*known);
     }
 
+    /// Notes that another node runs. Its announcements before that start no longer count.
+    pub(crate) fn note_start(&self, node: NodeId, start: Incarnation) {
+        self.others
+            .lock()
+            .retain(|other, left| *other != node || *left >= start);
+    }
+
     /// Handles the announcement of another node that it is stopping. The response says whether this node is stopping,
     /// too.
     pub(crate) fn request(&self, inbound: Inbound) {
