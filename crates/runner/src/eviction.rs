@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 use clinch_actor::{Error, Kv};
-use clinch_types::{CallError, Capability, code, codec, group};
+use clinch_types::{CallError, Capability};
 
 use crate::pools;
 use crate::runners::Runners;
@@ -15,6 +15,8 @@ use crate::storage::{answer, ask};
 
 /// The action of the actor with the pools.
 pub(crate) const ACTION: &str = "@eviction";
+/// The call of it that changes nothing.
+pub(crate) const READ: (&str, &Option<Change>) = (ACTION, &None);
 const KEY: [u8; 1] = *b"e";
 
 /// The settings of one pool. Those that were never set are `None`.
@@ -30,6 +32,8 @@ pub struct Eviction {
 
 /// A pool with the settings to change, or with `None` to forget them all.
 type Change = (String, Option<Eviction>);
+/// The settings by the name of the pool.
+pub(crate) type Evictions = BTreeMap<String, Eviction>;
 
 impl Eviction {
     /// How long one of `count` actors stays.
@@ -42,23 +46,31 @@ impl Eviction {
 
 /// The turn of [`ACTION`]. It answers with the settings of all pools.
 pub(crate) fn run(kv: &Kv<'_>, change: Option<Change>) -> Result<Vec<u8>, Error> {
-    let stored = kv.get_bytes(KEY)?.map(|bytes| codec::decode(&bytes)).transpose();
-    let mut all: BTreeMap<String, Eviction> = stored.map_err(Error::internal)?.unwrap_or_default();
-    if let Some((pool, new)) = change {
-        let old = all.remove(&pool).unwrap_or_default();
-        if let Some(new) = new {
-            all.insert(
-                pool,
-                Eviction {
-                    delay_s: new.delay_s.or(old.delay_s),
-                    period_s: new.period_s.or(old.period_s),
-                    rate: new.rate.or(old.rate),
-                },
-            );
-        }
-        kv.put_bytes(KEY, answer(&all)?)?;
+    let mut all = pools::entry(kv, KEY)?;
+    if let Some(change) = change {
+        all = changed(all, change);
+        store(kv, &all)?;
     }
     answer(&all)
+}
+
+pub(crate) fn store(kv: &Kv<'_>, all: &Evictions) -> Result<(), Error> {
+    kv.put_bytes(KEY, answer(all)?)
+}
+
+fn changed(mut all: Evictions, (pool, new): Change) -> Evictions {
+    let old = all.remove(&pool).unwrap_or_default();
+    if let Some(new) = new {
+        all.insert(
+            pool,
+            Eviction {
+                delay_s: new.delay_s.or(old.delay_s),
+                period_s: new.period_s.or(old.period_s),
+                rate: new.rate.or(old.rate),
+            },
+        );
+    }
+    all
 }
 
 impl Runners {
@@ -93,16 +105,29 @@ impl Runners {
         if !self.is_enabled() || !self.supports(Capability::RunnerEviction) {
             return Ok(BTreeMap::new());
         }
-        match ask(
-            &self.router,
-            pools::target(namespace, None),
-            (ACTION, &change),
-            false,
-        )
-        .await
-        {
-            Err(CallError::Failed(error)) if error.is(group::ACTOR, code::NOT_FOUND) => Ok(BTreeMap::new()),
-            answered => Ok(answered?.1),
+        let original = Box::pin(async {
+            let asked = ask(
+                &self.router,
+                pools::target(namespace, None),
+                (ACTION, &change),
+                false,
+            );
+            Ok(pools::if_exists(asked.await)?.unwrap_or_default().1)
+        });
+        let mirrors = &self.pools.mirrors;
+        let Some(change) = change.clone() else {
+            return Ok(Box::pin(mirrors.read(namespace, original, READ))
+                .await?
+                .unwrap_or_default());
+        };
+        match original.await {
+            // A runner may repeat its settings at each start.
+            Err(error) if mirrors.stand_in(namespace, &error) => {
+                let all: Option<Evictions> = mirrors.read_own(namespace, READ).await?;
+                all.filter(|all| *all == changed(all.clone(), change))
+                    .ok_or(error)
+            }
+            answered => answered.inspect(|_| mirrors.refresh(namespace)),
         }
     }
 }

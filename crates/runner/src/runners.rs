@@ -143,7 +143,7 @@ impl Runners {
     pub fn start_with(parts: Parts, registry: &Registry, seed: u128) -> (Arc<Self>, Registry) {
         let runners = Arc::new(Self {
             directory: Directory::new(parts.node, seed as u64),
-            pools: PoolCache::new(parts.router.clone()),
+            pools: PoolCache::new(parts.router.clone(), parts.tasks.clone(), parts.region),
             node: parts.node,
             region: parts.region,
             router: parts.router,

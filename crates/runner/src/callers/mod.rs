@@ -21,6 +21,7 @@ pub(crate) use self::names::Names;
 pub(crate) use self::websocket::Sleepers;
 pub use self::websocket::{ActorSocket, SocketEvent};
 use crate::directory::Wanted;
+use crate::pools::residency::Residency;
 use crate::protocol::{ResponseHead, TunnelId};
 use crate::runners::Runners;
 use crate::storage::messages::{Change, Found, Query};
@@ -306,12 +307,14 @@ impl Call<'_> {
             (_, Some(_)) if self.without_runner.is_none() => drop(runners.replace_input(id, actor).await),
             _ => {}
         }
+        let residency = Residency::of(runners, &actor.namespace, &found.pool);
         let wanted = Wanted {
             namespace: &actor.namespace,
             pool: &found.pool,
             name: &actor.name,
             owner: found.owner,
             region: found.region,
+            only_in: residency.only_region(&actor.name).await.map_err(not_executed)?,
         };
         if let Some((node, socket)) = runners
             .directory
@@ -378,11 +381,16 @@ impl Runners {
         let others = self
             .directory
             .all(|runner| runner.namespace == namespace && runner.runs(name));
+        let home = Residency::of(self, namespace, pool).home();
         let advice = match others
             .iter()
             .find(|runner| runner.pool == pool)
             .or(others.first())
         {
+            Some(runner) if runner.pool == pool && !runner.is_in(home) => format!(
+                "the namespace is pinned to region {}, so start one there",
+                self.router.maps().1.name_of(home.unwrap_or(self.region))
+            ),
             Some(runner) if runner.pool == pool => {
                 format!("runner {} is {}", runner.key, runner.status.name())
             }
@@ -516,14 +524,26 @@ impl Runners {
         actor: &HostedActor,
         pool: &str,
     ) -> Option<OwnedSemaphorePermit> {
-        while tokio::time::timeout(Duration::ZERO, self.directory.until_ready(actor, pool, None))
-            .await
-            .is_err()
-            && !Box::pin(self.pools.recent(actor.namespace()))
+        let residency = Residency::of(self, actor.namespace(), pool);
+        loop {
+            let is_ready = |region| {
+                self.directory
+                    .any(|runner| runner.takes(actor.namespace(), pool, actor.name()) && runner.is_in(region))
+            };
+            let only_in = residency
+                .only_region(actor.name())
                 .await
-                .is_ok_and(|pools| pools.serverless(pool).is_some())
-        {
-            drop(tokio::time::timeout(POOL_LOOK, self.directory.until_ready(actor, pool, None)).await);
+                .unwrap_or_else(|_| residency.home());
+            if is_ready(only_in)
+                || Box::pin(self.pools.recent(actor.namespace()))
+                    .await
+                    .is_ok_and(|pools| pools.serverless(pool).is_some())
+            {
+                break;
+            }
+            // The first runner may be allowed, wherever it is.
+            let awaited = only_in.filter(|_| is_ready(None));
+            drop(tokio::time::timeout(POOL_LOOK, self.directory.until_ready(actor, pool, awaited)).await);
         }
         self.starts.clone().acquire_owned().await.ok()
     }

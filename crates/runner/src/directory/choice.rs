@@ -18,6 +18,8 @@ pub(crate) struct Wanted<'a> {
     /// The node and the region of its storage actor.
     pub(crate) owner: NodeId,
     pub(crate) region: RegionId,
+    /// The only region in which it may run.
+    pub(crate) only_in: Option<RegionId>,
 }
 
 impl RunnerInfo {
@@ -69,6 +71,11 @@ impl RunnerInfo {
         if fits { surplus } else { 0 }
     }
 
+    /// Whether it is in this region, if one is required.
+    pub(crate) fn is_in(&self, region: Option<RegionId>) -> bool {
+        region.is_none_or(|region| region == self.region)
+    }
+
     /// Whether a generation of such an actor may be started on it.
     pub(crate) fn takes(&self, namespace: &str, pool: &str, name: &str) -> bool {
         let is_open =
@@ -84,7 +91,9 @@ impl Wanted<'_> {
         &self,
         runners: impl Iterator<Item = &'r mut RunnerInfo>,
     ) -> Option<&'r mut RunnerInfo> {
-        let fitting = runners.filter(|runner| runner.takes(self.namespace, self.pool, self.name));
+        let fitting = runners.filter(|runner| {
+            runner.takes(self.namespace, self.pool, self.name) && runner.is_in(self.only_in)
+        });
         fitting.min_by_key(|runner| {
             let load = match runner.node == self.owner {
                 true => runner.actors,
@@ -137,6 +146,7 @@ mod tests {
             name: "counter",
             owner: NodeId(1),
             region: RegionId(0),
+            only_in: None,
         };
         wanted.best([other, near].iter_mut()).unwrap().node == NodeId(2)
     }

@@ -230,10 +230,8 @@ impl Directory {
     /// Waits for a runner that can start the actor.
     pub(crate) async fn until_ready(&self, actor: &HostedActor, pool: &str, region: Option<RegionId>) {
         let mut changes = self.changes();
-        let fits = |runner: &RunnerInfo| {
-            runner.takes(actor.namespace(), pool, actor.name())
-                && region.is_none_or(|region| region == runner.region)
-        };
+        let fits =
+            |runner: &RunnerInfo| runner.takes(actor.namespace(), pool, actor.name()) && runner.is_in(region);
         while !self.any(fits) && changes.changed().await.is_ok() {}
     }
 }

@@ -6,6 +6,7 @@ use clinch_types::{ActorError, CallError, code, codec, group};
 
 use super::{ACTION, Question};
 use crate::callers::HostedActor;
+use crate::pools::residency::Residency;
 use crate::runners::Runners;
 use crate::storage::messages::{Found, Query};
 use crate::storage::{PIECE_BYTES, ask, query};
@@ -78,10 +79,13 @@ impl StoredActor<'_> {
             tokio::time::sleep(RUNNER_CHECK).await;
             let (_, Found { pool, place, .. }) =
                 query(&runners.router, actor.target(), Query::Locate).await?;
+            let only_in = Residency::of(runners, actor.namespace(), &pool)
+                .only_region(actor.name())
+                .await?;
             if place.is_none()
-                && !runners
-                    .directory
-                    .any(|runner| runner.takes(actor.namespace(), &pool, actor.name()))
+                && !runners.directory.any(|runner| {
+                    runner.takes(actor.namespace(), &pool, actor.name()) && runner.is_in(only_in)
+                })
                 && runners
                     .pools
                     .recent(actor.namespace())

@@ -12,6 +12,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::actor::Work;
 use super::{Leaving, Socket, lost_after, moving, probe};
+use crate::pools::residency;
 use crate::protocol::{Close, FromRunner, KvAnswer, Output, SqliteAnswer, ToRunner};
 use crate::tunnel::Share;
 
@@ -50,6 +51,7 @@ pub(super) async fn run(
         _ = Box::pin(moving::watch_other_runners(socket)) => gone(),
         _ = Box::pin(moving::move_actors_away(socket)) => gone(),
         never = Box::pin(moving::spread(socket)) => match never {},
+        never = Box::pin(residency::record(&socket.runners, &socket.info)) => match never {},
         close = Box::pin(probe::until_blocked(socket)) => close,
     };
     socket.state.lock().close.get_or_insert(close).clone()

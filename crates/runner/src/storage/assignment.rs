@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::fork;
 use super::record::{Outcome, Place, Record};
 use crate::directory::Wanted;
+use crate::pools::residency::Residency;
 use crate::runners::Runners;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -37,6 +38,7 @@ impl Assignment {
             name: hosted::shown_name(c.name()),
             owner: c.node(),
             region: c.region(),
+            only_in: Residency::of(&runners, c.namespace(), &record.pool).home(),
         };
         let chosen = runners
             .directory

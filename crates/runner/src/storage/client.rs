@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clinch_client::{RoutedCall, Router};
 use clinch_types::{
-    ActorError, ActorId, CallError, CallOp, Capability, Target, code, codec, group, hosted, limits,
+    ActorError, ActorId, CallError, CallMeta, CallOp, Capability, Target, code, codec, group, hosted, limits,
 };
 
 use super::actor::{READ, WRITE};
@@ -23,9 +23,20 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) async fn ask<A: codec::Decode<()>>(
     router: &Router,
     target: Target,
-    (action, request): (&str, &(impl codec::Encode + Sync)),
+    call: (&str, &(impl codec::Encode + Sync)),
     is_patient: bool,
 ) -> Result<(ActorId, A), CallError> {
+    let (meta, answer) = ask_with_meta(router, target, call, is_patient).await?;
+    Ok((meta.actor, answer))
+}
+
+/// As [`ask`], with the version of the actor.
+pub(crate) async fn ask_with_meta<A: codec::Decode<()>>(
+    router: &Router,
+    target: Target,
+    (action, request): (&str, &(impl codec::Encode + Sync)),
+    is_patient: bool,
+) -> Result<(CallMeta, A), CallError> {
     let broken = |error| {
         ActorError::new(
             group::INTERNAL,
@@ -43,7 +54,7 @@ pub(crate) async fn ask<A: codec::Decode<()>>(
         ..RoutedCall::new(target, op)
     }));
     let reply = reply.await?;
-    Ok((reply.meta.actor, codec::decode(&reply.output).map_err(broken)?))
+    Ok((reply.meta, codec::decode(&reply.output).map_err(broken)?))
 }
 
 pub(crate) async fn query<A: codec::Decode<()>>(

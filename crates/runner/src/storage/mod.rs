@@ -23,7 +23,7 @@ mod supervisor;
 mod upgrade;
 
 pub(crate) use self::actor::{INSPECTOR_TOKEN, READ, WRITE, answer, request};
-pub(crate) use self::client::{Store, StoreError, ask, change, query};
+pub(crate) use self::client::{Store, StoreError, ask, ask_with_meta, change, query};
 pub(crate) use self::input::REPLACE as REPLACE_INPUT;
 pub use self::input::{DEFAULT_POOL, creation_input};
 pub(crate) use self::record::{Fence, Hibernating, Outcome, Place, Record, SocketId};

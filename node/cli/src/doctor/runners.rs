@@ -1,9 +1,13 @@
 //! Findings about the runners of TypeScript actors. A cluster that never had one has none.
 
+use std::collections::BTreeMap;
+
 use super::Finding;
 use crate::ask::{Reach, get};
 use crate::typed::read;
-use clinch_server::internal::model::{PoolDetails, PoolList, PoolView, RunnerList, RunnerView};
+use clinch_server::internal::model::{
+    NamespaceList, PoolDetails, PoolList, PoolView, RunnerList, RunnerView,
+};
 
 const ABOUT: &str = "runners";
 
@@ -16,13 +20,48 @@ pub(super) async fn examine(gateway: &str, token: Option<&str>, reach: &Reach) -
             .map(|answer| answer.body)
             .unwrap_or_default()
     };
-    let (runners, pools, default) = tokio::join!(body("/runners"), body("/pools"), body("/pools/default"));
+    let (runners, pools, default, namespaces) = tokio::join!(
+        body("/runners"),
+        body("/pools"),
+        body("/pools/default"),
+        body("/namespaces")
+    );
     let has_actors = read::<PoolDetails>(&default).is_ok_and(|pool| !pool.names.is_empty());
     let (runners, pools): (RunnerList, PoolList) = (
         read(&runners).unwrap_or_default(),
         read(&pools).unwrap_or_default(),
     );
-    findings(&runners.runners, if has_actors { &pools.pools } else { &[] })
+    let mut all = findings(&runners.runners, if has_actors { &pools.pools } else { &[] });
+    all.extend(outside_of_home(
+        &runners.runners,
+        &read(&namespaces).unwrap_or_default(),
+    ));
+    all
+}
+
+/// The pools of pinned namespaces whose runners are all in other regions.
+fn outside_of_home(runners: &[RunnerView], list: &NamespaceList) -> Vec<Finding> {
+    let mut pools = BTreeMap::<_, bool>::new();
+    for runner in runners {
+        let namespace = list
+            .namespaces
+            .iter()
+            .find(|namespace| namespace.name == runner.namespace_id);
+        if let Some(home) = namespace.and_then(|namespace| namespace.region.as_ref()) {
+            *pools
+                .entry((&runner.namespace_id, &runner.pool_name, home))
+                .or_default() |= runner.datacenter == *home;
+        }
+    }
+    pools.retain(|_, is_at_home| !*is_at_home);
+    let findings = pools.into_keys().map(|(namespace, pool, home)| {
+        let found = format!(
+            "namespace {namespace:?} is pinned to region {home}, but its pool {pool:?} has runners only in other regions: the data of \
+             its actors leave {home}, or the actors wait if the pool has had a runner there"
+        );
+        Finding::warn(ABOUT, found, format!("connect a runner of the pool to a node in {home}"))
+    });
+    findings.collect()
 }
 
 fn findings(runners: &[RunnerView], pools: &[PoolView]) -> Vec<Finding> {
@@ -60,6 +99,18 @@ mod tests {
 
     use super::super::Level;
     use super::*;
+
+    #[test]
+    fn pool_of_a_pinned_namespace_is_named_if_all_its_runners_are_elsewhere() {
+        let runners = [("shop", "a", "us"), ("shop", "a", "eu"), ("shop", "b", "us"), ("default", "c", "us")]
+            .map(|(namespace, pool, region)| json!({"namespace_id": namespace, "pool_name": pool, "datacenter": region}));
+        let namespaces = json!({"namespaces": [{"name": "default"}, {"name": "shop", "region": "eu"}]});
+        let found = outside_of_home(
+            &read::<Vec<_>>(&json!(runners)).unwrap(),
+            &read(&namespaces).unwrap(),
+        );
+        assert!(found.len() == 1 && found[0].found.contains("region eu, but its pool \"b\""));
+    }
 
     #[test]
     fn plain_runners_and_empty_pools_are_named() {

@@ -1,6 +1,10 @@
 //! The pools of a namespace and the names of its hosted actors: one built-in actor keeps them, and each node has a cache.
 //!
 //! Invariant: a name is stored before its runner gets an actor, and is never removed. So it stays hosted while no runner is there.
+//! Not here: what a region uses while it cannot reach that actor (`mirror`), the runners of pinned namespaces (`residency`).
+
+mod mirror;
+pub(crate) mod residency;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,16 +12,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
-use clinch_actor::{Actor, Error, RawHandle, Spec};
+use clinch_actor::{Actor, Error, Kv, RawHandle, Spec};
 use clinch_client::{Recent, Router};
-use clinch_types::{ActorError, CallError, CreateSpec, Key, Target, code, group, hosted};
+use clinch_seams::Tasks;
+use clinch_types::{ActorError, CallError, CreateSpec, Key, RegionId, Target, code, codec, group, hosted};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use self::mirror::Mirrors;
 use crate::eviction;
 use crate::protocol::Headers;
-use crate::storage::{READ, WRITE, answer, ask, import, request};
+use crate::storage::{READ, WRITE, answer, ask, ask_with_meta, import, request};
 
 /// Most names and pools of a namespace.
 const NAMES_MAX: usize = 4096;
@@ -149,9 +155,18 @@ impl Actor for Pools {
             .exclusive(eviction::ACTION, |_, c, args| {
                 Box::pin(async move { eviction::run(&c.kv(), request(&c, args)?) })
             })
+            .exclusive(mirror::ACTION, |pools, c, args| {
+                Box::pin(async move { mirror::run(pools, &c.kv(), request(&c, args)?) })
+            })
+            .exclusive(residency::ACTION, |pools, c, args| {
+                Box::pin(async move { residency::run(pools, &c.kv(), request(&c, args)?) })
+            })
             .exclusive(WRITE, |pools, c, args| {
                 Box::pin(async move {
-                    let (pool, change) = request(&c, args)?;
+                    let (pool, change): (String, _) = request(&c, args)?;
+                    if matches!(change, PoolChange::Remove) {
+                        residency::forget(&c.kv(), &pool)?;
+                    }
                     pools.change(pool, change).and_then(|()| answer(pools))
                 })
             })
@@ -161,6 +176,7 @@ impl Actor for Pools {
 /// What this node has read of the pools.
 pub(crate) struct PoolCache {
     router: Router,
+    pub(crate) mirrors: Arc<Mirrors>,
     namespaces: Recent<String, Arc<Cached>>,
 }
 
@@ -187,9 +203,14 @@ impl Cached {
 }
 
 impl PoolCache {
-    pub(crate) fn new(router: Router) -> Self {
+    pub(crate) fn new(router: Router, tasks: Tasks, region: RegionId) -> Self {
         let namespaces = Recent::new(CACHED);
-        Self { router, namespaces }
+        let mirrors = Mirrors::new(router.clone(), tasks, region);
+        Self {
+            router,
+            mirrors,
+            namespaces,
+        }
     }
 
     fn cached(&self, namespace: &str) -> Arc<Cached> {
@@ -240,10 +261,17 @@ impl PoolCache {
 
     pub(crate) async fn read(&self, namespace: &str) -> Result<Arc<Pools>, CallError> {
         let began = Instant::now();
-        let pools = match ask(&self.router, target(namespace, None), (READ, &()), false).await {
-            Err(CallError::Failed(error)) if error.is(group::ACTOR, code::NOT_FOUND) => Pools::default(),
-            read => read?.1,
-        };
+        let original = Box::pin(async {
+            let read = ask_with_meta(&self.router, target(namespace, None), (READ, &()), false).await;
+            Ok(if_exists(read)?.map_or_else(Pools::default, |(meta, pools)| {
+                self.mirrors.saw(namespace, meta);
+                pools
+            }))
+        });
+        let pools = Box::pin(self.mirrors.read(namespace, original, (READ, &()))).await?;
+        let pools = pools
+            .or_else(|| self.known(namespace).map(Arc::unwrap_or_clone))
+            .unwrap_or_default();
         Ok(self.cached(namespace).keep(began, pools))
     }
 
@@ -254,9 +282,37 @@ impl PoolCache {
         change: PoolChange,
     ) -> Result<Arc<Pools>, CallError> {
         let target = target(namespace, Some(CreateSpec::default()));
-        let (_, pools) = ask(&self.router, target, (WRITE, &(pool, change)), false).await?;
+        let pools = match ask(&self.router, target, (WRITE, &(pool, &change)), false).await {
+            Ok((_, pools)) => pools,
+            Err(error) if self.mirrors.stand_in(namespace, &error) => {
+                Box::pin(self.mirrors.change(namespace, pool, change))
+                    .await
+                    .ok_or(error)?
+            }
+            Err(error) => return Err(error),
+        };
+        self.mirrors.refresh(namespace);
         Ok(self.cached(namespace).keep(Instant::now(), pools))
     }
+}
+
+/// `None` if the namespace has no such actor.
+pub(crate) fn if_exists<T>(answer: Result<T, CallError>) -> Result<Option<T>, CallError> {
+    match answer {
+        Err(CallError::Failed(error)) if error.is(group::ACTOR, code::NOT_FOUND) => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+/// Whether the owner of the actor runs an earlier release, which lacks the action.
+fn is_from_earlier_release(error: &CallError) -> bool {
+    matches!(error, CallError::Failed(error) if error.is(group::ACTOR, code::ACTION_NOT_FOUND))
+}
+
+/// A KV entry of the actor, or its default.
+pub(crate) fn entry<T: codec::Decode<()> + Default>(kv: &Kv<'_>, key: [u8; 1]) -> Result<T, Error> {
+    let stored = kv.get_bytes(key)?.map(|bytes| codec::decode(&bytes)).transpose();
+    Ok(stored.map_err(Error::internal)?.unwrap_or_default())
 }
 
 pub(crate) fn target(namespace: &str, create: Option<CreateSpec>) -> Target {

@@ -1,0 +1,135 @@
+//! Keeps the actors of a pinned namespace on runners of its region.
+//!
+//! Invariant: once a pool has had a runner there, its actors start in no other region. A serverless pool runs wherever its URL leads.
+//! On disk: the KV entry `r` of the actor with the pools is a [`Homes`]. Earlier releases do not read it.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+use clinch_actor::{Error, Kv};
+use clinch_types::{CallError, RegionId, planted};
+
+use super::{Pools, entry, if_exists, is_from_earlier_release, target};
+use crate::directory::RunnerInfo;
+use crate::runners::Runners;
+use crate::storage::{answer, ask};
+
+/// The action of the actor with the pools.
+pub(super) const ACTION: &str = "@residency";
+const KEY: [u8; 1] = *b"r";
+/// Time between two checks whether a promotion has pinned the namespace to the region of a runner.
+const LOOK: Duration = Duration::from_secs(1);
+/// Time until a runner is recorded again. An operator may have removed its pool.
+const RENEW: Duration = Duration::from_secs(60);
+
+/// Each pool with the regions in which it has had a runner while the namespace was pinned there.
+type Homes = BTreeSet<(String, RegionId)>;
+
+/// → whether the actors of the pool must run in the region.
+#[derive(Encode, Decode)]
+pub(super) struct Turn {
+    pool: String,
+    region: RegionId,
+    /// Whether to record that it has a runner there.
+    has_runner: bool,
+}
+
+/// The turn of [`ACTION`].
+pub(super) fn run(pools: &Pools, kv: &Kv<'_>, turn: Turn) -> Result<Vec<u8>, Error> {
+    let (mut homes, home): (Homes, _) = (entry(kv, KEY)?, (turn.pool, turn.region));
+    if turn.has_runner && homes.insert(home.clone()) {
+        kv.put_bytes(KEY, answer(&homes)?)?;
+    }
+    answer(&(homes.contains(&home) && pools.serverless(&home.0).is_none()))
+}
+
+/// Forgets where a pool has had runners.
+pub(super) fn forget(kv: &Kv<'_>, pool: &str) -> Result<(), Error> {
+    let mut homes: Homes = entry(kv, KEY)?;
+    match homes.extract_if(.., |(name, _)| name == pool).count() {
+        0 => Ok(()),
+        _ => kv.put_bytes(KEY, answer(&homes)?),
+    }
+}
+
+/// The rule for one pool, on one node.
+pub(crate) struct Residency<'a> {
+    runners: &'a Runners,
+    namespace: &'a str,
+    pool: &'a str,
+}
+
+impl<'a> Residency<'a> {
+    pub(crate) fn of(runners: &'a Runners, namespace: &'a str, pool: &'a str) -> Self {
+        Self {
+            runners,
+            namespace,
+            pool,
+        }
+    }
+
+    /// The region that the namespace is pinned to.
+    pub(crate) fn home(&self) -> Option<RegionId> {
+        let home = self.runners.router.maps().1.pinned.get(self.namespace).copied();
+        home.filter(|_| !planted!("region-any-runner"))
+    }
+
+    /// The only region whose runners may get an actor with this name now. It asks nobody unless all those runners are elsewhere.
+    pub(crate) async fn only_region(&self, name: &str) -> Result<Option<RegionId>, CallError> {
+        let Some(home) = self.home() else { return Ok(None) };
+        let has_runner = |is_at_home: bool| {
+            self.runners.directory.any(|runner| {
+                runner.takes(self.namespace, self.pool, name) && (runner.region == home) == is_at_home
+            })
+        };
+        let stays = has_runner(true) || !has_runner(false) || Box::pin(self.ask(home, false)).await?;
+        Ok(stays.then_some(home))
+    }
+
+    async fn ask(&self, region: RegionId, has_runner: bool) -> Result<bool, CallError> {
+        let turn = Turn {
+            pool: self.pool.to_owned(),
+            region,
+            has_runner,
+        };
+        match ask(
+            &self.runners.router,
+            target(self.namespace, None),
+            (ACTION, &turn),
+            false,
+        )
+        .await
+        {
+            Err(error) if is_from_earlier_release(&error) => Ok(false),
+            answered => Ok(if_exists(answered)?.is_some_and(|(_, stays)| stays)),
+        }
+    }
+}
+
+/// Records a runner whenever its namespace is pinned to its region.
+pub(crate) async fn record(runners: &Runners, runner: &RunnerInfo) -> Infallible {
+    if runner.is_serverless {
+        return std::future::pending().await;
+    }
+    let residency = Residency::of(runners, &runner.namespace, &runner.pool);
+    loop {
+        let is_recorded =
+            residency.home() == Some(runner.region) && residency.ask(runner.region, true).await == Ok(true);
+        tokio::time::sleep(if is_recorded { RENEW } else { LOOK }).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn residency_keeps_its_stored_form() {
+        assert_eq!(
+            answer(&Homes::from([("a".into(), RegionId(2))])).unwrap(),
+            b"\x01\x01\x01a\x02"
+        );
+    }
+}
