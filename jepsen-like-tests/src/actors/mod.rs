@@ -5,6 +5,7 @@
 mod account;
 mod book;
 mod buyer;
+mod courier;
 mod crasher;
 mod diary;
 mod hall;
@@ -18,6 +19,7 @@ mod worker;
 pub use account::Account;
 pub use book::{Book, BookHandle, Witness};
 pub use buyer::Buyer;
+pub use courier::Courier;
 pub use crasher::Crasher;
 pub use diary::{Diary, Step};
 pub use hall::{Hall, Visitor};

@@ -18,6 +18,7 @@ mod fired;
 mod laws;
 mod limits;
 mod nemesis;
+pub mod partitions;
 mod places;
 pub mod planted;
 mod prefix;

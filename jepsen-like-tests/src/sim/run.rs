@@ -130,7 +130,7 @@ fn run_here(options: &Options) -> anyhow::Result<Summary> {
         slowness: if plan.has_shop() { 3 } else { 1 },
         broken: Arc::default(),
     };
-    let mut broken = Vec::new();
+    let (mut broken, has_cuts) = (Vec::new(), plan.faults.contains(&Fault::RegionCut));
     let recovery = match sim.settle(FORM_MAX) {
         Ok(()) => live(&mut sim, &crew, plan, rng, options, &places, shards, &mut broken),
         Err(error) => {
@@ -143,6 +143,9 @@ fn run_here(options: &Options) -> anyhow::Result<Summary> {
     };
     let (recovery_ms, fired) = recovery.context("the simulation")?;
     broken.extend(crew.broken.lock().drain(..));
+    if has_cuts && options.bug.is_none() && (options.seed / 4).is_multiple_of(4) {
+        broken.extend(super::partitions::broken(options.seed));
+    }
     broken.extend(panics.lock().drain(..).map(|text| Broken {
         law: "no panic".into(),
         text,

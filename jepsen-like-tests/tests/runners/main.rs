@@ -1,9 +1,10 @@
 //! Runners of TypeScript actors in simulated clusters: one on each node, while runners and nodes are killed, paused and cut off, and
 //! while runners go to other nodes.
 //!
-//! `CLINCH_RUNNER_SEEDS=500` runs more seeds.
+//! `CLINCH_RUNNER_SEEDS=500` runs more seeds, and `CLINCH_REGION_SEEDS` does for the tests of regions.
 
 mod ledger;
+mod regions;
 mod runner;
 mod wire;
 
@@ -188,7 +189,7 @@ impl Run {
             *runner = self
                 .sim
                 .world()
-                .spawn(machine, runner::run(shared, node.clone(), redials));
+                .spawn(machine, runner::run(shared, "default", node.clone(), redials));
         }
         if has_ended(calls) {
             let rng = StdRng::seed_from_u64(self.rng.random());

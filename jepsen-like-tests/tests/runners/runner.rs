@@ -95,6 +95,7 @@ pub(crate) type Redial = (DuplexStream, bool);
 /// Runs until a node ends its socket.
 pub(crate) async fn run(
     runner: Arc<Runner>,
+    namespace: &str,
     node: Arc<Node>,
     mut redials: mpsc::UnboundedReceiver<Redial>,
 ) -> Option<()> {
@@ -110,7 +111,7 @@ pub(crate) async fn run(
             .lock()
             .values()
             .for_each(|event| runner.send(event.clone()));
-        let (mut sink, mut stream) = connect(pipe, "default", &runner.key, runner.is_durable)
+        let (mut sink, mut stream) = connect(pipe, namespace, &runner.key, runner.is_durable)
             .await?
             .split();
         let write = async {

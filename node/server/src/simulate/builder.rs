@@ -36,6 +36,7 @@ impl Simulate for Registry {
             nodes: 3,
             spares: 0,
             gateways: 0,
+            region_size: u64::MAX,
             round_trip: ROUND_TRIP,
             shards: 4,
             raft: RaftConfig::default(),
@@ -57,6 +58,7 @@ pub struct SimulationBuilder {
     nodes: u64,
     spares: u64,
     gateways: u64,
+    region_size: u64,
     round_trip: Duration,
     shards: u32,
     raft: RaftConfig,
@@ -88,6 +90,14 @@ impl SimulationBuilder {
     #[must_use]
     pub fn gateways(mut self, gateways: u64) -> Self {
         self.gateways = gateways;
+        self
+    }
+
+    /// Divides the gateways into regions with so many nodes, between which packets are not delayed. Only for the tests of Clinch itself.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn region_size(mut self, nodes: u64) -> Self {
+        self.region_size = nodes.max(1);
         self
     }
 
@@ -193,7 +203,7 @@ impl SimulationBuilder {
         for (index, machine) in machines.iter().enumerate() {
             let mut config = self.config(index, &addresses);
             if index as u64 >= in_first {
-                config.region = RegionId(1);
+                config.region = RegionId(1 + u16::try_from((index as u64 - in_first) / self.region_size)?);
             }
             let identity = ca.issue_node(config.node, &[])?;
             nodes.push(SimNode {
