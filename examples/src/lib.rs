@@ -133,6 +133,8 @@ mod guides {
     struct Runbook;
     #[doc = include_str!("../../docs/guide/regions.md")]
     struct Regions;
+    #[doc = include_str!("../../docs/guide/region-partitions.md")]
+    struct RegionPartitions;
     #[doc = include_str!("../../docs/guide/testing.md")]
     struct Testing;
     #[doc = include_str!("../../docs/guide/patterns.md")]
