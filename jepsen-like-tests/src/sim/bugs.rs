@@ -31,7 +31,7 @@ const fn bug(name: &'static str, what: &'static str) -> Bug {
 }
 
 /// All planted bugs.
-pub const BUGS: [Bug; 83] = [
+pub const BUGS: [Bug; 85] = [
     bug(
         "stale-read",
         "reads are answered without a lease or a round of the quorum",
@@ -347,6 +347,20 @@ pub const BUGS: [Bug; 83] = [
         ..bug(
             "promote-half-copy",
             "a copy takes over although it is not complete",
+        )
+    },
+    Bug {
+        faults: &[Fault::RegionCut],
+        ..bug(
+            "switch-serves-on",
+            "the old home takes writes until the copy has taken over in a switch",
+        )
+    },
+    Bug {
+        faults: &[Fault::RegionCut],
+        ..bug(
+            "unpin-without-grants",
+            "a namespace is unpinned before the other regions know its keys",
         )
     },
     Bug {

@@ -29,6 +29,7 @@ mod run;
 mod shop;
 mod sources;
 mod summary;
+mod switches;
 mod totals;
 
 pub use faults::Fault;

@@ -437,6 +437,7 @@ fn live(
         let cuts = backups.end(sim, &callers.copies, types, broken)?;
         fired.add(Fault::Backup.name(), cuts);
     }
+    callers.copies.switch(sim, broken);
     Ok((recovery_ms, fired))
 }
 

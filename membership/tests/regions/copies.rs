@@ -5,7 +5,7 @@ use clinch_membership::NodeChange;
 use super::*;
 
 /// `shop` lives in `us`, and has a copy in `eu`.
-fn copied() -> ClusterState {
+pub(super) fn copied() -> ClusterState {
     let shop = Command::CreateNamespaceIn {
         name: "shop".to_owned(),
         region: US,

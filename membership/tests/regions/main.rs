@@ -1,6 +1,7 @@
 //! A cluster with shards in several regions.
 
 mod copies;
+mod switches;
 
 use std::collections::{BTreeMap, BTreeSet};
 

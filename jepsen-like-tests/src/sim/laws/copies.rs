@@ -90,6 +90,13 @@ impl Copies {
         }
     }
 
+    /// A60: lets an operator switch a namespace between the regions.
+    pub(in crate::sim) fn switch(&self, sim: &mut Simulation, broken: &mut Vec<Broken>) {
+        if self.is_on && broken.is_empty() {
+            crate::sim::switches::rehearse(sim, broken);
+        }
+    }
+
     /// A25: compares the copy with the actors until they are equal.
     pub(in crate::sim) fn catch_up(
         &self,

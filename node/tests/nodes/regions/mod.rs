@@ -9,3 +9,4 @@ mod feeds;
 pub(crate) mod homes;
 mod lost_regions;
 mod moves;
+mod switches;

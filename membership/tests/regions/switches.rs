@@ -1,0 +1,79 @@
+//! Namespaces that switch to their copy, or are unpinned.
+
+use clinch_membership::{KNOWS_LAYOUTS, SwitchAction, SwitchCommand, Switches};
+
+use super::copies::copied;
+use super::*;
+
+fn command(state: &ClusterState, action: SwitchAction) -> Command {
+    let after = Switches(state).of("shop").map_or(0, |switch| switch.step);
+    Command::Switch(SwitchCommand {
+        namespace: "shop".to_owned(),
+        after,
+        now: WallMs(20),
+        action,
+    })
+}
+
+fn after(state: &ClusterState, action: SwitchAction) -> ClusterState {
+    let next = state.apply(command(state, action)).unwrap();
+    next.check_invariants().unwrap();
+    next
+}
+
+/// `shop` is about to leave `us`.
+fn closing() -> ClusterState {
+    let mut state = copied();
+    let refused = state.apply(command(&state, SwitchAction::To(EU))).unwrap_err();
+    assert!(refused.to_string().contains("clinch set layout 9"), "{refused}");
+    for node in state.nodes.values_mut() {
+        node.actor_types.extend(KNOWS_LAYOUTS.map(str::to_owned));
+    }
+    let state = state.apply(Command::set_layout(9, WallMs(2))).unwrap();
+    after(&after(&state, SwitchAction::To(EU)), SwitchAction::Advance)
+}
+
+#[test]
+fn switch_swaps_home_and_copy_and_keeps_its_bytes() {
+    let state = closing();
+    assert_eq!(state.notes["switch/shop"], [1, 20, 21, 1, 1, 1, 0]);
+    let split = state
+        .apply(Command::BeginSplit { shard: ShardId(0) })
+        .unwrap_err();
+    assert!(split.to_string().contains("is changing its regions"), "{split}");
+    let state = after(&state, SwitchAction::Advance);
+    let cancelled = after(&state, SwitchAction::Cancel);
+    let early = cancelled
+        .apply(command(&cancelled, SwitchAction::Unpin))
+        .unwrap_err();
+    assert!(early.to_string().contains("regions discard --from us"), "{early}");
+    let state = state.apply(Command::ForgetLost("shop".to_owned(), US)).unwrap();
+    let state = after(&state, SwitchAction::Advance);
+    assert_eq!((state.pinned_to("shop"), state.copies.to["shop"]), (Some(EU), US));
+}
+
+#[test]
+fn switch_ends_with_a_cancellation_a_promotion_or_a_backup() {
+    let state = closing();
+    let promotion = Command::TakeOver {
+        namespace: "shop".to_owned(),
+        from: US,
+    };
+    for (ended, home) in [
+        (after(&state, SwitchAction::Cancel), US),
+        (state.apply(promotion).unwrap(), EU),
+    ] {
+        assert_eq!(
+            (Switches(&ended).under_way(), ended.pinned_to("shop")),
+            (None, Some(home))
+        );
+        assert_eq!(
+            ended.apply(command(&state, SwitchAction::Advance)).unwrap(),
+            ended,
+            "a late step"
+        );
+    }
+    let saved = state.for_backup(&Default::default()).encode().unwrap();
+    assert_eq!(saved[0], 9, "no earlier release reads this format");
+    assert_eq!(Switches(&ClusterState::decode(&saved).unwrap()).under_way(), None);
+}
