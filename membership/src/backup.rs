@@ -124,6 +124,10 @@ impl ClusterState {
         }
         let shards = self.shards_to_back_up(without).into_iter();
         saved.shards = shards.map(|shard| (shard, nowhere.clone())).collect();
+        // No backup has copies, so nothing could be promoted in place of a region that is left out.
+        for namespace in without.iter().flat_map(|region| self.copied_from(*region)) {
+            saved.copies.to.remove(namespace);
+        }
         saved.nodes.clear();
         crate::switches::cancel_if(&mut saved, |_, _| true);
         saved.forget_split_offs();

@@ -491,7 +491,17 @@ fn keep_spares_the_last_cut_of_a_region() {
     let cuts = || files_in(&Path::new(&target).join("cuts")).len();
     back_up(&[]);
     back_up(&[]);
+    stdout_of(&[
+        "namespaces",
+        "set",
+        "default",
+        "--copy",
+        "us",
+        "--gateway",
+        &gateway,
+    ]);
     let said = back_up(&["--without-region", "us", "--keep", "1s"]);
+    assert!(said.contains("lacks the actors of region us"), "{said}");
     assert!(
         said.lines().any(|line| line == "deleted 1 old cut") && said.contains("the last with region us"),
         "{said}"

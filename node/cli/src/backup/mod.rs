@@ -66,7 +66,7 @@ pub(crate) struct Args {
     /// Take a full backup that depends on no earlier file
     #[arg(long)]
     full: bool,
-    /// Leave out a region that is lost; may be repeated
+    /// Leave out a region that is lost or cut off; may be repeated
     #[arg(long, value_name = "NAME")]
     without_region: Vec<String>,
     /// MiB per second at which the shards are read; default: 32, and down to 1 while the cluster is busy
@@ -186,6 +186,11 @@ async fn take(args: &Args) -> Outcome {
     let gateway = Http(args.common.remote.client()?);
     let random = ring::rand::generate(&SystemRandom::new())
         .map_err(|_| Failure::failed("the system has no random numbers"))?;
+    for region in &args.without_region {
+        say(&format!(
+            "warning: this backup lacks the actors of region {region}, even those with a copy elsewhere, unless `clinch regions promote` has moved them"
+        ));
+    }
     let options = BackupOptions {
         follows: args.follow,
         every: args.every,

@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-use super::{Answer, advice, later, left_out};
+use super::{Answer, advice, known_state, later, left_out};
 use crate::api::NodeBackend;
 use crate::replicas::backup::{Ask, Paused};
 
@@ -30,7 +30,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 type Owners = BTreeMap<ShardId, (NodeId, Paused)>;
 
 pub(super) async fn find(node: &NodeBackend, without: &[String]) -> Answer<Cut> {
-    let state = latest(node).await?;
+    let (state, is_confirmed) = match latest(node).await {
+        Ok(state) => (state, true),
+        // The control group may be on the other side of a partition. The owners still tell whether their slots fit this state.
+        Err(_) if !without.is_empty() => (ClusterState::clone(&*known_state(node)?), false),
+        Err(problem) => return Err(problem),
+    };
     let without = left_out(&state, without)?;
     let saved = state.for_backup(&without);
     let places = saved.shards.keys().filter_map(|shard| state.shards.get(shard));
@@ -45,7 +50,11 @@ pub(super) async fn find(node: &NodeBackend, without: &[String]) -> Answer<Cut> 
     let nodes = owners.values().map(|(node, _)| *node).collect();
     let (owners, at, pause) = pause(node, (&state, &saved), nodes, within).await?;
     check(&state, &owners)?;
-    if latest(node).await?.for_backup(&without) != saved {
+    let afterwards = match is_confirmed {
+        true => latest(node).await?.for_backup(&without),
+        false => known_state(node)?.for_backup(&without),
+    };
+    if afterwards != saved {
         return Err(later("the cluster has changed during the cut"));
     }
     let regions = state.each_region().map(|region| Region {

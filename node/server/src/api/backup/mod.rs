@@ -120,19 +120,6 @@ fn left_out(state: &ClusterState, names: &[String]) -> Answer<BTreeSet<RegionId>
             regions()
         )));
     }
-    for region in &without {
-        let has_successor = |name: &&String| !without.contains(&state.successor(name, *region));
-        if let Some(namespace) = state.copied_from(*region).find(has_successor) {
-            let (from, to) = (
-                state.name_of(*region),
-                state.name_of(state.successor(namespace, *region)),
-            );
-            return Err(Problem::Refused(format!(
-                "without region {from}, the backup would lack namespace {namespace:?}, although region {to} has a copy of it: run `clinch \
-                 regions promote --from {from} --to {to} --namespace {namespace}` first, or drop the copy"
-            )));
-        }
-    }
     Ok(without)
 }
 
@@ -184,7 +171,7 @@ fn advice(state: &ClusterState, shard: ShardId) -> String {
     }
     let region = state.name_of(state.region_of(shard));
     format!(
-        "`clinch status` says what it lacks. If its region is lost for good, `--without-region {region}` leaves that out"
+        "`clinch status` says what it lacks. If its region is lost or cut off, `--without-region {region}` leaves that out"
     )
 }
 
