@@ -1,7 +1,7 @@
-//! Who votes in the control group of a cluster with several regions.
+//! Who votes in the control group of a cluster with several regions, or with several zones in its only region.
 //!
 //! Invariant: no region has a majority of the votes if three regions have nodes. So the group survives the loss of any of them.
-//! Not here: how the votes move (`node`), clusters whose shards are in one region.
+//! Not here: how the votes move (`node`), clusters with fewer than three zones in one region.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +12,16 @@ use crate::state::ClusterState;
 /// Maximum number of voters.
 const VOTERS_MAX: usize = 5;
 
+/// What may be lost as a whole: a region, or a zone of the only region.
+type Place<'a> = (RegionId, &'a str);
+
 /// The nodes that should vote. `able` are the nodes that could: they answer, or did so lately, and have the log. `now` are the
 /// present voters. As many of them as possible stay.
 pub fn voters(state: &ClusterState, now: &BTreeSet<NodeId>, able: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let mut regions: BTreeMap<RegionId, Vec<NodeId>> = BTreeMap::new();
+    let mut regions: BTreeMap<Place<'_>, Vec<NodeId>> = BTreeMap::new();
     for node in able.iter().filter_map(|node| state.nodes.get(node)) {
-        regions.entry(node.region).or_default().push(node.id);
+        let zone = if state.has_regions() { "" } else { &node.zone };
+        regions.entry((node.region, zone)).or_default().push(node.id);
     }
     for nodes in regions.values_mut() {
         // A node without shards votes only for a region that has no other one.
@@ -36,7 +40,10 @@ pub fn voters(state: &ClusterState, now: &BTreeSet<NodeId>, able: &BTreeSet<Node
 }
 
 /// The number of voters in each region.
-fn seats(regions: &BTreeMap<RegionId, Vec<NodeId>>, now: &BTreeSet<NodeId>) -> BTreeMap<RegionId, usize> {
+fn seats<'a>(
+    regions: &BTreeMap<Place<'a>, Vec<NodeId>>,
+    now: &BTreeSet<NodeId>,
+) -> BTreeMap<Place<'a>, usize> {
     let most = |all: usize| match regions.len() {
         0..=2 => all,
         _ => (all - 1) / 2,
@@ -48,9 +55,9 @@ fn seats(regions: &BTreeMap<RegionId, Vec<NodeId>>, now: &BTreeSet<NodeId>) -> B
     let Some(all) = [VOTERS_MAX, 3, 1].into_iter().find(fits) else {
         return BTreeMap::new();
     };
-    let mut seats: BTreeMap<RegionId, usize> = BTreeMap::new();
+    let mut seats: BTreeMap<Place<'a>, usize> = BTreeMap::new();
     for _ in 0..all {
-        let taken = |region: &RegionId| seats.get(region).copied().unwrap_or(0);
+        let taken = |region: &Place<'a>| seats.get(region).copied().unwrap_or(0);
         let free = regions
             .iter()
             .filter(|(region, nodes)| taken(region) < nodes.len().min(most(all)));

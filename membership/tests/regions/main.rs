@@ -358,3 +358,26 @@ proptest! {
         prop_assert_eq!(voters(&state, &chosen, &able), chosen);
     }
 }
+
+#[test]
+fn voters_of_one_region_are_spread_over_its_zones() {
+    let mut state = two_regions().part(EU);
+    let record = state.nodes.values().next().unwrap().clone();
+    state.nodes.clear();
+    for (id, zone) in (1..).map(NodeId).zip("aaabbbccc".chars()) {
+        state.nodes.insert(
+            id,
+            NodeRecord {
+                id,
+                zone: zone.into(),
+                ..record.clone()
+            },
+        );
+    }
+    let chosen = voters(
+        &state,
+        &(1..=5).map(NodeId).collect(),
+        &(1..=9).map(NodeId).collect(),
+    );
+    assert_eq!(chosen, [1, 2, 4, 5, 7].map(NodeId).into());
+}

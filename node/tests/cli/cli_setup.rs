@@ -368,3 +368,49 @@ fn setup_and_init_refuse_wrong_input_before_they_write() {
         assert!(failure_of(&["setup", path], 2).contains("damaged"));
     }
 }
+
+#[test]
+#[ignore = "needs `ip` and permission to create network namespaces"]
+fn init_with_regions_gives_each_its_shards_and_the_witness_a_vote() {
+    let site = Site::new();
+    site.says("clinch init shop eu=10.0.0.1 10.0.0.2", false, "NAME=10.0.0.2");
+    site.says(
+        "clinch init shop eu=10.0.0.1 us=10.0.0.2,10.0.0.3",
+        true,
+        "witness=HOST",
+    );
+    site.says("clinch init shop us=10.0.0.1", false, "cannot move");
+    site.ok("clinch init shop witness=10.0.0.4");
+    for node in [2, 1, 4, 3] {
+        site.ok(&setup(node, &format!("shop/node-{node}")));
+    }
+    wait_until("both regions have shards, and either may be lost", || {
+        let status = site.status();
+        let us = &status["regions"][1];
+        let is_formed = status["regions"][0]["name"] == "eu"
+            && us["name"] == "us"
+            && us["nodes"] == serde_json::json!([2, 3]);
+        (is_formed && status["control"]["cannotLose"].as_array()?.is_empty()).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs `ip` and permission to create network namespaces"]
+fn init_with_sites_sets_zones_and_raft_times() {
+    let site = Site::new();
+    let init = "clinch init shop --stretch 150ms a=10.0.0.1 b=10.0.0.2";
+    site.says(init, false, "three sites");
+    site.ok(&format!("{init} c=10.0.0.3"));
+    let install = &setup(1, "shop/node-1").replace("setup", "setup --no-start");
+    for (round_trip, election_ms) in [("150ms", 600), ("250ms", 1000)] {
+        site.ok(&format!("clinch init shop --stretch {round_trip}"));
+        site.says(install, true, "`bootstrap = true`. Repeat this command");
+        let node = clinch::Settings::load(site.dir.path().join("10.0.0.1/etc/clinch/clinch.toml"))
+            .unwrap()
+            .node;
+        assert_eq!(
+            (&*node.zone, node.raft.election_min_ms, node.cluster.expect_nodes),
+            ("a", election_ms, 3)
+        );
+    }
+}

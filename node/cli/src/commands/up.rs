@@ -30,7 +30,7 @@ pub(crate) struct Args {
     /// Number of nodes
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     nodes: u32,
-    /// Regions with their numbers of nodes, as in eu:3,us:3, instead of --nodes; each has its own shards
+    /// Regions with their numbers of nodes, as in eu:3,us:3, instead of --nodes; each has its own shards, except one named witness
     #[arg(long, value_name = "NAME:NODES,..", conflicts_with = "nodes")]
     regions: Option<Regions>,
     /// Simulated round-trip time between regions, as in `80ms`
@@ -246,6 +246,14 @@ fn ready_text(cluster: &LocalCluster, regions: Option<&Regions>, names: &[String
 fn regions_text(regions: &Regions) -> String {
     let mut lines = Vec::new();
     for (name, nodes) in regions.nodes() {
+        if name == crate::deploy::WITNESS && !lines.is_empty() {
+            lines.extend(
+                nodes
+                    .iter()
+                    .map(|node| format!("  witness        node {node}: only votes")),
+            );
+            continue;
+        }
         let ids: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         let (what, ids) = (if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "));
         let small = if nodes.len() < 3 {

@@ -22,7 +22,9 @@ pub(super) const BACKUP_ENV: &str = "backup.env";
 pub(super) const BACKUP_CA: &str = "backup-ca.pem";
 /// The last file of a bundle: the digest of all others.
 const DIGEST: &str = "sha256";
-pub(super) const FORMAT: u32 = 1;
+const FORMAT: u32 = 1;
+/// With regions or sites, which releases before 0.1.3 would ignore.
+const FORMAT_WITH_PLACES: u32 = 2;
 const BYTES_MAX: u64 = 16 << 20;
 
 /// Which node a machine is. It has no secret.
@@ -53,6 +55,13 @@ pub(super) fn sha256(bytes: impl AsRef<[u8]>) -> String {
         .iter()
         .map(|byte| format!("{byte:02x}"))
         .collect()
+}
+
+pub(super) fn format_for(cluster: &Cluster) -> u32 {
+    match cluster.stretch_ms.is_some() || cluster.members().any(|member| member.region != 0) {
+        true => FORMAT_WITH_PLACES,
+        false => FORMAT,
+    }
 }
 
 fn digest(files: &Files) -> String {
@@ -136,7 +145,9 @@ impl Manifest {
     pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
         let table: toml::Table = text.parse().context(MANIFEST)?;
         ensure!(
-            table.get("format") == Some(&FORMAT.into()),
+            [FORMAT, FORMAT_WITH_PLACES]
+                .into_iter()
+                .any(|known| table.get("format") == Some(&known.into())),
             "{MANIFEST} is from a later release of Clinch: install that release on this machine"
         );
         let manifest: Self = table.try_into().context(MANIFEST)?;
@@ -188,6 +199,11 @@ impl Manifest {
             Err(_) => vec!["0.0.0.0"],
         };
         let seeds = Vec::from_iter(self.others().map(|other| address(&other.host, NODE_PORT)));
+        let (place, for_place) = super::sites::settings(&self.cluster, self.member());
+        let first_nodes = match self.member().region {
+            0 => self.cluster.first_nodes,
+            region => self.cluster.members_in(region).count() as u64,
+        };
         format!(
             include_str!("node.toml.in"),
             node = self.node,
@@ -196,7 +212,9 @@ impl Manifest {
             advertise = address(host, NODE_PORT),
             gateway = Value::from(Vec::from_iter(own.iter().map(|host| address(host, GATEWAY_PORT)))),
             name = text(&self.cluster.name),
-            first_nodes = self.cluster.first_nodes,
+            first_nodes = first_nodes,
+            place = place,
+            for_place = for_place,
             await_restore = self.cluster.await_restore,
             entry = if self.bootstrap || seeds.is_empty() {
                 "bootstrap = true".to_owned()
@@ -212,6 +230,10 @@ impl Manifest {
 
 /// Applies the difference between two results of [`Manifest::config`] to a file that its operator may have edited.
 pub(super) fn updated(file: &str, old: &str, new: &str) -> anyhow::Result<String> {
+    ensure!(
+        old.lines().count() == new.lines().count(),
+        "the bundle has lost the region or site of this node, as after `clinch init` of an earlier release: use `clinch init --recover` with a new folder"
+    );
     let mut file = file.to_owned();
     for (old, new) in old.lines().zip(new.lines()).filter(|(old, new)| old != new) {
         let has = |wanted: &str| file.lines().any(|line| line.trim_start().starts_with(wanted));
@@ -242,6 +264,6 @@ mod tests {
             format!("zone = 'a'\n{new}")
         );
         assert!(updated(&old.replace("bootstrap", "# bootstrap"), &old, &new).is_err());
-        assert!(Manifest::parse(&FORMAT_1.replace("format = 1", "format = 2")).is_err());
+        assert!(Manifest::parse(&FORMAT_1.replace("format = 1", "format = 3")).is_err());
     }
 }

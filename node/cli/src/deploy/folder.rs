@@ -34,12 +34,17 @@ pub(crate) struct Cluster {
     pub(super) history: Vec<WallMs>,
     /// How long new certificates are valid, in seconds.
     pub(super) validity_s: Option<u64>,
-    /// The number of nodes with which it is created.
+    /// The number of nodes with which its first region is created.
     pub(super) first_nodes: u64,
     #[serde(default)]
     pub(super) await_restore: bool,
     #[serde(default)]
     pub(super) backup: String,
+    /// The names of the regions, in the order of their numbers. Empty if it has one without a name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) regions: Vec<String>,
+    /// The longest round trip between the sites of a stretch cluster.
+    pub(super) stretch_ms: Option<u64>,
     pub(super) nodes: Vec<Member>,
 }
 
@@ -47,6 +52,11 @@ pub(crate) struct Cluster {
 pub(super) struct Member {
     pub(super) id: NodeId,
     pub(super) host: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) region: u16,
+    /// Its site in a stretch cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) site: String,
     /// It stays in the list, because an id is never reused.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) retired: bool,
@@ -57,6 +67,10 @@ pub(super) struct Member {
         skip_serializing_if = "std::ops::Not::not"
     )]
     pub(super) keeps_certificate: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Member {
@@ -134,9 +148,13 @@ impl Cluster {
         self.nodes.iter().filter(|member| !member.retired)
     }
 
+    pub(super) fn members_in(&self, region: u16) -> impl Iterator<Item = &Member> {
+        self.members().filter(move |member| member.region == region)
+    }
+
     /// The node that creates the cluster. Node 1 may be retired before that, because of a wrong address.
     pub(super) fn founder(&self) -> Option<NodeId> {
-        self.members().map(|member| member.id).min()
+        self.members_in(0).map(|member| member.id).min()
     }
 
     /// Whether the folder may have written the bundles of that time. Another copy of it has a different history.

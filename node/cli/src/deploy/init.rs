@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use clinch_transport::{CertBundle, ClusterCa, PeerId};
-use clinch_types::{Clock as _, NodeId, WallMs, text};
+use clinch_types::{Clock as _, WallMs, text};
 
-use super::bundle::{self, BACKUP_CA, BACKUP_ENV, FORMAT, Files, Manifest, RUNNER_ENV, sha256};
-use super::folder::{self, ADMIN_TOKEN, CLUSTER, Cluster, Member, RUNNER_TOKEN, read_token};
-use super::{PUBLIC, SECRET, merge, read, recover, write};
+use super::bundle::{self, BACKUP_CA, BACKUP_ENV, Files, Manifest, RUNNER_ENV, sha256};
+use super::folder::{ADMIN_TOKEN, CLUSTER, Cluster, Member, RUNNER_TOKEN, read_token};
+use super::{PUBLIC, SECRET, merge, read, recover, sites, write};
 use crate::exit::{Outcome, ResultExt as _};
 use crate::new::for_shell;
 use crate::program_name;
@@ -26,15 +26,20 @@ use clinch_server::internal::file::path_argument;
 #[command(
     after_help = "Run it again to change the folder, and give the new bundles to `clinch setup`.\n\nExamples:\n  \
                   clinch init shop 10.0.0.1 10.0.0.2 10.0.0.3 --backup s3://bucket/shop\n  clinch init shop 10.0.0.4\n  clinch init shop --renew\n  \
+                  clinch init shop eu=10.0.0.1,10.0.0.2,10.0.0.3 us=10.1.0.1,10.1.0.2,10.1.0.3 witness=10.2.0.1\n  \
+                  clinch init shop --stretch 30ms fra=10.0.0.1 ams=10.1.0.1 par=10.2.0.1\n  \
                   ssh 10.0.0.4 sudo tar -chC /etc/clinch . | clinch init shop --recover"
 )]
 pub(crate) struct Args {
     /// Folder to write, which gives the cluster its name
     #[arg(value_name = "NAME", value_parser = path_argument())]
     dir: PathBuf,
-    /// Address at which the other machines reach this one; an unknown one becomes a new node
-    #[arg(value_name = "HOST", value_parser = folder::host, value_delimiter = ',')]
-    hosts: Vec<String>,
+    /// Address at which the other machines reach this one; an unknown one becomes a new node. NAME=HOST,HOST names their region or site, and witness=HOST only votes
+    #[arg(value_name = "HOST", value_parser = sites::group)]
+    hosts: Vec<sites::Group>,
+    /// Keep a replica in each named site instead of making regions; give the longest round trip between them, as in 30ms
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| crate::duration::within(text, "ms", "1ms", "500ms"))]
+    stretch: Option<Duration>,
     /// Folder on the nodes, or s3://bucket/prefix; the nodes get the AWS_* variables and SSL_CERT_FILE of this command
     #[arg(long, value_name = "TARGET")]
     backup: Option<String>,
@@ -45,7 +50,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = crate::duration::validity)]
     days: Option<Duration>,
     /// Rebuild a lost or outdated folder from a tar archive of a machine's /etc/clinch on standard input
-    #[arg(long, conflicts_with_all = ["hosts", "backup", "renew", "retire", "await_restore"])]
+    #[arg(long, conflicts_with_all = ["hosts", "stretch", "backup", "renew", "retire", "await_restore"])]
     recover: bool,
     /// Forget a node that was removed or never started, so that its address is free for a new one
     #[arg(long, value_name = "NODE")]
@@ -81,8 +86,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
         );
     }
 
-    if cluster.members().count() < 3 {
-        say("note: with fewer than three machines, the cluster tolerates no loss of one");
+    for note in sites::notes(&cluster) {
+        say(&format!("note: {note}"));
     }
     if args.backup.is_some() && cluster.backup.starts_with('/') {
         say("note: unless that folder is a shared mount, each backup stays on the machine that has taken it");
@@ -94,6 +99,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }
     let only_adds = cluster.nodes.len() > known
         && !args.renew
+        && args.stretch.is_none()
         && args.retire.is_none()
         && args.backup.is_none()
         && !has_new_token;
@@ -150,11 +156,15 @@ fn open(dir: &Path, args: &Args) -> anyhow::Result<(Cluster, ClusterCa)> {
             cluster.await_restore || !args.await_restore,
             "--await-restore is for a new cluster: give it a new name"
         );
+        ensure!(
+            cluster.stretch_ms.is_some() || args.stretch.is_none(),
+            "--stretch is for a new cluster: give it a new name"
+        );
         return Ok((cluster, ClusterCa::load(dir)?));
     }
     let name = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
     ensure!(
-        name.parse::<std::net::IpAddr>().is_err(),
+        name.parse::<std::net::IpAddr>().is_err() && !name.contains('='),
         "the name of the cluster comes first, as in `clinch init shop {name}`"
     );
     ensure!(
@@ -175,7 +185,9 @@ fn open(dir: &Path, args: &Args) -> anyhow::Result<(Cluster, ClusterCa)> {
             written: WallMs(0),
             history: Vec::new(),
             validity_s: None,
-            first_nodes: args.hosts.len() as u64,
+            first_nodes: 0,
+            regions: Vec::new(),
+            stretch_ms: None,
             await_restore: args.await_restore,
             backup: String::new(),
             nodes: Vec::new(),
@@ -185,6 +197,7 @@ fn open(dir: &Path, args: &Args) -> anyhow::Result<(Cluster, ClusterCa)> {
 }
 
 fn change(cluster: &mut Cluster, args: &Args) -> anyhow::Result<()> {
+    let living = Vec::from_iter(cluster.members().map(|member| member.region));
     if let Some(id) = args.retire {
         cluster
             .nodes
@@ -193,21 +206,11 @@ fn change(cluster: &mut Cluster, args: &Args) -> anyhow::Result<()> {
             .with_context(|| format!("--retire {id}: {CLUSTER} lists no such node"))?
             .retired = true;
     }
-    for (index, host) in args.hosts.iter().enumerate() {
-        ensure!(
-            !args.hosts[..index].contains(host),
-            "{host} is given twice: each node needs a machine of its own"
-        );
-        if cluster.members().all(|member| member.host != *host) {
-            let last = cluster.nodes.iter().map(|member| member.id.0).max().unwrap_or(0);
-            cluster.nodes.push(Member {
-                id: NodeId(last + 1),
-                host: host.clone(),
-                retired: false,
-                keeps_certificate: false,
-            });
-        }
-    }
+    cluster.stretch_ms = args
+        .stretch
+        .map(|time| time.as_millis() as u64)
+        .or(cluster.stretch_ms);
+    sites::add(cluster, &args.hosts, &living)?;
     if let Some(target) = &args.backup {
         text::setting(target).clone_into(&mut cluster.backup);
     }
@@ -304,7 +307,7 @@ fn write_bundles(dir: &Path, cluster: &Cluster, mut ca: ClusterCa, args: &Args) 
             ca.issue_node(*id, &hosts)?.save(&certs)?;
         }
         let manifest = Manifest {
-            format: FORMAT,
+            format: bundle::format_for(cluster),
             node: *id,
             bootstrap: Some(*id) == cluster.founder(),
             ipv6: false,

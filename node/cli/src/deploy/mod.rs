@@ -11,7 +11,10 @@ mod peers;
 mod record;
 mod recover;
 pub(super) mod setup;
+mod sites;
 mod unit;
+
+pub(crate) use self::sites::WITNESS;
 
 use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};

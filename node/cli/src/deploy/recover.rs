@@ -119,5 +119,8 @@ fn check_copy(dir: &Path, cluster: &mut Cluster, trusted: &str) -> anyhow::Resul
     cluster
         .nodes
         .extend(copy.nodes.into_iter().skip(cluster.nodes.len()));
+    cluster
+        .regions
+        .extend(copy.regions.into_iter().skip(cluster.regions.len()));
     Ok(())
 }

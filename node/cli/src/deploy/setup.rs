@@ -135,6 +135,12 @@ async fn install(
     let settings = check_installed(&machine, manifest, &peers)?;
     let (name, node) = (&machine.name, manifest.node);
     if args.no_start {
+        if bootstrap && manifest.others().next().is_some() {
+            say(&format!(
+                "warning: node {node} has `bootstrap = true`. Repeat this command once the cluster is up, which turns that off. Until \
+                 then, the node may create a second cluster if it loses its disk"
+            ));
+        }
         return Ok(format!(
             "node {node} is installed. As the user {name}, run `{name} start --config {}`",
             machine.config.display()
@@ -230,7 +236,7 @@ fn awaited(manifest: &Manifest, peers: &[Peer<'_>]) -> Option<String> {
     let founding = || {
         manifest
             .cluster
-            .members()
+            .members_in(0)
             .take(manifest.cluster.first_nodes as usize)
     };
     let first = peers

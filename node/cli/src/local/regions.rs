@@ -123,7 +123,7 @@ impl LocalCluster {
         let known: Vec<&str> = with_shards.map(|region| region.name.as_str()).collect();
         let first = &regions.all[0].0;
         for ((name, _), number) in regions.all.iter().zip(0..).skip(1) {
-            if known.contains(&name.as_str()) {
+            if known.contains(&name.as_str()) || name == crate::deploy::WITNESS {
                 continue;
             }
             let body = json!({ "name": name, "number": number, "first": first });

@@ -102,6 +102,9 @@ pub struct ClusterTuning {
     pub split_above_mib: u64,
     /// Whether the cluster that this node creates places no shards, and waits for `clinch restore`. Default: false.
     pub await_restore: bool,
+    /// The names of the regions, from number 0 on. If this node's region is among them and has no shards, it gets them as soon as
+    /// `cluster.expect-nodes` of its nodes are up. Default: none.
+    pub regions: Vec<String>,
     /// Whether this node votes at once after its address has changed. Unsafe if a clone of it can run. Default: false.
     pub trust_new_address: bool,
     /// Time over which the loads of shards are averaged, before their leaderships follow them. Their sizes are asked for six times in this
@@ -200,6 +203,7 @@ impl Default for ClusterTuning {
             replace_after_s: 300,
             split_above_mib: 4096,
             await_restore: false,
+            regions: Vec::new(),
             trust_new_address: false,
             load_average: Duration::from_secs(60),
         }

@@ -5,6 +5,7 @@
 //! Not here: where the shards go (`membership`), where an actor lives (`crate::rpc::regions`).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_membership::{ClusterState, Command, NodeRecord};
@@ -16,6 +17,8 @@ use super::{ATTEMPT, CHANGE_MAX, Control, ControlError};
 
 /// The name of the first region, unless the operator gives one.
 const FIRST: &str = "first";
+/// Pause between two attempts of a node to add its region.
+const AGAIN: Duration = Duration::from_millis(250);
 
 impl Control {
     /// The nodes that do not answer now, and why the others have no majority of the votes, if they have none.
@@ -72,6 +75,28 @@ impl Control {
         marked.map_err(|error| ControlError::Unavailable(format!("the disk of this node fails: {error}")))?;
         self.propose(command, CHANGE_MAX).await?;
         Ok(region)
+    }
+
+    /// Adds the region of this node when so many of its nodes are up. `names` are those of the setting `cluster.regions`.
+    pub(crate) async fn add_own_region(self, region: RegionId, names: Vec<String>, nodes: u32) {
+        let Some(name) = names.get(usize::from(region.0)) else {
+            return;
+        };
+        let is_due = |state: &ClusterState| {
+            let up = state.part(region).placeable().count();
+            state.is_placed() && state.restore_progress().is_none() && up >= nodes as usize
+        };
+        let is_added = || self.state().is_some_and(|state| state.has_shards_in(region));
+        let mut said = None;
+        while !is_added() {
+            if self.state().is_some_and(|state| is_due(&state))
+                && let Err(error) = self.add_region(name, Some(region), Some(&names[0])).await
+                && said.replace(error.to_string()) != said
+            {
+                crate::warn!(region = name, %error, "the region of this node cannot get its shards yet");
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
     }
 
     /// Changes the copy of a namespace by this command. Returns when the cluster has recorded it.

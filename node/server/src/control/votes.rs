@@ -23,25 +23,38 @@ pub(super) struct Votes<'a> {
     pub(super) gone: &'a BTreeSet<NodeId>,
 }
 
+/// Whether one of three or more zones has several nodes, and so could get a majority of the votes.
+fn has_shared_zones(state: &ClusterState) -> bool {
+    let nodes = state
+        .nodes
+        .values()
+        .filter(|node| !node.state.is_gone() && state.is_for_shards(node));
+    let zones = Vec::from_iter(nodes.map(|node| node.zone.as_str()));
+    !zones.contains(&"") && (3..zones.len()).contains(&BTreeSet::from_iter(&zones).len())
+}
+
 impl Control {
     /// Makes the next change of the voters. `false` if none is due.
     pub(super) async fn move_votes(&self, state: &ClusterState, votes: &Votes<'_>) -> anyhow::Result<bool> {
-        if state.has_regions() {
+        if state.has_regions() || has_shared_zones(state) {
             self.spread_votes(state, votes).await
         } else {
             self.fill_votes(state, votes).await
         }
     }
 
-    /// Gives each region its part of the votes, so that the group survives the loss of any of three.
+    /// Gives each region or zone its part of the votes, so that the group survives the loss of any of three.
     async fn spread_votes(&self, state: &ClusterState, votes: &Votes<'_>) -> anyhow::Result<bool> {
         let stays = |id: &u64| {
             let record = state.nodes.get(&NodeId(*id));
             // A silent voter may return, so it keeps its vote for a while.
             record.is_some_and(|node| node.state.keeps_replicas()) && !votes.gone.contains(&NodeId(*id))
         };
+        let may_vote = |id: &NodeId| {
+            state.has_regions() || state.nodes.get(id).is_some_and(|node| state.is_for_shards(node))
+        };
         let able = votes.now.iter().filter(|id| stays(id)).chain(&votes.able);
-        let able: BTreeSet<NodeId> = able.copied().map(NodeId).collect();
+        let able: BTreeSet<NodeId> = able.copied().map(NodeId).filter(may_vote).collect();
         let now: BTreeSet<NodeId> = votes.now.iter().copied().map(NodeId).collect();
         let wanted: BTreeSet<u64> = voters(state, &now, &able)
             .into_iter()

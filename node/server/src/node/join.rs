@@ -95,6 +95,10 @@ pub(crate) async fn join_cluster(
             record.clone(),
         ));
     }
+    if !tuning.cluster.regions.is_empty() {
+        let (names, nodes) = (tuning.cluster.regions.clone(), config.cluster.expect_nodes);
+        work.spawn_until_stop(control.clone().add_own_region(config.region, names, nodes));
+    }
     control.start(tuning.cluster.clone(), health.clone());
     let heartbeat = Duration::from_millis(config.raft.heartbeat_ms);
     let rivals = Rivals::new(control.clone(), parts.dispatcher.clone());

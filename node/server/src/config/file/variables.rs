@@ -67,6 +67,7 @@ pub(super) const OVERRIDES: &[(&str, Kind)] = &[
     ("storage.engine", Kind::Word),
     ("cluster.replace-after-s", Kind::Number),
     ("cluster.split-above-mib", Kind::Number),
+    ("cluster.regions", Kind::List),
     ("cluster.await-restore", Kind::Flag),
     ("cluster.trust-new-address", Kind::Flag),
     ("moves.bandwidth-mib", Kind::Number),
