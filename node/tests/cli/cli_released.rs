@@ -4,7 +4,7 @@
 //! due and one that never will be. `first.tar.gz` is of the first release (commit cba1c21). `split.tar.gz` has layout 3: two shards
 //! were split, and some records of actors that have left are not deleted yet. `regions.tar.gz` has layout 4, two nodes in two regions, and
 //! an actor that has moved: `node/tests/nodes/regions/basics.rs` opens it. `copies.tar.gz` has layout 5, and a namespace with a copy:
-//! `node/tests/nodes/regions/copies.rs` opens it.
+//! `node/tests/nodes/regions/copies.rs` opens it. `switches.rs` beside it opens `layout-9.tar.gz`, which has a switch under way.
 //!
 //! Three directories have a counter and 100 KV entries of 60,000 bytes. `blobs.tar.gz` is of the second release (commit 90ea771), with
 //! all values in sled. `large-values.tar.gz` and `redb.tar.gz` have the formats of these names.

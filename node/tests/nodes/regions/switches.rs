@@ -1,12 +1,11 @@
 //! Namespaces that switch to their copy, and span regions again. Node 1 is in `eu`, node 2 in `us`.
 
-use clinch::prelude::*;
 use clinch::{Client, ClientConfig};
 use clinch_transport::{CertBundle, PeerId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::basics::{World, counters, increment};
+use super::basics::{World, counters, increment, unpack};
 use super::homes::two_regions_with;
 use crate::common::{Counter, eventually};
 
@@ -29,6 +28,10 @@ async fn change(world: &World, to: Option<&str>) {
         .request("PUT", SWITCH, &json!({ "to": to, "unpin": to.is_none() }))
         .await;
     assert_eq!((status, &answer["underWay"]), (200, &json!(true)), "{answer}");
+    ended(world, to).await;
+}
+
+async fn ended(world: &World, to: Option<&str>) {
     eventually("the switch ends", || async {
         let (_, answer) = world.request_at(1, "GET", SWITCH, &Value::Null).await;
         answer["stage"] == "done" && answer["region"] == json!(to)
@@ -96,4 +99,28 @@ async fn switch_and_unpinning_keep_writes_ids_and_answers() {
         ),
         (1, 3, 3)
     );
+}
+
+/// Both nodes of the fixture were killed while `default` was closed in `eu`.
+#[tokio::test(flavor = "multi_thread")]
+async fn switch_that_a_release_has_stored_goes_on() {
+    let mut world = World::prepare(2, clinch::cli::actors::registry());
+    let folder = world.cluster.dir.path().join("released");
+    unpack("layout-9.tar.gz", &folder);
+    for (number, config) in (1..).zip(&mut world.cluster.configs) {
+        config.data_dir = folder.join(format!("node-{number}/data"));
+    }
+    world.start_all().await;
+    ended(&world, Some("us")).await;
+    for number in 1..=5_i64 {
+        let counter = world
+            .cluster
+            .node(0)
+            .cluster()
+            .raw("counter", format!("c{number}"));
+        assert_eq!(
+            counter.action::<i64>("increment", (1,)).await.unwrap(),
+            number + 1
+        );
+    }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clinch_raft::respond;
-use clinch_shard::{KeysPage, SwitchStep};
+use clinch_shard::{KeysPage, SwitchStep, SwitchTask};
 use clinch_transport::{Inbound, Refusal, RefusalCode};
 use clinch_types::{ShardId, codec};
 use tokio::sync::oneshot;
@@ -33,22 +33,36 @@ pub(super) async fn answer(source: Source, dispatcher: Arc<Dispatcher>, inbound:
 }
 
 async fn take(source: &Source, dispatcher: &Dispatcher, request: &[u8]) -> anyhow::Result<Reply<Stepped>> {
-    let (shard, step): (ShardId, SwitchStep) = codec::decode(request)?;
+    let (shard, mut step): (ShardId, SwitchStep) = codec::decode(request)?;
     let group = source.owned(shard).await?;
     let handle = dispatcher.shard(shard).context("no replica here")?;
     let until = Instant::now() + WAIT_MAX;
     while Instant::now() < until {
-        let ((done, taken), step) = (oneshot::channel(), Box::new(step.clone()));
-        handle.send(ShardMsg::Switch { step, done }).await?;
-        if let Ok(Ok(page)) = taken.await {
-            let page = page
-                .downcast()
-                .ok()
-                .context("the shard has answered something else")?;
-            let applied = group.reader.applied().context("the replica is closed")?;
-            return Ok(Ok((applied.index, *page)));
+        let (done, taken) = oneshot::channel();
+        handle
+            .send(ShardMsg::Switch {
+                step: Box::new(step.clone()),
+                done,
+            })
+            .await?;
+        let Ok(Ok(page)) = taken.await else {
+            tokio::time::sleep(AGAIN).await;
+            continue;
+        };
+        let page: KeysPage = *page
+            .downcast()
+            .ok()
+            .context("the shard has answered something else")?;
+        match page.next {
+            // An empty page is not worth a round trip between regions.
+            Some(next) if page.keys.is_empty() && Instant::now() + WAIT_MAX / 2 < until => {
+                step.task = SwitchTask::List(next)
+            }
+            _ => {
+                let applied = group.reader.applied().context("the replica is closed")?;
+                return Ok(Ok((applied.index, page)));
+            }
         }
-        tokio::time::sleep(AGAIN).await;
     }
     Ok(Err(format!("shard {shard} has not finished its part")))
 }
