@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::close;
 use crate::exchange::{self, EXCHANGE};
 use crate::inbound::{InboundStream, Side};
-use crate::lane::{ReadEnd, STREAM_VERSION, ServeLane};
+use crate::lane::{ReadEnd, STREAM_VERSION, ServeLane, large};
 use crate::meters;
 use crate::metric_names::{ACCEPTS, CONNECTIONS, MALFORMED};
 use crate::profile::{self, Distance};
@@ -376,8 +376,10 @@ async fn serve_bidirectional(
     ));
     shared.tracker.spawn({
         let (lane, connection, peer) = (lane.clone(), connection.clone(), peer.clone());
+        let tracker = shared.tracker.clone();
         async move {
-            if let Err(error) = lane.run_writer(send).await {
+            let sends_apart = |frame: &_| class == Class::Action && large::send(&connection, &tracker, frame);
+            if let Err(error) = lane.run_writer(send, sends_apart).await {
                 lane.close();
                 if let quinn::WriteError::Stopped(code) = error {
                     malformed(&connection, &peer, &format!("answers were stopped (code {code})"));

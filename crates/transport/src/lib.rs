@@ -7,6 +7,7 @@
 mod accept;
 mod close;
 mod config;
+mod congestion;
 mod delayed;
 mod dial;
 mod error;

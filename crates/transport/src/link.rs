@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::close;
 use crate::config::TransportConfig;
-use crate::lane::{CallLane, Silence};
+use crate::lane::{CallLane, Silence, large};
 use crate::profile::{self, Distance};
 use crate::stream_limit::Allowed;
 use crate::{Class, PeerId};
@@ -159,6 +159,9 @@ impl Link {
         Ok(place.get_or_init(|| {
             let lane = Arc::new(CallLane::new(class, config));
             tracker.spawn(run_lane(self.clone(), lane.clone(), tracker.clone()));
+            if class == Class::Action {
+                tracker.spawn(large::receive(self.clone(), lane.clone(), tracker.clone()));
+            }
             let timed = lane.clone();
             let link = self.clone();
             tracker.spawn(async move {
@@ -210,9 +213,11 @@ async fn run_lane(link: Arc<Link>, lane: Arc<CallLane>, tracker: TaskTracker) {
     tracker.spawn({
         let (link, lane) = (link.clone(), lane.clone());
         async move {
-            if let Err(reason) = lane.run_reader(receive).await {
-                link.close(close::MALFORMED, &reason);
-            }
+            let reason = lane.run_reader(receive).await.err();
+            link.close(
+                close::MALFORMED,
+                reason.as_deref().unwrap_or("the peer ended the stream"),
+            );
         }
     });
     if let Err(error) = lane.run_writer(send).await {

@@ -16,6 +16,8 @@ use crate::config::TransportConfig;
 pub const FAR_STREAM: u32 = 8 << 20;
 /// Minimum unacknowledged bytes that a sender may have on a connection to another region.
 const FAR_CONNECTION: u64 = 64 << 20;
+/// A link whose shortest round trip takes this long is a long one, whatever the regions of its ends are.
+pub(crate) const LONG_ROUND_TRIP: Duration = Duration::from_millis(10);
 /// Added to three round trips: an acknowledgement may be late, and so may the check.
 const SILENCE_SLACK: Duration = Duration::from_millis(100);
 /// How much longer than its shortest one the round trip to another region may count. After a cut, the measured one includes the cut.

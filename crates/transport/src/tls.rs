@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clinch_types::{Clock, WallMs};
-use quinn::congestion::CubicConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{
@@ -95,9 +94,9 @@ fn ends(config: &TransportConfig, mut ends: Ends, distance: Distance) -> io::Res
         .max_concurrent_uni_streams(VarInt::from_u32(config.uni_streams_max));
     ends.server.transport_config(Arc::new(settings));
     let mut settings = quic(config, distance)?;
-    // The acceptor opens one stream at a time: its welcome, and that of `stream_limit`.
+    // Besides those for large replies, the acceptor opens one stream at a time: its welcome, and that of `stream_limit`.
     settings
-        .max_concurrent_bidi_streams(VarInt::from_u32(0))
+        .max_concurrent_bidi_streams(VarInt::from_u32(crate::lane::large::STREAMS_MAX))
         .max_concurrent_uni_streams(VarInt::from_u32(1));
     ends.client.transport_config(Arc::new(settings));
     Ok(ends)
@@ -218,7 +217,7 @@ fn quic(config: &TransportConfig, distance: Distance) -> io::Result<Quic> {
         // The content of datagrams is not used. They only request an acknowledgement (see `Link`), and the oldest are
         // discarded.
         .datagram_receive_buffer_size(Some(64))
-        .congestion_controller_factory(Arc::new(CubicConfig::default()))
+        .congestion_controller_factory(Arc::new(crate::congestion::Factory))
         .enable_segmentation_offload(config.segmentation_offload)
         .mtu_discovery_config(config.mtu_upper_bound.map(|bound| {
             let mut discovery = MtuDiscoveryConfig::default();

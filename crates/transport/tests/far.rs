@@ -110,3 +110,31 @@ async fn a_connection_to_another_region_opens_without_a_call_and_comes_back_afte
     )
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_reply_overtakes_a_large_one_however_many_came_before() {
+    let config = TransportConfig {
+        silence_max: LONG,
+        ..TransportConfig::default()
+    };
+    let (one, mut two, _) = far_pair(Duration::from_millis(20), &config);
+    let call = || one.transport.call(TWO, Class::Action, SILENT, Bytes::new(), LONG);
+    let large = Bytes::from(vec![7; 6 << 20]);
+    // More than there are streams for them.
+    for _ in 0..40 {
+        let reply = large.slice(..40_000);
+        let (answer, ()) = tokio::join!(call(), async { two.next_request().await.respond(reply.clone()) });
+        assert_eq!(answer.unwrap(), reply);
+    }
+    let order = std::cell::RefCell::new(Vec::new());
+    let noted = async || {
+        let answer = call().await.unwrap();
+        order.borrow_mut().push(answer.len());
+    };
+    tokio::join!(noted(), noted(), async {
+        let (first, second) = (two.next_request().await, two.next_request().await);
+        first.respond(large.clone());
+        second.respond(bytes("small"));
+    });
+    assert_eq!(*order.borrow(), [5, large.len()]);
+}

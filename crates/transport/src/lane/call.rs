@@ -160,7 +160,7 @@ impl CallLane {
         stream
             .write_all(&[STREAM_VERSION, self.class.index() as u8])
             .await?;
-        let taken = |frames: &[Frame]| {
+        let taken = |frames: &mut Vec<Frame>| {
             self.room
                 .add_permits(frames.iter().map(|frame| self.cost(frame.wire_len())).sum());
         };
@@ -214,7 +214,7 @@ impl CallLane {
         loop {
             let read = stream.read_chunks(&mut chunks).await.map_err(|e| e.to_string())?;
             let Some(count) = read else {
-                return Err("the peer ended the stream".to_owned());
+                return Ok(());
             };
             for chunk in &mut chunks[..count] {
                 decoder.push(std::mem::take(chunk));

@@ -7,6 +7,7 @@
 //! more urgent class first.
 
 mod call;
+pub(crate) mod large;
 mod outbox;
 mod pending;
 mod serve;
@@ -92,7 +93,7 @@ async fn gather(outbox: &Outbox) {
     }
 }
 
-/// Writes the frames of the outbox until it is closed. Calls `taken` with each batch before it is written.
+/// Writes the frames of the outbox until it is closed. Calls `taken` with each batch before it is written, which may take frames out.
 ///
 /// The first frame wakes this task before other tasks that are about to send. If `should_gather`, they run first, for a larger batch.
 /// Otherwise that would only wake another thread.
@@ -100,7 +101,7 @@ async fn write_all(
     outbox: &Outbox,
     stream: &mut quinn::SendStream,
     should_gather: impl Fn() -> bool,
-    taken: impl Fn(&[Frame]),
+    taken: impl Fn(&mut Vec<Frame>),
 ) -> Result<(), quinn::WriteError> {
     let (mut frames, mut pieces, mut buffer) = (Vec::new(), Vec::<Bytes>::new(), BytesMut::new());
     while poll_fn(|cx| outbox.poll_any(cx)).await {
@@ -108,7 +109,7 @@ async fn write_all(
             gather(outbox).await;
         }
         outbox.take(&mut frames, BATCH_BYTES);
-        taken(&frames);
+        taken(&mut frames);
         let small = |frame: &Frame| {
             if frame.body.len() <= COPY_MAX {
                 frame.wire_len()

@@ -90,15 +90,25 @@ impl ServeLane {
         self.outbox.close();
     }
 
-    /// Writes answers until the lane is closed.
+    /// Writes answers until the lane is closed, except those that `sends_apart` takes.
     ///
     /// # Errors
     /// When the stream broke. The caller closes the connection.
-    pub(crate) async fn run_writer(&self, mut stream: quinn::SendStream) -> Result<(), quinn::WriteError> {
+    pub(crate) async fn run_writer(
+        &self,
+        mut stream: quinn::SendStream,
+        sends_apart: impl Fn(&Frame) -> bool,
+    ) -> Result<(), quinn::WriteError> {
         // If the stream is already closed, the first write fails.
         let _ = stream.set_priority(self.class.priority());
         // Answers need no gathering: a shard adds those of a batch without a pause.
-        write_all(&self.outbox, &mut stream, || false, |_| {}).await
+        write_all(
+            &self.outbox,
+            &mut stream,
+            || false,
+            |frames| frames.retain(|frame| !sends_apart(frame)),
+        )
+        .await
     }
 
     /// Passes requests to the handler until the stream ends. `Ok` means that the peer ended it properly.

@@ -21,11 +21,12 @@ use tokio::time::Instant;
 const WAIT_MAX: Duration = Duration::from_millis(400);
 /// How long an answer with writes waits for more, so that a busy shard needs few answers.
 const GATHER: Duration = Duration::from_millis(50);
-/// Bytes with which an answer leaves at once.
-const ENOUGH: usize = 512 << 10;
+/// The bytes and rows of an answer, unless its first entry has more. A copy gets one answer in about three round trips of a lossy link.
+const BYTES_MAX: usize = 4 << 20;
+const ROWS_MAX: usize = 16_384;
 /// Records of one page of the first copy, and about how many bytes.
 const PAGE_MAX: usize = 2048;
-const PAGE_BYTES: usize = 512 << 10;
+const PAGE_BYTES: usize = 2 << 20;
 
 /// The request for the next records of a copy.
 #[derive(Debug, Encode, Decode)]
@@ -90,6 +91,7 @@ impl Source {
         ensure!(group.raft.is_leader(), "this node does not own the shard");
         // Everything that was acknowledged before the question is applied afterwards. Only once, because each round changes `data`.
         group.raft.ensure_linearizable(ReadPolicy::ReadIndex).await?;
+        let mut bytes = 0;
         loop {
             data.borrow_watched();
             answer.upto = group.reader.applied().map_or(0, |id| id.index);
@@ -104,11 +106,17 @@ impl Source {
                 answer.is_gone = true;
                 return Ok(answer);
             };
+            let before = answer.index;
             let mut filter = CopyFilter::new(&group.reader, &ask.wanted);
             for (index, batch) in entries {
-                answer.rows.extend(filter.writes(&batch)?);
+                let rows = filter.writes(&batch)?;
+                bytes += bytes_of(&rows);
+                if bytes > BYTES_MAX && !answer.rows.is_empty() {
+                    return Ok(answer);
+                }
+                answer.rows.extend(rows);
                 answer.index = index;
-                if answer.bytes() >= ENOUGH {
+                if bytes >= BYTES_MAX || answer.rows.len() >= ROWS_MAX {
                     return Ok(answer);
                 }
             }
@@ -121,6 +129,10 @@ impl Source {
                 answer.upto = group.reader.applied().map_or(0, |id| id.index);
                 return Ok(answer);
             }
+            if (before + 1..answer.upto).contains(&answer.index) && begun.elapsed() < WAIT_MAX {
+                // The log has more than one read returns.
+                continue;
+            }
             let wait = if answer.rows.is_empty() { WAIT_MAX } else { GATHER };
             let left = (begun + wait).saturating_duration_since(Instant::now());
             if left.is_zero() || tokio::time::timeout(left, data.changed()).await.is_err() {
@@ -132,11 +144,13 @@ impl Source {
 
 impl Answer {
     fn bytes(&self) -> usize {
-        let rows = self
-            .rows
-            .iter()
-            .map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len));
         let page = self.page.iter().flat_map(|page| &page.rows);
-        rows.sum::<usize>() + page.map(|(key, value)| key.len() + value.len()).sum::<usize>()
+        bytes_of(&self.rows) + page.map(|(key, value)| key.len() + value.len()).sum::<usize>()
     }
+}
+
+fn bytes_of(rows: &[Row]) -> usize {
+    rows.iter()
+        .map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len))
+        .sum()
 }
