@@ -210,7 +210,7 @@ impl RaftDispatcher {
                 .and_then(|leading| leading.last_quorum_acked());
             // A single voter is its own majority, and gets no acknowledgements.
             voters > 1
-                && acked.is_some_and(|acked| {
+                && acked.map_or(replica.unheard.beats() >= SILENT_BEATS, |acked| {
                     acked.elapsed() > heartbeat * replica.span.beats_apart(heartbeat) * SILENT_BEATS
                 })
         };

@@ -168,6 +168,7 @@ async fn serve(shared: Arc<Shared>, places: Places, half_open: HalfOpen, incomin
     up.increment(1);
     tracing::debug!(%peer, %remote, "peer connected");
     shared.handler.peer_up(&peer, Side::Accepted);
+    let _source = peer.node().map(|node| shared.sources.note(node, remote));
     if let PeerId::Node(node) = peer {
         shared.tracker.spawn(doubt_own_link(shared.clone(), node));
     }
@@ -195,6 +196,9 @@ async fn doubt_own_link(shared: Arc<Shared>, node: NodeId) {
     let Some(link) = shared.links.read().get(&node).cloned() else {
         return;
     };
+    if link.source.is_some() && link.source != shared.sources.of(node) {
+        return link.close(close::UNUSED, "the peer has connected from another address");
+    }
     let is_mute = tokio::select! {
         biased;
         () = shared.stop.cancelled() => return,

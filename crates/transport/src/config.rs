@@ -18,7 +18,7 @@ pub struct TransportConfig {
     /// action takes. Detection may take half as long again. On long links it is three measured round trips and 100 ms,
     /// if that is more. At least 100 ms. Default: 200 ms.
     pub silence_max: Duration,
-    /// Timeout of one attempt to connect, name resolution included. Default: 2 s.
+    /// Timeout of one attempt to connect, name resolution included. A later answer serves the next attempt. Default: 2 s.
     pub dial_timeout: Duration,
     /// Pause after the first failed attempt. It doubles up to [`Self::backoff_max`]. Default: 50 ms.
     pub backoff_min: Duration,

@@ -1,63 +1,108 @@
-//! One attempt to connect: resolves the address, performs the handshake, verifies the peer, and waits for its welcome.
+//! One attempt to connect: finds the addresses, performs the handshake, verifies the peer, and waits for its welcome.
 //!
 //! Invariant: a link is returned only after the acceptor has verified this process too. In TLS 1.3 the dialler finishes
 //! first. A request sent before the acceptor's decision would count as possibly executed, although it never could be.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use crate::accept::WELCOME;
 use crate::close;
 use crate::identity::SERVER_NAME;
 use crate::link::Link;
+use crate::names::{self, USUAL_LOOKUP};
 use crate::profile::{self, Distance};
 use crate::shared::Shared;
 use crate::tls::peer_of;
 use crate::{Dest, PeerId};
 
 /// Maximum addresses to try per name.
-const ADDRESSES_MAX: usize = 4;
+const ADDRESSES_MAX: usize = 8;
+/// How long one address is tried alone, until the next one is tried beside it.
+const NEXT_AFTER: Duration = Duration::from_millis(100);
+
+/// How to reach a destination.
+pub(crate) struct Route {
+    pub(crate) address: String,
+    /// Whether there has been a connection since this address was set.
+    pub(crate) was_reached: bool,
+    pub(crate) distance: Distance,
+}
 
 /// Connects to a destination.
 ///
 /// # Errors
 /// The reason, as text.
-pub(crate) async fn dial(
+pub(crate) async fn dial(shared: &Arc<Shared>, dest: &Dest, route: &Route) -> Result<Link, String> {
+    let (limit, address) = (shared.config.dial_timeout, &route.address);
+    // An IP address that has never worked is a wrong setting. Clients need it too, so it is not worked around.
+    let source = || match dest {
+        Dest::Node(node) if route.was_reached || names::is_name(address) => shared.sources.of(*node),
+        _ => None,
+    };
+    let mut problem = format!("{address} did not resolve within {limit:?}");
+    let attempt = async {
+        if let Ok(only) = address.parse()
+            && source().is_none_or(|source| source == only)
+        {
+            let found = names::resolve(shared, address).await?[0];
+            problem = format!("{found} did not answer within {limit:?}");
+            let connected = connect(shared, dest, found, route.distance).await;
+            return connected.map_err(|reason| format!("{found}: {reason}"));
+        }
+        let link = Box::pin(first_to_answer(shared, dest, route, source, &mut problem)).await;
+        link.ok_or_else(|| problem.clone())
+    };
+    timeout(limit, attempt).await.unwrap_or(Err(problem))
+}
+
+/// Tries the addresses of the route as they become known, and then the `source`. Keeps the reason for a failure in `problem`.
+async fn first_to_answer(
     shared: &Arc<Shared>,
     dest: &Dest,
-    address: &str,
-    distance: Distance,
-) -> Result<Arc<Link>, String> {
-    let limit = shared.config.dial_timeout;
-    let resolved = timeout(limit, shared.sockets.resolve(address))
-        .await
-        .map_err(|_| format!("{address} did not resolve within {limit:?}"))?
-        .map_err(|e| format!("{address} does not resolve: {e}"))?;
-    let local = shared
-        .endpoint
-        .local_addr()
-        .map_err(|e| format!("the local socket has failed: {e}"))?;
-    // An IPv6 socket can reach IPv4 addresses, but not the reverse.
-    let mut usable: Vec<SocketAddr> = resolved
-        .into_iter()
-        .filter(|found| local.is_ipv6() || found.is_ipv4())
-        .collect();
-    usable.truncate(ADDRESSES_MAX);
-    if usable.is_empty() {
-        return Err(format!("{address} has no address that {local} can reach"));
-    }
-    let each = limit / usable.len() as u32;
-    let mut last = String::new();
-    for found in usable {
-        match timeout(each, connect(shared, dest, found, distance)).await {
-            Ok(Ok(link)) => return Ok(link),
-            Ok(Err(reason)) => last = format!("{found}: {reason}"),
-            Err(_) => last = format!("{found} did not answer within {each:?}"),
+    route: &Route,
+    source: impl Fn() -> Option<SocketAddr>,
+    problem: &mut String,
+) -> Option<Link> {
+    let mut lookup = names::look_up(shared, &route.address);
+    drop(timeout(USUAL_LOOKUP, lookup.wait_for(|lookup| !lookup.is_running)).await);
+    let (mut tried, mut attempts, mut is_explained) = (Vec::new(), JoinSet::new(), false);
+    loop {
+        let (mut named, is_running, error) = {
+            let lookup = lookup.borrow();
+            (lookup.addresses.clone(), lookup.is_running, lookup.error.clone())
+        };
+        named.truncate(ADDRESSES_MAX);
+        if let Some(error) = error {
+            (*problem, is_explained) = (error, true);
+        }
+        let mut known = named.iter().copied().chain(source());
+        if let Some(next) = known.find(|address| !tried.contains(address)) {
+            tried.push(next);
+            if !is_explained && named.contains(&next) {
+                *problem = format!("{next} did not answer within {:?}", shared.config.dial_timeout);
+            }
+            let (shared, dest, distance) = (shared.clone(), dest.clone(), route.distance);
+            attempts.spawn(async move { (next, connect(&shared, &dest, next, distance).await) });
+        } else if attempts.is_empty() && !is_running {
+            return None;
+        }
+        tokio::select! {
+            biased;
+            Some(Ok((address, connected))) = attempts.join_next() => match connected {
+                Ok(mut link) => {
+                    link.source = Some(address).filter(|address| !named.contains(address));
+                    return Some(link);
+                }
+                Err(reason) => (*problem, is_explained) = (format!("{address}: {reason}"), true),
+            },
+            () = sleep(NEXT_AFTER) => {}
         }
     }
-    Err(last)
 }
 
 async fn connect(
@@ -65,7 +110,7 @@ async fn connect(
     dest: &Dest,
     address: SocketAddr,
     distance: Distance,
-) -> Result<Arc<Link>, String> {
+) -> Result<Link, String> {
     let settings = match distance {
         Distance::Near => shared.settings.read().near_client.clone(),
         Distance::Far => {
@@ -83,7 +128,7 @@ async fn connect(
     match verify(shared, dest, &connection) {
         Ok(peer) => {
             welcomed(&connection).await?;
-            Ok(Arc::new(Link::new(connection, peer, distance, &shared.config)))
+            Ok(Link::new(connection, peer, distance, &shared.config))
         }
         Err(reason) => {
             connection.close(close::WRONG_PEER, reason.as_bytes());

@@ -2,6 +2,7 @@
 //!
 //! Invariant: once a link has failed, none of its lanes accepts a request, and every pending request is answered.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ use crate::{Class, PeerId};
 pub(crate) struct Link {
     connection: quinn::Connection,
     peer: PeerId,
+    /// The address, if the peer was found where it has dialled from, and not by its route.
+    pub(crate) source: Option<SocketAddr>,
     /// The distance for which the windows of the connection were chosen.
     distance: Distance,
     /// [`TransportConfig::silence_max`].
@@ -55,6 +58,7 @@ impl Link {
         Self {
             connection,
             peer,
+            source: None,
             distance,
             silence_near: config.silence_max,
             born: Instant::now(),

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::close;
+use crate::dial::{Route, dial};
 use crate::inbound::Side;
 use crate::link::Link;
 use crate::profile::Distance;
@@ -32,6 +33,8 @@ pub(crate) struct Peer {
 #[derive(Debug)]
 struct State {
     address: Option<String>,
+    /// Whether there has been a connection since the address was set.
+    was_reached: bool,
     phase: Phase,
     /// The number of attempts started and ended. An attempt is identified by its number.
     begun: u64,
@@ -58,6 +61,7 @@ impl Peer {
     pub(crate) fn new(dest: Dest, address: Option<String>) -> Self {
         let state = State {
             address,
+            was_reached: false,
             phase: Phase::Idle,
             begun: 0,
             ended: 0,
@@ -80,8 +84,10 @@ impl Peer {
         &self.dest
     }
 
-    pub(crate) fn address(&self) -> Option<String> {
-        self.state.lock().address.clone()
+    /// The address at which the peer is connected.
+    pub(crate) fn connected_at(&self) -> Option<String> {
+        let source = self.up()?.source.map(|source| source.to_string());
+        source.or_else(|| self.state.lock().address.clone())
     }
 
     /// Records that the peer is in use.
@@ -108,6 +114,7 @@ impl Peer {
             return;
         }
         state.address = Some(address);
+        state.was_reached = false;
         state.failures = 0;
         state.retry_at = None;
         drop(state);
@@ -249,6 +256,7 @@ impl Peer {
         let wanted = !state.forgotten;
         if wanted {
             state.phase = Phase::Up(link.clone());
+            state.was_reached = true;
             state.failures = 0;
             state.retry_at = None;
             state.last_error = None;
@@ -290,13 +298,17 @@ async fn dial_once(peer: &Arc<Peer>, shared: &Arc<Shared>) {
         peer.pause().await;
         loop {
             let rerouted = peer.rerouted.notified();
-            let (address, distance) = {
+            let route = {
                 let state = peer.state.lock();
-                (state.address.clone().unwrap_or_default(), state.distance)
+                Route {
+                    address: state.address.clone().unwrap_or_default(),
+                    was_reached: state.was_reached,
+                    distance: state.distance,
+                }
             };
             tokio::select! {
                 biased;
-                result = crate::dial::dial(shared, &peer.dest, &address, distance) => return result,
+                result = dial(shared, &peer.dest, &route) => return result.map(Arc::new),
                 () = rerouted => {}
             }
             if peer.state.lock().forgotten {

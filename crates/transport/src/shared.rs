@@ -14,7 +14,9 @@ use crate::config::TransportConfig;
 use crate::inbound::Handler;
 use crate::link::Link;
 use crate::meters::Meters;
+use crate::names::Names;
 use crate::peer::Peer;
+use crate::sources::Sources;
 use crate::tls::QuicConfigs;
 use crate::{PeerId, Sockets};
 
@@ -52,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) stop: CancellationToken,
     pub(crate) rng: Mutex<StdRng>,
     pub(crate) meters: Meters,
+    pub(crate) names: Names,
+    pub(crate) sources: Sources,
     pub(crate) nodes: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// The open links by node, so that a call needs only one look-up.
     pub(crate) links: RwLock<BTreeMap<NodeId, Arc<Link>>>,

@@ -23,8 +23,10 @@ use tokio_util::task::TaskTracker;
 use crate::inbound::Trace;
 use crate::link::Link;
 use crate::meters::Meters;
+use crate::names::{self, Names};
 use crate::peer::Peer;
 use crate::shared::{Settings, Shared};
+use crate::sources::Sources;
 use crate::{
     CertBundle, Class, Dest, EXCHANGE_HEADER_MAX, Exchange, Handler, InStream, OutStream, PeerId,
     STREAM_HEADER_MAX, Sockets, TransportConfig, TransportError, accept, exchange, tls,
@@ -109,6 +111,8 @@ impl Transport {
             stop,
             rng: Mutex::new(rng),
             meters: Meters::new(),
+            names: Names::default(),
+            sources: Sources::default(),
             nodes: RwLock::default(),
             links: RwLock::default(),
             banned: RwLock::default(),
@@ -224,7 +228,7 @@ impl Transport {
     pub fn connected(&self) -> BTreeMap<NodeId, String> {
         let nodes = self.shared.nodes.read().clone().into_iter();
         nodes
-            .filter_map(|(id, peer)| Some((id, peer.up().and(peer.address())?)))
+            .filter_map(|(id, peer)| Some((id, peer.connected_at()?)))
             .collect()
     }
 
@@ -289,25 +293,7 @@ impl Transport {
     /// The seeds one by one: a name with several addresses is replaced by those. [`Transport::call_addr`] stays with the first
     /// address that answers, but the node there may not be able to help.
     pub async fn each_address(&self, seeds: &[String]) -> Vec<String> {
-        let reaches_ipv6 = self.local_addr().is_ok_and(|local| local.is_ipv6());
-        let mut all = Vec::new();
-        for seed in seeds {
-            let resolving =
-                tokio::time::timeout(self.shared.config.dial_timeout, self.shared.sockets.resolve(seed));
-            // The error of a name comes with its call.
-            let mut found = resolving.await.ok().and_then(Result::ok).unwrap_or_default();
-            found.retain(|address| reaches_ipv6 || address.is_ipv4());
-            let addresses = match found[..] {
-                [] | [_] => vec![seed.clone()],
-                _ => found.iter().map(ToString::to_string).collect(),
-            };
-            for address in addresses {
-                if !all.contains(&address) {
-                    all.push(address);
-                }
-            }
-        }
-        all
+        names::each_address(&self.shared, seeds).await
     }
 
     /// Sends a request to the node at an address (a seed whose id is not known yet). Also returns the node's id.

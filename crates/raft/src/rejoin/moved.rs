@@ -102,7 +102,7 @@ impl Doubts {
         *self.inner.joins_at.lock() = Instant::now() + JOIN_DELAY * u32::from(is_delayed);
     }
 
-    /// Waits while this node has moved and cannot vote, and the others have a leader without it. They may owe that to its original,
+    /// Waits while this node has moved and cannot vote, and the others have a majority without it. They may owe that to its original,
     /// which would end at its admission.
     pub async fn until_may_join(&self) {
         while *self.inner.joins_at.lock() > Instant::now() {
@@ -155,29 +155,31 @@ pub(super) async fn too_few_answer(
         asked.extend(next);
     }
     let waits = hearing.stage(me, voters) == Stage::Silent;
-    let ask = |node: &u64| {
-        transport.call(
-            NodeId(*node),
+    doubts.delay_join(waits && have_majority(transport, &asked, &hearing).await);
+    may_be_clone.store(waits, Ordering::Relaxed);
+    waits.then(|| hearing.missing(me, voters))
+}
+
+/// Whether one of these nodes hears a leader of the control group. A leader goes on sending heartbeats without a majority, so its own
+/// answer comes first.
+async fn have_majority(transport: &Transport, nodes: &BTreeSet<u64>, hearing: &Hearing) -> bool {
+    let asks = nodes.iter().map(|&node| async move {
+        let leader = hearing.of(node)?.vote?.node;
+        let asked = transport.call(
+            NodeId(node),
             Class::Control,
             kinds::SILENT,
             Bytes::new(),
             ANSWER_MAX,
-        )
-    };
-    let answers = join_all(
-        asked
-            .iter()
-            .filter(|node| waits && hearing.of(**node).is_some())
-            .map(ask),
-    )
-    .await;
-    let mut silent = answers
-        .iter()
+        );
+        let silent: Vec<u32> = codec::decode(&asked.await.ok()?).ok()?;
+        Some((node, (!silent.contains(&GroupId::CONTROL.0)).then_some(leader)))
+    });
+    let heard: BTreeMap<u64, Option<u64>> = join_all(asks).await.into_iter().flatten().collect();
+    heard
+        .values()
         .flatten()
-        .flat_map(|bytes| codec::decode::<Vec<u32>>(bytes));
-    doubts.delay_join(silent.any(|groups| !groups.contains(&control)));
-    may_be_clone.store(waits, Ordering::Relaxed);
-    waits.then(|| hearing.missing(me, voters))
+        .any(|leader| heard.get(leader).is_none_or(Option::is_some))
 }
 
 /// Asks the nodes that answer for the addresses of the others, while replicas are in doubt. If several nodes have moved, no leader can

@@ -215,7 +215,7 @@ impl Progress {
 /// What a change may be waiting for.
 fn waits_for(cluster: &ClusterStatus) -> String {
     let nodes = || cluster.nodes.iter();
-    let is_down = |node: &&NodeStatus| !node.is_there() && !node.is_removed();
+    let is_down = |node: &&NodeStatus| !node.is_there() && !node.is_removed() && !node.runs;
     let down: Vec<String> = nodes().filter(is_down).map(|node| node.id.to_string()).collect();
     let mut drained = nodes().filter(|node| node.state == SeenState::Draining);
     let room = match drained.find(|node| status_notes::lacks_room(cluster, node)) {

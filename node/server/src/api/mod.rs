@@ -132,11 +132,7 @@ impl NodeBackend {
     fn explained(&self, error: CallError) -> CallError {
         self.overview.dispatcher.calls.record_unserved(&error);
         let failed = self.store_failed.borrow().as_deref().map(gives_up);
-        let clocks = || Some(self.health.clocks_undecided()?.to_string());
-        let Some(why) = failed
-            .or_else(clocks)
-            .or_else(|| self.raft.doubts().explanation())
-        else {
+        let Some(why) = failed.or_else(|| self.raft.doubts().explanation()) else {
             return error;
         };
         match error {
@@ -510,10 +506,9 @@ impl Backend for NodeBackend {
     }
 
     fn change_node(&self, node: NodeId, change: NodeChange) -> BoxFuture<'_, Result<(), ActorError>> {
-        let behind = self.health.not_confirming();
         Box::pin(async move {
             self.control
-                .change_node(node, change, &behind)
+                .change_node(node, change, &self.health)
                 .await
                 .map_err(refused)
         })

@@ -35,7 +35,7 @@ const LAG_MAX: u64 = 64;
 
 /// How long no node may have joined or gone before shards get further replicas. Nodes that join together then share them.
 const GROW_AFTER: Duration = Duration::from_secs(10);
-/// Time after which another node takes the vote of a silent node in the control group. Its data is small.
+/// Time after which another node takes the vote of a silent node in the control group, unless its replicas are rebuilt sooner.
 const SEAT_AFTER: Duration = Duration::from_secs(30);
 
 /// Number of voters that the control group begins with.
@@ -125,7 +125,10 @@ impl Control {
             let memory = memory.get_or_insert_with(|| Memory::new(tuning));
             let working = with_down(&state, &health.unwritable());
             memory.update(&working);
-            if let Err(error) = self.form_group(&working, &memory.gone_for(SEAT_AFTER)).await {
+            let mut gone = memory.gone_for(replace_after);
+            gone.retain(|node| state.shards_on(*node).next().is_none());
+            gone.extend(memory.gone_for(SEAT_AFTER));
+            if let Err(error) = self.form_group(&working, &gone).await {
                 // Usually the leadership is just moving to another node; otherwise the next round tries again.
                 crate::debug!(%error, "the control group could not be changed");
             }

@@ -44,7 +44,7 @@ pub(crate) use join::{
 pub(crate) use layout::mark_layout;
 pub(crate) use removed::Removed;
 pub(crate) use rivals::{Rivals, ensure_unclaimed};
-pub(crate) use roll_call::{majority_advice, nodes_that};
+pub(crate) use roll_call::{REACH_ADVICE, majority_advice, nodes_that};
 pub(crate) use span::{follow_span, refound_control, span_of};
 pub(crate) use twins::{end_if_fenced, end_if_twin_is_admitted, refuse_twin};
 

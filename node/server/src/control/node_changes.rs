@@ -11,19 +11,20 @@ use clinch_membership::{ClusterState, Command, NodeChange, NodeState};
 use clinch_types::NodeId;
 use tokio::time::Instant;
 
-use super::roll_call::{Roll, nodes_that};
+use super::roll_call::{REACH_ADVICE, Roll, nodes_that};
 use super::{CHANGE_MAX, Control, ControlError};
+use crate::health::Health;
 
 /// How often a removal looks whether the node has handed over its vote.
 const LOOK: Duration = Duration::from_millis(100);
 
 impl Control {
-    /// Changes a node. `behind` are the nodes that confirm no writes. Returns within [`CHANGE_MAX`].
+    /// Changes a node. Returns within [`CHANGE_MAX`].
     pub(crate) async fn change_node(
         &self,
         node: NodeId,
         change: NodeChange,
-        behind: &BTreeSet<NodeId>,
+        health: &Health,
     ) -> Result<(), ControlError> {
         let deadline = Instant::now() + CHANGE_MAX;
         let left = || deadline.saturating_duration_since(Instant::now());
@@ -41,9 +42,18 @@ impl Control {
             node,
             change,
             &roll.silent,
-            &(&self.inner.doubts.nodes() | behind),
+            &(&self.inner.doubts.nodes() | &health.not_confirming()),
         );
-        let commands = commands.map_err(ControlError::Rejected)?;
+        let commands = commands.map_err(|refusal| {
+            // The refusal would take the node for dead, and may advise removing it.
+            ControlError::Rejected(match roll.silent.contains(&node) && health.runs(node) {
+                true => format!(
+                    "node {node} runs, but does not answer node {}: {REACH_ADVICE}",
+                    self.inner.node
+                ),
+                false => refusal,
+            })
+        })?;
         if commands.is_empty() {
             return Ok(());
         }

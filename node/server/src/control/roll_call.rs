@@ -20,6 +20,9 @@ pub(super) const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// The same for the status of the cluster, which people ask for again and again.
 const GLANCE_MAX: Duration = Duration::from_secs(1);
 
+/// What an operator can do about a node that runs, and does not answer.
+pub(crate) const REACH_ADVICE: &str = "check its log, its setting `advertise`, and the firewalls (UDP)";
+
 /// `node 1`, or `nodes 1, 2`, with the verb that fits.
 pub(crate) fn nodes_that(nodes: impl IntoIterator<Item = impl ToString>, one: &str, several: &str) -> String {
     let ids: Vec<String> = nodes.into_iter().map(|node| node.to_string()).collect();

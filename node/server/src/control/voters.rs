@@ -52,6 +52,23 @@ pub(super) fn replace(
     Some(Step::Voters(next))
 }
 
+/// Fewer voters, if one is dead and no node can take its vote. They tolerate the loss of one more, as before. Otherwise each node that
+/// [moves](clinch_raft::Doubts) would wait for the report of the dead one.
+pub(super) fn without_dead(
+    me: u64,
+    voters: &BTreeSet<u64>,
+    is_dead: impl Fn(u64) -> bool,
+    is_able: impl Fn(u64) -> bool,
+) -> Option<BTreeSet<u64>> {
+    let others = voters.iter().copied().filter(|voter| *voter != me);
+    let able = Vec::from_iter(
+        [me].into_iter()
+            .chain(others.clone().filter(|voter| is_able(*voter))),
+    );
+    let is_due = others.into_iter().any(is_dead) && able.len() >= 3;
+    is_due.then(|| able[..odd(able.len())].iter().copied().collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -83,6 +100,16 @@ mod tests {
             None,
             "4 does not have the log yet"
         );
+    }
+
+    #[test]
+    fn dead_voter_is_dropped_only_if_three_others_work() {
+        let without =
+            |voters, down: &[u64]| without_dead(5, &set(voters), |id| id == 2, |id| !down.contains(&id));
+        assert_eq!(without(&[1, 2, 3, 4, 5], &[2]), Some(set(&[1, 3, 5])));
+        assert_eq!(without(&[1, 2, 3, 4, 5], &[1, 2]), Some(set(&[3, 4, 5])));
+        assert_eq!(without(&[1, 2, 5], &[2]), None);
+        assert_eq!(without(&[1, 3, 4, 5, 6], &[1]), None, "it has replicas");
     }
 
     #[test]

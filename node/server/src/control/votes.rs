@@ -113,7 +113,7 @@ impl Control {
         };
         let leaves = |voter: &u64| {
             let record = state.nodes.get(&NodeId(*voter));
-            // A silent voter without a successor keeps its vote, because it may return.
+            // A silent voter without a successor keeps its vote while it has replicas, because it may return.
             let is_replaced = gone.contains(&NodeId(*voter)) && spare.is_some();
             // Earlier releases gave votes to gateways in other regions.
             let has_old_vote = is_far(voter) && !is_far(&self.inner.node.0);
@@ -122,7 +122,15 @@ impl Control {
         // A node that waits with an empty disk has connections, but does not answer for its old replicas.
         let answers = |node| self.inner.transport.is_up(NodeId(node)) && !gone.contains(&NodeId(node));
         let Some(leaving) = now.iter().copied().find(leaves) else {
-            return Ok(false);
+            let is_dead = |id| gone.contains(&NodeId(id)) && state.shards_on(NodeId(id)).next().is_none();
+            let is_able = |id| able.contains(&id) && answers(id);
+            let Some(next) = voters::without_dead(self.inner.node.0, now, is_dead, is_able) else {
+                return Ok(false);
+            };
+            crate::info!(voters = ?next, "a node that is down and has no replicas no longer votes in the control group");
+            raft.change_membership(ChangeMembers::ReplaceAllVoters(next), true)
+                .await?;
+            return Ok(true);
         };
         // A node that is down may return.
         let stays = |node: &&NodeRecord| {

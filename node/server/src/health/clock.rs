@@ -4,7 +4,7 @@
 //! agreed time, which runs on with the monotonic clock.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clinch_types::{Clock, WallMs, planted};
@@ -12,8 +12,8 @@ use tokio::sync::watch;
 
 /// By how much the system clock may differ from the agreed time, in ms.
 pub(super) const TOLERANCE: u64 = 2000;
-/// Starting nodes whose clocks differ by more than this wait for a further one, in ms.
-pub(super) const GUESS_MAX: u64 = 5000;
+/// Starting nodes whose clocks differ by more than this leave the decision to a further one, in ms.
+const GUESS_MAX: u64 = 5000;
 /// The largest error of a comparison, in ms: half of the time that an answer may take.
 const ERROR_MAX: i64 = 500;
 /// In place of an offset: there is no agreed time.
@@ -27,6 +27,8 @@ pub(crate) struct AgreedClock {
     /// The last known time for which the machine was suspended, in ms.
     suspended: AtomicI64,
     is_checked: watch::Sender<bool>,
+    /// Until a further clock decides: by how much the later clock is ahead of the earlier one, which is used, in ms.
+    uncertainty: AtomicU64,
     has_gone_back: AtomicBool,
 }
 
@@ -47,6 +49,7 @@ impl AgreedClock {
             offset: NONE.into(),
             suspended: 0.into(),
             is_checked,
+            uncertainty: 0.into(),
             has_gone_back: false.into(),
         })
     }
@@ -73,6 +76,11 @@ impl AgreedClock {
 
     pub(super) fn is_checked(&self) -> bool {
         *self.is_checked.borrow()
+    }
+
+    /// Whether it is known which clocks are right.
+    pub(super) fn is_decided(&self) -> bool {
+        self.is_checked() && self.uncertainty().is_zero()
     }
 
     fn awake(&self) -> i64 {
@@ -105,13 +113,13 @@ impl AgreedClock {
 
     /// Follows the system clock, because no other can be asked.
     pub(super) fn trust(&self) {
-        self.set(NONE);
+        self.set(NONE, 0);
     }
 
     /// Compares the clock with some of those of a region with so many nodes. `is_complete`: no further sample is expected now.
     pub(super) fn compare(&self, samples: &[Sample], nodes: usize, is_complete: bool) {
         let own = self.system_ms() - self.uptime();
-        let so_far = self.offset().or(self.is_checked().then_some(own));
+        let so_far = self.is_decided().then(|| self.offset().unwrap_or(own));
         // Of two nodes that start, one whose clock has gone back does not decide.
         let so_far = so_far.or(match samples {
             [other]
@@ -122,30 +130,41 @@ impl AgreedClock {
             _ => None,
         });
         if let Some(offset) = agree(own, so_far, samples, nodes, is_complete) {
-            self.set(if planted!("dedup-by-wall-clock") {
-                NONE
-            } else {
-                offset
-            });
+            self.set(
+                if planted!("dedup-by-wall-clock") {
+                    NONE
+                } else {
+                    offset
+                },
+                0,
+            );
+        } else if is_complete && let Some((earliest, latest)) = bounds(own, samples, nodes) {
+            self.set(earliest, latest.abs_diff(earliest));
         }
     }
 
-    fn set(&self, offset: i64) {
+    fn set(&self, offset: i64, uncertainty: u64) {
         self.offset.store(offset, Ordering::Relaxed);
+        self.uncertainty.store(uncertainty, Ordering::Release);
         self.is_checked
             .send_if_modified(|is_checked| !std::mem::replace(is_checked, true));
     }
 }
 
-/// The next agreed time. It moves forward only as far as a majority of the clocks is, and back only as far as a majority is.
-fn agree(own: i64, so_far: Option<i64>, samples: &[Sample], nodes: usize, is_complete: bool) -> Option<i64> {
+/// The time that a majority of the clocks has reached, and the time that a majority has not passed.
+fn bounds(own: i64, samples: &[Sample], nodes: usize) -> Option<(i64, i64)> {
     let mut all: Vec<i64> = samples.iter().map(|sample| sample.system).chain([own]).collect();
     all.sort_unstable();
     let majority = all.len().max(nodes.min(3)) / 2 + 1;
-    let (earliest, latest) = (all[all.len().checked_sub(majority)?], all[majority - 1]);
+    Some((all[all.len().checked_sub(majority)?], all[majority - 1]))
+}
+
+/// The next agreed time. It moves forward only as far as a majority of the clocks is, and back only as far as a majority is.
+fn agree(own: i64, so_far: Option<i64>, samples: &[Sample], nodes: usize, is_complete: bool) -> Option<i64> {
+    let (earliest, latest) = bounds(own, samples, nodes)?;
     let known = so_far.or_else(|| samples.iter().find_map(|sample| sample.agreed));
     // If nothing says which of two clocks is right, late timers do less harm than early ones.
-    let may_guess = is_complete && (all.len() >= nodes || latest.abs_diff(earliest) <= GUESS_MAX);
+    let may_guess = is_complete && (samples.len() + 1 >= nodes || latest.abs_diff(earliest) <= GUESS_MAX);
     let known = known.or((may_guess || latest.abs_diff(earliest) <= TOLERANCE).then_some(earliest))?;
     let wanted = if own.abs_diff(known) <= TOLERANCE {
         own
@@ -175,6 +194,10 @@ impl Clock for AgreedClock {
             return system;
         }
         WallMs((offset + self.uptime()).max(0).cast_unsigned())
+    }
+
+    fn uncertainty(&self) -> Duration {
+        Duration::from_millis(self.uncertainty.load(Ordering::Acquire))
     }
 
     fn suspended(&self) -> Duration {

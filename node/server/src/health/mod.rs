@@ -11,13 +11,14 @@ mod replicas;
 mod room;
 mod usage;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use clinch_membership::ClusterState;
-use clinch_raft::{GroupParts, RaftDispatcher, kinds};
+use clinch_raft::{GroupParts, Heard, RaftDispatcher, kinds};
 use clinch_storage::{DiskCondition, GroupId, Space};
 use clinch_transport::{Class, Inbound, RefusalCode, Transport, TransportError};
 use clinch_types::{Clock as _, NodeId};
@@ -27,7 +28,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub(crate) use self::clock::AgreedClock;
-use self::clock::{GUESS_MAX, Sample, TOLERANCE};
+use self::clock::{Sample, TOLERANCE};
 use self::freshness::{Freshness, Standing};
 pub(crate) use self::peers::Start;
 use self::peers::{Answer, Peers, Report};
@@ -38,6 +39,8 @@ use self::usage::Usage;
 
 /// Interval between two rounds of questions, and their timeout.
 const ROUND: Duration = Duration::from_secs(1);
+/// A node that runs has asked within this time. It is shorter than a roll call, so a node that was killed before one does not count.
+const ASKS_WITHIN: Duration = Duration::from_millis(1800);
 /// The interval until the clock is checked. No shard is served before.
 const FIRST_ROUNDS: Duration = Duration::from_millis(50);
 /// How long the status of the cluster waits for nodes of other regions.
@@ -59,6 +62,7 @@ pub(crate) struct Health {
     /// The latest start of this node that another one has reported.
     pub(crate) reported_start: watch::Sender<Option<Start>>,
     peers: Mutex<Peers>,
+    asked_by: Heard,
     is_a_peer_full: AtomicBool,
     has_withdrawn: AtomicBool,
     full_log: Mutex<Lasting>,
@@ -78,6 +82,7 @@ impl Health {
             freshness: Freshness::default(),
             reported_start: watch::Sender::default(),
             peers,
+            asked_by: Heard::default(),
             is_a_peer_full,
             has_withdrawn,
             full_log: Mutex::default(),
@@ -122,6 +127,24 @@ impl Health {
             .collect()
     }
 
+    /// The nodes that reach this one, whether or not it reaches them.
+    pub(crate) fn asking(&self) -> BTreeSet<NodeId> {
+        self.asked_by.all_within(ASKS_WITHIN)
+    }
+
+    /// Whether a node is known to run, even if it does not answer this one.
+    pub(crate) fn runs(&self, node: NodeId) -> bool {
+        node == self.me || self.asked_by.within(node, ASKS_WITHIN) || self.peers.lock().is_link_broken(node)
+    }
+
+    /// Whether another node has reported that its replica of a group follows no leader.
+    pub(crate) fn has_no_leader(&self, node: NodeId, group: GroupId) -> bool {
+        self.peers
+            .lock()
+            .report(node)
+            .is_some_and(|report| report.silent.contains(&group.0))
+    }
+
     /// Whether the region has enough nodes to outvote one wrong clock.
     pub(crate) fn has_three_clocks(&self) -> bool {
         self.peers.lock().near.len() >= 2
@@ -159,18 +182,25 @@ impl Health {
         inbound: Inbound,
         state: Option<&ClusterState>,
         raft: Option<&RaftDispatcher>,
+        heartbeat: Duration,
     ) {
+        if let Some(node) = inbound.from.node() {
+            self.asked_by.note(node);
+        }
         let behind = state
             .zip(raft)
             .map_or(vec![GroupId::CONTROL], |(state, raft)| self.behind(state, raft));
         let reaches = self.peers.lock().reached().map(|(node, _)| node).collect();
         let report = Report {
             system_ms: self.clock.system_ms(),
-            agreed_ms: self.clock.is_checked().then(|| self.clock.wall().0.cast_signed()),
+            agreed_ms: self.clock.is_decided().then(|| self.clock.wall().0.cast_signed()),
             has_gone_back: self.clock.has_gone_back(),
             is_full: self.is_full(),
             takes_no_writes: self.takes_no_writes(),
             behind: behind.first().map(|group| group.0),
+            silent: raft
+                .map(|raft| raft.silent(self.me, heartbeat))
+                .unwrap_or_default(),
             your_start: inbound
                 .from
                 .node()
@@ -285,19 +315,6 @@ impl Health {
         }
     }
 
-    /// The problem of a starting node that cannot know which clock is right.
-    pub(crate) fn clocks_undecided(&self) -> Option<Problem> {
-        if self.clock.is_checked() {
-            return None;
-        }
-        let (own, peers) = (self.clock.system_ms() - self.clock.uptime(), self.peers.lock());
-        let difference = peers
-            .reached()
-            .filter_map(|(_, answer)| Some(answer.clock?.system.abs_diff(own)))
-            .max()?;
-        (difference > GUESS_MAX).then(|| Problem::clocks_undecided(self.me, difference))
-    }
-
     fn compare_clocks(&self, is_complete: bool) {
         let peers = self.peers.lock();
         let samples: Vec<Sample> = peers.reached().filter_map(|(_, answer)| answer.clock).collect();
@@ -329,7 +346,9 @@ impl Health {
             .reached()
             .any(|(_, answer)| answer.report.as_ref().is_some_and(|report| report.is_full));
         self.is_a_peer_full.store(is_a_peer_full, Ordering::Relaxed);
-        if let Some(agreed) = self
+        if !self.clock.uncertainty().is_zero() {
+            found.push(Problem::clocks_undecided(me, self.clock.uncertainty()));
+        } else if let Some(agreed) = self
             .clock
             .offset()
             .filter(|_| self.clock.ahead().unsigned_abs() > TOLERANCE)
@@ -353,7 +372,7 @@ impl Health {
             });
         }
         drop(peers);
-        found.extend(self.clocks_undecided().into_iter().chain(of_replicas));
+        found.extend(of_replicas);
         let before = std::mem::replace(&mut *self.problems.lock(), found.clone());
         let lacks = |all: &[Problem], one: &Problem| all.iter().all(|other| other.kind != one.kind);
         for new in found.iter().filter(|problem| lacks(&before, problem)) {

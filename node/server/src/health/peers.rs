@@ -23,7 +23,7 @@ const BROKEN_AFTER: Duration = Duration::from_secs(6);
 #[serde(default)]
 pub(super) struct Report {
     pub(super) system_ms: i64,
-    /// `None` before the node has compared its clock.
+    /// `None` until the node knows which clocks are right.
     pub(super) agreed_ms: Option<i64>,
     /// Whether the clock was behind the data directory at the start.
     pub(super) has_gone_back: bool,
@@ -32,6 +32,8 @@ pub(super) struct Report {
     pub(super) takes_no_writes: bool,
     /// A group in which the node has a vote, and could not confirm a write.
     pub(super) behind: Option<u32>,
+    /// The groups in which it hears no leader, or may not follow one.
+    pub(super) silent: Vec<u32>,
     /// The latest start of the node that asks.
     pub(super) your_start: Option<Start>,
     pub(super) reaches: BTreeSet<NodeId>,
@@ -101,6 +103,13 @@ impl Peers {
         (reaching, reports().count() - reaching)
     }
 
+    /// Whether only other nodes have reached a node for some time.
+    pub(super) fn is_link_broken(&self, node: NodeId) -> bool {
+        self.unreached
+            .get(&node)
+            .is_some_and(|since| since.elapsed() >= BROKEN_AFTER)
+    }
+
     /// The nodes to which the link is broken, and whether this node has at least as many broken links as one of them.
     pub(super) fn broken_links(&mut self) -> (BTreeSet<NodeId>, bool) {
         let unreached = self
@@ -109,11 +118,8 @@ impl Peers {
             .filter(|node| self.answer(**node).is_none() && self.reaching(**node).0 > 0);
         let since = |node: &NodeId| self.unreached.get(node).copied().unwrap_or_else(Instant::now);
         self.unreached = unreached.map(|node| (*node, since(node))).collect();
-        let broken = self
-            .unreached
-            .iter()
-            .filter(|(_, since)| since.elapsed() >= BROKEN_AFTER);
-        let broken: BTreeSet<NodeId> = broken.map(|(node, _)| *node).collect();
+        let unreached = self.unreached.keys().copied();
+        let broken: BTreeSet<NodeId> = unreached.filter(|node| self.is_link_broken(*node)).collect();
         let is_worst = broken.iter().any(|node| broken.len() > self.reaching(*node).1);
         (broken, is_worst)
     }

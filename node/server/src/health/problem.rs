@@ -95,15 +95,16 @@ impl Problem {
         )
     }
 
-    pub(super) fn clocks_undecided(node: NodeId, difference_ms: u64) -> Self {
-        Self::new(
-            ProblemKind::ClockSkew,
-            format!(
-                "node {node} serves no actors, because its clock and that of another node differ by {} s",
-                difference_ms / 1000
-            ),
-            "correct the wrong clock, or start another node of the region, whose clock then decides",
-        )
+    pub(super) fn clocks_undecided(node: NodeId, difference: Duration) -> Self {
+        let found = format!(
+            "the clocks of node {node} and another node differ by {:.0} s, so schedules may fire that much late",
+            difference.as_secs_f64()
+        );
+        let advice = "correct the wrong clock, or start another node of the region, whose clock then decides";
+        Self {
+            steps_aside: false,
+            ..Self::new(ProblemKind::ClockSkew, found, advice)
+        }
     }
 
     pub(super) fn replica_behind(node: NodeId, group: &str, further: usize) -> Self {

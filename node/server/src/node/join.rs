@@ -455,7 +455,7 @@ fn set_routes(transport: &Transport, state: &ClusterState) {
     }
 }
 
-/// Gives the transport each address that has changed in the cluster state, and no other. For the others, the transport
+/// Gives the transport the address of each node whose start the cluster state records. For the others, the transport
 /// may have learned a newer address from the node itself. Also tells it which nodes are in other regions.
 async fn follow_routes(
     mut states: watch::Receiver<Option<Arc<ClusterState>>>,
@@ -466,10 +466,12 @@ async fn follow_routes(
     loop {
         if let Some(state) = states.borrow_and_update().clone() {
             for node in state.nodes.values().filter(|n| !n.state.is_gone()) {
-                let before = written.insert(node.id, node.address.clone());
+                // Also if the address is the same: the route may be one address of a seed with several.
+                let start = (node.incarnation, node.address.clone());
+                let before = written.insert(node.id, start.clone());
                 // The transport has learned the current address of each node that answered at the start.
                 let is_known = before.is_none() && parts.transport.has_route(node.id);
-                if before.as_ref() != Some(&node.address) && !is_known {
+                if before.as_ref() != Some(&start) && !is_known {
                     parts
                         .transport
                         .set_route(PeerId::Node(node.id), node.address.clone());

@@ -124,7 +124,7 @@ async fn answer(replicas: &LocalReplicas, body: &[u8]) -> anyhow::Result<Vec<u8>
     }
     Ok(codec::encode(&Report {
         groups: Remains::of_node(parts),
-        heard: parts.dispatcher.heard().all_within(HEARD_WITHIN),
+        heard: &parts.dispatcher.heard().all_within(HEARD_WITHIN) | &replicas.dispatcher.health.asking(),
         members: replicas.dispatcher.members.all_within(REPORTED_WITHIN),
         given: given_by_shard(&parts.storage)?,
         state: state.map(|state| (state.version, outline(&state))),

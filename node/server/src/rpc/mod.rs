@@ -434,8 +434,12 @@ impl Handler for Dispatcher {
             },
             kinds::HEALTH => {
                 let state = self.control().and_then(|control| control.state());
-                self.health
-                    .answer(inbound, state.as_deref(), self.parts.load().raft.as_ref());
+                self.health.answer(
+                    inbound,
+                    state.as_deref(),
+                    self.parts.load().raft.as_ref(),
+                    self.here.heartbeat,
+                );
             }
             kinds::RECOVER => match &self.parts.load().recovery {
                 // A request that is dropped is refused.

@@ -98,6 +98,9 @@ pub struct NodeStatus {
     /// Only for a node that joins or is drained, because these states do not say it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub answers: Option<bool>,
+    /// Set for a node that does not count as there, but is known to run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub runs: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disk_given_up: bool,
     /// What is wrong with its disk, its clock or its links.

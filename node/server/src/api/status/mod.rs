@@ -8,6 +8,7 @@ pub(super) mod cannot_wake;
 pub mod notes;
 mod releases;
 mod report;
+mod stopping;
 mod traffic;
 
 use std::collections::BTreeSet;
@@ -21,7 +22,7 @@ use clinch_raft::kinds;
 use clinch_shard::overview::CannotWake;
 use clinch_storage::GroupId;
 use clinch_transport::{Class, TransportError};
-use clinch_types::{CallError, NodeId, RouteMap, ShardId, codec, kind, planted};
+use clinch_types::{CallError, Incarnation, NodeId, RouteMap, ShardId, codec, kind, planted};
 
 pub(crate) use self::advertised::Advertised;
 pub(crate) use self::releases::Releases;
@@ -92,15 +93,25 @@ impl NodeBackend {
     }
 
     async fn answering_now(&self, state: &ClusterState) -> BTreeSet<NodeId> {
-        let others = state.nodes.values().map(|node| (node.id, node.state));
-        let others = others.filter(|(node, state)| *node != self.node && !state.is_gone());
-        let asked = others.map(|(node, _)| async move {
+        let others = state
+            .nodes
+            .values()
+            .filter(|node| node.id != self.node && !node.state.is_gone());
+        let asked = others.map(|node| async move {
             let status = self
                 .transport
-                .call(node, Class::Control, kinds::STATUS, Bytes::new(), ASK_EVERY);
-            // A node that refuses the question lives, too.
-            let lives = matches!(status.await, Ok(_) | Err(TransportError::Refused { .. }));
-            lives.then_some(node)
+                .call(node.id, Class::Control, kinds::STATUS, Bytes::new(), ASK_EVERY);
+            let lives = match (status.await, node.state) {
+                // A process with an empty data directory names no start that the cluster knows.
+                (Ok(start), NodeState::Down) => {
+                    !node.is_disk_given_up()
+                        && codec::decode(&start).is_ok_and(|start: Incarnation| start >= node.incarnation)
+                }
+                (Err(_), NodeState::Down) => false,
+                // A node that refuses the question lives, too.
+                (answer, _) => matches!(answer, Ok(_) | Err(TransportError::Refused { .. })),
+            };
+            lives.then_some(node.id)
         });
         futures_util::future::join_all(asked)
             .await
@@ -111,13 +122,11 @@ impl NodeBackend {
 
     /// Whether a node lives, as far as this one knows.
     fn lives(&self, node: &NodeRecord) -> bool {
-        let is_recorded = node.state != NodeState::Down && !node.state.is_gone();
-        let others = self.others.lock();
-        let answers = others
-            .answering
-            .as_ref()
-            .is_none_or(|nodes| nodes.contains(&node.id));
-        is_recorded && (answers || node.id == self.node)
+        let answers = match &self.others.lock().answering {
+            Some(nodes) => node.id == self.node || nodes.contains(&node.id),
+            None => node.state != NodeState::Down,
+        };
+        answers && !node.state.is_gone()
     }
 
     /// The shards of this region without an owner: a local replica hears none, or most of their voters do not live.
@@ -132,16 +141,23 @@ impl NodeBackend {
         };
         let region = state.nodes.get(&self.node).map(|node| node.region);
         let is_lost = |shard: ShardId, at: &ShardPlacement| {
-            Some(state.region_of(shard)) == region && self.lacks_majority(&state, at)
+            Some(state.region_of(shard)) == region && self.lacks_majority(&state, shard, at)
         };
         let shards = state.shards.iter().map(|(shard, at)| (*shard, at));
         let silent = shards.filter(|(shard, at)| hears_none(*shard, at) || is_lost(*shard, at));
         silent.map(|(shard, _)| shard).collect()
     }
 
-    /// Whether most voters of a shard do not live.
-    fn lacks_majority(&self, state: &ClusterState, at: &ShardPlacement) -> bool {
-        let is_there = |node: &&NodeId| state.nodes.get(node).is_some_and(|node| self.lives(node));
+    /// Whether most voters of a shard do not live, or follow no leader.
+    fn lacks_majority(&self, state: &ClusterState, shard: ShardId, at: &ShardPlacement) -> bool {
+        // A replica on this node knows sooner when there is a leader again.
+        let follows = |node| at.votes_on(self.node) || !self.health.has_no_leader(node, group_of(shard));
+        let is_there = |node: &&NodeId| {
+            state
+                .nodes
+                .get(node)
+                .is_some_and(|node| self.lives(node) && follows(node.id))
+        };
         // The voters of a new shard are recorded a moment after it has begun to serve.
         let voters = if at.actual.is_empty() {
             &at.desired
@@ -156,7 +172,8 @@ impl NodeBackend {
         let (silent, owners) = (self.silent(), self.owners.all());
         let shards = state.shards.iter().filter(|(shard, at)| {
             let is_unknown = at.votes_on(self.node) && !owners.contains_key(shard);
-            let is_ownerless = is_unknown || silent.contains(shard) || self.lacks_majority(state, at);
+            let is_ownerless =
+                is_unknown || silent.contains(shard) || self.lacks_majority(state, **shard, at);
             is_ownerless && !state.is_shard_given_up(**shard)
         });
         shards.map(|(shard, _)| *shard).collect()
@@ -321,45 +338,6 @@ impl NodeBackend {
             }
         }
         Ok(())
-    }
-
-    /// The nodes of this region that vote in some group.
-    fn voters_nearby<'a>(&self, state: &'a ClusterState) -> impl Iterator<Item = &'a NodeRecord> {
-        let (region, control) = (
-            state.nodes.get(&self.node).map(|me| me.region),
-            self.control.voters(),
-        );
-        state.real_nodes().filter(move |node| {
-            let votes = state.shards.values().any(|at| at.votes_on(node.id))
-                || control.iter().any(|set| set.contains(&node.id));
-            votes && Some(node.region) == region
-        })
-    }
-
-    /// Fails if another one of them runs, but has confirmed no writes for some seconds.
-    pub(crate) fn check_running_peers(&self) -> Result<(), String> {
-        let state = self.check_running()?;
-        let mut peers = self.voters_nearby(&state).filter(|node| node.id != self.node);
-        let problem = peers.find_map(|node| self.health.lasting_problem(node.id));
-        problem.map_or(Ok(()), |problem| Err(problem.to_string()))
-    }
-
-    /// Why no further node of this region should be stopped now.
-    fn degraded(&self, state: &ClusterState) -> Option<String> {
-        let near = self
-            .voters_nearby(state)
-            .find_map(|node| match self.leaving.has(node) {
-                true => Some(format!("node {} is stopping or has stopped", node.id)),
-                false => self.health.check_confirms(node.id, state, &self.raft).err(),
-            });
-        let mut voters = self
-            .control
-            .voters()
-            .into_iter()
-            .flatten()
-            .filter_map(|id| state.nodes.get(&id));
-        let far = voters.find(|node| self.transport.is_far(node.id) && !self.lives(node));
-        near.or(far.map(|node| format!("node {} of another region has a vote, and is down", node.id)))
     }
 
     /// The reason why this node cannot serve every shard, as the error.

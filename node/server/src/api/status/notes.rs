@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::api::access::certificates::WARNING_DAYS;
 use crate::api::model::{ClusterStatus, NodeStatus, RegionStatus, SeenStage, SeenState, ShardStatus};
-use crate::control::{majority_advice, nodes_that};
+use crate::control::{REACH_ADVICE, majority_advice, nodes_that};
 
 /// Number of replicas from which a shard survives the loss of one.
 const REPLICAS_SAFE: usize = 3;
@@ -283,8 +283,26 @@ pub fn no_majority(cluster: &ClusterStatus) -> Option<Note> {
     let missing: BTreeSet<NodeId> = nodes.into_iter().flatten().chain(control).collect();
     let mut advice = majority_advice(cluster.node, cluster.regions.len() > 1);
     advice[..1].make_ascii_lowercase();
+    if let Some(node) = cluster
+        .nodes
+        .iter()
+        .find(|node| node.runs && missing.contains(&node.id))
+    {
+        advice = not_reached(node).to_string();
+    }
     let cause = nodes_that(missing, "does not answer", "do not answer");
     Some(Note::new(format!("{what}, because {cause}"), advice).critical())
+}
+
+fn not_reached(node: &NodeStatus) -> Note {
+    Note::new(
+        format!(
+            "node {} runs, but is not reached at {}",
+            node.id,
+            cell(&node.address)
+        ),
+        REACH_ADVICE,
+    )
 }
 
 /// Whether too few nodes are up to take the replicas of this one.
@@ -319,6 +337,7 @@ pub fn of_nodes(cluster: &ClusterStatus) -> BTreeMap<NodeId, Note> {
                 format!("node {id} is drained"),
                 format!("`clinch remove {id}` takes it out of the cluster"),
             ),
+            _ if node.runs => not_reached(node),
             (SeenState::Draining, _) if !node.is_there() => Note::new(
                 format!("node {id} is being drained and does not answer"),
                 format!(
@@ -520,6 +539,20 @@ mod tests {
         assert_eq!(notes[0], "node 1 is being drained: 2 replicas left");
         assert!(notes[1].contains("`clinch remove 2`"), "{notes:?}");
         assert!(notes[2].contains("`clinch remove 3 --dead`"), "{notes:?}");
+    }
+
+    #[test]
+    fn no_removal_is_advised_for_a_node_that_runs() {
+        for voters in [&[1][..], &[1, 2]] {
+            let running = json!({ "id": 2, "state": "down", "runs": true, "address": "b:1" });
+            let notes =
+                all(&json!({ "control": { "voters": voters }, "nodes": [node(1, "up", 1), running] }))
+                    .concat();
+            assert!(
+                notes.contains("node 2 runs, but is not reached at b:1") && !notes.contains("`clinch"),
+                "{notes}"
+            );
+        }
     }
 
     #[test]

@@ -101,10 +101,11 @@ impl NodeBackend {
     ) -> NodeStatus {
         let (release, is_absent) = (self.releases.of(node), self.control.is_absent(node.id));
         let is_silent = !self.lives(node) || is_absent && lacking.contains(&node.id);
-        NodeStatus {
+        let mut seen = NodeStatus {
             id: node.id,
             state: match node.state {
                 NodeState::Up if is_silent => SeenState::Unreachable,
+                NodeState::Down if !is_silent => SeenState::Up,
                 recorded => recorded.into(),
             },
             incarnation: node.incarnation,
@@ -124,6 +125,9 @@ impl NodeBackend {
             answers: matches!(node.state, NodeState::Draining | NodeState::Joining).then_some(!is_absent),
             problems: self.health.problems(node.id),
             disk_given_up: node.is_disk_given_up(),
-        }
+            runs: false,
+        };
+        seen.runs = !seen.is_there() && !seen.is_removed() && self.health.runs(node.id);
+        seen
     }
 }
