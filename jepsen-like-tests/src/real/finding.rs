@@ -17,6 +17,7 @@ pub(super) const INTACT: &str = "damage on one node changes no answer (G1)";
 pub(super) const EQUAL: &str = "the replicas are equal at rest (G1)";
 pub(super) const NOT_EARLY: &str = "one wrong clock fires no schedule (G7)";
 pub(super) const REPORTS: &str = "a node with a problem reports it, and owns no shard (G10)";
+pub(super) const TRUTH: &str = "probes, status and advice are true (G10)";
 pub(super) const DATA_WINS: &str = "data win against empty disks (G1)";
 
 /// Maximum number of checks for making one history smaller.

@@ -114,6 +114,11 @@ impl RealArgs {
         if !is_chosen && self.payments.rivetkit.is_none() {
             faults.retain(|fault| !fault.needs_runners());
         }
+        if wiring == Wiring::Relays {
+            let is_needed = is_chosen && faults.iter().any(|fault| fault.needs_namespaces());
+            ensure!(!is_needed, "faults with new addresses need --network namespaces");
+            faults.retain(|fault| !fault.needs_namespaces());
+        }
         let library = disk::build(&dir);
         if let Err(error) = &library {
             ensure!(

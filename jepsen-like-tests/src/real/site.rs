@@ -185,6 +185,10 @@ impl Site {
         self.program.has_test_actors && self.released.is_none()
     }
 
+    pub(super) fn has_two_releases(&self) -> bool {
+        self.released.is_some()
+    }
+
     /// All members.
     pub(super) fn nodes(&self) -> Vec<NodeId> {
         self.members.lock().keys().copied().collect()

@@ -89,6 +89,7 @@ fn import_migrates_older_data_and_refuses_newer_ones() {
         assert!(ask(&new, "sql|tenant|a|SELECT city FROM invoices", 0).contains("OSLO"));
         assert!(ask(&old, &import.replace("old", "new"), 1).contains("migration"));
     }
+    assert!(ask(&old, "import|new.image|--as|b", 0).contains("would not wake"));
     runtime.block_on(async { tokio::join!(older.stop(), newer.stop()) });
 }
 

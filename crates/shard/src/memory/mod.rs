@@ -35,12 +35,18 @@ pub trait Memory: Send + Sync {
     /// The memory in use and the budget, in MiB.
     fn mib(&self) -> (u64, u64);
 
-    /// Why there is no room for a connection or stream besides those that are `open`. The last sixteenth of the budget is left for
-    /// their messages.
+    /// Whether only the last sixteenth is left, which is for the messages of open connections.
+    fn is_nearly_used_up(&self) -> bool {
+        let (used_mib, budget_mib) = self.mib();
+        used_mib >= budget_mib - budget_mib / 16
+    }
+
+    /// Why there is no room for a connection or stream besides those that are `open`.
     fn for_connection(&self, open: usize) -> Option<MemoryShortage> {
         let is_full = open >= CONNECTIONS_MIN && self.pressure() >= Pressure::Full;
         let (used_mib, budget_mib) = is_full.then(|| self.mib())?;
-        (used_mib >= budget_mib - budget_mib / 16).then_some(MemoryShortage { used_mib, budget_mib })
+        self.is_nearly_used_up()
+            .then_some(MemoryShortage { used_mib, budget_mib })
     }
 }
 

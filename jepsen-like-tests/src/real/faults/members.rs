@@ -12,7 +12,7 @@ use crate::real::site::{Start, items, until};
 /// Replicas begin to move ten seconds after a node has joined. A fault comes within this many ms.
 const MOVE_MS: u64 = 13_000;
 /// Maximum number of nodes in the first region.
-const NODES_MAX: usize = 5;
+pub(super) const NODES_MAX: usize = 5;
 
 fn ids(list: &Value) -> Vec<NodeId> {
     items(list).iter().filter_map(Value::as_u64).map(NodeId).collect()

@@ -3,6 +3,7 @@
 //! Invariant: each fault is undone, and the cluster serves every actor again, before the next one begins. Only a command of the
 //! operator may meet a fault of a process or of the network.
 
+mod addresses;
 mod disks;
 mod machines;
 mod members;
@@ -72,6 +73,12 @@ pub(super) enum Fault {
     WrongClock,
     /// The link between two nodes breaks until the cluster has routed around it
     BrokenLink,
+    /// Up to three nodes of five get new addresses at once, while another one is down
+    NewAddresses,
+    /// Nodes get new addresses in turn, with slow and stale name lookups
+    SickNames,
+    /// Nodes get new addresses in turn, beside a dead member whose replicas are rebuilt
+    DeadMember,
     /// A node loses its disk, and gets its data again after `replace-disk`
     LostDisk,
     /// A backup is written over the files of a node, while the only other one with the last writes is down
@@ -105,6 +112,11 @@ impl Fault {
             self,
             Self::SlowDisk | Self::FullDisk | Self::AllDisksFull | Self::HungDisk | Self::WrongClock
         )
+    }
+
+    /// Whether the fault needs a network namespace for each node.
+    pub(super) fn needs_namespaces(self) -> bool {
+        matches!(self, Self::NewAddresses | Self::SickNames | Self::DeadMember)
     }
 
     /// Whether the fault needs `--rivetkit`.
@@ -180,6 +192,10 @@ impl<'a> Nemesis<'a> {
             Fault::DamagedStore | Fault::DamagedLog => machines::damage(self, fault).await?,
             Fault::WrongClock => machines::wrong_clock(self, before % 2 == 0).await?,
             Fault::BrokenLink => machines::broken_link(self).await?,
+            Fault::NewAddresses | Fault::SickNames | Fault::DeadMember if self.site.has_two_releases() => {}
+            Fault::NewAddresses | Fault::SickNames | Fault::DeadMember => {
+                addresses::strike(self, fault).await?
+            }
             Fault::LostDisk => disks::lost(self).await?,
             Fault::Backup => disks::backup(self, before).await?,
             Fault::EmptyDisks => disks::empty(self, before % 2 == 0).await?,

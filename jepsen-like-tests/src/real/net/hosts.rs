@@ -34,10 +34,19 @@ fn address(node: NodeId) -> Ipv4Addr {
     Switch::address(node.0 as u8)
 }
 
+/// An address to which a node can move. No cut applies to it.
+pub(in crate::real) fn second_address(node: NodeId) -> Ipv4Addr {
+    Switch::address(100 + node.0 as u8)
+}
+
 impl Hosts {
     pub(super) fn add(&self, node: NodeId) -> anyhow::Result<Place> {
         let switch = Switch::entered().context("this process has no network of its own")?;
         let (host, ip) = (switch.add_host(node.0 as u8)?, address(node));
+        let added = host
+            .shell(&format!("ip addr add {}/24 dev eth0", second_address(node)))
+            .status()?;
+        ensure!(added.success(), "node {node} gets no second address");
         let enter = host.prefix().split(' ').map(str::to_owned).collect();
         self.0.lock().insert(node, host);
         Ok(Place {

@@ -10,6 +10,7 @@ use clinch_harness::faults::Relay;
 use clinch_types::NodeId;
 
 use hosts::Hosts;
+pub(super) use hosts::second_address;
 
 /// How the nodes are connected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

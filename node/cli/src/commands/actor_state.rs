@@ -52,11 +52,12 @@ pub(crate) async fn run(args: &Args) -> Outcome {
         let (remote, is_forced) = (&args.common.remote, args.force);
         match client.get::<InspectedState>(&path).await {
             Ok(old) => {
-                let file = args.undo.write("json", old.state.to_string().as_bytes())?;
-                say(&format!(
-                    "to undo the change:\n  {}",
-                    undo::for_actor(remote, &["state", "--replace", &file], &name)
-                ));
+                if let Some(file) = args.undo.write("json", old.state.to_string().as_bytes())? {
+                    say(&format!(
+                        "to undo the change:\n  {}",
+                        undo::for_actor(remote, &["state", "--replace", &file], &name)
+                    ));
+                }
             }
             Err(error) => say(&visible(&format!(
                 "warning: no undo is kept, because the state cannot be read: {error}"

@@ -6,9 +6,9 @@ use anyhow::Context;
 use clap::Subcommand;
 use clinch_types::Clock as _;
 
-use super::config_check::problems;
+use super::config_check::{doubts, problems};
 use crate::exit::{Failure, Outcome, ResultExt as _};
-use crate::terminal::print;
+use crate::terminal::{print, say};
 use clinch_server::SystemClock;
 use clinch_server::internal::file::{self as config_file, Settings};
 
@@ -30,15 +30,26 @@ enum ConfigCommand {
         /// Print the effective configuration as JSON, defaults and variables included
         #[arg(long)]
         json: bool,
+        /// Exit with status 0 if a node would only warn about the problems
+        #[arg(long)]
+        allow_warnings: bool,
     },
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let ConfigCommand::Check { file, json } = &args.command;
+    let ConfigCommand::Check {
+        file,
+        json,
+        allow_warnings,
+    } = &args.command;
     let settings = config_file::read(file).and_then(Settings::validate);
     let settings = settings.with_context(|| file.display().to_string()).usage()?;
     let config = &settings.node;
-    let problems = problems(config, &settings.tuning, SystemClock.wall());
+    let mut problems = problems(config, &settings.tuning, SystemClock.wall());
+    for warning in doubts(config).iter().filter(|_| *allow_warnings) {
+        say(&format!("warning: {warning}"));
+        problems.retain(|problem| problem != warning);
+    }
     if *json {
         let all = settings.to_json().map_err(anyhow::Error::new)?;
         print(&serde_json::to_string_pretty(&all).map_err(anyhow::Error::new)?)?;

@@ -172,10 +172,8 @@ fn check_installed(machine: &Machine, manifest: &Manifest, peers: &[Peer<'_>]) -
             peer.blocked?.host, peer.member.id
         ))
     }));
-    match machine.backup_problem(&manifest.cluster.backup) {
-        // A node that exists must be able to get new certificates.
-        Some(problem) if machine.has_entered() => say(&format!("warning: {problem}")),
-        problem => problems.extend(problem),
+    if let Some(problem) = machine.backup_problem(&manifest.cluster.backup) {
+        say(&format!("warning: {problem}"));
     }
     ensure!(
         problems.is_empty(),

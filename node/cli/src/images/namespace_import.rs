@@ -118,7 +118,7 @@ impl How {
         };
         image.check(&gateway).await.map_err(failure)?;
         let mut busy = work
-            .review(&gateway, &mut image.file, |actor, _, lines| {
+            .review(&gateway, &mut image.file, replaces, |actor, _, lines| {
                 for send in actor.listed_sends.iter().filter(|send| !send.has_failed) {
                     lines.say(
                         &actor.identity.name,

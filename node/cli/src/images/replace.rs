@@ -40,7 +40,7 @@ pub(super) struct Import<'a> {
     pub(super) gateway: &'a Gateway,
     pub(super) args: &'a Shared,
     pub(super) options: Options,
-    /// `None` if nothing may be replaced.
+    /// `None` if nothing may be replaced, or no folder is writable.
     pub(super) undo_path: Option<PathBuf>,
     /// Whether the commands of the undo go to standard output.
     pub(super) prints_undo: bool,
@@ -74,7 +74,10 @@ impl<'a> Import<'a> {
                 replaces,
                 pauses: args.work.paused,
             },
-            undo_path: replaces.then(|| args.undo.path("image")).transpose()?,
+            undo_path: replaces
+                .then(|| args.undo.path_if_possible("image"))
+                .transpose()?
+                .flatten(),
             prints_undo: false,
         })
     }
@@ -110,23 +113,28 @@ impl<'a> Import<'a> {
         }
         let (mut rows, mut all_left) = (Vec::new(), 0);
         let busy = work
-            .review(self.gateway, &mut image.file, |actor, pending, lines| {
-                let name = self.options.plan(actor).0;
-                let (now, gone) = (present.get(&name).and_then(Option::as_ref), destroyed.get(&name));
-                let left = left::show(actor, &Vec::from_iter(now.into_iter().chain(gone)), lines);
-                let is_read = gone.is_some()
-                    || now.is_some_and(|now| {
-                        self.options.fork_as.is_some() || now.identity.id == actor.identity.id
-                    });
-                all_left += left;
-                rows.push(row(
-                    &name,
-                    actor,
-                    present.get(&name),
-                    pending,
-                    is_read.then_some(left),
-                ));
-            })
+            .review(
+                self.gateway,
+                &mut image.file,
+                !present.is_empty(),
+                |actor, pending, lines| {
+                    let name = self.options.plan(actor).0;
+                    let (now, gone) = (present.get(&name).and_then(Option::as_ref), destroyed.get(&name));
+                    let left = left::show(actor, &Vec::from_iter(now.into_iter().chain(gone)), lines);
+                    let is_read = gone.is_some()
+                        || now.is_some_and(|now| {
+                            self.options.fork_as.is_some() || now.identity.id == actor.identity.id
+                        });
+                    all_left += left;
+                    rows.push(row(
+                        &name,
+                        actor,
+                        present.get(&name),
+                        pending,
+                        is_read.then_some(left),
+                    ));
+                },
+            )
             .await?;
         if self.options.replaces {
             say(&table(

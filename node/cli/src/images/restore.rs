@@ -41,6 +41,8 @@ pub(crate) async fn run(args: &Args) -> Outcome {
     let common = &args.shared.common;
     let (gateway, mut file) = (Gateway::reach(&common.remote).await?, scratch());
     let import = Import {
+        // A restore does not run without its undo.
+        undo_path: Some(args.shared.undo.path("image")?),
         prints_undo: !common.json,
         ..Import::new(&gateway, &args.shared, None, true)?
     };

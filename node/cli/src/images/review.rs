@@ -94,7 +94,14 @@ fn work_of(actor: &Summary, copy: &ActorCopy) -> Result<Vec<String>> {
     }
 }
 
-async fn check_versions(gateway: &Gateway, code: &Code, actor: &Summary, copy: &ActorCopy) -> Result<()> {
+/// Fails if the state does not fit, or if a migration fails and the import `replaces` actors that may work.
+async fn check_versions(
+    gateway: &Gateway,
+    code: &Code,
+    actor: &Summary,
+    copy: &ActorCopy,
+    replaces: bool,
+) -> Result<()> {
     let name = &copy.name;
     if actor.code != Some(code.version) {
         Request::Fill(name.slot(), Fill::Decode(name.clone(), copy.state()?))
@@ -106,22 +113,30 @@ async fn check_versions(gateway: &Gateway, code: &Code, actor: &Summary, copy: &
         .zip(code.schema)
         .is_some_and(|(theirs, own)| theirs != own)
     {
-        #[cfg(feature = "sql")]
-        {
-            let now = clinch_types::Clock::wall(&clinch_server::SystemClock);
-            clinch_actor::database::files::try_migrations(
-                Database::of(copy)?.path(),
-                &code.migrations,
-                now.0,
-            )
-            .with_context(|| format!("{name} would not wake"))?;
+        match try_migrations(code, copy) {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) if replaces => return Err(error),
+            Ok(Err(error)) => say(&visible(&format!("warning: {error:#}"))),
+            Err(why) => say(&visible(&format!(
+                "warning: {name} has run other SQL migrations than the cluster's code, and {why:#}"
+            ))),
         }
-        #[cfg(not(feature = "sql"))]
-        say(&visible(&format!(
-            "warning: {name} has run other SQL migrations than the cluster's code, and this program needs the feature `sql` to try them"
-        )));
     }
     Ok(())
+}
+
+/// The outcome of a trial run, or why there is none.
+#[cfg(feature = "sql")]
+fn try_migrations(code: &Code, copy: &ActorCopy) -> Result<Result<()>> {
+    let database = Database::of(copy).context("they cannot be tried in TMPDIR")?;
+    let now = clinch_types::Clock::wall(&clinch_server::SystemClock);
+    let tried = clinch_actor::database::files::try_migrations(database.path(), &code.migrations, now.0);
+    Ok(tried.with_context(|| format!("{} would not wake", copy.name)))
+}
+
+#[cfg(not(feature = "sql"))]
+fn try_migrations(_: &Code, _: &ActorCopy) -> Result<Result<()>> {
+    anyhow::bail!("this program needs the feature `sql` to try them")
 }
 
 impl PendingWork {
@@ -137,6 +152,7 @@ impl PendingWork {
         &self,
         gateway: &Gateway,
         file: impl Read + Seek,
+        replaces: bool,
         mut each: impl FnMut(&Summary, String, &mut Lines),
     ) -> Outcome<Listed> {
         let (mut copies, mut codes) = (Copies::new(file).map_err(failure)?, BTreeMap::new());
@@ -155,7 +171,7 @@ impl PendingWork {
                 );
             }
             if let Some(Some(code)) = codes.get(&name.actor_type)
-                && let Err(error) = check_versions(gateway, code, &actor, &copy).await
+                && let Err(error) = check_versions(gateway, code, &actor, &copy, replaces).await
             {
                 if !self.paused {
                     say(

@@ -19,6 +19,7 @@ use super::edit::blocking;
 use super::{Gateway, NewFile};
 use crate::exit::Outcome;
 use crate::remote::Remote;
+use crate::terminal::say;
 use clinch_server::SystemClock;
 use clinch_server::internal::images::export::{self, Export, Wanted};
 use clinch_server::internal::images::file::Copies;
@@ -51,12 +52,27 @@ impl UndoTo {
         }
     }
 
-    /// Writes the whole file, and returns its name.
-    pub(crate) fn write(&self, ending: &str, bytes: &[u8]) -> Outcome<String> {
-        let path = self.path(ending)?;
+    /// The same for a command that also works without an undo, as in a read-only container.
+    pub(super) fn path_if_possible(&self, ending: &str) -> Outcome<Option<PathBuf>> {
+        match self.path(ending) {
+            Err(_) if self.undo_to.is_none() => {
+                say(
+                    "warning: no undo is kept, because neither this folder nor TMPDIR is writable. --undo-to names another place",
+                );
+                Ok(None)
+            }
+            path => path.map(Some),
+        }
+    }
+
+    /// Writes the whole file if there is a place for it, and returns its name.
+    pub(crate) fn write(&self, ending: &str, bytes: &[u8]) -> Outcome<Option<String>> {
+        let Some(path) = self.path_if_possible(ending)? else {
+            return Ok(None);
+        };
         let mut new = NewFile::create(&path)?;
         new.file.write_all(bytes)?;
-        new.keep().map(|()| path.display().to_string())
+        new.keep().map(|()| Some(path.display().to_string()))
     }
 }
 

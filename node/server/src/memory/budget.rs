@@ -40,6 +40,11 @@ impl Budget {
         self.bytes
     }
 
+    /// Whether so much memory in use leaves room for new connections, although it may exceed a default budget.
+    pub(super) fn has_room_for_connections(self, used: u64) -> bool {
+        used < self.ceiling - self.ceiling / 16
+    }
+
     /// The cache of the state store, which takes about four times as much. Beyond the maximum, the page cache uses the memory better.
     pub(crate) fn store_cache(self) -> u64 {
         (self.bytes / 32).min(64 << 20)
@@ -81,6 +86,8 @@ mod tests {
             at(Budget::of_machine(1000 << 20)),
             [Pressure::Full, Pressure::Full, Pressure::Exceeded]
         );
+        let has_room = |mib: u64| Budget::of_machine(1000 << 20).has_room_for_connections(mib << 20);
+        assert_eq!([880, 900].map(has_room), [true, false]);
         let chosen = Tuning {
             memory_mib: 750,
             ..Tuning::default()

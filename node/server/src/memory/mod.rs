@@ -125,6 +125,13 @@ impl Memory for NodeMemory {
         budget.pressure(self.used.load(Ordering::Relaxed))
     }
 
+    fn is_nearly_used_up(&self) -> bool {
+        let used = self.used.load(Ordering::Relaxed);
+        self.meter
+            .as_ref()
+            .is_some_and(|(budget, _)| !budget.has_room_for_connections(used))
+    }
+
     fn mib(&self) -> (u64, u64) {
         let budget = self.meter.as_ref().map_or(0, |(budget, _)| budget.bytes());
         (self.used.load(Ordering::Relaxed) >> 20, budget >> 20)

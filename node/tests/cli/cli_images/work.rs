@@ -155,3 +155,28 @@ fn mistyped_input_gets_a_warning_and_replacements_have_an_undo() {
         assert_eq!(site.json("call counter b getCount"), 2);
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn replacements_need_no_writable_folder() {
+    let site = Site::new();
+    site.json("call counter a increment [1]");
+    site.json("export counter a --to a.image");
+    site.write("state", r#"{"count":1}"#);
+    let dir = site.dir.path().display();
+    for replace in [
+        "fork|counter|a|--as|b|--replace".to_owned(),
+        format!("import|{dir}/a.image|--as|b|--replace"),
+        format!("state|counter|b|--replace|{dir}/state"),
+    ] {
+        site.json("call counter b increment [2]");
+        let mut command = clinch(&["actors"]);
+        command
+            .args(replace.split('|'))
+            .env("CLINCH_ENDPOINT", &site.gateway);
+        command.current_dir("/proc").env("TMPDIR", "/proc");
+        let said = text(&run_command(command, PATIENCE).stderr);
+        assert!(said.contains("no undo is kept"), "{replace}: {said}");
+        assert_eq!(site.json("call counter b getCount"), 1, "{said}");
+    }
+}
