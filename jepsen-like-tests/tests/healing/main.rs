@@ -86,21 +86,20 @@ fn probe_does_not_allow_to_stop_one_of_two_nodes() -> anyhow::Result<()> {
 #[test]
 fn node_that_runs_with_a_wrong_address_is_not_taken_for_lost() -> anyhow::Result<()> {
     let mut site = healthy(1, 3, Addressing::Ips)?;
-    for machine in [1, 2] {
-        site.sim.kill(machine);
-        site.sim.config_mut(machine).advertise = Some(format!("10.9.9.{machine}:7420"));
-        site.sim.restart(machine)?;
-    }
-    site.sim.advance(Duration::from_secs(15));
-    // Without their connections, only the advertised addresses count.
-    site.sim.partition(&[0], &[1, 2]);
+    site.sim.kill(2);
+    site.sim.config_mut(2).advertise = Some("10.9.9.9:7420".to_owned());
+    site.sim.restart(2)?;
+    site.sim.advance(Duration::from_secs(5));
+    // Without the open connections, only the advertised address counts.
+    site.sim.partition(&[2], &[0, 1]);
     site.sim.advance(Duration::from_secs(7));
+    site.sim.kill(1);
     site.sim.heal();
     site.sim.advance(Duration::from_secs(8));
     let view = site.views(&[0], &[STATUS, RECOVERY]).remove(0);
-    let second = &view.get(STATUS)?["nodes"][1];
-    assert!(second["state"] != "up" && second["runs"] == true, "{second}");
+    let nodes = &view.get(STATUS)?["nodes"];
+    assert!(nodes[1]["runs"].is_null() && nodes[2]["runs"] == true, "{nodes}");
     let refusal = view.get(RECOVERY).unwrap_err().to_string();
-    assert!(refusal.contains("nodes 2, 3 are not lost"), "{refusal}");
+    assert!(refusal.contains("node 3 is not lost"), "{refusal}");
     Ok(())
 }

@@ -186,6 +186,9 @@ fn config_check_passes_a_valid_file_and_shows_the_effective_settings() {
         .unwrap();
     let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(json["raft"]["heartbeat-ms"], 50);
+    std::fs::write(file, format!("http.allowed-origins = ['a.example']\n{sound}")).unwrap();
+    assert!(failure_of(&["config", "check", file], 2).contains("a.example"));
+    assert!(stdout_of(&["config", "check", "--allow-warnings", file]).contains("sound"));
 }
 
 #[test]

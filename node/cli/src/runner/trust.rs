@@ -26,10 +26,18 @@ pub(super) fn add(command: &mut Command, ca: &Path, folder: Option<&Path>) {
             .map(ToOwned::to_owned)
             .or_else(|| std::env::var_os(name))
             .map(PathBuf::from);
+        let may_replace = given.is_none() && folder.is_some();
         let mut files = given.into_iter().chain(defaults.iter().map(PathBuf::from));
         let others = files.find_map(|file| input::read(&file, input::SETTINGS_MIB).ok());
         match others.map_or_else(|| Ok(ca.to_owned()), |others| joined(ca, &others, folder)) {
             Ok(file) => _ = command.env(name, file),
+            // No system trusts the CA of a cluster folder.
+            Err(error) if may_replace => {
+                super::say(&format!(
+                    "warning: {name} has only the CA of the cluster: {error}. Make TMPDIR writable"
+                ));
+                command.env(name, ca);
+            }
             // The program may trust it already.
             Err(error) => super::say(&format!(
                 "warning: {} cannot be added to {name}: {error}. Make TMPDIR writable",

@@ -137,6 +137,12 @@ impl Health {
         node == self.me || self.asked_by.within(node, ASKS_WITHIN) || self.peers.lock().is_link_broken(node)
     }
 
+    /// Whether a node was asked, and has not answered for some seconds.
+    pub(crate) fn is_unreachable(&self, node: NodeId) -> bool {
+        let peers = self.peers.lock();
+        peers.failed.contains(&node) && peers.answer(node).is_none()
+    }
+
     /// Whether another node has reported that its replica of a group follows no leader.
     pub(crate) fn has_no_leader(&self, node: NodeId, group: GroupId) -> bool {
         self.peers
@@ -274,8 +280,12 @@ impl Health {
                 code: RefusalCode::UnknownKind,
                 ..
             }) => None,
-            Err(_) => return,
+            Err(_) => {
+                self.peers.lock().failed.insert(node);
+                return;
+            }
         };
+        self.peers.lock().failed.remove(&node);
         let took = self.clock.uptime() - asked;
         let offset = |wall: i64| wall.saturating_sub(asked + took / 2);
         // This process may have been paused meanwhile.

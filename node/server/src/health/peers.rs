@@ -74,6 +74,8 @@ pub(super) struct Peers {
     /// The other nodes of this region.
     pub(super) near: BTreeSet<NodeId>,
     pub(super) answers: BTreeMap<NodeId, Answer>,
+    /// The nodes that have not answered the last question.
+    pub(super) failed: BTreeSet<NodeId>,
     /// The nodes that only others reach, and since when.
     unreached: BTreeMap<NodeId, Instant>,
 }

@@ -295,6 +295,19 @@ impl Dispatcher {
         }
     }
 
+    fn answer_health(&self, inbound: Inbound) {
+        let (state, parts) = (
+            self.control().and_then(|control| control.state()),
+            self.parts.load(),
+        );
+        self.health.answer(
+            inbound,
+            state.as_deref(),
+            parts.raft.as_ref(),
+            self.here.heartbeat,
+        );
+    }
+
     fn service(&self, kind: u8) -> Option<Arc<dyn Service>> {
         let parts = self.parts.load();
         let service = if kind == kinds::BACKUP {
@@ -432,15 +445,7 @@ impl Handler for Dispatcher {
                 (Some(runners), PeerId::Node(from)) => runners.answer_peer(from, inbound),
                 _ => refuse_while_starting(inbound),
             },
-            kinds::HEALTH => {
-                let state = self.control().and_then(|control| control.state());
-                self.health.answer(
-                    inbound,
-                    state.as_deref(),
-                    self.parts.load().raft.as_ref(),
-                    self.here.heartbeat,
-                );
-            }
+            kinds::HEALTH => self.answer_health(inbound),
             kinds::RECOVER => match &self.parts.load().recovery {
                 // A request that is dropped is refused.
                 Some(requests) => drop(requests.try_send(inbound)),

@@ -129,15 +129,19 @@ impl NodeBackend {
         answers && !node.state.is_gone()
     }
 
-    /// The shards of this region without an owner: a local replica hears none, or most of their voters do not live.
+    /// The shards of this region without an owner: a local replica hears none that this node can call, or most of their voters do not live.
     pub(crate) fn silent(&self) -> BTreeSet<ShardId> {
         let Some(state) = self.control.state() else {
             return BTreeSet::new();
         };
-        let silent = self.silent_groups();
+        let (silent, owners) = (self.silent_groups(), self.owners.all());
+        let is_unreachable = |node| self.health.is_unreachable(node) && !self.transport.is_up(node);
         // A replica without a vote may hear nothing: it is new, or another node has replaced this one.
         let hears_none = |shard: ShardId, at: &ShardPlacement| {
-            at.votes_on(self.node) && silent.contains(&group_of(shard).0)
+            let is_cut_off = owners
+                .get(&shard)
+                .is_some_and(|(owner, _)| is_unreachable(*owner));
+            at.votes_on(self.node) && (is_cut_off || silent.contains(&group_of(shard).0))
         };
         let region = state.nodes.get(&self.node).map(|node| node.region);
         let is_lost = |shard: ShardId, at: &ShardPlacement| {
