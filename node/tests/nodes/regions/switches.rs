@@ -101,7 +101,7 @@ async fn switch_and_unpinning_keep_writes_ids_and_answers() {
     );
 }
 
-/// Both nodes of the fixture were killed while `default` was closed in `eu`.
+/// Both nodes of the fixture were killed while `default` was being taken over by `us`.
 #[tokio::test(flavor = "multi_thread")]
 async fn switch_that_a_release_has_stored_goes_on() {
     let mut world = World::prepare(2, clinch::cli::actors::registry());
