@@ -20,8 +20,8 @@ use crate::actors::Courier;
 
 /// The names of the regions.
 pub const NAMES: [&str; 3] = ["eu", "us", "ap"];
-/// The time after which all nodes have noticed a partition or its end, and a node has started.
-pub const NOTICED: Duration = Duration::from_secs(5);
+/// The time after which all nodes have noticed a partition or its end. A connection ends after one keep-alive and the idle timeout.
+pub const NOTICED: Duration = Duration::from_secs(7);
 /// Maximum duration of a request that needs no unreachable region.
 const REQUEST_MAX: Duration = Duration::from_secs(3);
 
