@@ -114,6 +114,8 @@ impl NodeBackend {
         let mut actors: Vec<DiffActor> = listed
             .actors
             .into_iter()
+            // A mirror of the pools has no data of its own.
+            .filter(|actor| clinch_types::hosted::region_of_mirror(&actor.name, &actor.key).is_none())
             .filter_map(|actor| differing(side, actor, &known))
             .collect();
         if with_contents && side == Side::Lost && !actors.is_empty() {
