@@ -245,7 +245,7 @@ pub(crate) fn judge(status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Ans
 }
 
 /// Parses `actor=..;shard=..;epoch=..;version=..;created=..`.
-fn turn(text: &str) -> Option<Meta> {
+pub(crate) fn turn(text: &str) -> Option<Meta> {
     let field = |name: &str| {
         text.split(';')
             .find_map(|part| part.strip_prefix(name)?.strip_prefix('='))

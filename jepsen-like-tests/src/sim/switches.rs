@@ -304,10 +304,11 @@ async fn pay(
         return;
     };
     let seen = &mut *seen.lock();
-    match crate::doors::judge(answer.status, &answer.headers, &answer.body)
-        .meta
-        .map(|meta| meta.incarnation)
-    {
+    let turn = answer
+        .headers
+        .get("x-clinch-turn")
+        .and_then(|turn| turn.to_str().ok());
+    match turn.and_then(crate::doors::turn).map(|meta| meta.incarnation) {
         Some(id) if answer.status == 200 => {
             seen.paid.insert(amount);
             if let Some(other) = seen.ids.insert(from, id.clone()).filter(|other| *other != id) {
