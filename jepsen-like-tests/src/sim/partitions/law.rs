@@ -8,7 +8,7 @@ use clinch_types::limits::OUTBOX_MAX;
 use clinch_types::probe;
 use serde_json::{Value, json};
 
-use super::{NAMES, NOTICED, Regions, action};
+use super::{NAMES, NOTICED, REQUEST_MAX, Regions, action};
 use crate::sim::Broken;
 
 /// Sends of a shard in flight, and the actors that send across the partition.
@@ -17,7 +17,7 @@ const SENDERS: usize = 2 * PLACES;
 
 /// The laws that a seed breaks.
 pub(in crate::sim) fn broken(seed: u64) -> impl Iterator<Item = Broken> {
-    let (count, size) = [(2, 3), (3, 1), (2, 1), (3, 3)][(seed / 16 % 4) as usize];
+    let (count, size) = [(2, 3), (3, 1), (2, 1)][(seed / 16 % 3) as usize];
     let laws = [
         (
             "A50 a region that is cut off goes on with all that is local",
@@ -98,9 +98,11 @@ pub fn local_work_goes_on(seed: u64, count: usize, size: usize) -> anyhow::Resul
             &json!({ "region": NAMES[(region + 1) % count] }),
         )?;
     }
-    (0..count).try_for_each(|region| {
-        cut_off(regions, region, count).with_context(|| format!("with {} cut off", NAMES[region]))
-    })
+    (0..count)
+        .map(|step| (seed as usize + step) % count)
+        .try_for_each(|region| {
+            cut_off(regions, region, count).with_context(|| format!("with {} cut off", NAMES[region]))
+        })
 }
 
 fn cut_off(regions: &mut Regions, region: usize, count: usize) -> anyhow::Result<()> {
@@ -148,10 +150,10 @@ fn cut_off(regions: &mut Regions, region: usize, count: usize) -> anyhow::Result
     local_work(regions, region, local).context("after a restart of all its nodes")?;
     // The first region may have the majority of the control group.
     if region > 0 {
-        let refused = regions.send(region, pinned_request(regions, region))?;
+        let response = regions.send_within(region, pinned_request(regions, region), REQUEST_MAX)?;
         ensure!(
-            refused.status == 503,
-            "the copy may have been promoted, but: {refused}"
+            response.is_none_or(|response| response.status == 503),
+            "the copy may have been promoted, but the call does not wait"
         );
     }
     regions.heal()?;

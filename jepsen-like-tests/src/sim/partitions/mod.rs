@@ -114,12 +114,21 @@ impl Regions {
     /// # Errors
     /// When there is no response.
     pub fn send(&mut self, region: usize, request: HttpRequest) -> anyhow::Result<HttpResponse> {
+        self.send_within(region, request, RECOVERY_MAX)?
+            .context("no response")
+    }
+
+    /// `None` if the response takes longer.
+    fn send_within(
+        &mut self,
+        region: usize,
+        request: HttpRequest,
+        most: Duration,
+    ) -> anyhow::Result<Option<HttpResponse>> {
         let index = self.nodes(region).start + self.sim.seed() as usize % self.size;
         let node = self.sim.node(index).context("the gateway is off")?;
-        self.sim.wait(
-            self.sim.machine(index),
-            async move { request.send(node.dial()).await },
-        )?
+        let response = async move { tokio::time::timeout(most, request.send(node.dial())).await.ok() };
+        self.sim.wait(self.sim.machine(index), response)?.transpose()
     }
 
     /// As [`Self::send`], for the JSON of a request that must succeed soon.
@@ -127,13 +136,10 @@ impl Regions {
     /// # Errors
     /// When it does not.
     pub fn served(&mut self, region: usize, request: HttpRequest) -> anyhow::Result<Value> {
-        let began = self.sim.now();
-        let response = self.send(region, request)?;
-        let took = self.sim.now() - began;
-        ensure!(
-            response.status == 200 && took <= REQUEST_MAX,
-            "after {took:?}: {response}"
-        );
+        let response = self
+            .send_within(region, request, REQUEST_MAX)?
+            .context("no response in time")?;
+        ensure!(response.status == 200, "{response}");
         Ok(serde_json::from_slice(&response.body)?)
     }
 
