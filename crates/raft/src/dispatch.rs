@@ -111,6 +111,16 @@ impl RaftDispatcher {
         self.inner.cluster.get().copied().unwrap_or_default()
     }
 
+    /// Whether this is one of the requests that a member sends at its start and each second, and it names this cluster.
+    pub fn names_this_cluster(&self, inbound: &Inbound) -> bool {
+        let named = match inbound.kind {
+            kinds::STANDINGS => rejoin::cluster_of(&inbound.body),
+            kinds::HEALTH => inbound.body.first_chunk().copied().map(u64::from_le_bytes),
+            _ => None,
+        };
+        named.is_some() && named.as_ref() == self.inner.cluster.get()
+    }
+
     /// The last node that counted this one as a member of another cluster, and all later ones.
     pub fn claimants(&self) -> watch::Receiver<Option<Claimant>> {
         self.inner.claimed.subscribe()

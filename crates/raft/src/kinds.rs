@@ -92,7 +92,8 @@ pub const CAN_LAYOUT_8: u8 = 88;
 pub const CAN_LAYOUT_9: u8 = 89;
 /// A step of a namespace's change of regions, in the owner of a shard.
 pub const SWITCH: u8 = 90;
-/// Ask for the clock, the disk and the links of the node. Releases before 0.1.1 refuse this kind.
+/// Ask for the clock, the disk and the links of the node. Releases before 0.1.1 refuse this kind. From 0.1.3 on, the body is the
+/// cluster id, little-endian.
 pub const HEALTH: u8 = 78;
 /// Ask the node to verify its replica of a group. Releases before 0.1.1 refuse this kind.
 pub const VERIFY: u8 = 79;

@@ -62,6 +62,8 @@ pub enum Capability {
     HostedForks,
     /// A namespace can switch to its copy, and span regions again.
     RegionSwitches,
+    /// The votes of the control group are spread over zones, even if fewer nodes vote then.
+    VotesByZone,
 }
 
 impl Capability {
@@ -93,7 +95,7 @@ impl Capability {
             | Self::RunnerEviction
             | Self::FastHostedCreation
             | Self::HostedForks => 8,
-            Self::RegionSwitches => 9,
+            Self::RegionSwitches | Self::VotesByZone => 9,
         }
     }
 

@@ -103,3 +103,41 @@ fn node_that_runs_with_a_wrong_address_is_not_taken_for_lost() -> anyhow::Result
     assert!(refusal.contains("node 3 is not lost"), "{refusal}");
     Ok(())
 }
+
+#[test]
+fn five_nodes_in_three_zones_are_ready_with_three_voters() -> anyhow::Result<()> {
+    let mut site = healthy(1, 5, Addressing::Ips)?;
+    for (machine, zone) in "aaabc".chars().enumerate() {
+        site.sim.config_mut(machine).zone = zone.to_string();
+    }
+    faults::reboot(&mut site, &[0, 1, 2, 3, 4], &[], false)?;
+    site.sim.advance(Duration::from_secs(3));
+    let status = site.sim.status(0).expect("node 1 runs");
+    assert_eq!(laws::items(&status["control"]["voters"]).len(), 3);
+    laws::heals(&mut site)
+}
+
+/// It has the id and the certificate of a member that is down, and one seed of the wrong cluster.
+#[test]
+fn g1_node_of_another_cluster_is_not_dialled_in_place_of_a_member() -> anyhow::Result<()> {
+    let mut site = healthy(1, 3, Addressing::Ips)?;
+    site.sim.clone_node(2, 3);
+    site.sim.wipe(3);
+    site.sim.config_mut(3).cluster.expect_nodes = 1;
+    site.sim.kill(2);
+    site.run(3, None)?;
+    site.sim.advance(Duration::from_secs(3));
+    site.sim.kill(3);
+    // With a seed that does not answer, the refusal of the other one does not end it at once.
+    let join = [0, 2].map(|machine| site.sim.addresses()[machine].to_string());
+    let cluster = &mut site.sim.config_mut(3).cluster;
+    (cluster.bootstrap, cluster.join) = (false, join.into());
+    site.sim.restart(3)?;
+    site.sim.advance(Duration::from_secs(8));
+    assert_eq!(site.sim.failure(3), None);
+    for view in site.views(&[0, 1], &[MAY_STOP]) {
+        let refusal = view.get(MAY_STOP).unwrap_err().to_string();
+        assert!(refusal.contains("node 3 does not answer"), "{refusal}");
+    }
+    Ok(())
+}

@@ -1,6 +1,6 @@
 //! The time from which a delay counts, also while the nodes cannot tell whose clock is right.
 //!
-//! Invariant: no delay ends early, whichever clock is right. It counts from the later clock, and ends by the earlier one.
+//! Invariant: no schedule and no wait of a workflow ends early, whichever clock is right. It counts from the later clock, and ends by the earlier one.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use clinch_types::{WallMs, code, group};
 use super::turn::{Origin, Turn};
 use crate::Error;
 
-/// A schedule that could fire more than this late is refused, if its turn can be tried again.
+/// A schedule that could fire more than this late is refused, if its turn can be tried again. A workflow waits.
 const LATE_MAX: Duration = Duration::from_secs(60);
 
 /// The latest time that it may be now.
-pub(crate) fn latest_now(turn: &Turn) -> WallMs {
+fn latest_now(turn: &Turn) -> WallMs {
     // In this order, because the uncertainty ends only after the time has been corrected.
     let uncertainty = turn.host.clock_uncertainty();
     turn.host.now().after(uncertainty)
@@ -23,7 +23,7 @@ pub(crate) fn latest_now(turn: &Turn) -> WallMs {
 pub(crate) fn start_of_schedule(turn: &Turn) -> Result<WallMs, Error> {
     let uncertainty = turn.host.clock_uncertainty();
     if uncertainty > LATE_MAX
-        && matches!(turn.origin, Origin::Call | Origin::Schedule(_))
+        && matches!(turn.origin, Origin::Call | Origin::Create | Origin::Schedule(_))
         && turn.is_repeatable()
     {
         let message = format!(
@@ -35,4 +35,12 @@ pub(crate) fn start_of_schedule(turn: &Turn) -> Result<WallMs, Error> {
         return Err(Error::new(group::GUARD, code::SERVICE_UNAVAILABLE, message));
     }
     Ok(latest_now(turn))
+}
+
+/// The time from which a new wait of a workflow counts.
+pub(crate) async fn start_of_wait(turn: &Turn) -> WallMs {
+    while turn.host.clock_uncertainty() > LATE_MAX {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    latest_now(turn)
 }

@@ -107,7 +107,7 @@ fn next_cron(expression: &str, zone: &str, after: WallMs) -> Result<Option<WallM
 /// Whether an expression names its times of day, also in lists and ranges. croner takes only a single time for fixed.
 fn has_fixed_times(expression: &str) -> bool {
     let mut of_time = expression.split_whitespace().rev().skip(3).peekable();
-    of_time.peek().is_some() && of_time.all(|field| !field.contains(['*', '?']))
+    of_time.peek().is_some_and(|hours| *hours != "0-23") && of_time.all(|field| !field.contains(['*', '?']))
 }
 
 /// A time that a clock change repeats is due once. One that it skips is due at the change.
@@ -268,6 +268,7 @@ mod tests {
             ("30 2,14 * * *", autumn, ["00:00:00.5", "00:30", "13:30"]),
             ("15,45 2-3 * * *", autumn, ["01:05", "02:15", "02:45"]),
             ("30 * * * *", autumn, ["00:00", "00:30", "01:30"]),
+            ("30 0-23 * * *", autumn, ["00:00", "00:30", "01:30"]),
             ("@hourly", autumn, ["00:00", "01:00", "02:00"]),
         ] {
             for pair in times.map(|time| at(&format!("{day}T{time}Z"))).windows(2) {

@@ -16,7 +16,7 @@ use super::branches::poll_in;
 use super::records::{Failure, Kind, Progress, Record, shown};
 use super::replay::{POLLS_MAX, Signal};
 use super::run::{Operation, Run, Scope};
-use crate::context::delays::latest_now;
+use crate::context::delays::start_of_wait;
 use crate::{BoxFuture, Error};
 
 pub(super) fn is_deadline(record: &Record) -> bool {
@@ -32,7 +32,7 @@ pub(super) async fn around<T>(
 ) -> Result<T, Error> {
     let mut deadline = run.ask(Kind::Sleep, name).await;
     if deadline.is_new {
-        let now = latest_now(&*deadline.live().await);
+        let now = start_of_wait(&*deadline.live().await).await;
         (deadline.is_new, deadline.record.count) = (false, 1);
         deadline.begin_wait(Some(now.after(time)), None).await;
     }

@@ -17,7 +17,7 @@ use super::branches::win;
 use super::records::{Failure, Kind, Progress, shown};
 use super::replay::panic_text;
 use super::run::{Change, Operation, Run, Scope, UpdateFn, Wait};
-use crate::context::delays::latest_now;
+use crate::context::delays::start_of_wait;
 use crate::{BoxFuture, Error, QueueOp, Settle, Stored, Turn, cbor};
 
 /// Bytes of the result of a step, an update, a round or a run, and of the arguments of a run.
@@ -231,7 +231,8 @@ impl Operation {
         if !self.is_finished() {
             let turn = self.live().await;
             if self.is_new {
-                self.begin_wait(Some(until(latest_now(&turn))), None).await;
+                let now = start_of_wait(&turn).await;
+                self.begin_wait(Some(until(now)), None).await;
             }
             self.wait_for_time(&turn).await;
             // The end is recorded, too: the clock of the next owner may be behind.
@@ -247,8 +248,10 @@ impl Operation {
             return;
         }
         let turn = self.live().await;
-        if self.is_new {
-            self.record.until = within.map(|time| latest_now(&turn).after(time));
+        if self.is_new
+            && let Some(time) = within
+        {
+            self.record.until = Some(start_of_wait(&turn).await.after(time));
         }
         let (until, mut is_recorded) = (self.record.until, !self.is_new);
         let is_cut_short = planted!("sleep-counts-as-timeout") && is_recorded && until.is_some();

@@ -210,6 +210,13 @@ impl Doubts {
     }
 }
 
+/// The low half of the cluster id in a request.
+pub(crate) fn cluster_of(body: &[u8]) -> Option<u64> {
+    codec::decode(body)
+        .ok()
+        .map(|question: Question| question.cluster)
+}
+
 /// Answers the request of another node.
 pub(crate) async fn answer(dispatcher: RaftDispatcher, inbound: Inbound) {
     let PeerId::Node(node) = inbound.from else {

@@ -33,9 +33,9 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub(crate) use ask::answer;
 use ask::ask_late;
 pub use ask::{Asked, ask_all, has_twin};
+pub(crate) use ask::{answer, cluster_of};
 use hearing::{At, Hearing, at};
 use keep::keep;
 use lost::Lost;

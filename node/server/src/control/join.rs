@@ -76,6 +76,16 @@ impl Control {
             let text = format!("{} may not speak for node {}", inbound.from, request.record.id);
             return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
         }
+        if let (Some(cluster), Some(state)) = (request.cluster, self.state())
+            && cluster != state.cluster
+        {
+            // This refusal is not final for the node: its own cluster may still admit it.
+            let (node, ours) = (request.record.id, state.cluster);
+            let text = format!(
+                "the data directory of node {node} belongs to cluster {cluster}, this is cluster {ours}"
+            );
+            return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
+        }
         let known = self
             .state()
             .and_then(|state| Some(state.nodes.get(&request.record.id)?.incarnation));
@@ -87,16 +97,6 @@ impl Control {
             // can elect a leader, which then records the addresses.
             let address = request.record.address.clone();
             self.inner.transport.set_route(inbound.from.clone(), address);
-        }
-        if let (Some(cluster), Some(state)) = (request.cluster, self.state())
-            && cluster != state.cluster
-        {
-            // This refusal is not final for the node: its own cluster may still admit it.
-            let (node, ours) = (request.record.id, state.cluster);
-            let text = format!(
-                "the data directory of node {node} belongs to cluster {cluster}, this is cluster {ours}"
-            );
-            return inbound.refuse(Refusal::new(RefusalCode::Forbidden, text));
         }
         match encode_reply(&self.admit(request, &inbound.body).await) {
             Ok(bytes) => inbound.respond(bytes.into()),

@@ -206,8 +206,10 @@ impl Control {
             return true;
         }
         let metrics = self.group().raft.metrics().borrow_watched().clone();
-        // The settings may require more nodes than the cluster has now.
-        let wanted = voters_of(&state.settings).min(odd(state.placeable().count()));
+        // The settings may require more nodes than the cluster has now, and zones or a dead node may leave three voters of five.
+        let wanted = voters_of(&state.settings)
+            .min(odd(state.placeable().count()))
+            .min(3);
         metrics.membership_config.membership().voter_ids().count() >= wanted
     }
 

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use clinch_membership::placement::odd;
-use clinch_membership::{ClusterState, NodeRecord, voters};
-use clinch_types::NodeId;
+use clinch_membership::{ClusterState, NodeRecord, NodeState, voters};
+use clinch_types::{Capability, NodeId};
 use openraft::ChangeMembers;
 
 use super::Control;
@@ -36,11 +36,15 @@ fn has_shared_zones(state: &ClusterState) -> bool {
 impl Control {
     /// Makes the next change of the voters. `false` if none is due.
     pub(super) async fn move_votes(&self, state: &ClusterState, votes: &Votes<'_>) -> anyhow::Result<bool> {
-        if state.has_regions() || has_shared_zones(state) {
+        if state.has_regions() || state.supports(Capability::VotesByZone) && has_shared_zones(state) {
             self.spread_votes(state, votes).await
         } else {
             self.fill_votes(state, votes).await
         }
+    }
+
+    fn is_recorded_down(&self, node: NodeId) -> bool {
+        self.state().and_then(|state| Some(state.nodes.get(&node)?.state)) == Some(NodeState::Down)
     }
 
     /// Gives each region or zone its part of the votes, so that the group survives the loss of any of three.
@@ -122,7 +126,12 @@ impl Control {
         // A node that waits with an empty disk has connections, but does not answer for its old replicas.
         let answers = |node| self.inner.transport.is_up(NodeId(node)) && !gone.contains(&NodeId(node));
         let Some(leaving) = now.iter().copied().find(leaves) else {
-            let is_dead = |id| gone.contains(&NodeId(id)) && state.shards_on(NodeId(id)).next().is_none();
+            // One that only takes no writes still reports to a moved node.
+            let is_dead = |id| {
+                gone.contains(&NodeId(id))
+                    && self.is_recorded_down(NodeId(id))
+                    && state.shards_on(NodeId(id)).next().is_none()
+            };
             let is_able = |id| able.contains(&id) && answers(id);
             let Some(next) = voters::without_dead(self.inner.node.0, now, is_dead, is_able) else {
                 return Ok(false);

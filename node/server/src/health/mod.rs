@@ -21,7 +21,7 @@ use clinch_membership::ClusterState;
 use clinch_raft::{GroupParts, Heard, RaftDispatcher, kinds};
 use clinch_storage::{DiskCondition, GroupId, Space};
 use clinch_transport::{Class, Inbound, RefusalCode, Transport, TransportError};
-use clinch_types::{Clock as _, NodeId};
+use clinch_types::{Clock as _, ClusterId, NodeId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -242,7 +242,12 @@ impl Health {
                     .outside(me.region)
                     .filter(|node| leads && node.state.is_reachable());
                 let asked = Vec::from_iter(far.map(|node| node.id).chain(near));
-                join_all(asked.into_iter().map(|node| self.ask(transport, node, ROUND))).await;
+                join_all(
+                    asked
+                        .into_iter()
+                        .map(|node| self.ask(transport, state.cluster, node, ROUND)),
+                )
+                .await;
                 self.compare_clocks(true);
                 self.find_problems(self.replica_problem(state, &parts));
             }
@@ -260,19 +265,22 @@ impl Health {
 
     /// Asks the nodes of other regions once, for the status of the cluster.
     pub(crate) async fn ask_far(&self, state: Option<&ClusterState>, transport: &Transport) {
-        let nodes = state
-            .into_iter()
-            .flat_map(ClusterState::real_nodes)
-            .filter(|node| node.state.is_reachable());
+        let Some(state) = state else { return };
+        let nodes = state.real_nodes().filter(|node| node.state.is_reachable());
         let is_due = |node: &NodeId| transport.is_far(*node) && self.peers.lock().answer(*node).is_none();
         let far: Vec<NodeId> = nodes.map(|node| node.id).filter(is_due).collect();
-        join_all(far.into_iter().map(|node| self.ask(transport, node, FAR_MAX))).await;
+        join_all(
+            far.into_iter()
+                .map(|node| self.ask(transport, state.cluster, node, FAR_MAX)),
+        )
+        .await;
     }
 
-    async fn ask(&self, transport: &Transport, node: NodeId, timeout: Duration) {
+    async fn ask(&self, transport: &Transport, cluster: ClusterId, node: NodeId, timeout: Duration) {
+        let body = Bytes::copy_from_slice(&cluster.0.to_le_bytes());
         let asked = self.clock.uptime();
         let mut report: Option<Report> = match transport
-            .call(node, Class::Control, kinds::HEALTH, Bytes::new(), timeout)
+            .call(node, Class::Control, kinds::HEALTH, body, timeout)
             .await
         {
             Ok(bytes) => serde_json::from_slice(&bytes).ok(),

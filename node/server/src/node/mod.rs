@@ -229,7 +229,7 @@ impl Node {
         if let Some(cluster) = identity.cluster.filter(|_| !has_lost_log) {
             raft.set_cluster(cluster);
         }
-        dispatcher.put_raft(raft.clone());
+        dispatcher.put_raft(raft.clone(), &transport);
         let (mut silent, mut is_answered) = (BTreeSet::new(), false);
         if restarted {
             // openraft renews the leases of the stored votes, but the data may be an older copy. So all leases must expire first.

@@ -23,7 +23,9 @@ use clinch_client::Router;
 use clinch_runner::Runners;
 use clinch_shard::ReplyTo;
 use clinch_storage::{GroupId, Storage};
-use clinch_transport::{Handler, Inbound, InboundExchange, InboundStream, PeerId, Refusal, RefusalCode};
+use clinch_transport::{
+    Handler, Inbound, InboundExchange, InboundStream, PeerId, Refusal, RefusalCode, Transport,
+};
 use clinch_types::wire::{self, RefusalReason};
 use clinch_types::{
     ActorError, CallError, CallOp, CallRequest, Epoch, Incarnation, ListRequest, NodeId, ShardId, Target,
@@ -80,6 +82,7 @@ pub(crate) struct Dispatcher {
 struct Parts {
     handles: BTreeMap<ShardId, ShardHandle>,
     raft: Option<RaftDispatcher>,
+    transport: Option<Transport>,
     control: Option<Control>,
     router: Option<Router>,
     runners: Option<Arc<Runners>>,
@@ -181,8 +184,8 @@ impl Dispatcher {
         self.change(|parts| parts.memory = Some(memory.clone()));
     }
 
-    pub(crate) fn put_raft(&self, raft: RaftDispatcher) {
-        self.change(|parts| parts.raft = Some(raft.clone()));
+    pub(crate) fn put_raft(&self, raft: RaftDispatcher, transport: &Transport) {
+        self.change(|parts| (parts.raft, parts.transport) = (Some(raft.clone()), Some(transport.clone())));
     }
 
     pub(crate) fn put_control(&self, control: Control) {
@@ -292,6 +295,12 @@ impl Dispatcher {
         };
         if is_member && let PeerId::Node(node) = inbound.from {
             self.members.note(node);
+            let parts = self.parts.load();
+            if let (Some(raft), Some(transport)) = (&parts.raft, &parts.transport)
+                && raft.names_this_cluster(inbound)
+            {
+                transport.confirm_member(node);
+            }
         }
     }
 
