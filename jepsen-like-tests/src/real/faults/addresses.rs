@@ -24,7 +24,8 @@ pub(super) async fn strike(nemesis: &Nemesis<'_>, fault: Fault) -> anyhow::Resul
         site.run(site.add(false).await?, Start::Join)?;
     }
     heals(site).await?;
-    let (usual, nodes) = (site.members.lock().clone(), nemesis.shuffled(site.region(false)));
+    let usual = site.members.lock().clone();
+    let nodes = nemesis.shuffled(site.region(false));
     let (one, some) = (nodes[0], &nodes[2..nemesis.number(3..6) as usize]);
     let text = match fault {
         Fault::NewAddresses => "is down",

@@ -83,6 +83,13 @@ pub(super) async fn run(args: &Args, to: Option<&str>) -> Outcome {
             args.namespace
         )));
     }
+    // A region may also be given by its number.
+    if status.region.as_deref() != to && to.is_none_or(|to| to.parse::<u16>().is_err()) {
+        return Err(Failure::failed(format!(
+            "another command came in between, and {}: try again",
+            place_text(&status)
+        )));
+    }
     args.print(&status, &status.json)
 }
 

@@ -81,12 +81,15 @@ impl<'a> Stage<'a> {
             SwitchStage::Closing | SwitchStage::Sealing => PAUSE_MAX,
             _ => PREPARE_MAX,
         };
-        let mut since = Instant::now();
+        // These stages walk all keys, which may take long without any failure. Their time counts from the first one.
+        let walks = matches!(self.switch.stage, SwitchStage::Granting | SwitchStage::Sealing);
+        let start = || (!walks).then(Instant::now);
+        let mut since = start();
         loop {
             if !self.node.control.group().raft.is_leader() {
-                since = Instant::now();
+                since = start();
             } else if let Err(error) = self.finish().await
-                && since.elapsed() >= patience
+                && since.get_or_insert_with(Instant::now).elapsed() >= patience
             {
                 // From then on the namespace is in its new home.
                 let cancels = self.switch.stage != SwitchStage::Clearing;
@@ -98,7 +101,7 @@ impl<'a> Stage<'a> {
                     "a switch between regions cannot go on"
                 );
                 if !cancels || self.record(SwitchAction::Cancel).await.is_ok() {
-                    since = Instant::now();
+                    since = start();
                 }
             }
             sleep(AGAIN).await;
