@@ -316,6 +316,10 @@ async fn pay(
                     .push(format!("account {from} has the actors {other} and {id}"));
             }
         }
+        // A gateway that has just started may not have heard of the new namespace.
+        _ if answer
+            .text()
+            .contains(r#""group":"namespace","code":"not_found""#) => {}
         _ if may_fail && (answer.status.is_server_error() || answer.status == 408) => {}
         _ => seen.problems.push(format!("{path} is answered with {answer}")),
     }
