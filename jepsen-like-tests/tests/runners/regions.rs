@@ -203,6 +203,7 @@ fn pinned_actors_wait_for_a_local_runner_once_their_pool_has_had_one() {
 
 #[cfg(feature = "planted")]
 #[test]
+#[ignore = "a soak: seven simulations"]
 fn planted_bugs_of_regions_are_found() {
     let finds = |bug, symptom, law: fn(u64) -> anyhow::Result<()>| {
         clinch_types::probe::plant(Some(bug));

@@ -112,6 +112,7 @@ impl Runners {
         if is_rust {
             return Ok(false);
         }
+        self.pools.check_complete(namespace)?;
         let message = format!(
             "there is no actor type {name:?} in namespace {namespace:?}: the nodes have no Rust type of this name, and no runner has \
              announced it. {advice}"

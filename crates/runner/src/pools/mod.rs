@@ -9,6 +9,7 @@ pub(crate) mod residency;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bincode::{Decode, Encode};
@@ -182,6 +183,8 @@ pub(crate) struct PoolCache {
 
 #[derive(Default)]
 struct Cached {
+    /// Whether the last read has reached neither the original nor a mirror.
+    is_guess: AtomicBool,
     /// With the time at which the read began.
     read: Mutex<Option<(Instant, Arc<Pools>)>>,
     reading: tokio::sync::Mutex<()>,
@@ -269,10 +272,24 @@ impl PoolCache {
             }))
         });
         let pools = Box::pin(self.mirrors.read(namespace, original, (READ, &()))).await?;
+        self.cached(namespace)
+            .is_guess
+            .store(pools.is_none(), Ordering::Relaxed);
         let pools = pools
             .or_else(|| self.known(namespace).map(Arc::unwrap_or_clone))
             .unwrap_or_default();
         Ok(self.cached(namespace).keep(began, pools))
+    }
+
+    /// Fails if the last read may lack pools and names, so that a missing one proves nothing.
+    pub(crate) fn check_complete(&self, namespace: &str) -> Result<(), CallError> {
+        if !self.cached(namespace).is_guess.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let message = format!(
+            "the region that knows the pools and actor types of namespace {namespace:?} cannot be reached"
+        );
+        Err(ActorError::new(group::GUARD, code::SERVICE_UNAVAILABLE, message).into())
     }
 
     pub(crate) async fn change(

@@ -1,9 +1,10 @@
 //! Keeps the actors of a pinned namespace on runners of its region.
 //!
-//! Invariant: once a pool has had a runner there, its actors start in no other region. A serverless pool runs wherever its URL leads.
+//! Invariant: once a pool has had a runner there, its actors start in no other region, except for older types that have never had
+//! one there. A serverless pool runs wherever its URL leads.
 //! On disk: the KV entry `r` of the actor with the pools is a [`Homes`]. Earlier releases do not read it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -25,30 +26,47 @@ const LOOK: Duration = Duration::from_secs(1);
 const RENEW: Duration = Duration::from_secs(60);
 
 /// Each pool with the regions in which it has had a runner while the namespace was pinned there.
-type Homes = BTreeSet<(String, RegionId)>;
+/// With each, the types that were known before the first of those runners, and that none of them has had.
+type Homes = BTreeMap<(String, RegionId), BTreeSet<String>>;
 
-/// → whether the actors of the pool must run in the region.
+/// → whether the actors of these types must run in the region.
 #[derive(Encode, Decode)]
 pub(super) struct Turn {
     pool: String,
     region: RegionId,
-    /// Whether to record that it has a runner there.
+    names: Vec<String>,
+    /// Whether to record that they have a runner there.
     has_runner: bool,
+}
+
+impl Turn {
+    fn apply(&self, homes: &mut Homes, known: &BTreeSet<String>) -> bool {
+        let home = (self.pool.clone(), self.region);
+        if self.has_runner {
+            let elsewhere = homes.entry(home.clone()).or_insert_with(|| known.clone());
+            elsewhere.retain(|name| !self.names.contains(name));
+        }
+        homes
+            .get(&home)
+            .is_some_and(|elsewhere| !self.names.iter().any(|name| elsewhere.contains(name)))
+    }
 }
 
 /// The turn of [`ACTION`].
 pub(super) fn run(pools: &Pools, kv: &Kv<'_>, turn: Turn) -> Result<Vec<u8>, Error> {
-    let (mut homes, home): (Homes, _) = (entry(kv, KEY)?, (turn.pool, turn.region));
-    if turn.has_runner && homes.insert(home.clone()) {
+    let before: Homes = entry(kv, KEY)?;
+    let mut homes = before.clone();
+    let stays = turn.apply(&mut homes, &pools.names);
+    if homes != before {
         kv.put_bytes(KEY, answer(&homes)?)?;
     }
-    answer(&(homes.contains(&home) && pools.serverless(&home.0).is_none()))
+    answer(&(stays && pools.serverless(&turn.pool).is_none()))
 }
 
 /// Forgets where a pool has had runners.
 pub(super) fn forget(kv: &Kv<'_>, pool: &str) -> Result<(), Error> {
     let mut homes: Homes = entry(kv, KEY)?;
-    match homes.extract_if(.., |(name, _)| name == pool).count() {
+    match homes.extract_if(.., |(name, _), _| name == pool).count() {
         0 => Ok(()),
         _ => kv.put_bytes(KEY, answer(&homes)?),
     }
@@ -84,14 +102,17 @@ impl<'a> Residency<'a> {
                 runner.takes(self.namespace, self.pool, name) && (runner.region == home) == is_at_home
             })
         };
-        let stays = has_runner(true) || !has_runner(false) || Box::pin(self.ask(home, false)).await?;
+        let stays = has_runner(true)
+            || !has_runner(false)
+            || Box::pin(self.ask(home, vec![name.to_owned()], false)).await?;
         Ok(stays.then_some(home))
     }
 
-    async fn ask(&self, region: RegionId, has_runner: bool) -> Result<bool, CallError> {
+    async fn ask(&self, region: RegionId, names: Vec<String>, has_runner: bool) -> Result<bool, CallError> {
         let turn = Turn {
             pool: self.pool.to_owned(),
             region,
+            names,
             has_runner,
         };
         match ask(
@@ -115,8 +136,8 @@ pub(crate) async fn record(runners: &Runners, runner: &RunnerInfo) -> Infallible
     }
     let residency = Residency::of(runners, &runner.namespace, &runner.pool);
     loop {
-        let is_recorded =
-            residency.home() == Some(runner.region) && residency.ask(runner.region, true).await == Ok(true);
+        let is_recorded = residency.home() == Some(runner.region)
+            && residency.ask(runner.region, runner.names.clone(), true).await == Ok(true);
         tokio::time::sleep(if is_recorded { RENEW } else { LOOK }).await;
     }
 }
@@ -126,10 +147,30 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_older_type_without_a_runner_at_home_may_run_elsewhere() {
+        let (mut homes, known) = (Homes::new(), ["here".into(), "there".into()].into());
+        let mut stays = |name: &str, has_runner| {
+            let turn = Turn {
+                pool: "a".into(),
+                region: RegionId(0),
+                names: vec![name.into()],
+                has_runner,
+            };
+            turn.apply(&mut homes, &known)
+        };
+        assert!(!stays("here", false) && stays("here", true));
+        assert_eq!(
+            ["here", "new", "there"].map(|name| stays(name, false)),
+            [true, true, false]
+        );
+        assert!(stays("there", true) && stays("there", false));
+    }
+
+    #[test]
     fn residency_keeps_its_stored_form() {
         assert_eq!(
-            answer(&Homes::from([("a".into(), RegionId(2))])).unwrap(),
-            b"\x01\x01\x01a\x02"
+            answer(&Homes::from([(("a".into(), RegionId(2)), ["b".into()].into())])).unwrap(),
+            b"\x01\x01\x01a\x02\x01\x01b"
         );
     }
 }

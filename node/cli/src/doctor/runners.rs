@@ -39,27 +39,30 @@ pub(super) async fn examine(gateway: &str, token: Option<&str>, reach: &Reach) -
     all
 }
 
-/// The pools of pinned namespaces whose runners are all in other regions.
+/// The pools of pinned namespaces in which all runners of some actor type are in other regions.
 fn outside_of_home(runners: &[RunnerView], list: &NamespaceList) -> Vec<Finding> {
-    let mut pools = BTreeMap::<_, bool>::new();
+    let mut pools = BTreeMap::<_, BTreeMap<_, bool>>::new();
     for runner in runners {
         let namespace = list
             .namespaces
             .iter()
             .find(|namespace| namespace.name == runner.namespace_id);
         if let Some(home) = namespace.and_then(|namespace| namespace.region.as_ref()) {
-            *pools
+            let types = pools
                 .entry((&runner.namespace_id, &runner.pool_name, home))
-                .or_default() |= runner.datacenter == *home;
+                .or_default();
+            for name in &runner.actor_names {
+                *types.entry(name).or_default() |= runner.datacenter == *home;
+            }
         }
     }
-    pools.retain(|_, is_at_home| !*is_at_home);
-    let findings = pools.into_keys().map(|(namespace, pool, home)| {
+    let findings = pools.into_iter().filter_map(|((namespace, pool, home), types)| {
+        let (name, _) = types.into_iter().find(|(_, is_at_home)| !is_at_home)?;
         let found = format!(
-            "namespace {namespace:?} is pinned to region {home}, but its pool {pool:?} has runners only in other regions: the data of \
-             its actors leave {home}, or the actors wait if the pool has had a runner there"
+            "namespace {namespace:?} is pinned to region {home}, but its pool {pool:?} has runners only in other regions for {name:?}: the \
+             data of these actors leave {home}, or the actors wait if they have had a runner there"
         );
-        Finding::warn(ABOUT, found, format!("connect a runner of the pool to a node in {home}"))
+        Some(Finding::warn(ABOUT, found, format!("connect a runner of the pool to a node in {home}")))
     });
     findings.collect()
 }
@@ -103,7 +106,7 @@ mod tests {
     #[test]
     fn pool_of_a_pinned_namespace_is_named_if_all_its_runners_are_elsewhere() {
         let runners = [("shop", "a", "us"), ("shop", "a", "eu"), ("shop", "b", "us"), ("default", "c", "us")]
-            .map(|(namespace, pool, region)| json!({"namespace_id": namespace, "pool_name": pool, "datacenter": region}));
+            .map(|(namespace, pool, region)| json!({"namespace_id": namespace, "pool_name": pool, "datacenter": region, "actor_names": ["cart"]}));
         let namespaces = json!({"namespaces": [{"name": "default"}, {"name": "shop", "region": "eu"}]});
         let found = outside_of_home(
             &read::<Vec<_>>(&json!(runners)).unwrap(),

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::identity::Identity;
-use super::recover;
+use super::{recover, region_name};
 use crate::config::addresses;
 use crate::config::tuning::Tuning;
 use crate::config::{ClusterConfig, NodeConfig};
@@ -69,6 +69,7 @@ pub(crate) async fn join_cluster(
         Some(cluster) => cluster,
         None if config.cluster.bootstrap => draw_cluster(config, parts).await?,
         None => {
+            region_name::check_number(&tuning.cluster.regions, config, transport).await?;
             let reply = join_empty(config, identity, &mut record, parts, &**clock).await?;
             storage.node_meta_put("cluster", &codec::encode(&reply.state.cluster)?)?;
             mark_layout(storage, &reply.state)?;

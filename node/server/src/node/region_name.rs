@@ -15,6 +15,7 @@ use clinch_types::{Homes, RegionId, RouteMap, codec, kind};
 
 use super::certificates;
 use crate::NodeConfig;
+use crate::control::Barred;
 use crate::platform::Platform;
 
 /// The file in the data directory with the name and the number.
@@ -93,10 +94,30 @@ async fn ask(name: &str, config: &NodeConfig, platform: &Platform) -> anyhow::Re
     let found = ask_seeds(name, &config.cluster.join, &transport).await;
     drop(transport);
     tasks.end().await;
-    found
+    number_in(&found?, name)
 }
 
-async fn ask_seeds(name: &str, seeds: &[String], transport: &Transport) -> anyhow::Result<RegionId> {
+/// Refuses the first join of a node whose `cluster.regions` takes the number of another region. It would get that region's data.
+pub(super) async fn check_number(
+    names: &[String],
+    config: &NodeConfig,
+    transport: &Transport,
+) -> anyhow::Result<()> {
+    let number = config.region;
+    let Some(name) = names.get(usize::from(number.0)).filter(|_| number.0 > 0) else {
+        return Ok(());
+    };
+    let homes = ask_seeds(name, &config.cluster.join, transport).await?;
+    match homes.names.iter().find(|(other, known)| **known == number && *other != name) {
+        Some((other, _)) => Err(Barred::Refused.because(format!(
+            "cluster.regions calls region {number} {name:?}, but in the cluster that is {other:?}: list the regions in the order of \
+             `clinch regions ls`, and set `region` to the position of {name:?}, from 0"
+        ))),
+        None => Ok(()),
+    }
+}
+
+async fn ask_seeds(name: &str, seeds: &[String], transport: &Transport) -> anyhow::Result<Homes> {
     let mut logged = String::new();
     loop {
         for seed in &transport.each_address(seeds).await {
@@ -104,7 +125,7 @@ async fn ask_seeds(name: &str, seeds: &[String], transport: &Transport) -> anyho
             let problem = match asked.await {
                 Ok((_, answer)) => {
                     let (_, homes): (RouteMap, Homes) = codec::decode(&answer)?;
-                    return number_in(&homes, name);
+                    return Ok(homes);
                 }
                 Err(TransportError::Refused {
                     code: RefusalCode::UnknownKind,
