@@ -146,7 +146,10 @@ impl World {
                 }
             }
         }
-        let found = find().await.unwrap();
+        let (at, ..) = find().await.unwrap();
+        // A new actor whose key has recorded answers moves to the region of its caller.
+        sleep(Duration::from_secs(2)).await;
+        let found = self.find(target("traveller", "a"), at, None).await.unwrap();
         sleep(Duration::from_secs(2)).await;
         found
     }

@@ -343,7 +343,11 @@ async fn import_of_wrong_records_changes_nothing_and_its_stage_expires() {
 
 #[tokio::test(start_paused = true)]
 async fn import_is_not_decided_after_its_key_has_gone_to_another_region() {
-    let (engine, book, image) = scene().await;
+    // Without idempotency keys, whose answers would keep the key here.
+    let engine = Engine::start_in(registry(), RegionId(0));
+    let book = engine.get::<Book>("a");
+    book.print().await.unwrap();
+    let image = Image::export(&engine, name("book", "a"), async || {}).await;
     let finish = image.stage(&engine, 1).await.unwrap();
     book.destroy().await.unwrap();
     sleep(Duration::from_secs(5)).await;
