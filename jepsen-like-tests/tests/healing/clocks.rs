@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clinch::{Ctx, Error};
+use clinch::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use crate::laws::READY;
@@ -16,6 +16,17 @@ impl Reminder {
     #[action]
     fn after(&mut self, c: &Ctx<Self>, ms: u64) -> Result<(), Error> {
         c.me().fire().after(Duration::from_millis(ms)).map(drop)
+    }
+
+    #[action]
+    fn start_sleep(&mut self, c: &Ctx<Self>) -> Result<(), Error> {
+        c.me().sleep_and_fire().start()
+    }
+
+    #[workflow]
+    async fn sleep_and_fire(w: Flow<Self>) -> Result<(), Error> {
+        w.sleep("sleep", Duration::from_secs(1)).await?;
+        w.step("fire", |s| s.get::<Reminder>("a").fire()).await
     }
 
     #[action]
@@ -71,13 +82,16 @@ fn g7_two_nodes_serve_and_no_schedule_is_early_when_the_later_clock_wins() -> an
 }
 
 #[test]
-fn g7_only_new_schedules_wait_while_two_clocks_are_hours_apart() -> anyhow::Result<()> {
+fn g7_only_new_schedules_and_sleeps_wait_while_two_clocks_are_hours_apart() -> anyhow::Result<()> {
     let mut site = two_nodes(Duration::from_hours(5))?;
     let refusal = remind(&mut site, 1000).unwrap_err().to_string();
     assert!(refusal.contains("correct the wrong clock"), "{refusal}");
+    site.sim
+        .run(|cluster| async move { cluster.get::<Reminder>("a").start_sleep().await })??;
+    assert_eq!(fired(&mut site, 3)?, 0);
     site.sim.restart(2)?;
-    assert_eq!(fired(&mut site, 5)?, 0);
+    assert_eq!(fired(&mut site, 7)?, 1);
     remind(&mut site, 1000)?;
-    assert_eq!(fired(&mut site, 3)?, 1);
+    assert_eq!(fired(&mut site, 3)?, 2);
     Ok(())
 }

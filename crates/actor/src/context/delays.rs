@@ -10,10 +10,10 @@ use super::turn::{Origin, Turn};
 use crate::Error;
 
 /// A schedule that could fire more than this late is refused, if its turn can be tried again. A workflow waits.
-const LATE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const LATE_MAX: Duration = Duration::from_secs(60);
 
 /// The latest time that it may be now.
-fn latest_now(turn: &Turn) -> WallMs {
+pub(crate) fn latest_now(turn: &Turn) -> WallMs {
     // In this order, because the uncertainty ends only after the time has been corrected.
     let uncertainty = turn.host.clock_uncertainty();
     turn.host.now().after(uncertainty)
@@ -35,12 +35,4 @@ pub(crate) fn start_of_schedule(turn: &Turn) -> Result<WallMs, Error> {
         return Err(Error::new(group::GUARD, code::SERVICE_UNAVAILABLE, message));
     }
     Ok(latest_now(turn))
-}
-
-/// The time from which a new wait of a workflow counts.
-pub(crate) async fn start_of_wait(turn: &Turn) -> WallMs {
-    while turn.host.clock_uncertainty() > LATE_MAX {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-    latest_now(turn)
 }

@@ -16,7 +16,6 @@ use super::branches::poll_in;
 use super::records::{Failure, Kind, Progress, Record, shown};
 use super::replay::{POLLS_MAX, Signal};
 use super::run::{Operation, Run, Scope};
-use crate::context::delays::start_of_wait;
 use crate::{BoxFuture, Error};
 
 pub(super) fn is_deadline(record: &Record) -> bool {
@@ -32,7 +31,7 @@ pub(super) async fn around<T>(
 ) -> Result<T, Error> {
     let mut deadline = run.ask(Kind::Sleep, name).await;
     if deadline.is_new {
-        let now = start_of_wait(&*deadline.live().await).await;
+        let now = deadline.start_of_wait().await;
         (deadline.is_new, deadline.record.count) = (false, 1);
         deadline.begin_wait(Some(now.after(time)), None).await;
     }

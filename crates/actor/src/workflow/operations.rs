@@ -17,7 +17,7 @@ use super::branches::win;
 use super::records::{Failure, Kind, Progress, shown};
 use super::replay::panic_text;
 use super::run::{Change, Operation, Run, Scope, UpdateFn, Wait};
-use crate::context::delays::start_of_wait;
+use crate::context::delays::{LATE_MAX, latest_now};
 use crate::{BoxFuture, Error, QueueOp, Settle, Stored, Turn, cbor};
 
 /// Bytes of the result of a step, an update, a round or a run, and of the arguments of a run.
@@ -231,7 +231,7 @@ impl Operation {
         if !self.is_finished() {
             let turn = self.live().await;
             if self.is_new {
-                let now = start_of_wait(&turn).await;
+                let now = self.start_of_wait().await;
                 self.begin_wait(Some(until(now)), None).await;
             }
             self.wait_for_time(&turn).await;
@@ -251,7 +251,7 @@ impl Operation {
         if self.is_new
             && let Some(time) = within
         {
-            self.record.until = Some(start_of_wait(&turn).await.after(time));
+            self.record.until = Some(self.start_of_wait().await.after(time));
         }
         let (until, mut is_recorded) = (self.record.until, !self.is_new);
         let is_cut_short = planted!("sleep-counts-as-timeout") && is_recorded && until.is_some();
@@ -343,6 +343,19 @@ impl Operation {
             ..self.change()
         };
         self.commit(change).await;
+    }
+
+    /// The time from which a new wait counts. It is known only when the clocks of the nodes nearly agree.
+    pub(super) async fn start_of_wait(&mut self) -> WallMs {
+        const LOOK: Duration = Duration::from_secs(1);
+        loop {
+            let turn = self.live().await;
+            if turn.host.clock_uncertainty() <= LATE_MAX {
+                return latest_now(&turn);
+            }
+            self.record.until = Some(turn.host.now().after(LOOK));
+            self.wait_for_time(&turn).await;
+        }
     }
 
     fn note_wait(&self, inbox: Option<Inbox>) {
