@@ -48,6 +48,11 @@ fn three_of_five_nodes_meet_again_at_new_addresses() -> anyhow::Result<()> {
 }
 
 #[test]
+fn status_is_true_while_moved_nodes_may_not_vote() -> anyhow::Result<()> {
+    faults::reboot(&mut healthy(3, 5, Addressing::Ips)?, &[3, 4], &[1], false)
+}
+
+#[test]
 fn rolling_restart_does_not_wait_for_a_dead_node_whose_replicas_are_rebuilt() -> anyhow::Result<()> {
     let mut site = healthy(1, 5, Addressing::Ips)?;
     faults::die(&mut site, 1)?;

@@ -136,12 +136,11 @@ impl NodeBackend {
         };
         let (silent, owners) = (self.silent_groups(), self.owners.all());
         let is_unreachable = |node| self.health.is_unreachable(node) && !self.transport.is_up(node);
-        // A replica without a vote may hear nothing: it is new, or another node has replaced this one.
         let hears_none = |shard: ShardId, at: &ShardPlacement| {
             let is_cut_off = owners
                 .get(&shard)
                 .is_some_and(|(owner, _)| is_unreachable(*owner));
-            at.votes_on(self.node) && (is_cut_off || silent.contains(&group_of(shard).0))
+            self.would_hear_leader(shard, at) && (is_cut_off || silent.contains(&group_of(shard).0))
         };
         let region = state.nodes.get(&self.node).map(|node| node.region);
         let is_lost = |shard: ShardId, at: &ShardPlacement| {
@@ -152,10 +151,19 @@ impl NodeBackend {
         silent.map(|(shard, _)| shard).collect()
     }
 
+    /// Whether this node has a replica that hears the leader of a shard, if there is one. One without a vote, or in doubt, may not.
+    fn would_hear_leader(&self, shard: ShardId, at: &ShardPlacement) -> bool {
+        at.votes_on(self.node) && !self.raft.doubts().has(group_of(shard))
+    }
+
     /// Whether most voters of a shard do not live, or follow no leader.
     fn lacks_majority(&self, state: &ClusterState, shard: ShardId, at: &ShardPlacement) -> bool {
         // A replica on this node knows sooner when there is a leader again.
-        let follows = |node| at.votes_on(self.node) || !self.health.has_no_leader(node, group_of(shard));
+        let (hears, group) = (self.would_hear_leader(shard, at), group_of(shard));
+        let follows = |node| match node == self.node {
+            true => hears || !self.silent_groups().contains(&group.0),
+            false => hears || !self.health.has_no_leader(node, group),
+        };
         let is_there = |node: &&NodeId| {
             state
                 .nodes
