@@ -97,6 +97,8 @@ impl Source {
             answer.upto = group.reader.applied().map_or(0, |id| id.index);
             if ask.after.is_none() {
                 answer.index = answer.upto;
+                // This keeps the log from here on. Otherwise a busy shard may purge it before each next request.
+                self.storage.writes_after(group.id, answer.upto, answer.upto)?;
                 return Ok(answer);
             }
             let entries = self.storage.writes_after(group.id, answer.index, answer.upto)?;
