@@ -25,9 +25,8 @@ fn highest(seed: u64, name: &str) -> usize {
 /// The size of a segment in a run with the fault `small-limits`.
 pub(super) const SMALL_SEGMENT: u64 = 4 << 10;
 
-/// Lowers the limits in this thread, and with `are_small` also those that slow writes down. Returns the limits of batches, which are settings.
-pub(super) fn lower(seed: u64, are_small: bool, has_shop: bool) -> ProposerConfig {
-    probe::lower_limits(Some(Box::new(move |name| match name {
+fn value(seed: u64, are_small: bool, has_shop: bool, name: &str) -> usize {
+    match name {
         // As in production, the log has room for at least eight segments.
         "storage.log_bytes" if are_small => (8 * SMALL_SEGMENT as usize) << (seed % 2),
         "storage.waiting_bytes" if are_small => 2048 << (seed / 2 % 6),
@@ -36,7 +35,21 @@ pub(super) fn lower(seed: u64, are_small: bool, has_shop: bool) -> ProposerConfi
         // Each restore of the shop reads all records of the cluster, and should end before the faults do.
         "backup.page" | "discard.step" if has_shop => highest(seed, name).saturating_mul(16),
         _ => highest(seed, name),
+    }
+}
+
+/// Lets a source keep its log for a copy as long as in production. With less than a round trip, no copy gets complete under load.
+pub(super) fn let_copies_keep_up(seed: u64) {
+    probe::lower_limits(Some(Box::new(move |name| match name {
+        "storage.copy_wait_ms" => usize::MAX,
+        // The switch discards a namespace, as a restore of the shop does.
+        _ => value(seed, false, true, name),
     })));
+}
+
+/// Lowers the limits in this thread, and with `are_small` also those that slow writes down. Returns the limits of batches, which are settings.
+pub(super) fn lower(seed: u64, are_small: bool, has_shop: bool) -> ProposerConfig {
+    probe::lower_limits(Some(Box::new(move |name| value(seed, are_small, has_shop, name))));
     let usual = ProposerConfig::default();
     ProposerConfig {
         batch_turns_max: highest(seed, "batch-turns-max").min(usual.batch_turns_max),

@@ -55,6 +55,7 @@ struct Rehearsal<'a> {
 /// Needs two regions with shards.
 pub(super) fn rehearse(sim: &mut Simulation, broken: &mut Vec<Broken>) {
     let mut rng = StdRng::seed_from_u64(sim.seed() ^ 0x7377_6974_6368);
+    super::limits::let_copies_keep_up(sim.seed());
     let has_faults = rng.random_bool(0.75);
     let mut rehearsal = Rehearsal {
         sim,
