@@ -14,7 +14,10 @@ pub struct StorageOptions {
     /// Bytes of a group's log kept below its checkpoint, so that a slightly slow follower needs no snapshot. Default:
     /// 16 MiB.
     pub retain_bytes: u64,
-    /// Maximum bytes of log on disk. Above three quarters of it, nothing is retained for followers. Default: 2 GiB.
+    /// More of a group's log is kept, up to this multiple of its state, within half of `log_bytes_max`. A longer log would take a follower
+    /// longer than a snapshot. Default: 2.
+    pub retain_factor: u64,
+    /// Maximum bytes of log on disk. Above three quarters of it, `retain_bytes` does not count. Default: 2 GiB.
     pub log_bytes_max: u64,
     /// Maximum bytes of entries that one read for replication returns (at least one entry). Default: 1 MiB.
     pub read_bytes_max: u64,
@@ -22,8 +25,8 @@ pub struct StorageOptions {
     pub free_segments_max: usize,
     /// Maximum keys that a checkpoint passes to the state store in one call. Default: 2,048.
     pub checkpoint_keys: usize,
-    /// Maximum bytes of applied writes that wait for a checkpoint, over all groups. A key counts as at least 128 bytes. At this limit
-    /// no more entries are applied. Default: 128 MiB.
+    /// Maximum bytes of applied writes that wait for a checkpoint, over all groups. A key counts as at least 128 bytes. From three quarters
+    /// of it, entries are applied only as fast as a checkpoint proceeds. Default: 128 MiB.
     pub waiting_bytes_max: u64,
     /// Whether the state store is read and compared with its digests when it is opened. Default: true.
     pub verify: bool,
@@ -51,6 +54,7 @@ impl Default for StorageOptions {
             batch_bytes: 4 << 20,
             cache_bytes: 8 << 20,
             retain_bytes: 16 << 20,
+            retain_factor: 2,
             log_bytes_max: 2 << 30,
             read_bytes_max: 1 << 20,
             free_segments_max: 2,

@@ -21,8 +21,8 @@ use crate::digest::{Digest, GroupDigest, startup};
 use crate::disk::{Disk, HeldDisk};
 use crate::error::Poison;
 use crate::layout::{self, Layout, RegionsMark};
-use crate::log::Log;
 use crate::log::remains::Remains;
+use crate::log::{Log, Retention};
 use crate::machine::applied::Applied;
 use crate::machine::cell::{Cell, Phase};
 use crate::machine::waiting::Waiting;
@@ -408,7 +408,6 @@ impl Storage {
                     break std::mem::take(&mut state.applied).log_id;
                 }
             }
-            cell.waiting.hurry();
             idle.await;
         };
         while !cell.guard(self.core.in_background(|| delete_some(&*cell.store, group)).await)? {}
@@ -422,29 +421,12 @@ impl Storage {
     /// # Errors
     /// When the state store fails. The storage is then poisoned.
     pub fn checkpoint_blocking(&self) -> io::Result<()> {
-        self.checkpoint_paced(&mut |_| {})
-    }
-
-    /// As [`Storage::checkpoint_blocking`]. `after_part` gets the number of keys of each written part, and may pause.
-    /// It is no longer called once a snapshot, a digest or a removal waits for the checkpoint.
-    ///
-    /// # Errors
-    /// As [`Storage::checkpoint_blocking`].
-    pub fn checkpoint_paced(&self, after_part: &mut dyn FnMut(usize)) -> io::Result<()> {
-        let is_urgent = &self.core.waiting.is_urgent;
-        is_urgent.store(false, Ordering::Relaxed);
-        let mut after_part = |keys| {
-            if !is_urgent.load(Ordering::Relaxed) {
-                after_part(keys);
-            }
-        };
         let mut written = Vec::new();
         for cell in self.core.cells() {
             written.extend(checkpoint::write(
                 &cell,
                 self.core.options.checkpoint_keys,
                 &self.core.condition,
-                &mut after_part,
             )?);
         }
         if written.is_empty() {
@@ -499,11 +481,6 @@ impl Storage {
     /// Whether half of [`StorageOptions::waiting_bytes_max`] waits for a checkpoint.
     pub fn is_backlog_large(&self) -> bool {
         self.core.waiting.is_half_full()
-    }
-
-    /// The share of [`StorageOptions::waiting_bytes_max`] that waits for a checkpoint.
-    pub fn backlog_fill(&self) -> f64 {
-        self.core.waiting.bytes() as f64 / self.core.waiting.max() as f64
     }
 
     /// Whether this replica knows that its group has committed this entry.
@@ -695,8 +672,8 @@ impl Storage {
         self.core.log.disk_bytes() + free_segments_max as u64 * segment_bytes
     }
 
-    /// The index up to which a group's log may be purged: everything durable in the state store. While the log is below
-    /// its limit, `retain_bytes` are kept for slow followers, and so are the entries that a snapshot being sent needs
+    /// The index up to which a group's log may be purged: everything durable in the state store. While there is
+    /// room, its newest entries are kept for followers that are slow or away, and so are the entries that a snapshot being sent needs
     /// afterwards, or a copy that reads the log. A snapshot whose log was purged must be sent again. `None` when nothing may be purged.
     pub fn purge_target(&self, group: GroupId) -> Option<u64> {
         let cell = self.core.cells.lock().get(&group).cloned()?;
@@ -713,11 +690,21 @@ impl Storage {
             let needed = copying.map(|(after, _)| after).chain(sending);
             needed.fold(flushed, |lowest, index| lowest.min(*index))
         };
-        let retain = if presses || self.core.condition.space() >= Space::Low {
-            0
-        } else {
-            self.core.options.retain_bytes
+        let (options, space) = (&self.core.options, self.core.condition.space());
+        let half = self.log_bytes_max() / 2 / options.segment_bytes;
+        let retention = Retention {
+            least: if presses || space >= Space::Low {
+                0
+            } else {
+                options.retain_bytes
+            },
+            most: if is_full || space > Space::Ample {
+                0
+            } else {
+                options.retain_factor * cell.digest.bytes()
+            },
+            segments: (half as usize).saturating_sub(options.free_segments_max),
         };
-        self.core.log.index_keeping(group, limit, retain)
+        self.core.log.last_purged(group, limit, retention)
     }
 }

@@ -77,6 +77,7 @@ fn options() -> StorageOptions {
         segment_bytes: 256 << 10,
         cache_bytes: 16 << 10,
         retain_bytes: 8 << 10,
+        retain_factor: 0,
         log_bytes_max: 4 << 20,
         ..StorageOptions::default()
     }

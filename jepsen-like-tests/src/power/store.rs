@@ -148,6 +148,7 @@ fn open(dir: &Path, engine: Engine, load: Load) -> anyhow::Result<Storage> {
         segment_bytes: 4 << 20,
         cache_bytes: 1 << 20,
         retain_bytes: 0,
+        retain_factor: 0,
         log_bytes_max: 64 << 20,
         ..StorageOptions::default()
     };

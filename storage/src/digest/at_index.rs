@@ -24,7 +24,6 @@ impl Storage {
             let known = state.flushed.index().max(state.flushed.fuzzy_end)..=state.applied.index();
             // The phase keeps checkpoints away, and so the log keeps its entries.
             if !known.contains(&Some(index)) || !cell.enter(&mut state, Phase::Checkpointing) {
-                cell.waiting.hurry();
                 return Ok(None);
             }
             state.flushed.index()

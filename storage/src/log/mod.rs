@@ -12,6 +12,7 @@ pub(crate) mod fuzzing;
 mod recovery;
 pub(crate) mod remains;
 pub(crate) mod repair;
+mod retention;
 mod scrub;
 pub(crate) mod segment;
 mod state;
@@ -35,6 +36,7 @@ use tokio::sync::{Notify, oneshot};
 use self::bounds::{Bounds, BoundsFile, GroupBounds};
 use self::driver::DriverHandle;
 pub(crate) use self::recovery::Stored;
+pub(crate) use self::retention::Retention;
 use self::state::{Found, LogState};
 use self::writer::LogWriter;
 use crate::blocking::blocking;
@@ -220,20 +222,9 @@ impl Log {
         self.shared.state.lock().segments.len() as u64 * self.segment_bytes
     }
 
-    /// The highest index, at most `upto`, above which at least `retain` bytes of entries remain.
-    pub(crate) fn index_keeping(&self, group: GroupId, upto: u64, retain: u64) -> Option<u64> {
-        let state = self.shared.state.lock();
-        let index = state.groups.get(&group)?;
-        let mut left = index.bytes;
-        let mut found = None;
-        for (at, slot) in (index.first..=upto).zip(&index.slots) {
-            left -= u64::from(slot.bytes);
-            if left < retain {
-                break;
-            }
-            found = Some(at);
-        }
-        found
+    /// The last entry of a group that is not retained, at most `upto`.
+    pub(crate) fn last_purged(&self, group: GroupId, upto: u64, retention: Retention) -> Option<u64> {
+        retention.last_purged(&self.shared.state.lock(), group, upto)
     }
 
     /// The last entry of a group that is known to be committed.

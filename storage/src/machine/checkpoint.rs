@@ -7,11 +7,12 @@
 use std::io;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use clinch_types::fp;
 
 use super::applied::Applied;
 use super::cell::{Cell, Phase};
-use super::generation::Generation;
+use super::generation::{Generation, KEY_COST};
 use super::keys;
 use crate::store::reorder;
 use crate::{DiskCondition, KeyWrite, Space, digest, metric_names};
@@ -25,16 +26,13 @@ const KEYS_PER_FLUSH: usize = 256;
 pub(crate) struct Written {
     cell: Arc<Cell>,
     applied: Applied,
+    /// What it has credited to the waiting writes.
+    credit: u64,
 }
 
 /// Writes the waiting keys to the store, `keys_max` per call. `None` when nothing waits, or another operation on the
-/// group is running. `after_part` gets the number of keys of each call, and may pause.
-pub(crate) fn write(
-    cell: &Arc<Cell>,
-    keys_max: usize,
-    disk: &DiskCondition,
-    after_part: &mut dyn FnMut(usize),
-) -> io::Result<Option<Written>> {
+/// group is running.
+pub(crate) fn write(cell: &Arc<Cell>, keys_max: usize, disk: &DiskCondition) -> io::Result<Option<Written>> {
     cell.poison.check()?;
     let lacks_digest = cell.digest.is_missing();
     let (generation, old, applied) = {
@@ -50,35 +48,41 @@ pub(crate) fn write(
         )
     };
     // From here on an error poisons the storage, so the phase need not be reset.
-    cell.guard(write_generation(
+    let credit = cell.guard(write_generation(
         cell,
         &generation,
         (keys_max, disk),
         old,
         &applied,
-        after_part,
     ))?;
     metrics::counter!(metric_names::CHECKPOINT_KEYS).increment(generation.keys() as u64);
     Ok(Some(Written {
         cell: Arc::clone(cell),
         applied,
+        credit,
     }))
 }
 
+/// Returns what it has credited.
 fn write_generation(
     cell: &Cell,
     generation: &Generation,
     (keys_max, disk): (usize, &DiskCondition),
     old: Applied,
     new: &Applied,
-    after_part: &mut dyn FnMut(usize),
-) -> io::Result<()> {
+) -> io::Result<u64> {
     let fuzzy_end = new.index().max(old.fuzzy_end).max(new.fuzzy_end);
     let fuzzy = Applied { fuzzy_end, ..old };
-    let mut writes = Vec::new();
-    let write = |writes: &mut [KeyWrite]| {
+    let (mut writes, mut credit) = (Vec::new(), 0);
+    let mut write = |writes: &mut [KeyWrite]| {
         reorder(writes);
         digest::write(cell, &fuzzy, writes)?;
+        let sizes = writes
+            .iter()
+            .map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len));
+        let cost = (sizes.sum::<usize>() as u64).max(writes.len() as u64 * KEY_COST);
+        cell.waiting.credit(cost);
+        credit += cost;
         match disk.space() {
             Space::Ample => Ok(()),
             _ => cell.store.collect_garbage(writes.len()),
@@ -89,7 +93,6 @@ fn write_generation(
         let must_flush = writes.len() >= KEYS_PER_FLUSH && disk.space() > Space::Ample;
         if writes.len() >= keys_max || must_flush {
             write(&mut writes)?;
-            after_part(writes.len());
             writes.clear();
             if must_flush {
                 cell.store.flush()?;
@@ -102,7 +105,7 @@ fn write_generation(
     fp!("checkpoint.keys_written");
     cell.store.apply(vec![digest::record(cell, new)?])?;
     fp!("checkpoint.after_write");
-    Ok(())
+    Ok(credit)
 }
 
 impl Written {
@@ -113,6 +116,7 @@ impl Written {
         let before = state.overlay.cost();
         let stored = state.overlay.thaw();
         self.cell.waiting.moved(before, state.overlay.cost());
+        self.cell.waiting.end_credit(self.credit);
         state.flushed = self.applied;
         state.checkpoints += 1;
         state.phase = Phase::Idle;

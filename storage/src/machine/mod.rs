@@ -207,7 +207,6 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
                 state.phase != Phase::Idle
             };
             if busy {
-                cell.waiting.hurry();
                 idle.await;
             } else {
                 blocking(cell.driver, || self.checkpoint())?;
@@ -218,7 +217,7 @@ impl RaftSnapshotBuilder<TypeConfig> for GroupSnapshotBuilder {
 
 impl GroupSnapshotBuilder {
     fn checkpoint(&self) -> io::Result<()> {
-        if let Some(written) = checkpoint::write(&self.cell, self.checkpoint_keys, &self.disk, &mut |_| {})? {
+        if let Some(written) = checkpoint::write(&self.cell, self.checkpoint_keys, &self.disk)? {
             self.cell.guard(self.cell.store.flush())?;
             written.finish();
         }

@@ -1,10 +1,11 @@
 //! The amount of applied state that waits for a checkpoint, over all groups of a node, and its limit.
 //!
-//! Invariant: at the limit no more entries are applied, so memory stays bounded even if the log is much faster than the
-//! state store. Proposers notice longer response times, and finally get `Overloaded`.
+//! Invariant: at the limit no more entries are applied, so memory stays bounded even if the log is much faster than the state store. A
+//! checkpoint frees its memory only at its end, so the last quarter of the room is opened as it proceeds. Writers then slow down, and none
+//! waits for a whole checkpoint.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use clinch_types::{fp, limit};
@@ -21,8 +22,8 @@ pub(crate) struct Waiting {
     bytes: AtomicU64,
     max: u64,
     less: Notify,
-    /// Whether something waits for the end of the checkpoint under way.
-    pub(crate) is_urgent: AtomicBool,
+    /// The part of `bytes` that unfinished checkpoints have written to the store.
+    written: AtomicU64,
 }
 
 impl Waiting {
@@ -31,13 +32,25 @@ impl Waiting {
             bytes: AtomicU64::new(0),
             max,
             less: Notify::new(),
-            is_urgent: AtomicBool::new(false),
+            written: AtomicU64::new(0),
         }
     }
 
-    /// Ends the pauses of the checkpoint under way.
-    pub(crate) fn hurry(&self) {
-        self.is_urgent.store(true, Ordering::Relaxed);
+    /// A checkpoint has written so many of the waiting bytes.
+    pub(crate) fn credit(&self, bytes: u64) {
+        self.written.fetch_add(bytes, Ordering::Relaxed);
+        self.less.notify_waiters();
+    }
+
+    /// Takes the credit of a checkpoint back, when it has freed its memory.
+    pub(crate) fn end_credit(&self, bytes: u64) {
+        self.written.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    fn has_room(&self) -> bool {
+        let max = self.max();
+        let closed = max.saturating_sub(self.written.load(Ordering::Relaxed)) / 4;
+        self.bytes() < max - closed
     }
 
     /// Whether a checkpoint should begin, so that it ends before the limit is reached.
@@ -45,7 +58,7 @@ impl Waiting {
         self.bytes() >= self.max() / 2
     }
 
-    pub(crate) fn max(&self) -> u64 {
+    fn max(&self) -> u64 {
         let most = usize::try_from(self.max).unwrap_or(usize::MAX);
         limit!("storage.waiting_bytes", most) as u64
     }
@@ -71,7 +84,7 @@ impl Waiting {
     pub(crate) async fn room(&self, poison: &Poison) -> io::Result<()> {
         loop {
             let less = self.less.notified();
-            if self.bytes.load(Ordering::Relaxed) < self.max() {
+            if self.has_room() {
                 return Ok(());
             }
             poison.check()?;

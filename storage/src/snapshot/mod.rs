@@ -121,7 +121,6 @@ pub(crate) async fn install(
                 break before;
             }
         }
-        cell.waiting.hurry();
         idle.await;
     };
     let purged = core.log.purged(cell.group);

@@ -21,6 +21,7 @@ pub(crate) fn small_options(driver: Driver) -> StorageOptions {
         segment_bytes: 8 << 10,
         cache_bytes: 2 << 10,
         retain_bytes: 0,
+        retain_factor: 0,
         log_bytes_max: 1 << 20,
         driver,
         ..StorageOptions::default()

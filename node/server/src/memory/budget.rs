@@ -47,7 +47,7 @@ impl Budget {
 
     /// The cache of the state store, which takes about four times as much. Beyond the maximum, the page cache uses the memory better.
     pub(crate) fn store_cache(self) -> u64 {
-        (self.bytes / 32).min(64 << 20)
+        (self.bytes / 32).min(512 << 20)
     }
 
     /// Large values in sled.

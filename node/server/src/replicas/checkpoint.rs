@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use clinch_storage::{Backlog, Driver, Space, Storage};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
 
-use super::checkpoint_pace::CheckpointPace;
 use super::purge::Purges;
 use clinch_seams::Tasks;
 
@@ -64,7 +62,7 @@ pub(crate) fn start(
                     let mut rhythm = Rhythm::new(every);
                     while wait(&stop_rx, &worker, rhythm.look) {
                         if (rhythm.due(worker.backlog(), worker.log_presses()) || is_early(&worker))
-                            && !take(&worker, &done_tx, &mut pauses(&stop_rx, &worker))
+                            && !take(&worker, &done_tx)
                         {
                             break;
                         }
@@ -96,7 +94,7 @@ pub(crate) fn start(
                         }
                     }
                     if (rhythm.due(worker.backlog(), worker.log_presses()) || is_early(&worker))
-                        && !take(&worker, &done_tx, &mut |_| {})
+                        && !take(&worker, &done_tx)
                     {
                         return;
                     }
@@ -125,21 +123,6 @@ fn wait(stop: &std::sync::mpsc::Receiver<()>, storage: &Storage, time: Duration)
         }
     }
     true
-}
-
-/// Pauses between the parts of a checkpoint that begins now, unless the node stops or needs disk space.
-fn pauses(stop: &std::sync::mpsc::Receiver<()>, storage: &Storage) -> impl FnMut(usize) {
-    let mut pace = CheckpointPace::new(storage.backlog().keys, storage.backlog_fill());
-    let mut began = Instant::now();
-    move |keys| {
-        if let Some(pause) = pace.pause(keys, began.elapsed(), storage.backlog_fill())
-            && storage.condition().space() == Space::Ample
-            && !storage.log_presses()
-        {
-            let _over_or_stopping = stop.recv_timeout(pause);
-        }
-        began = Instant::now();
-    }
 }
 
 /// Decides when the next checkpoint is due. It counts the checks since the last one.
@@ -177,8 +160,8 @@ impl Rhythm {
 }
 
 /// Takes one checkpoint. Returns `false` after a failure, which makes further checkpoints impossible.
-fn take(storage: &Storage, done: &mpsc::Sender<()>, after_part: &mut dyn FnMut(usize)) -> bool {
-    if let Err(error) = storage.checkpoint_paced(after_part) {
+fn take(storage: &Storage, done: &mpsc::Sender<()>) -> bool {
+    if let Err(error) = storage.checkpoint_blocking() {
         crate::error!(%error, "the checkpoint failed");
         return false;
     }

@@ -18,11 +18,12 @@ use clinch_membership::{Command, Split};
 use clinch_raft::{Pace, Raft};
 use clinch_shard::{Changes, SlotSet, first_record, given_slots, goes_along};
 use clinch_storage::raft::CommittedLeaderId;
-use clinch_storage::{Batch, BatchBuilder, GroupReader};
+use clinch_storage::{Batch, BatchBuilder, GroupReader, Storage};
 use clinch_types::{fp, limit};
 use openraft::ReadPolicy;
 use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::LocalReplicas;
 use crate::driver::{GiveAway, ShardHandle, ShardMsg};
@@ -39,6 +40,9 @@ const PAGE: usize = 256;
 const PAGE_BYTES: usize = 128 << 10;
 /// Calls wait while the last changes are copied, so these must be few.
 const CHANGES_LEFT: usize = 1000;
+/// How long an entry waits for a checkpoint. Other writers may keep the memory for waiting writes half full for ever.
+const CHECKPOINT_WAIT: Duration = Duration::from_secs(1);
+const CHECKPOINT_LOOK: Duration = Duration::from_millis(20);
 /// Timeout of the last step.
 const FINISH_MAX: Duration = Duration::from_secs(5);
 
@@ -92,6 +96,7 @@ impl LocalReplicas {
                 leader: leader?,
                 slots: &slots,
                 pace: self.parts.dispatcher.pace(),
+                storage: &self.parts.storage,
                 changes: None,
                 entry: BatchBuilder::default(),
             };
@@ -122,6 +127,7 @@ struct Copy<'a> {
     leader: CommittedLeaderId,
     slots: &'a SlotSet,
     pace: &'a Pace,
+    storage: &'a Storage,
     changes: Option<Arc<Changes>>,
     entry: BatchBuilder,
 }
@@ -139,7 +145,7 @@ impl Copy<'_> {
             for (key, _) in &rows {
                 self.entry.delete(key);
             }
-            self.flush(limit!("split.entry_bytes", ENTRY_BYTES)).await?;
+            self.flush_behind_calls().await?;
         }
         self.flush(0).await
     }
@@ -158,7 +164,7 @@ impl Copy<'_> {
             for (key, value) in &rows {
                 self.put(key, Some(value));
             }
-            self.flush(limit!("split.entry_bytes", ENTRY_BYTES)).await?;
+            self.flush_behind_calls().await?;
             // Most pages may have nothing to copy, and other tasks must run.
             tokio::task::yield_now().await;
         }
@@ -220,6 +226,18 @@ impl Copy<'_> {
             Some(_) => {}
             None => self.entry.delete(key),
         }
+    }
+
+    /// Writes the entry if it is full. Leaves half of the memory for waiting writes to the calls.
+    async fn flush_behind_calls(&mut self) -> anyhow::Result<()> {
+        let (full, began) = (limit!("split.entry_bytes", ENTRY_BYTES), Instant::now());
+        // The time is that of a whole entry.
+        let patience = CHECKPOINT_WAIT.mul_f64(full as f64 / ENTRY_BYTES as f64);
+        while self.entry.len_bytes() >= full && self.storage.is_backlog_large() && began.elapsed() < patience
+        {
+            tokio::time::sleep(CHECKPOINT_LOOK).await;
+        }
+        self.flush(full).await
     }
 
     /// Writes the entry if it has at least these bytes.

@@ -67,12 +67,14 @@ impl SimNode {
                 .first_chunk()
                 .expect("32 bytes begin with 8 bytes"),
         );
+        let usual = StorageOptions::default();
         let options = StorageOptions {
             segment_bytes: self.segment_bytes,
             retain_bytes: self.retain_bytes.unwrap_or(config.storage.retain_mib << 20),
+            retain_factor: self.retain_bytes.map_or(usual.retain_factor, |_| 0),
             checkpoint_keys: self.checkpoint_keys,
             driver: Driver::Task,
-            ..StorageOptions::default()
+            ..usual
         };
         world.spawn(self.machine, async move {
             let started = async {

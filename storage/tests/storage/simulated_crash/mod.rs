@@ -126,6 +126,8 @@ impl World {
             segment_bytes: 4096 << rng.random_range(0..2),
             batch_bytes: *[1, 2000, 4 << 20].choose(&mut rng).unwrap(),
             checkpoint_keys: *[1, 4, 2048].choose(&mut rng).unwrap(),
+            // Not drawn, so that the other choices of a seed stay.
+            retain_factor: seed % 4 / 3,
             ..small_options(Driver::Task)
         };
         let groups = 0..rng.random_range(1..=3);
